@@ -43,7 +43,7 @@ impl Certificate {
         let mut parts = file.inside(Tag::Sequence)?;
         file.end()?;
         let body = parts.encoded(Tag::Sequence)?;
-        let algorithm = parts.part("signature algorithm").take(Tag::Sequence)?;
+        let algorithm = parts.part("signature algorithm").algorithm()?;
         let signature = parts.part("signature").octets_of_bits()?.to_vec();
 
         let mut fields = Values::new(body, "certificate")?.inside(Tag::Sequence)?;
@@ -134,7 +134,7 @@ fn common_name(name: &[u8], part: &'static str) -> Result<Option<String>, Malfor
         let mut set = sets.inside(Tag::Set)?;
         while !set.is_empty() {
             let mut attribute = set.inside(Tag::Sequence)?;
-            let id = attribute.take(Tag::ObjectIdentifier)?;
+            let id = attribute.identifier()?;
             let text = strings::decode(attribute.any()?).ok_or(Malformed(part))?;
             if id == COMMON_NAME.as_bytes() {
                 found = Some(text).filter(|text| !text.is_empty());

@@ -14,6 +14,11 @@ pub(super) fn is_within(name: &str, domain: &str) -> bool {
         && (domain.is_empty() || domain.starts_with('.') || above.last().is_none_or(|byte| *byte == b'.'))
 }
 
+/// Whether this may be a URI: it has no control characters, and its host is a domain name.
+pub(super) fn is_uri(uri: &str) -> bool {
+    !uri.bytes().any(|byte| byte.is_ascii_control()) && is_domain(authority(uri))
+}
+
 /// The host and port in a URI; empty if it has none.
 pub(super) fn authority(uri: &str) -> &str {
     let after_scheme = uri.split_once(':').map_or(uri, |(_, rest)| rest);
@@ -54,6 +59,7 @@ mod tests {
         assert_eq!(authority("spiffe://cluster.local/ns/default"), "cluster.local");
         assert_eq!(authority("https://user@host:1?x"), "host:1");
         assert_eq!(authority("urn:uuid:1"), "");
+        assert!(is_uri("urn:uuid:1") && !is_uri("urn:a\nb") && !is_uri("https://a b/"));
         assert_eq!(mailbox("a.b@c.d"), Some(("a.b", "c.d")));
         for invalid in ["a", "@b", "a..b@c", "a@b.", "\"a\"@b", "a@b c"] {
             assert_eq!(mailbox(invalid), None, "{invalid}");

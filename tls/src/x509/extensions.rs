@@ -9,7 +9,7 @@ use der::oid::db::rfc5280::{
 };
 
 use super::constraints::Constraints;
-use super::domains::{authority, is_domain};
+use super::domains::is_uri;
 use super::policies::Policies;
 use super::strings::ia5;
 use super::values::{DNS, EMAIL, IP, Malformed, URI, Values, field};
@@ -66,7 +66,7 @@ impl Extensions {
         let mut seen = HashSet::new();
         while !list.is_empty() {
             let mut extension = list.inside(Tag::Sequence)?;
-            let id = extension.take(Tag::ObjectIdentifier)?;
+            let id = extension.identifier()?;
             let is_critical = extension.boolean_or_false()?;
             let value = extension.take(Tag::OctetString)?;
             if !seen.insert(id) {
@@ -145,7 +145,7 @@ fn roles(mut value: Values<'_>) -> Result<Option<Vec<Role>>, Malformed> {
     let mut purposes = value.inside(Tag::Sequence)?;
     let (mut roles, mut permits_all) = (Vec::new(), purposes.is_empty());
     while !purposes.is_empty() {
-        let purpose = purposes.take(Tag::ObjectIdentifier)?;
+        let purpose = purposes.identifier()?;
         permits_all |= purpose == ANY_EXTENDED_KEY_USAGE.as_bytes();
         for (role, id) in [(Role::Server, ID_KP_SERVER_AUTH), (Role::Client, ID_KP_CLIENT_AUTH)] {
             if purpose == id.as_bytes() && !roles.contains(&role) {
@@ -166,11 +166,7 @@ impl Names {
             match name.header().tag() {
                 DNS => names.dns.push(text()?),
                 EMAIL => names.emails.push(text()?),
-                URI => {
-                    names.uris.push(text().and_then(|uri| {
-                        if is_domain(authority(&uri)) { Ok(uri) } else { Err(list.error()) }
-                    })?)
-                }
+                URI => names.uris.push(Some(text()?).filter(|uri| is_uri(uri)).ok_or(list.error())?),
                 IP => names.ip_addresses.push(ip_address(name.value()).ok_or(list.error())?),
                 _ => {}
             }

@@ -43,7 +43,7 @@ impl PublicKey {
     /// Reads a `SubjectPublicKeyInfo`.
     pub(crate) fn decode(encoded: &[u8]) -> Result<PublicKey, Malformed> {
         let mut fields = Values::new(encoded, "public key")?.inside(Tag::Sequence)?;
-        let algorithm = fields.take(Tag::Sequence)?;
+        let algorithm = fields.algorithm()?;
         let octets = fields.octets_of_bits()?;
         let known = KINDS.iter().find(|(_, id, _)| id.as_ref() == algorithm);
         if let Some((_, _, Some(len))) = known

@@ -34,7 +34,7 @@ impl Policies {
     pub(super) fn read_policies(&mut self, mut value: Values<'_>) -> Result<(), Malformed> {
         let mut list = value.inside(Tag::Sequence)?;
         while !list.is_empty() {
-            let id = list.inside(Tag::Sequence)?.take(Tag::ObjectIdentifier)?;
+            let id = list.inside(Tag::Sequence)?.long_identifier()?;
             if !self.policies.insert(id.to_vec()) {
                 return Err(list.error());
             }

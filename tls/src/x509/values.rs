@@ -99,6 +99,31 @@ impl<'a> Values<'a> {
         number(content).ok_or(self.error())
     }
 
+    /// The content of an object identifier. As in Go, each of its numbers must be below 2³¹.
+    pub(super) fn identifier(&mut self) -> Result<&'a [u8], Malformed> {
+        let content = self.long_identifier()?;
+        let is_small = |arc: &[u8]| arc.len() < 5 || arc.len() == 5 && arc[0] < 0x88;
+        if arcs(content).all(is_small) { Ok(content) } else { Err(self.error()) }
+    }
+
+    /// The content of an object identifier with numbers of any size, such as a UUID.
+    pub(super) fn long_identifier(&mut self) -> Result<&'a [u8], Malformed> {
+        let content = self.take(Tag::ObjectIdentifier)?;
+        let is_complete = content.last().is_some_and(|last| *last < 0x80);
+        if is_complete && arcs(content).all(|arc| arc[0] != 0x80) { Ok(content) } else { Err(self.error()) }
+    }
+
+    /// The content of an `AlgorithmIdentifier`: an object identifier, and perhaps parameters.
+    pub(super) fn algorithm(&mut self) -> Result<&'a [u8], Malformed> {
+        let content = self.take(Tag::Sequence)?;
+        let mut fields = Values::new(content, self.part)?;
+        fields.identifier()?;
+        if !fields.is_empty() {
+            fields.any()?;
+        }
+        Ok(content)
+    }
+
     /// A truth value that is absent if it is false.
     pub(super) fn boolean_or_false(&mut self) -> Result<bool, Malformed> {
         match self.take_if(Tag::Boolean)? {
@@ -118,6 +143,11 @@ pub(super) const IP: Tag = field(7, false);
 /// The tag `[number]` of a field.
 pub(super) const fn field(number: u32, constructed: bool) -> Tag {
     Tag::ContextSpecific { constructed, number: TagNumber(number) }
+}
+
+/// The encoded numbers of an object identifier. Each ends with a byte whose highest bit is zero.
+fn arcs(content: &[u8]) -> impl Iterator<Item = &[u8]> {
+    content.split_inclusive(|octet| *octet < 0x80)
 }
 
 /// The number in the content of an integer, if that is neither negative nor large.
@@ -155,6 +185,23 @@ mod tests {
             (&[1; 8], None),
         ] {
             assert_eq!(number(content), value, "{content:?}");
+        }
+    }
+
+    #[test]
+    fn identifiers_consist_of_complete_numbers_in_their_shortest_form() {
+        for (content, is_short, is_long) in [
+            (&[0x55, 0x1d, 0x11][..], true, true),
+            (&[0x55, 0x87, 0xff, 0xff, 0xff, 0x7f], true, true),
+            (&[0x55, 0x88, 0x80, 0x80, 0x80, 0], false, true),
+            (&[0x55, 0x1d, 0x91], false, false),
+            (&[0x55, 0x80, 0x11], false, false),
+            (&[], false, false),
+        ] {
+            let encoded = [&[0x06, content.len() as u8], content].concat();
+            let values = || Values::new(&encoded, "x").unwrap();
+            assert_eq!(values().identifier().ok(), is_short.then_some(content), "{content:?}");
+            assert_eq!(values().long_identifier().ok(), is_long.then_some(content), "{content:?}");
         }
     }
 
