@@ -50,7 +50,7 @@ var faults = []fault{
 		p.scheme = pick(random, append(append([]scheme(nil), ofRSA...), ofECDSA...)...)
 	}},
 	{"signed by another key", func(random *rand.Rand, p *plan, _ int, _ *test) { p.signer = p.key }},
-	{"damaged", func(_ *rand.Rand, p *plan, _ int, _ *test) { p.isDamaged = true }},
+	{"damaged", func(_ *rand.Rand, p *plan, _ int, t *test) { p.isDamaged, t.isDamaged = true, true }},
 	{"other issuer", func(random *rand.Rand, p *plan, _ int, _ *test) {
 		p.Issuer = name(pick(random, "certificate 0", "certificate 1", "nobody"), pick(random, 12, 19))
 	}},
@@ -91,7 +91,7 @@ var faults = []fault{
 			general(ip, "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01"), general(email, "a@example.com"),
 			general(email, "a@B.example.com"), general(email, "nobody"), general(uri, "spiffe://example.com/a"),
 			general(uri, "urn:uuid:1"), general(uri, "https://10.0.0.1/"), general(uri, "https://b.example.com:99/x"),
-			general(uri, "https://a b/"), general(8, "\x2a\x03"), general(dns, "M\xfcller"),
+			general(uri, "https://a b/"), general(uri, "urn:a\nb"), general(8, "\x2a\x03"), general(dns, "M\xfcller"),
 		}
 		p.names = nil
 		for range random.IntN(4) {

@@ -2,6 +2,7 @@
 //
 // A seed selects 2,000 chains: authorities, purposes, names, constraints, policies, keys and signatures of many forms, valid
 // and invalid. Both programs must accept or refuse the same ones. `judge-certificates N` repeats only case N.
+// `judge-certificates bits` inverts each bit of trusted certificates instead.
 package main
 
 import (
@@ -36,6 +37,8 @@ type test struct {
 	bundle, chain [][]byte
 	// faults describes what distinguishes the chain from a usual one.
 	faults []string
+	// isDamaged tells whether a certificate has an inverted bit.
+	isDamaged bool
 }
 
 func main() {
@@ -49,6 +52,9 @@ func main() {
 			return err
 		}
 		defer ours.end()
+		if slices.Equal(os.Args[1:], []string{"bits"}) {
+			return invertBits(j, ours, keys)
+		}
 		only := -1
 		if len(os.Args) > 1 {
 			if only, err = strconv.Atoi(os.Args[1]); err != nil {
@@ -76,7 +82,7 @@ func main() {
 			} else {
 				reasons[kind(theirs)]++
 			}
-			if (theirs == nil) != (answer == "accepted") && !isAllowed(theirs) {
+			if !t.agrees(theirs, answer) {
 				j.Check(fmt.Errorf("Go says %v, Stanchion says %s; files in %s", theirs, answer, dir),
 					"case %d of seed %d: %s", n, harness.Seed(), strings.Join(t.faults, ", "))
 			} else if only < 0 {
@@ -124,17 +130,28 @@ func (t *test) verify() error {
 	return err
 }
 
-// isAllowed tells whether Stanchion may accept a certificate that Go refuses with this error.
+// agrees tells whether Go's verdict and Stanchion's answer are the same, apart from the known differences.
 //
-// The generator avoids these differences, because hardly any certificate has them:
+// Hardly any certificate has these differences, and the generator reaches them only with an inverted bit:
 //   - Stanchion does not support keys on the curve P-224. Other unknown kinds of keys in a chain only matter if they are used.
 //   - If an authority limits names, Stanchion refuses mail addresses with quotes or backslashes before the @.
-//   - Stanchion refuses times without seconds or in another zone than UTC.
-//   - Stanchion does not read the addresses of revocation lists and of the authority, nor the paths of URIs.
-func isAllowed(err error) bool {
-	// Go looks whether a key is a point of its curve when it reads a certificate. Stanchion notices it when the key is used:
-	// the handshake, or the signature of an authority, then fails.
-	return err != nil && strings.Contains(err.Error(), "point not on curve")
+//   - Stanchion refuses times without seconds or in another zone than UTC, and malformed values that Go skips or repairs.
+//   - Stanchion does not read the addresses of revocation lists and of the authority, and only the host of a URI.
+//   - Go checks that a key is a point of its curve when it reads a certificate. Stanchion notices it when the key is used:
+//     the handshake, or the signature of an authority, then fails.
+func (t *test) agrees(theirs error, answer string) bool {
+	containsAny := func(text string, parts ...string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
+	}
+	switch {
+	case (theirs == nil) == (answer == "accepted"):
+		return true
+	case theirs == nil:
+		return t.isDamaged && containsAny(answer, "cannot be read: malformed", "refused: malformed", "unsupported public key")
+	default:
+		return t.isDamaged && containsAny(theirs.Error(), "CRL distribution point", "cannot parse URI",
+			"point not on curve", "invalid uncompressed public key", "Element encoding", "element encoding")
+	}
 }
 
 // kind returns an error without the details that differ between certificates.
