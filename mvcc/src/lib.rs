@@ -6,6 +6,7 @@
 //! - `index`: in-memory index of keys and revisions
 //! - `buffer`, `changes`, `commit`, `file`: the path of rows and records to the file
 //! - `read`, `range`, `prefix`, `history`, `write`: transactions
+//! - `range_cache`: results of long ranges, for the next read of the same keys
 //! - `watch`: history for watchers
 //! - `checkpoint`: copy of the index that shortens the next start
 //! - `compact`, `shrink`, `restore`, `hash`: operations on all rows
@@ -28,6 +29,7 @@ pub mod mutant;
 mod pb;
 mod prefix;
 mod range;
+mod range_cache;
 mod read;
 mod records;
 mod restore;
@@ -53,6 +55,7 @@ pub use crate::kv::KeyValueRef;
 pub use crate::pb::DecodeError;
 pub use crate::prefix::Prefix;
 pub use crate::range::{RangeOptions, RangeResult, RevisionFilter, Rows, SortOrder, SortTarget};
+pub use crate::range_cache::RangeSize;
 pub use crate::read::{FileRecords, ReadTxn};
 pub use crate::records::RecordEditor;
 pub use crate::revision::{EncodedRowKey, REVISION_LEN, Revision, RowKey, TOMBSTONE_LEN};

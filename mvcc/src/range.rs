@@ -4,7 +4,7 @@
 //! and provides access to the rows.
 
 use std::cmp::Ordering;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -68,6 +68,11 @@ impl RangeOptions {
     /// Whether the result has all keys in index order, without sorting or filtering.
     pub(crate) fn is_in_key_order(&self) -> bool {
         self.sort_target == SortTarget::Key && self.filter.is_off()
+    }
+
+    /// Maximum number of pairs to return.
+    pub(crate) fn most(&self) -> usize {
+        if self.limit == 0 { usize::MAX } else { self.limit }
     }
 }
 
@@ -153,6 +158,12 @@ impl Rows {
         self.buffer.get(HEADROOM..).unwrap_or_default()
     }
 
+    /// Same as [`framed`](Self::framed), but shares the buffer.
+    #[must_use]
+    pub fn into_framed(self) -> Bytes {
+        self.buffer.slice_ref(self.framed())
+    }
+
     /// Builds a complete response from `head`, [`framed`](Self::framed) and `tail`. The rows are copied only if the
     /// buffer is shared or `head` is longer than 64 bytes.
     #[must_use]
@@ -170,6 +181,17 @@ impl Rows {
                 [head, framed, tail].concat().into()
             }
         }
+    }
+
+    /// The encoded `KeyValue` at position `i`, which must exist.
+    pub(crate) fn row(&self, i: usize) -> &[u8] {
+        let (start, end) = self.spans[i];
+        &self.buffer[start..end]
+    }
+
+    /// Position of the first row for which `is_before` is false, found by a binary search.
+    pub(crate) fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        self.spans.partition_point(|&(start, end)| is_before(&self.buffer[start..end]))
     }
 }
 
@@ -194,6 +216,16 @@ impl RowsBuilder {
         Self { buffer: BytesMut::new(), spans: Vec::with_capacity(rows.min(1024)), expected: rows }
     }
 
+    /// Number of rows so far.
+    pub(crate) fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    /// Size of the buffer in bytes.
+    pub(crate) fn capacity(&self) -> usize {
+        self.buffer.capacity()
+    }
+
     /// Reserves space for a row. Rows of a range often have similar sizes, so the first one determines the initial
     /// buffer size.
     fn make_room(&mut self, len: usize) {
@@ -211,6 +243,15 @@ impl RowsBuilder {
         self.make_room(row.len());
         pb::put_message(&mut self.buffer, KVS_FIELD, row);
         self.spans.push((self.buffer.len() - row.len(), self.buffer.len()));
+    }
+
+    /// Appends some rows of `source` with one copy. There must be at least one.
+    pub(crate) fn extend(&mut self, source: &Rows, rows: Range<usize>) {
+        self.make_room(source.row(rows.start).len());
+        let from = rows.start.checked_sub(1).map_or(HEADROOM, |before| source.spans[before].1);
+        let to = self.buffer.len();
+        self.buffer.extend_from_slice(&source.buffer[from..source.spans[rows.end - 1].1]);
+        self.spans.extend(source.spans[rows].iter().map(|(start, end)| (start - from + to, end - from + to)));
     }
 
     fn push_kv(&mut self, kv: &KeyValueRef<'_>) {
@@ -332,54 +373,71 @@ fn read_in_key_order(
         let rows = out.finish();
         return Ok(RangeResult { count: rows.len() as u64, more: false, rows });
     }
-    let limit = if options.limit == 0 { usize::MAX } else { options.limit };
-    let descending = options.sort_order == SortOrder::Descend;
-    // At a past revision, this number is an estimate.
-    let existing = if range.end == RangeEnd::Single { 1 } else { index.count_live(range) };
-    let expected = limit.min(existing as usize);
-    let mut out = RowsBuilder::expecting(expected);
-    let mut cut = false;
-    if options.keys_only {
-        index.walk_meta(range, main, descending, |key, meta| {
-            if out.spans.len() == limit {
-                cut = true;
+    let (out, more) = if options.keys_only {
+        let limit = options.most();
+        // At a past revision, this number is an estimate.
+        let existing = if range.end == RangeEnd::Single { 1 } else { index.count_live(range) };
+        let (mut out, mut more) = (RowsBuilder::expecting(limit.min(existing as usize)), false);
+        index.walk_meta(range, main, options.sort_order == SortOrder::Descend, |key, meta| {
+            if out.len() == limit {
+                more = true;
                 return ControlFlow::Break(());
             }
             out.push_kv(&projected(key, &meta, 0));
             ControlFlow::Continue(())
         });
+        (out, more)
     } else {
-        let mut next = SmallVec::<[Revision; ROWS_TOGETHER]>::new();
-        let (mut last, mut pushed) = (None::<i64>, Ok(()));
-        index.walk(range, main, descending, |_, revision| {
-            if out.spans.len() + next.len() == limit {
-                cut = true;
-                return ControlFlow::Break(());
-            }
-            let is_near = last.is_none_or(|last| last.abs_diff(revision.main) <= NEAR);
-            last = Some(revision.main);
-            if is_near && next.is_empty() {
-                match rows.row(revision) {
-                    Ok(row) => out.push(&row),
-                    Err(error) => {
-                        pushed = Err(error);
-                        return ControlFlow::Break(());
-                    }
-                }
-                return ControlFlow::Continue(());
-            }
-            next.push(revision);
-            if next.len() == ROWS_TOGETHER {
-                pushed = rows.each_row(&next, |row| out.push(&row));
-                next.clear();
-            }
-            if pushed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        pushed.and_then(|()| rows.each_row(&next, |row| out.push(&row)))?;
-    }
+        let mut revisions = SmallVec::<[Revision; ROWS_TOGETHER]>::new();
+        let more = walk_to_limit(index, range, main, options, |_, revision| revisions.push(revision));
+        let mut out = RowsBuilder::expecting(revisions.len());
+        visit_rows(rows, &revisions, |row| out.push(&row))?;
+        (out, more)
+    };
     let rows = out.finish();
-    let count = if cut { count() } else { rows.len() as u64 };
-    Ok(RangeResult { rows, count, more: cut })
+    let count = if more { count() } else { rows.len() as u64 };
+    Ok(RangeResult { rows, count, more })
+}
+
+/// Visits the keys of a result in key order, with their revisions. Returns whether the limit excluded further keys.
+pub(crate) fn walk_to_limit(
+    index: &KeyIndex,
+    range: KeyRange<'_>,
+    main: i64,
+    options: &RangeOptions,
+    mut visit: impl FnMut(&[u8], Revision),
+) -> bool {
+    let (mut left, mut more) = (options.most(), false);
+    index.walk(range, main, options.sort_order == SortOrder::Descend, |key, revision| {
+        if left == 0 {
+            more = true;
+            return ControlFlow::Break(());
+        }
+        left -= 1;
+        visit(key, revision);
+        ControlFlow::Continue(())
+    });
+    more
+}
+
+/// Visits the rows of `revisions` in order. Rows that are far apart are looked up together.
+pub(crate) fn visit_rows(
+    rows: &impl RowSource,
+    mut revisions: &[Revision],
+    mut visit: impl FnMut(RowBytes<'_>),
+) -> Result<()> {
+    let mut last = None::<Revision>;
+    while let Some(&next) = revisions.first() {
+        let is_near = last.is_none_or(|last| last.main.abs_diff(next.main) <= NEAR);
+        let (now, later) = revisions.split_at(if is_near { 1 } else { revisions.len().min(ROWS_TOGETHER) });
+        if is_near {
+            visit(rows.row(next)?);
+        } else {
+            rows.each_row(now, &mut visit)?;
+        }
+        (last, revisions) = (now.last().copied(), later);
+    }
+    Ok(())
 }
 
 /// A pair without its value, for results with keys only.

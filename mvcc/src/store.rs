@@ -29,11 +29,12 @@ use crate::compact::{Queue, Running};
 use crate::file::{File, FileOptions};
 use crate::hash::KvHash;
 use crate::index::KeyIndex;
+use crate::range_cache::{RangeCache, RangeSize};
 use crate::read::{ReadTxn, RowImage, readable};
 use crate::restore::Restored;
 use crate::schema::{self, Applied};
 use crate::write::WriteTxn;
-use crate::{Error, Result, Revision, RowKey, kv, restore};
+use crate::{Error, KeyRange, RangeOptions, RangeResult, Result, Revision, RowKey, kv, restore};
 
 /// Number of compaction hashes that are kept.
 const HASHES_KEPT: usize = 10;
@@ -106,6 +107,7 @@ pub struct Store {
     pub(crate) compactor: Mutex<Option<Running>>,
     pub(crate) hashes: Mutex<VecDeque<KvHash>>,
     pub(crate) checkpoints: Option<Checkpoints>,
+    ranges: RangeCache,
     /// Held while the rest of the index is loaded and free pages are searched.
     opening: Mutex<()>,
 }
@@ -184,7 +186,7 @@ impl Store {
             applied,
             revision,
             compact_revision,
-            keys: index.count_live(crate::KeyRange::ALL),
+            keys: index.count_live(KeyRange::ALL),
             lease_keys,
             unused_checkpoint,
         };
@@ -199,6 +201,7 @@ impl Store {
             compactor: Mutex::default(),
             hashes: Mutex::default(),
             checkpoints,
+            ranges: RangeCache::default(),
             opening: Mutex::default(),
         };
         Ok((store, recovered))
@@ -303,6 +306,30 @@ impl Store {
         Ok(Some(Bytes::copy_from_slice(image.row(row)?)))
     }
 
+    /// Reads a range like [`ReadTxn::range`] of a new snapshot. Returns the result and the revision of that snapshot.
+    ///
+    /// The store keeps up to 16 MiB of long results, and copies their unchanged rows into later ones. This is faster than
+    /// lookups in the file. Call [`trim_range_cache`](Self::trim_range_cache) regularly to free them.
+    ///
+    /// # Errors
+    /// [`Error::Future`], [`Error::Compacted`], or an error of the file.
+    pub fn range(&self, range: KeyRange<'_>, options: &RangeOptions) -> Result<(RangeResult, i64)> {
+        let txn = self.read();
+        Ok((self.ranges.read(&txn, range, options)?, txn.current))
+    }
+
+    /// Estimates the size of a result of [`range`](Self::range) without visiting its keys. Returns `None` unless the read
+    /// mostly copies cached rows, and its revision is recent.
+    #[must_use]
+    pub fn estimate_cached_range(&self, range: KeyRange<'_>, options: &RangeOptions) -> Option<RangeSize> {
+        self.ranges.estimate(&self.read(), range, options)
+    }
+
+    /// Frees the results of [`range`](Self::range) that no read has returned since the previous call.
+    pub fn trim_range_cache(&self) {
+        self.ranges.trim();
+    }
+
     /// The current revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
@@ -318,7 +345,7 @@ impl Store {
     /// Number of existing keys.
     #[must_use]
     pub fn key_count(&self) -> u64 {
-        self.published.read().index.count_live(crate::KeyRange::ALL)
+        self.published.read().index.count_live(KeyRange::ALL)
     }
 
     /// Number of keys in the index, including deleted keys that are not compacted yet. Visits the whole index.

@@ -216,6 +216,11 @@ impl KeyIndex {
         count
     }
 
+    /// Whether few keys were created or deleted after `main`, so that reads at it cost about as much as current ones.
+    pub(crate) fn is_recent(&self, main: i64) -> bool {
+        self.recent.covers(main)
+    }
+
     /// Number of keys with a history. Visits the whole index.
     pub(crate) fn len(&self) -> usize {
         self.root.len()

@@ -58,10 +58,15 @@ impl Recent {
         }
     }
 
+    /// Whether the record has all changes after the main revision `main`.
+    pub(super) fn covers(&self, main: i64) -> bool {
+        main >= self.complete_after
+    }
+
     /// Number of keys created minus keys deleted in `range` after the main revision `main`. Returns `None` if the
     /// record does not cover that revision.
     pub(super) fn grown_since(&self, range: KeyRange<'_>, main: i64) -> Option<i64> {
-        if main < self.complete_after {
+        if !self.covers(main) {
             return None;
         }
         let mut grown = 0;

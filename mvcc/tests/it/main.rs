@@ -5,6 +5,7 @@ mod beside;
 mod checkpoint;
 mod crash;
 mod model;
+mod range_cache;
 mod requests;
 mod rules;
 #[path = "../../../disk/tests/it/seeds.rs"]
