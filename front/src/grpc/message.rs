@@ -142,7 +142,7 @@ fn unpack(packed: &[u8], limit: usize) -> Result<Bytes, Status> {
 
 /// Creates a response with one message.
 pub(crate) fn answer(message: Encoded<()>) -> Response<Answer> {
-    let mut response = Response::new(Answer::Message(Some(message.into_bytes())));
+    let mut response = Response::new(Answer::Message(Some(message)));
     *response.headers_mut() = grpc_headers();
     response
 }
@@ -173,7 +173,7 @@ pub(crate) fn succeeded() -> HeaderMap {
 pub(crate) enum Answer {
     /// A unary response. `Some` contains the message to send; `None` means that only the trailers remain. The
     /// library does not poll the body after the trailers.
-    Message(Option<Bytes>),
+    Message(Option<Encoded<()>>),
     /// A stream of messages.
     Messages(Messages),
     /// The trailers are sent.
@@ -191,11 +191,10 @@ impl HttpBody for Answer {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Prefixed>, Status>>> {
         match &mut *self {
-            Answer::Message(message @ Some(_)) => {
-                let message = message.take().unwrap_or_default();
-                Poll::Ready(Some(Ok(Frame::data(Prefixed::message(Encoded::<()>::from_bytes(message))))))
-            }
-            Answer::Message(None) => {
+            Answer::Message(message) => {
+                if let Some(message) = message.take() {
+                    return Poll::Ready(Some(Ok(Frame::data(Prefixed::message(message)))));
+                }
                 *self = Answer::Ended;
                 Poll::Ready(Some(Ok(Frame::trailers(succeeded()))))
             }

@@ -174,7 +174,9 @@ impl Front {
     /// Counts a response towards the memory limit until it is sent. Returns an error if too many response
     /// bytes are unsent.
     pub(crate) fn unread<M: Message + Default>(&self, answer: Encoded<M>) -> Result<Encoded<M>, RpcError> {
-        self.memory.answer(answer.into_bytes()).map(Encoded::from_bytes)
+        let (first, rest) = answer.into_parts();
+        let rest = rest.into_iter().map(|part| self.memory.answer(part)).collect::<Result<_, _>>()?;
+        Ok(Encoded::from_parts(self.memory.answer(first)?, rest))
     }
 
     /// Proposes the original bytes of a request. Returns the response as type `M`.
