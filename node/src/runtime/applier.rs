@@ -12,7 +12,7 @@ use stanchion_lease::{RenewError, Renewal};
 use stanchion_member::Identity;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_raft::Entry;
-use stanchion_replica::apply::{AuthReply, Effect, Reply};
+use stanchion_replica::apply::{AuthReply, Reply};
 use stanchion_replica::consensus::{ApplyWork, Leadership, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
 use stanchion_replica::version::Version;
@@ -23,7 +23,6 @@ use tokio::sync::oneshot;
 use super::committer::{CommitterInbox, ToCommitter};
 use super::fatal;
 use super::handle::Handle;
-use super::proposals::Outcome;
 use super::raft_loop::ToRaft;
 use super::raft_thread::{EndsWithIt, RaftPipeline};
 use super::request_metrics::ApplyMetrics;
@@ -207,7 +206,7 @@ impl ApplierLoop {
                 access.publish(applier.auth(), tokens.as_ref());
             }
         });
-        let AppliedBatch { effects, report, requests } =
+        let AppliedBatch { mut effects, report, requests } =
             applied.unwrap_or_else(|error| fatal("a committed entry cannot be applied", &error));
         if let Some(observer) = &self.observer {
             observer.applied(report.work.entries(), self.machine.applier().store().revision());
@@ -226,7 +225,8 @@ impl ApplierLoop {
             self.propose(&requests);
         }
         let compacts = effects.iter().any(|effect| effect.kind == Some(RequestKind::Compaction));
-        let outcomes: Vec<_> = effects.into_iter().map(|effect| self.publish_events(effect)).collect();
+        self.watch.publish(effects.iter_mut().filter_map(|effect| effect.events.take()));
+        let outcomes: Vec<_> = effects.into_iter().map(|effect| (effect.id, effect.result)).collect();
         if report.precedes_responses() {
             report_to_raft(report);
             self.shared.waiters.send_results(outcomes);
@@ -256,14 +256,6 @@ impl ApplierLoop {
         *self.shared.view.write() = view;
         self.shared.access.publish(self.machine.applier().auth(), None);
         self.published_settings = self.machine.applier().settings_changed();
-    }
-
-    /// Publishes the events of an effect to watchers. Returns the result for the waiting proposer.
-    fn publish_events(&self, effect: Effect) -> (u64, Outcome) {
-        if let Some((revision, events)) = effect.events {
-            self.watch.publish(revision, events);
-        }
-        (effect.id, effect.result)
     }
 
     /// Whether this member is the leader and has leases.

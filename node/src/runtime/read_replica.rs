@@ -96,9 +96,7 @@ impl ReadReplica {
     /// the owner applies the next entry, because its data may need the new permissions.
     pub fn notify(&self, applier: &Applier, effect: Effect) {
         self.publish_access(applier);
-        if let Some((revision, events)) = effect.events {
-            self.watch.read().publish(revision, events);
-        }
+        self.watch.read().publish(effect.events);
     }
 
     /// Publishes users and permissions if they have changed. The auth revision alone does not show it: access control can

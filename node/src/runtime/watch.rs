@@ -78,8 +78,13 @@ impl WatchHub {
         })
     }
 
-    pub(super) fn publish(&self, revision: i64, events: Arc<[Event]>) {
-        self.with(|state| state.hub.publish(revision, events));
+    /// Publishes revisions with their events. A stream wakes once for as many revisions as it takes together.
+    pub(super) fn publish(&self, revisions: impl IntoIterator<Item = (i64, Arc<[Event]>)>) {
+        let mut revisions = revisions.into_iter().peekable();
+        while revisions.peek().is_some() {
+            let some = revisions.by_ref().take(TAKEN);
+            self.with(|state| some.for_each(|(revision, events)| state.hub.publish(revision, events)));
+        }
     }
 
     pub(super) fn counts(&self) -> Counts {
