@@ -260,7 +260,7 @@ impl Member for Handle {
     }
 
     fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
-        reads::is_short_read(&self.shared.store.now(), request)
+        reads::is_short_range(&self.shared.store.now(), request)
     }
 
     fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {

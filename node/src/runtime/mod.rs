@@ -405,6 +405,7 @@ impl Runtime {
             let (ticks, tick) = (config.election_ticks.saturating_sub(2), config.tick);
             tokio::spawn(shorten_first_election(Arc::downgrade(&handle), start_term, ticks, tick));
         }
+        tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&handle.shared.store)));
         tokio::spawn(quorum::report(Arc::downgrade(&handle), config.peers.election));
         Ok(Runtime { handle, peers, raft, others, stop: watch, stop_checkpoints })
     }

@@ -82,6 +82,7 @@ impl ReadReplica {
         let access = Access::new(applier.auth().clone(), config.token_provider, config.simple_token_ttl);
         let request_metrics = RequestMetrics::new(metrics, config.warning_apply_duration);
         let shared = Arc::new(Shared::new(config.identity, applier, access, request_metrics));
+        tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&shared.store)));
         Ok(Arc::new(ReadReplica {
             watch: RwLock::new(open_hub(shared.store.clone(), config.watch_memory)?),
             shared,
@@ -257,7 +258,7 @@ impl Member for ReadReplica {
     }
 
     fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
-        reads::is_short_read(&self.shared.store.now(), request)
+        reads::is_short_range(&self.shared.store.now(), request)
     }
 
     fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {

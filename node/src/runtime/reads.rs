@@ -1,7 +1,7 @@
 //! Reads of the current store, and the estimate whether one is short enough for a serving thread.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
@@ -12,7 +12,7 @@ use stanchion_replica::apply::{ReadFailure, Reply, fails, range_options, read_tx
 use super::access::Access;
 use super::proposals::{encode, error_of};
 use super::request_metrics::Trace;
-use super::shared::Shared;
+use super::shared::{Shared, StoreCell};
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Answer, Caller, Encoded, Identity};
 
@@ -20,6 +20,13 @@ use stanchion_member::{Answer, Caller, Encoded, Identity};
 const SHORT_READ_PAIRS: u64 = 1_000;
 /// Maximum expected size of a short read in bytes, computed from the average size of a pair.
 const SHORT_READ_BYTES: u64 = 512 << 10;
+/// The same for pairs from the store's cache. Copying them takes less time than sending them.
+const CACHED_READ_BYTES: u64 = 1 << 20;
+
+/// Size of the pairs from which a response shares their memory with the store's cache, in bytes.
+const SHARED_BYTES: usize = 16 << 10;
+/// Minimum time that the store keeps the result of a long range.
+const CACHE_PERIOD: Duration = Duration::from_secs(15);
 
 /// Reads a range after `barrier`, which a linearizable read has.
 pub(super) fn range(
@@ -34,16 +41,15 @@ pub(super) fn range(
         let (identity, began) = begin_read(barrier, &shared.access, &caller, &mut trace, may_read).await?;
         let store = shared.store.now();
         let options = range_options(&request).map_err(error_of)?;
-        let image = store.read();
-        let result = image
+        let result = store
             .range(KeyRange::from_request(&request.key, &request.range_end), &options)
             .map_err(|error| read_failed(error.into()));
-        let rows = result.as_ref().map(|result| result.rows.len()).ok();
+        let rows = result.as_ref().map(|(result, _)| result.rows.len()).ok();
         shared.request_metrics.range(&request, began, rows);
         trace.step("range keys from the store");
-        let result = result?;
+        let (result, revision) = result?;
         shared.access.confirm(identity.as_ref())?;
-        let answer = range_response(result, shared.header(image.revision()));
+        let answer = range_response(result, shared.header(revision));
         trace.step("assemble the response");
         trace.end(|| {
             let key = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
@@ -51,7 +57,7 @@ pub(super) fn range(
                 ("range_begin", key(&request.key)),
                 ("range_end", key(&request.range_end)),
                 ("response_count", rows.unwrap_or(0).to_string()),
-                ("response_revision", image.revision().to_string()),
+                ("response_revision", revision.to_string()),
             ]
         });
         Ok(answer)
@@ -62,7 +68,20 @@ pub(super) fn range(
 fn range_response(result: RangeResult, header: pb::ResponseHeader) -> Encoded<pb::RangeResponse> {
     let head = pb::RangeResponse { header: Some(header), ..Default::default() };
     let tail = pb::RangeResponse { more: result.more, count: result.count as i64, ..Default::default() };
-    Encoded::from_bytes(result.rows.framed_between(&head.encode_to_vec(), &tail.encode_to_vec()))
+    let (head, tail) = (head.encode_to_vec(), tail.encode_to_vec());
+    if result.rows.framed().len() < SHARED_BYTES {
+        return Encoded::from_bytes(result.rows.framed_between(&head, &tail));
+    }
+    Encoded::from_parts(head.into(), vec![result.rows.into_framed(), tail.into()])
+}
+
+/// Frees the cached results of ranges that clients no longer read. Ends when the member stops.
+pub(super) async fn keep_trimming_cache(store: Weak<StoreCell>) {
+    loop {
+        tokio::time::sleep(CACHE_PERIOD).await;
+        let Some(store) = store.upgrade() else { return };
+        store.now().trim_range_cache();
+    }
 }
 
 /// Converts a read error into etcd's error.
@@ -165,8 +184,19 @@ fn check_read_txn(identity: &Identity, request: &pb::TxnRequest) -> Result<(), R
     Ok(())
 }
 
-/// Whether a range read takes no longer than the other work of a serving thread for a call.
-pub(super) fn is_short_read(store: &Store, request: &pb::RangeRequest) -> bool {
+/// Whether [`range`] takes no longer than the other work of a serving thread for the call.
+pub(super) fn is_short_range(store: &Store, request: &pb::RangeRequest) -> bool {
+    let is_cached = || {
+        let range = KeyRange::from_request(&request.key, &request.range_end);
+        let size =
+            range_options(request).ok().and_then(|options| store.estimate_cached_range(range, &options));
+        size.is_some_and(|size| size.pairs <= SHORT_READ_PAIRS && size.bytes <= CACHED_READ_BYTES)
+    };
+    is_short_read(store, request) || is_cached()
+}
+
+/// Whether a read without the store's cache is that short.
+fn is_short_read(store: &Store, request: &pb::RangeRequest) -> bool {
     if request.range_end.is_empty() {
         return true;
     }
@@ -212,6 +242,16 @@ mod tests {
         assert!(is_short_read(&store, &pb::RangeRequest { limit: 10, ..all() }));
         assert!(is_short_read(&store, &pb::RangeRequest { count_only: true, ..all() }));
         assert!(is_short_read(&store, &one));
+
+        // A page of a list is short while its rows are cached.
+        fill(SHORT_READ_PAIRS, &"v".repeat(1024));
+        let page = pb::RangeRequest { limit: 500, revision: store.revision(), ..all() };
+        fill(1, "v");
+        assert!(!is_short_range(&store, &page));
+        store.range(KeyRange::ALL, &range_options(&all()).unwrap()).unwrap();
+        assert!(is_short_range(&store, &page));
+        assert!(!is_short_range(&store, &all()));
+
         fill(SHORT_READ_PAIRS, &"v".repeat(4096));
         assert!(!is_short_read(&store, &pb::RangeRequest { limit: 500, ..all() }), "2 MB");
         assert!(is_short_read(&store, &pb::RangeRequest { limit: 500, keys_only: true, ..all() }));
@@ -227,7 +267,7 @@ mod tests {
         };
         assert!(seems_to_fail(&store, &txn(9, Vec::new())));
         assert!(seems_to_fail(&store, &txn(9, vec![range(one.clone())])));
-        assert!(!seems_to_fail(&store, &txn(3, vec![range(one.clone())])), "the compare holds");
+        assert!(!seems_to_fail(&store, &txn(4, vec![range(one.clone())])), "the compare holds");
         assert!(!seems_to_fail(&store, &txn(9, vec![range(one), range(all())])), "a long read");
         let put = pb::PutRequest { key: "k".into(), ..Default::default() };
         assert!(!seems_to_fail(&store, &txn(9, vec![op(Request::RequestPut(put))])), "a write");
