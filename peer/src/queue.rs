@@ -38,7 +38,8 @@ pub(crate) enum Pushed {
     Closed(Message),
 }
 
-fn payload(message: &Message) -> usize {
+/// Approximate size of an encoded message in bytes.
+pub(crate) fn payload(message: &Message) -> usize {
     let entries: usize = message.entries.iter().map(|entry| entry.data.len() + 32).sum();
     64 + entries + message.context.len() + message.snapshot.as_ref().map_or(0, |s| s.data.len())
 }

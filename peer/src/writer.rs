@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::codec::{StreamEncoder, StreamKind};
 use crate::evidence::Opener;
-use crate::queue::{Pushed, Queue};
+use crate::queue::{Pushed, Queue, payload};
 use crate::shared::Shared;
 use crate::status::{OpenStream, Status};
 
@@ -113,6 +113,7 @@ impl StreamBody {
             match self.queue.poll_next(cx) {
                 Poll::Ready(Some((added, message))) => {
                     let before = out.len();
+                    out.reserve(payload(&message));
                     self.encoder.encode(&message, &mut out);
                     if message.msg_type == MessageType::App {
                         let (observer, bytes) = (&self.writer.shared.observer, out.len() - before);
