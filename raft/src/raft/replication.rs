@@ -234,9 +234,14 @@ impl<S: Storage> Raft<S> {
         let last = self.log.last_index();
         let Some(pr) = self.tracker.progress.get_mut(m.from) else { return Ok(()) };
         pr.recent_active = true;
-        pr.resume();
-        if pr.match_index < last || pr.state == ProgressState::Probe {
-            self.send_append(m.from, true)?;
+        // The append reveals lost messages. Reads cause many heartbeats, and one append per interval is sufficient.
+        let is_repeated = pr.is_checked && !m.context.is_empty() && pr.state == ProgressState::Replicate;
+        if !is_repeated {
+            pr.resume();
+            if pr.match_index < last || pr.state == ProgressState::Probe {
+                pr.is_checked = true;
+                self.send_append(m.from, true)?;
+            }
         }
         self.take_read_ack(m);
         Ok(())

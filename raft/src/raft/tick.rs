@@ -49,6 +49,7 @@ impl<S: Storage> Raft<S> {
         }
         if self.role == Role::Leader && self.heartbeat_elapsed >= self.settings.heartbeat_ticks {
             self.heartbeat_elapsed = 0;
+            self.tracker.progress.iter_mut().for_each(|(_, pr)| pr.is_checked = false);
             self.broadcast_heartbeat();
         }
     }

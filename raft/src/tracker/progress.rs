@@ -45,6 +45,8 @@ pub struct Progress {
     pub recent_active: bool,
     /// Whether appends wait for the next heartbeat response or acknowledgement.
     pub paused: bool,
+    /// Whether a heartbeat response has caused an append since the last heartbeat interval.
+    pub(crate) is_checked: bool,
     /// Messages in flight. Used only in [`ProgressState::Replicate`].
     pub inflights: Inflights,
     /// Remaining replication budget until the next tick, in the units of

@@ -58,3 +58,33 @@ fn a_thousand_reads_share_one_round_of_heartbeats() {
     c.settle();
     assert_eq!(c.members[&1].reads.len(), 1000);
 }
+
+#[test]
+fn reads_cause_one_append_in_a_heartbeat_interval() {
+    let mut c = Cluster::new(&[1, 2]);
+    c.elect(1);
+    // Returns the number of appends that follow the heartbeat of a read. They are lost.
+    let read = |c: &mut Cluster| {
+        c.node(1).read_index("x").unwrap();
+        for _ in 0..2 {
+            c.work();
+            c.deliver();
+        }
+        c.work();
+        let appends = c.on_wire(MessageType::App);
+        c.wire.clear();
+        appends
+    };
+    c.node(1).propose("a").unwrap();
+    c.work();
+    c.wire.clear();
+    assert_eq!([read(&mut c), read(&mut c), read(&mut c)], [1, 0, 0]);
+    c.tick(1, 1);
+    c.work();
+    c.wire.clear();
+    assert_eq!([read(&mut c), read(&mut c)], [1, 0]);
+    assert_eq!(c.members[&1].reads.len(), 5);
+    c.tick(1, 1);
+    c.settle();
+    assert_eq!(c.applied(2), ["a"]);
+}
