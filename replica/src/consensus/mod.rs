@@ -29,7 +29,7 @@ use crate::boot::RaftStart;
 use requests::{Proposals, Reads};
 use truncation::CatchingUp;
 pub use truncation::TruncationPolicy;
-use work::Stall;
+use work::{Acknowledged, Stall};
 pub use work::{AppendWork, ApplyWork, Leadership, Outputs, Report, Truncation};
 
 /// Timing and limits of [`Consensus`].
@@ -87,6 +87,7 @@ pub struct Consensus<R> {
     stall: Stall,
     /// Log writes that no acknowledgement depends on, such as a new commit index.
     deferred: Vec<AppendWork>,
+    acknowledged: Acknowledged,
     /// A tick has passed since the last handover of log writes.
     writes_are_due: bool,
     /// Last index that is applied or part of an installed snapshot.
@@ -142,6 +143,7 @@ impl<R> Consensus<R> {
             reads: Reads::new(member_id, config.start_id, config.read_retry_ticks),
             stall: Stall::default(),
             deferred: Vec::new(),
+            acknowledged: Acknowledged::default(),
             writes_are_due: false,
             applied: start.applied,
             last_applied: None,

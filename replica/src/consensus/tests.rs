@@ -10,7 +10,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The only voter of a cluster, before its election. Reads are numbered.
 fn only_voter() -> Consensus<u32> {
-    let start = RaftStart { voters: vec![1], hard_state: HardState::default(), ..RaftStart::default() };
+    first_of(vec![1])
+}
+
+/// Member 1 of a new cluster.
+fn first_of(voters: Vec<u64>) -> Consensus<u32> {
+    let start = RaftStart { voters, hard_state: HardState::default(), ..RaftStart::default() };
     let config = ConsensusConfig {
         election_ticks: 10,
         pre_vote: true,
@@ -94,6 +99,46 @@ fn a_new_commit_index_is_written_with_the_next_entry_or_after_a_tick() {
     let commits =
         outputs(&mut raft).writes.iter().filter_map(|write| write.hard_state()).map(|s| s.commit).max();
     assert_eq!(commits, Some(raft.committed()));
+}
+
+#[test]
+fn a_follower_repeats_an_acknowledgement_with_the_next_entry_or_after_a_tick() {
+    let mut raft = first_of(vec![1, 2, 3]);
+    // Finishes the due log writes. Returns the acknowledged indexes.
+    let acknowledged = |raft: &mut Consensus<u32>| -> Vec<u64> {
+        let writes = outputs(raft).writes;
+        let responses = writes.iter().flat_map(|write| &write.message.responses);
+        let indexes = responses.filter(|m| m.msg_type == MessageType::AppResp).map(|m| m.index).collect();
+        raft.handle_written(writes).unwrap();
+        indexes
+    };
+    // Receives the entries after `index` up to `last`, and `index` as the commit index.
+    let receive = |raft: &mut Consensus<u32>, (from, term), index, last| {
+        let entries = (index + 1..=last).map(|index| Entry { term: 1, index, ..Entry::default() }).collect();
+        let (msg_type, log_term) = (MessageType::App, u64::from(index > 0));
+        let append = Message {
+            msg_type,
+            from,
+            to: 1,
+            term,
+            index,
+            log_term,
+            commit: index,
+            entries,
+            ..Message::default()
+        };
+        assert!(raft.handle_message(append).unwrap().is_none());
+        acknowledged(raft)
+    };
+    let (leader, successor) = ((2, 1), (3, 2));
+    assert_eq!(receive(&mut raft, leader, 0, 1), [1]);
+    assert!(receive(&mut raft, leader, 1, 1).is_empty());
+    assert_eq!(raft.committed(), 1);
+    assert_eq!(receive(&mut raft, leader, 1, 2), [1, 2]);
+    assert!(receive(&mut raft, leader, 2, 2).is_empty());
+    raft.handle_tick(Duration::ZERO).unwrap();
+    assert_eq!(acknowledged(&mut raft), [2], "the first one may be lost");
+    assert_eq!(receive(&mut raft, successor, 2, 2), [2]);
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! and accepts no leadership. Safety does not depend on this, because only durable writes are acknowledged.
 //! etcd has no such check.
 
-use stanchion_raft::{ConfChange, Entry, HardState, Message, Role, Snapshot};
+use stanchion_raft::{ConfChange, Entry, HardState, Message, MessageType, Role, Snapshot};
 
 use super::{Consensus, ConsensusError};
 
@@ -162,6 +162,44 @@ impl<R> Default for Outputs<R> {
     }
 }
 
+/// The furthest acknowledgement of entries that earlier log writes contain.
+#[derive(Debug, Default)]
+pub(super) struct Acknowledged {
+    leader: u64,
+    term: u64,
+    index: u64,
+}
+
+impl Acknowledged {
+    fn record(&mut self, write: &AppendWork) {
+        for response in write.message.responses.iter().filter(|response| is_acknowledgement(response)) {
+            if !self.includes(response) {
+                *self = Acknowledged { leader: response.to, term: response.term, index: response.index };
+            }
+        }
+    }
+
+    fn includes(&self, acknowledgement: &Message) -> bool {
+        (acknowledgement.to, acknowledgement.term) == (self.leader, self.term)
+            && acknowledgement.index <= self.index
+    }
+
+    /// Whether a write has neither entries nor a snapshot, and its responses only repeat those of earlier writes.
+    fn covers(&self, write: &AppendWork) -> bool {
+        let is_repeated = |response: &Message| {
+            response.msg_type == MessageType::StorageAppendResp
+                || is_acknowledgement(response) && self.includes(response)
+        };
+        write.entries().is_empty()
+            && write.snapshot().is_none()
+            && write.message.responses.iter().all(is_repeated)
+    }
+}
+
+fn is_acknowledgement(message: &Message) -> bool {
+    message.msg_type == MessageType::AppResp && !message.reject
+}
+
 /// Counter of ticks without a finished write.
 ///
 /// Invariant: `ticks` is 0 while nothing is outstanding.
@@ -220,9 +258,11 @@ impl<R> Consensus<R> {
     /// one, or none.
     ///
     /// Each put is followed by a new commit index. Writing it at once would delay the next response, and it
-    /// needs no sync of its own. It is written with the next entry or after the next tick.
+    /// needs no sync of its own. It is written with the next entry or after the next tick. A follower's response
+    /// to it only repeats an acknowledgement, and waits as well.
     pub(super) fn defer_writes(&mut self, new: Vec<AppendWork>) -> Vec<AppendWork> {
-        let is_awaited = new.iter().any(AppendWork::is_awaited);
+        let is_awaited = new.iter().any(|write| write.is_awaited() && !self.acknowledged.covers(write));
+        new.iter().for_each(|write| self.acknowledged.record(write));
         self.deferred.extend(new);
         let are_due = std::mem::take(&mut self.writes_are_due) || is_awaited;
         if !are_due {
