@@ -6,7 +6,7 @@
 //! `std::fs`. [`RealDisk`] translates each call to one system call. [`SimDisk`] simulates a disk that can lose power.
 //!
 //! The crate also defines [`SnapshotId`], which the crates for logs and snapshots share. It does not interpret the
-//! contents of files. [`set_time_slices`] is here because it needs `unsafe`, which few crates of the workspace allow.
+//! contents of files. The functions for scheduling, such as [`set_time_slices`], are here because they need `unsafe`.
 //!
 //! # Durability
 //!
@@ -37,7 +37,7 @@ pub use map::Map;
 pub use real::RealDisk;
 pub use sim::{Faults, Latency, PowerCut, SimDisk};
 pub use snapshot_id::SnapshotId;
-pub use system::{set_time_slices, shorten_time_slices};
+pub use system::{has_wakeup_preemption, set_time_slices, set_wakeup_preemption, shorten_time_slices};
 
 /// Options for [`Disk::open`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -92,10 +92,31 @@ pub fn shorten_time_slices() -> io::Result<()> {
 /// # Errors
 /// The kernel refuses the request, or `/proc` is missing.
 pub fn set_time_slices(length: Duration) -> io::Result<()> {
+    for_all_threads(|thread| request_time_slices(thread, length))
+}
+
+/// Whether the calling thread has the usual policy, on a kernel with adjustable time slices (Linux 6.12).
+pub fn has_wakeup_preemption() -> bool {
+    scheduling(CALLING_THREAD).is_ok_and(|now| now.sched_policy == USUAL && now.sched_runtime != 0)
+}
+
+/// Decides for all threads of the process whether they interrupt other threads when they wake.
+///
+/// Without preemption, they have the policy `SCHED_BATCH`: they wait until a processor is free or a time slice ends.
+/// Threads with a real-time or idle policy keep it.
+///
+/// # Errors
+/// The kernel refuses the request, or `/proc` is missing.
+pub fn set_wakeup_preemption(is_enabled: bool) -> io::Result<()> {
+    let policy = if is_enabled { USUAL } else { BATCH };
+    for_all_threads(|thread| change_scheduling(thread, |attributes| attributes.sched_policy = policy))
+}
+
+fn for_all_threads(request: impl Fn(libc::pid_t) -> io::Result<()>) -> io::Result<()> {
     for thread in fs::read_dir("/proc/self/task")? {
         let name = thread?.file_name();
         let thread = name.to_str().and_then(|name| name.parse().ok()).ok_or(io::ErrorKind::InvalidData)?;
-        match request_time_slices(thread, length) {
+        match request(thread) {
             // The thread has ended.
             Err(error) if error.raw_os_error() == Some(libc::ESRCH) => {}
             result => result?,
@@ -107,11 +128,19 @@ pub fn set_time_slices(length: Duration) -> io::Result<()> {
 /// The number that stands for the calling thread in requests.
 const CALLING_THREAD: libc::pid_t = 0;
 
+// The scheduling policies that have time slices.
+const USUAL: u32 = libc::SCHED_OTHER.cast_unsigned();
+const BATCH: u32 = libc::SCHED_BATCH.cast_unsigned();
+
 fn request_time_slices(thread: libc::pid_t, length: Duration) -> io::Result<()> {
+    change_scheduling(thread, |attributes| attributes.sched_runtime = length.as_nanos() as u64)
+}
+
+/// Changes the scheduling attributes of a thread if its policy has time slices.
+fn change_scheduling(thread: libc::pid_t, change: impl FnOnce(&mut libc::sched_attr)) -> io::Result<()> {
     let mut attributes = scheduling(thread)?;
-    // Other policies have no slices, or use the field for another purpose.
-    if attributes.sched_policy == libc::SCHED_OTHER.cast_unsigned() {
-        attributes.sched_runtime = length.as_nanos() as u64;
+    if matches!(attributes.sched_policy, USUAL | BATCH) {
+        change(&mut attributes);
         // SAFETY: the kernel only reads the structure that the pointer refers to.
         let result = unsafe { libc::syscall(libc::SYS_sched_setattr, thread, &raw const attributes, 0) };
         done(result as c_int)?;
@@ -155,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn time_slices_are_inherited_and_changed_for_all_threads() {
+    fn scheduling_is_inherited_and_changed_for_all_threads() {
         let expected = |length: Duration| if slice() == 0 { 0 } else { length.as_nanos() as u64 };
         thread::spawn(move || {
             shorten_time_slices().unwrap();
@@ -166,6 +195,14 @@ mod tests {
             set_time_slices(long).unwrap();
             sender.send(()).unwrap();
             assert_eq!((slice(), other.join().unwrap().unwrap()), (expected(long), expected(long)));
+
+            assert_eq!(has_wakeup_preemption(), slice() != 0);
+            set_wakeup_preemption(false).unwrap();
+            assert!(!thread::spawn(has_wakeup_preemption).join().unwrap());
+            assert_eq!(slice(), expected(long));
+            set_time_slices(SHORT_SLICE).unwrap();
+            set_wakeup_preemption(true).unwrap();
+            assert_eq!((slice(), has_wakeup_preemption()), (expected(SHORT_SLICE), slice() != 0));
         })
         .join()
         .unwrap();
