@@ -40,7 +40,7 @@ pub struct Options {
     pub segment_size: u64,
     /// Method of preallocating the next segment.
     pub prepare: Prepare,
-    /// Fill segments with zeros before use, instead of only reserving the space.
+    /// Fill segments with zeros ahead of the records, instead of only reserving the space.
     ///
     /// A file system marks reserved space as unwritten. The first `fdatasync` after a write to such space must also
     /// change this mark in the journal. Filling with zeros avoids this and makes commits up to 1.7 times as fast on
