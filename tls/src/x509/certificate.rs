@@ -71,8 +71,7 @@ impl Certificate {
             not_before,
             not_after,
             key,
-            // Go ignores extensions of older versions, too.
-            extensions: if version == 3 { extensions(fields)? } else { Extensions::default() },
+            extensions: extensions(fields, version)?,
             body: body.to_vec(),
         })
     }
@@ -114,13 +113,15 @@ fn version(fields: &mut Values<'_>) -> Result<u8, Malformed> {
     if number < 3 { Ok(number as u8 + 1) } else { Err(fields.error()) }
 }
 
-/// Reads the last fields of a certificate of version 3: two obsolete ones, and the extensions.
-fn extensions(mut fields: Values<'_>) -> Result<Extensions, Malformed> {
+/// Reads the last fields: two obsolete ones from version 2 on, and the extensions of version 3. Go ignores others, too.
+fn extensions(mut fields: Values<'_>, version: u8) -> Result<Extensions, Malformed> {
     fields.part("extensions");
-    for obsolete in [1, 2] {
-        fields.take_if(field(obsolete, false))?;
+    if version >= 2 {
+        for obsolete in [1, 2] {
+            fields.take_if(field(obsolete, false))?;
+        }
     }
-    match fields.take_if(field(3, true))? {
+    match if version == 3 { fields.take_if(field(3, true))? } else { None } {
         Some(content) => Extensions::decode(Values::new(content, "extensions")?.inside(Tag::Sequence)?),
         None => Ok(Extensions::default()),
     }
@@ -142,4 +143,15 @@ fn common_name(name: &[u8], part: &'static str) -> Result<Option<String>, Malfor
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_unique_identifier_is_refused_from_version_2_on() {
+        let is_read = |version| extensions(Values::new(&[0x81, 9], "x").unwrap(), version).is_ok();
+        assert_eq!([1, 2, 3].map(is_read), [true, false, false]);
+    }
 }
