@@ -67,7 +67,7 @@ impl Cached {
         user_key(self.rows.row(row)).unwrap_or_default()
     }
 
-    /// Position of the first row for whose key `is_before` is false.
+    /// Position of the first row with a key for which `is_before` is false.
     fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         self.rows.partition_point(|row| is_before(user_key(row).unwrap_or_default()))
     }
