@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stanchion_peer::{Asker, Dialler, Identity, Timing, Transport};
-use stanchion_raft::{Message, MessageType};
+use stanchion_raft::Message;
+use stanchion_replica::consensus::is_acknowledgement;
 use stanchion_replica::membership::Cluster;
 use stanchion_snap::Snapshotter;
 use stanchion_sync::Mutex;
@@ -196,10 +197,6 @@ fn timing(config: &PeersConfig) -> Timing {
     Timing { read: config.read_timeout, write: config.write_timeout, ..Timing::for_election(config.election) }
 }
 
-fn is_acknowledgement(message: &Message) -> bool {
-    message.msg_type == MessageType::AppResp && !message.reject
-}
-
 /// Positions of the append responses worth sending. For each target and term, the response with the highest
 /// index implies the others.
 fn furthest_acknowledgements(messages: &[Message]) -> BTreeSet<usize> {
@@ -213,6 +210,8 @@ fn furthest_acknowledgements(messages: &[Message]) -> BTreeSet<usize> {
 
 #[cfg(test)]
 mod tests {
+    use stanchion_raft::MessageType;
+
     use super::*;
 
     #[test]

@@ -30,7 +30,7 @@ use requests::{Proposals, Reads};
 use truncation::CatchingUp;
 pub use truncation::TruncationPolicy;
 use work::{Acknowledged, Stall};
-pub use work::{AppendWork, ApplyWork, Leadership, Outputs, Report, Truncation};
+pub use work::{AppendWork, ApplyWork, Leadership, Outputs, Report, Truncation, is_acknowledgement};
 
 /// Timing and limits of [`Consensus`].
 #[derive(Clone, Debug)]

@@ -196,7 +196,9 @@ impl Acknowledged {
     }
 }
 
-fn is_acknowledgement(message: &Message) -> bool {
+/// Whether a message tells the leader that a follower has stored entries.
+#[must_use]
+pub fn is_acknowledgement(message: &Message) -> bool {
     message.msg_type == MessageType::AppResp && !message.reject
 }
 
