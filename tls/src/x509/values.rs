@@ -145,7 +145,7 @@ pub(super) const fn field(number: u32, constructed: bool) -> Tag {
     Tag::ContextSpecific { constructed, number: TagNumber(number) }
 }
 
-/// The encoded numbers of an object identifier. Each ends with a byte whose highest bit is zero.
+/// The encoded numbers of an object identifier. Each ends with a byte below 128.
 fn arcs(content: &[u8]) -> impl Iterator<Item = &[u8]> {
     content.split_inclusive(|octet| *octet < 0x80)
 }
