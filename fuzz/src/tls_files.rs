@@ -14,8 +14,8 @@ fn folder() -> &'static TempDir {
     static FOLDER: OnceLock<TempDir> = OnceLock::new();
     FOLDER.get_or_init(|| {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let certificate = include_bytes!("../../tls/tests/certificates/p256-pkcs8.pem");
-        let key = include_bytes!("../../tls/tests/certificates/p256-pkcs8-key.pem");
+        let certificate = include_bytes!("../../libs/tls/tests/certificates/p256-pkcs8.pem");
+        let key = include_bytes!("../../libs/tls/tests/certificates/p256-pkcs8-key.pem");
         fs::write(folder.path().join("cert"), certificate).expect("a temporary file");
         fs::write(folder.path().join("key"), key).expect("a temporary file");
         folder

@@ -7,7 +7,7 @@ mod cursors;
 mod errors;
 mod model;
 mod ops;
-#[path = "../../../disk/tests/it/seeds.rs"]
+#[path = "../../../libs/disk/tests/it/seeds.rs"]
 mod seeds;
 mod shrink;
 mod threads;

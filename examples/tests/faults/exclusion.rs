@@ -61,7 +61,7 @@ async fn a_file_rejects_former_holders_of_its_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs conformance/setup"]
+#[ignore = "needs tests/conformance/setup"]
 async fn lock_in_three_languages() {
     lock(EACH).await;
 }
@@ -121,7 +121,7 @@ async fn a_former_leader_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs conformance/setup"]
+#[ignore = "needs tests/conformance/setup"]
 async fn election_in_three_languages() {
     election(EACH).await;
 }

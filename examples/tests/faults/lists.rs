@@ -74,13 +74,13 @@ async fn discovery_removes_dead_instances_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs conformance/setup"]
+#[ignore = "needs tests/conformance/setup"]
 async fn discovery_in_go() {
     discovery(Language::Go).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs conformance/setup"]
+#[ignore = "needs tests/conformance/setup"]
 async fn discovery_in_python() {
     discovery(Language::Python).await;
 }

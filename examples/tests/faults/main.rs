@@ -1,7 +1,7 @@
 //! Runs the programs for common tasks against a cluster with faults: members are killed, connections are cut, and
 //! programs are paused for longer than their lease.
 //!
-//! The tests of the programs in Go and Python need `conformance/setup`:
+//! The tests of the programs in Go and Python need `tests/conformance/setup`:
 //!
 //!     cargo test --workspace --test faults -- --ignored _in_
 //!

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::SOON;
 use crate::cluster::{Cluster, built};
 
-/// The language of a program. `conformance/setup` provides the programs in Go and the packages for Python.
+/// The language of a program. `tests/conformance/setup` provides the programs in Go and the packages for Python.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Language {
     Rust,
@@ -31,9 +31,9 @@ impl Program {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
         let mut command = match language {
             Language::Rust => Command::new(built(program)),
-            Language::Go => Command::new(format!("{root}/conformance/.work/bin/examples/{program}")),
+            Language::Go => Command::new(format!("{root}/tests/conformance/.work/bin/examples/{program}")),
             Language::Python => {
-                let mut command = Command::new(format!("{root}/conformance/.work/python/bin/python"));
+                let mut command = Command::new(format!("{root}/tests/conformance/.work/python/bin/python"));
                 command.arg("-u").arg(format!("{root}/examples/{program}/main.py"));
                 command
             }

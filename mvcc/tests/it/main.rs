@@ -8,7 +8,7 @@ mod model;
 mod range_cache;
 mod requests;
 mod rules;
-#[path = "../../../disk/tests/it/seeds.rs"]
+#[path = "../../../libs/disk/tests/it/seeds.rs"]
 mod seeds;
 mod shrink;
 mod store_model;

@@ -10,7 +10,7 @@ mod reads;
 mod replication;
 mod scenario;
 mod schedules;
-#[path = "../../../disk/tests/it/seeds.rs"]
+#[path = "../../../libs/disk/tests/it/seeds.rs"]
 mod seeds;
 mod wire;
 

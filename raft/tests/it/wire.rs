@@ -163,8 +163,8 @@ proptest! {
     }
 }
 
-/// Decodes and re-encodes messages between real members (`conformance/vectors/capture`) and messages printed by Go's
-/// raft library (`conformance/vectors/raft`). The bytes must be identical.
+/// Decodes and re-encodes messages between real members (`tests/conformance/vectors/capture`) and messages printed by Go's
+/// raft library (`tests/conformance/vectors/raft`). The bytes must be identical.
 #[test]
 fn messages_of_real_members_are_read_and_written_again_to_the_byte() {
     use WireForm::{Etcd35, Etcd36, Etcd37};

@@ -7,6 +7,6 @@ mod damage;
 mod edits;
 mod random;
 mod roundtrip;
-#[path = "../../../disk/tests/it/seeds.rs"]
+#[path = "../../../libs/disk/tests/it/seeds.rs"]
 mod seeds;
 mod stale;

@@ -5,25 +5,25 @@
 //! | weakness | file | test |
 //! |---|---|---|
 //! | calls without credentials (CVE-2026-33413) | `server/tests/it/auth/matrix.rs` | `each_method_requires_its_permission` |
-//! | nested transactions (CVE-2026-33343) | `replica/src/apply/tests/auth.rs` | `nested_transactions_are_checked_in_both_branches` |
-//! | previous pairs and leases of puts in transactions (CVE-2026-44283) | `replica/src/apply/tests/auth.rs` | `previous_pairs_need_read_access` |
+//! | nested transactions (CVE-2026-33343) | `core/replica/src/apply/tests/auth.rs` | `nested_transactions_are_checked_in_both_branches` |
+//! | previous pairs and leases of puts in transactions (CVE-2026-44283) | `core/replica/src/apply/tests/auth.rs` | `previous_pairs_need_read_access` |
 //! | keys of a lease (CVE-2023-32082) | `server/tests/it/auth/matrix.rs` | `each_method_requires_its_permission` |
 //! | watches up to the end of the key space (GHSA-xg4h-6gfc-h4m8) | `server/tests/it/auth/tokens.rs` | `an_open_watch_stream_gets_no_watcher_after_a_revocation` |
-//! | empty or inverted ranges in permissions | `auth/tests/it/rules.rs` | `invalid_ranges_cannot_be_granted_and_grant_nothing` |
-//! | revocation of leases with foreign keys | `replica/src/apply/tests/auth.rs` | `a_lease_requires_write_permission_for_its_keys` |
+//! | empty or inverted ranges in permissions | `core/auth/tests/it/rules.rs` | `invalid_ranges_cannot_be_granted_and_grant_nothing` |
+//! | revocation of leases with foreign keys | `core/replica/src/apply/tests/auth.rs` | `a_lease_requires_write_permission_for_its_keys` |
 //! | maintenance calls | `server/tests/it/auth/matrix.rs` | `each_method_requires_its_permission` |
-//! | permissions during an alarm | `replica/src/apply/tests/auth.rs` | `alarms_do_not_lift_permissions` |
+//! | permissions during an alarm | `core/replica/src/apply/tests/auth.rs` | `alarms_do_not_lift_permissions` |
 //! | client certificates in the gateway (CVE-2018-16886) | `server/tests/it/auth/gateway.rs` | `no_certificate_counts_in_the_gateway` |
-//! | old permissions after a snapshot | `replica/tests/it/snapshots.rs` | `a_received_database_brings_users_and_permissions` |
-//! | different permissions on members after a crash | `replica/src/apply/tests/auth.rs` | `users_and_permissions_are_there_after_a_restart` |
-//! | promotion of a learner by an update | `replica/src/membership/tests.rs` | `an_update_keeps_the_learner_flag_and_the_name` |
+//! | old permissions after a snapshot | `core/replica/tests/it/snapshots.rs` | `a_received_database_brings_users_and_permissions` |
+//! | different permissions on members after a crash | `core/replica/src/apply/tests/auth.rs` | `users_and_permissions_are_there_after_a_restart` |
+//! | promotion of a learner by an update | `core/replica/src/membership/tests.rs` | `an_update_keeps_the_learner_flag_and_the_name` |
 //! | new watchers after a revocation | `server/tests/it/auth/tokens.rs` | `an_open_watch_stream_gets_no_watcher_after_a_revocation` |
-//! | paths other than that of the called method (CVE-2026-33186) | `front/tests/it/admission.rs` | `a_path_without_its_slash_reaches_no_method` |
+//! | paths other than that of the called method (CVE-2026-33186) | `core/front/tests/it/admission.rs` | `a_path_without_its_slash_reaches_no_method` |
 //! | passwords in log lines (CVE-2021-28235) | `server/tests/it/auth/secrets.rs` | `secrets_appear_nowhere` |
 //! | passwords in the write-ahead log | `server/tests/it/auth/secrets.rs` | `secrets_appear_nowhere` |
 //! | tokens in log lines | `server/tests/it/auth/secrets.rs` | `signed_tokens_are_not_logged` |
 //! | values in log lines | `server/tests/it/auth/secrets.rs` | `secrets_appear_nowhere` |
-//! | predictable tokens | `node/src/runtime/access.rs` | `simple_tokens_cannot_be_guessed` |
+//! | predictable tokens | `core/node/src/runtime/access.rs` | `simple_tokens_cannot_be_guessed` |
 //! | files that other users can read (CVE-2020-15113) | `server/tests/it/auth/secrets.rs` | `other_users_cannot_read_the_data` |
 
 mod audit;

@@ -122,7 +122,7 @@ async fn an_open_watch_stream_gets_no_watcher_after_a_revocation() {
 #[tokio::test]
 async fn a_member_without_a_private_key_does_its_own_work() {
     let dir = tempfile::tempdir().unwrap();
-    let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/../tokens/src/testdata/rsa");
+    let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tokens/src/testdata/rsa");
     let signing = format!("--auth-token=jwt,sign-method=RS256,priv-key={keys}.pem,ttl=24h");
     let guarded = Guarded::start(dir.path(), &[&signing]).await;
     let root = guarded.root.clone();

@@ -1,0 +1,605 @@
+// Fields of the objects that Kubernetes stores. `features/console/generate-kubernetes` writes this file from the Go modules of k8s.io,
+// Copyright The Kubernetes Authors, Apache License 2.0. `protobuf.js` explains the form.
+export default {
+"admissionregistration/v1": `
+Rule 1apiGroups* 2apiVersions* 3resources* 4scope
+ValidatingAdmissionPolicy 1metadata~@meta/v1.ObjectMeta 2spec~@ValidatingAdmissionPolicySpec 3status~@ValidatingAdmissionPolicyStatus
+ValidatingAdmissionPolicyStatus 1observedGeneration~ 2typeChecking@TypeChecking 3conditions*@meta/v1.Condition
+TypeChecking 1expressionWarnings*@ExpressionWarning
+ExpressionWarning 2fieldRef 3warning
+ValidatingAdmissionPolicySpec 1paramKind@ParamKind 2matchConstraints@MatchResources 3validations*@Validation 4failurePolicy 5auditAnnotations*@AuditAnnotation 6matchConditions*@MatchCondition 7variables*@Variable
+ParamKind 1apiVersion 2kind
+Validation 1expression 2message 3reason 4messageExpression
+Variable 1name 2expression
+AuditAnnotation 1key 2valueExpression
+ValidatingAdmissionPolicyBinding 1metadata~@meta/v1.ObjectMeta 2spec~@ValidatingAdmissionPolicyBindingSpec
+ValidatingAdmissionPolicyBindingSpec 1policyName 2paramRef@ParamRef 3matchResources@MatchResources 4validationActions*
+ParamRef 1name 2namespace 3selector@meta/v1.LabelSelector 4parameterNotFoundAction
+MatchResources 1namespaceSelector@meta/v1.LabelSelector 2objectSelector@meta/v1.LabelSelector 3resourceRules*@NamedRuleWithOperations 4excludeResourceRules*@NamedRuleWithOperations 7matchPolicy
+NamedRuleWithOperations 1resourceNames* 2~@RuleWithOperations
+ValidatingWebhookConfiguration 1metadata~@meta/v1.ObjectMeta 2webhooks*@ValidatingWebhook
+MutatingWebhookConfiguration 1metadata~@meta/v1.ObjectMeta 2webhooks*@MutatingWebhook
+ValidatingWebhook 1name 2clientConfig~@WebhookClientConfig 3rules*@RuleWithOperations 4failurePolicy 9matchPolicy 5namespaceSelector@meta/v1.LabelSelector 10objectSelector@meta/v1.LabelSelector 6sideEffects 7timeoutSeconds 8admissionReviewVersions* 11matchConditions*@MatchCondition
+MutatingWebhook 1name 2clientConfig~@WebhookClientConfig 3rules*@RuleWithOperations 4failurePolicy 9matchPolicy 5namespaceSelector@meta/v1.LabelSelector 11objectSelector@meta/v1.LabelSelector 6sideEffects 7timeoutSeconds 8admissionReviewVersions* 10reinvocationPolicy 12matchConditions*@MatchCondition
+MutatingAdmissionPolicy 1metadata~@meta/v1.ObjectMeta 2spec~@MutatingAdmissionPolicySpec
+MutatingAdmissionPolicySpec 1paramKind@ParamKind 2matchConstraints@MatchResources 3variables*@Variable 4mutations*@Mutation 5failurePolicy 6matchConditions*@MatchCondition 7reinvocationPolicy
+Mutation 2patchType 3applyConfiguration@ApplyConfiguration 4jsonPatch@JSONPatch
+ApplyConfiguration 1expression
+JSONPatch 1expression
+MutatingAdmissionPolicyBinding 1metadata~@meta/v1.ObjectMeta 2spec~@MutatingAdmissionPolicyBindingSpec
+MutatingAdmissionPolicyBindingSpec 1policyName 2paramRef@ParamRef 3matchResources@MatchResources
+RuleWithOperations 1operations* 2~@Rule
+WebhookClientConfig 3url 1service@ServiceReference 2caBundle!
+ServiceReference 1namespace 2name 3path 4port
+MatchCondition 1name 2expression
+`,
+"apps/v1": `
+StatefulSet 1metadata~@meta/v1.ObjectMeta 2spec~@StatefulSetSpec 3status~@StatefulSetStatus
+StatefulSetUpdateStrategy 1type 2rollingUpdate@RollingUpdateStatefulSetStrategy
+RollingUpdateStatefulSetStrategy 1partition 2maxUnavailable@IntOrString
+StatefulSetPersistentVolumeClaimRetentionPolicy 1whenDeleted 2whenScaled
+StatefulSetOrdinals 1start
+StatefulSetSpec 1replicas 2selector@meta/v1.LabelSelector 3template~@core/v1.PodTemplateSpec 4volumeClaimTemplates*@core/v1.PersistentVolumeClaim 5serviceName 6podManagementPolicy 7updateStrategy~@StatefulSetUpdateStrategy 8revisionHistoryLimit 9minReadySeconds~ 10persistentVolumeClaimRetentionPolicy@StatefulSetPersistentVolumeClaimRetentionPolicy 11ordinals@StatefulSetOrdinals
+StatefulSetStatus 1observedGeneration~ 2replicas 3readyReplicas~ 4currentReplicas~ 5updatedReplicas~ 6currentRevision 7updateRevision 9collisionCount 10conditions*@StatefulSetCondition 11availableReplicas
+StatefulSetCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message
+Deployment 1metadata~@meta/v1.ObjectMeta 2spec~@DeploymentSpec 3status~@DeploymentStatus
+DeploymentSpec 1replicas 2selector@meta/v1.LabelSelector 3template~@core/v1.PodTemplateSpec 4strategy~@DeploymentStrategy 5minReadySeconds~ 6revisionHistoryLimit 7paused~? 9progressDeadlineSeconds
+DeploymentStrategy 1type 2rollingUpdate@RollingUpdateDeployment
+RollingUpdateDeployment 1maxUnavailable@IntOrString 2maxSurge@IntOrString
+DeploymentStatus 1observedGeneration~ 2replicas~ 3updatedReplicas~ 7readyReplicas~ 4availableReplicas~ 5unavailableReplicas~ 9terminatingReplicas 6conditions*@DeploymentCondition 8collisionCount
+DeploymentCondition 1type 2status 6lastUpdateTime~@Time 7lastTransitionTime~@Time 4reason 5message
+DaemonSetUpdateStrategy 1type 2rollingUpdate@RollingUpdateDaemonSet
+RollingUpdateDaemonSet 1maxUnavailable@IntOrString 2maxSurge@IntOrString
+DaemonSetSpec 1selector@meta/v1.LabelSelector 2template~@core/v1.PodTemplateSpec 3updateStrategy~@DaemonSetUpdateStrategy 4minReadySeconds~ 6revisionHistoryLimit
+DaemonSetStatus 1currentNumberScheduled 2numberMisscheduled 3desiredNumberScheduled 4numberReady 5observedGeneration~ 6updatedNumberScheduled~ 7numberAvailable~ 8numberUnavailable~ 9collisionCount 10conditions*@DaemonSetCondition
+DaemonSetCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message
+DaemonSet 1metadata~@meta/v1.ObjectMeta 2spec~@DaemonSetSpec 3status~@DaemonSetStatus
+ReplicaSet 1metadata~@meta/v1.ObjectMeta 2spec~@ReplicaSetSpec 3status~@ReplicaSetStatus
+ReplicaSetSpec 1replicas 4minReadySeconds~ 2selector@meta/v1.LabelSelector 3template~@core/v1.PodTemplateSpec
+ReplicaSetStatus 1replicas 2fullyLabeledReplicas~ 4readyReplicas~ 5availableReplicas~ 7terminatingReplicas 3observedGeneration~ 6conditions*@ReplicaSetCondition
+ReplicaSetCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message
+ControllerRevision 1metadata~@meta/v1.ObjectMeta 2data~@RawExtension 3revision
+`,
+"autoscaling/v1": `
+CrossVersionObjectReference 1kind 2name 3apiVersion
+HorizontalPodAutoscalerSpec 1scaleTargetRef~@CrossVersionObjectReference 2minReplicas 3maxReplicas 4targetCPUUtilizationPercentage
+HorizontalPodAutoscalerStatus 1observedGeneration 2lastScaleTime@Time 3currentReplicas 4desiredReplicas 5currentCPUUtilizationPercentage
+HorizontalPodAutoscaler 1metadata~@meta/v1.ObjectMeta 2spec~@HorizontalPodAutoscalerSpec 3status~@HorizontalPodAutoscalerStatus
+Scale 1metadata~@meta/v1.ObjectMeta 2spec~@ScaleSpec 3status~@ScaleStatus
+ScaleSpec 1replicas~
+ScaleStatus 1replicas 2selector
+MetricSpec 1type 2object@ObjectMetricSource 3pods@PodsMetricSource 4resource@ResourceMetricSource 7containerResource@ContainerResourceMetricSource 5external@ExternalMetricSource
+ObjectMetricSource 1target~@CrossVersionObjectReference 2metricName 3targetValue~@Quantity 4selector@meta/v1.LabelSelector 5averageValue@Quantity
+PodsMetricSource 1metricName 2targetAverageValue~@Quantity 3selector@meta/v1.LabelSelector
+ResourceMetricSource 1name 2targetAverageUtilization 3targetAverageValue@Quantity
+ContainerResourceMetricSource 1name 2targetAverageUtilization 3targetAverageValue@Quantity 5container
+ExternalMetricSource 1metricName 2metricSelector@meta/v1.LabelSelector 3targetValue@Quantity 4targetAverageValue@Quantity
+MetricStatus 1type 2object@ObjectMetricStatus 3pods@PodsMetricStatus 4resource@ResourceMetricStatus 7containerResource@ContainerResourceMetricStatus 5external@ExternalMetricStatus
+HorizontalPodAutoscalerCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message 6observedGeneration
+ObjectMetricStatus 1target~@CrossVersionObjectReference 2metricName 3currentValue~@Quantity 4selector@meta/v1.LabelSelector 5averageValue@Quantity
+PodsMetricStatus 1metricName 2currentAverageValue~@Quantity 3selector@meta/v1.LabelSelector
+ResourceMetricStatus 1name 2currentAverageUtilization 3currentAverageValue~@Quantity
+ContainerResourceMetricStatus 1name 2currentAverageUtilization 3currentAverageValue~@Quantity 4container
+ExternalMetricStatus 1metricName 2metricSelector@meta/v1.LabelSelector 3currentValue~@Quantity 4currentAverageValue@Quantity
+`,
+"autoscaling/v2": `
+HorizontalPodAutoscaler 1metadata~@meta/v1.ObjectMeta 2spec~@HorizontalPodAutoscalerSpec 3status~@HorizontalPodAutoscalerStatus
+HorizontalPodAutoscalerSpec 1scaleTargetRef~@CrossVersionObjectReference 2minReplicas 3maxReplicas 4metrics*@MetricSpec 5behavior@HorizontalPodAutoscalerBehavior
+CrossVersionObjectReference 1kind 2name 3apiVersion
+MetricSpec 1type 2object@ObjectMetricSource 3pods@PodsMetricSource 4resource@ResourceMetricSource 7containerResource@ContainerResourceMetricSource 5external@ExternalMetricSource
+HorizontalPodAutoscalerBehavior 1scaleUp@HPAScalingRules 2scaleDown@HPAScalingRules
+HPAScalingRules 3stabilizationWindowSeconds 1selectPolicy 2policies*@HPAScalingPolicy 4tolerance@Quantity
+HPAScalingPolicy 1type 2value 3periodSeconds
+ObjectMetricSource 1describedObject~@CrossVersionObjectReference 2target~@MetricTarget 3metric~@MetricIdentifier
+PodsMetricSource 1metric~@MetricIdentifier 2target~@MetricTarget
+ResourceMetricSource 1name 2target~@MetricTarget
+ContainerResourceMetricSource 1name 2target~@MetricTarget 3container
+ExternalMetricSource 1metric~@MetricIdentifier 2target~@MetricTarget
+MetricIdentifier 1name 2selector@meta/v1.LabelSelector
+MetricTarget 1type 2value@Quantity 3averageValue@Quantity 4averageUtilization
+HorizontalPodAutoscalerStatus 1observedGeneration 2lastScaleTime@Time 3currentReplicas~ 4desiredReplicas 5currentMetrics*@MetricStatus 6conditions*@HorizontalPodAutoscalerCondition
+HorizontalPodAutoscalerCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message 6observedGeneration
+MetricStatus 1type 2object@ObjectMetricStatus 3pods@PodsMetricStatus 4resource@ResourceMetricStatus 7containerResource@ContainerResourceMetricStatus 5external@ExternalMetricStatus
+ObjectMetricStatus 1metric~@MetricIdentifier 2current~@MetricValueStatus 3describedObject~@CrossVersionObjectReference
+PodsMetricStatus 1metric~@MetricIdentifier 2current~@MetricValueStatus
+ResourceMetricStatus 1name 2current~@MetricValueStatus
+ContainerResourceMetricStatus 1name 2current~@MetricValueStatus 3container
+ExternalMetricStatus 1metric~@MetricIdentifier 2current~@MetricValueStatus
+MetricValueStatus 1value@Quantity 2averageValue@Quantity 3averageUtilization
+`,
+"batch/v1": `
+Job 1metadata~@meta/v1.ObjectMeta 2spec~@JobSpec 3status~@JobStatus
+PodFailurePolicyOnExitCodesRequirement 1containerName 2operator 3values*
+PodFailurePolicyOnPodConditionsPattern 1type 2status
+PodFailurePolicyRule 1action 2onExitCodes@PodFailurePolicyOnExitCodesRequirement 3onPodConditions*@PodFailurePolicyOnPodConditionsPattern
+PodFailurePolicy 1rules*@PodFailurePolicyRule
+SuccessPolicy 1rules*@SuccessPolicyRule
+SuccessPolicyRule 1succeededIndexes 2succeededCount
+JobSpec 1parallelism 2completions 3activeDeadlineSeconds 11podFailurePolicy@PodFailurePolicy 16successPolicy@SuccessPolicy 7backoffLimit 12backoffLimitPerIndex 13maxFailedIndexes 4selector@meta/v1.LabelSelector 5manualSelector? 6template~@core/v1.PodTemplateSpec 8ttlSecondsAfterFinished 9completionMode 10suspend? 14podReplacementPolicy 15managedBy 17scheduling@JobSchedulingConfiguration
+JobSchedulingConfiguration 1schedulingPolicy 2schedulingConstraints 3disruptionMode 4resourceClaims*
+JobStatus 1conditions*@JobCondition 2startTime@Time 3completionTime@Time 4active~ 5succeeded~ 6failed~ 11terminating 7completedIndexes 10failedIndexes 8uncountedTerminatedPods@UncountedTerminatedPods 9ready
+UncountedTerminatedPods 1succeeded* 2failed*
+JobCondition 1type 2status 3lastProbeTime~@Time 4lastTransitionTime~@Time 5reason 6message
+JobTemplateSpec 1metadata~@meta/v1.ObjectMeta 2spec~@JobSpec
+CronJob 1metadata~@meta/v1.ObjectMeta 2spec~@CronJobSpec 3status~@CronJobStatus
+CronJobSpec 1schedule 8timeZone 2startingDeadlineSeconds 3concurrencyPolicy 4suspend? 5jobTemplate~@JobTemplateSpec 6successfulJobsHistoryLimit 7failedJobsHistoryLimit
+CronJobStatus 1active*@core/v1.ObjectReference 4lastScheduleTime@Time 5lastSuccessfulTime@Time
+`,
+"certificates/v1": `
+CertificateSigningRequest 1metadata~@meta/v1.ObjectMeta 2spec~@CertificateSigningRequestSpec 3status~@CertificateSigningRequestStatus
+CertificateSigningRequestSpec 1request! 7signerName 8expirationSeconds 5usages* 2username 3uid 4groups* 6extra%
+CertificateSigningRequestStatus 1conditions*@CertificateSigningRequestCondition 2certificate!
+CertificateSigningRequestCondition 1type 6status 2reason 3message 4lastUpdateTime~@Time 5lastTransitionTime~@Time
+ClusterTrustBundle 1metadata~@meta/v1.ObjectMeta 2spec~@ClusterTrustBundleSpec
+ClusterTrustBundleSpec 1signerName 2trustBundle
+PodCertificateRequest 1metadata~@meta/v1.ObjectMeta 2spec~@PodCertificateRequestSpec 3status~@PodCertificateRequestStatus
+PodCertificateRequestSpec 1signerName 2podName 3podUID 4serviceAccountName 5serviceAccountUID 6nodeName 7nodeUID 8maxExpirationSeconds 12stubPKCS10Request! 11unverifiedUserAnnotations%
+PodCertificateRequestStatus 1conditions*@meta/v1.Condition 2certificateChain 4notBefore@Time 5beginRefreshAt@Time 6notAfter@Time
+`,
+"coordination/v1": `
+Lease 1metadata~@meta/v1.ObjectMeta 2spec~@LeaseSpec
+LeaseSpec 1holderIdentity 2leaseDurationSeconds 3acquireTime@MicroTime 4renewTime@MicroTime 5leaseTransitions 6strategy 7preferredHolder
+`,
+"core/v1": `
+Volume 1name 2~@VolumeSource
+VolumeSource 1hostPath@HostPathVolumeSource 2emptyDir@EmptyDirVolumeSource 3gcePersistentDisk@GCEPersistentDiskVolumeSource 4awsElasticBlockStore@AWSElasticBlockStoreVolumeSource 5gitRepo@GitRepoVolumeSource 6secret@SecretVolumeSource 7nfs@NFSVolumeSource 8iscsi@ISCSIVolumeSource 9glusterfs@GlusterfsVolumeSource 10persistentVolumeClaim@PersistentVolumeClaimVolumeSource 11rbd@RBDVolumeSource 12flexVolume@FlexVolumeSource 13cinder@CinderVolumeSource 14cephfs@CephFSVolumeSource 15flocker@FlockerVolumeSource 16downwardAPI@DownwardAPIVolumeSource 17fc@FCVolumeSource 18azureFile@AzureFileVolumeSource 19configMap@ConfigMapVolumeSource 20vsphereVolume@VsphereVirtualDiskVolumeSource 21quobyte@QuobyteVolumeSource 22azureDisk@AzureDiskVolumeSource 23photonPersistentDisk@PhotonPersistentDiskVolumeSource 26projected@ProjectedVolumeSource 24portworxVolume@PortworxVolumeSource 25scaleIO@ScaleIOVolumeSource 27storageos@StorageOSVolumeSource 28csi@CSIVolumeSource 29ephemeral@EphemeralVolumeSource 30image@ImageVolumeSource
+PersistentVolumeClaimVolumeSource 1claimName 2readOnly~?
+PersistentVolumeSource 1gcePersistentDisk@GCEPersistentDiskVolumeSource 2awsElasticBlockStore@AWSElasticBlockStoreVolumeSource 3hostPath@HostPathVolumeSource 4glusterfs@GlusterfsPersistentVolumeSource 5nfs@NFSVolumeSource 6rbd@RBDPersistentVolumeSource 7iscsi@ISCSIPersistentVolumeSource 8cinder@CinderPersistentVolumeSource 9cephfs@CephFSPersistentVolumeSource 10fc@FCVolumeSource 11flocker@FlockerVolumeSource 12flexVolume@FlexPersistentVolumeSource 13azureFile@AzureFilePersistentVolumeSource 14vsphereVolume@VsphereVirtualDiskVolumeSource 15quobyte@QuobyteVolumeSource 16azureDisk@AzureDiskVolumeSource 17photonPersistentDisk@PhotonPersistentDiskVolumeSource 18portworxVolume@PortworxVolumeSource 19scaleIO@ScaleIOPersistentVolumeSource 20local@LocalVolumeSource 21storageos@StorageOSPersistentVolumeSource 22csi@CSIPersistentVolumeSource
+PersistentVolume 1metadata~@meta/v1.ObjectMeta 2spec~@PersistentVolumeSpec 3status~@PersistentVolumeStatus
+PersistentVolumeSpec 1capacity%@Quantity 2~@PersistentVolumeSource 3accessModes* 4claimRef@ObjectReference 5persistentVolumeReclaimPolicy 6storageClassName 7mountOptions* 8volumeMode 9nodeAffinity@VolumeNodeAffinity 10volumeAttributesClassName
+VolumeNodeAffinity 1required@NodeSelector
+PersistentVolumeStatus 1phase 2message 3reason 4lastPhaseTransitionTime@Time
+PersistentVolumeClaim 1metadata~@meta/v1.ObjectMeta 2spec~@PersistentVolumeClaimSpec 3status~@PersistentVolumeClaimStatus
+PersistentVolumeClaimSpec 1accessModes* 4selector@meta/v1.LabelSelector 2resources~@VolumeResourceRequirements 3volumeName 5storageClassName 6volumeMode 7dataSource@TypedLocalObjectReference 8dataSourceRef@TypedObjectReference 9volumeAttributesClassName
+TypedObjectReference 1apiGroup 2kind 3name 4namespace
+ModifyVolumeStatus 1targetVolumeAttributesClassName 2status
+PersistentVolumeClaimCondition 1type 2status 3lastProbeTime~@Time 4lastTransitionTime~@Time 5reason 6message
+VolumeHealthCondition 1status 2reason 3message
+VolumeHealthStatus 1healthConditions*@VolumeHealthCondition 2lastTransitionTime~@Time
+PodVolumeHealth 1name 2healthConditions*@VolumeHealthCondition 3lastTransitionTime~@Time
+PersistentVolumeClaimStatus 1phase 2accessModes* 3capacity%@Quantity 4conditions*@PersistentVolumeClaimCondition 5allocatedResources%@Quantity 7allocatedResourceStatuses% 8currentVolumeAttributesClassName 9modifyVolumeStatus@ModifyVolumeStatus 10healthStatus@VolumeHealthStatus
+HostPathVolumeSource 1path 2type
+EmptyDirVolumeSource 1medium 2sizeLimit@Quantity 3mode
+GlusterfsVolumeSource 1endpoints 2path 3readOnly~?
+GlusterfsPersistentVolumeSource 1endpoints 2path 3readOnly~? 4endpointsNamespace
+RBDVolumeSource 1monitors* 2image 3fsType 4pool 5user 6keyring 7secretRef@LocalObjectReference 8readOnly~?
+RBDPersistentVolumeSource 1monitors* 2image 3fsType 4pool 5user 6keyring 7secretRef@SecretReference 8readOnly~?
+CinderVolumeSource 1volumeID 2fsType 3readOnly~? 4secretRef@LocalObjectReference
+CinderPersistentVolumeSource 1volumeID 2fsType 3readOnly~? 4secretRef@SecretReference
+CephFSVolumeSource 1monitors* 2path 3user 4secretFile 5secretRef@LocalObjectReference 6readOnly~?
+SecretReference 1name 2namespace
+CephFSPersistentVolumeSource 1monitors* 2path 3user 4secretFile 5secretRef@SecretReference 6readOnly~?
+FlockerVolumeSource 1datasetName 2datasetUUID
+GCEPersistentDiskVolumeSource 1pdName 2fsType 3partition~ 4readOnly~?
+QuobyteVolumeSource 1registry 2volume 3readOnly~? 4user 5group 6tenant
+FlexPersistentVolumeSource 1driver 2fsType 3secretRef@SecretReference 4readOnly~? 5options%
+FlexVolumeSource 1driver 2fsType 3secretRef@LocalObjectReference 4readOnly~? 5options%
+AWSElasticBlockStoreVolumeSource 1volumeID 2fsType 3partition~ 4readOnly~?
+GitRepoVolumeSource 1repository 2revision 3directory
+SecretVolumeSource 1secretName 2items*@KeyToPath 3defaultMode 4optional? 5defaultUser
+SecretProjection 1~@LocalObjectReference 2items*@KeyToPath 4optional?
+NFSVolumeSource 1server 2path 3readOnly~?
+ISCSIVolumeSource 1targetPortal 2iqn 3lun 4iscsiInterface 5fsType 6readOnly~? 7portals* 8chapAuthDiscovery~? 11chapAuthSession~? 10secretRef@LocalObjectReference 12initiatorName
+ISCSIPersistentVolumeSource 1targetPortal 2iqn 3lun 4iscsiInterface 5fsType 6readOnly~? 7portals* 8chapAuthDiscovery~? 11chapAuthSession~? 10secretRef@SecretReference 12initiatorName
+FCVolumeSource 1targetWWNs* 2lun 3fsType 4readOnly~? 5wwids*
+AzureFileVolumeSource 1secretName 2shareName 3readOnly~?
+AzureFilePersistentVolumeSource 1secretName 2shareName 3readOnly~? 4secretNamespace
+VsphereVirtualDiskVolumeSource 1volumePath 2fsType 3storagePolicyName 4storagePolicyID
+PhotonPersistentDiskVolumeSource 1pdID 2fsType
+AzureDiskVolumeSource 1diskName 2diskURI 3cachingMode 4fsType 5readOnly? 6kind
+PortworxVolumeSource 1volumeID 2fsType 3readOnly~?
+ScaleIOVolumeSource 1gateway 2system 3secretRef@LocalObjectReference 4sslEnabled~? 5protectionDomain 6storagePool 7storageMode 8volumeName 9fsType 10readOnly~?
+ScaleIOPersistentVolumeSource 1gateway 2system 3secretRef@SecretReference 4sslEnabled~? 5protectionDomain 6storagePool 7storageMode 8volumeName 9fsType 10readOnly~?
+StorageOSVolumeSource 1volumeName 2volumeNamespace 3fsType 4readOnly~? 5secretRef@LocalObjectReference
+StorageOSPersistentVolumeSource 1volumeName 2volumeNamespace 3fsType 4readOnly~? 5secretRef@ObjectReference
+ConfigMapVolumeSource 1~@LocalObjectReference 2items*@KeyToPath 3defaultMode 4optional? 5defaultUser
+ConfigMapProjection 1~@LocalObjectReference 2items*@KeyToPath 4optional?
+ServiceAccountTokenProjection 1audience 2expirationSeconds 3path 4user
+ClusterTrustBundleProjection 1name 2signerName 3labelSelector@meta/v1.LabelSelector 5optional? 4path 6user
+PodCertificateProjection 1signerName 2keyType 3maxExpirationSeconds 4credentialBundlePath 5keyPath 6certificateChainPath 7userAnnotations% 8user
+ProjectedVolumeSource 1sources*@VolumeProjection 2defaultMode 3defaultUser
+VolumeProjection 1secret@SecretProjection 2downwardAPI@DownwardAPIProjection 3configMap@ConfigMapProjection 4serviceAccountToken@ServiceAccountTokenProjection 5clusterTrustBundle@ClusterTrustBundleProjection 6podCertificate@PodCertificateProjection
+KeyToPath 1key 2path 3mode 4user
+LocalVolumeSource 1path 2fsType
+CSIPersistentVolumeSource 1driver 2volumeHandle 3readOnly~? 4fsType 5volumeAttributes% 6controllerPublishSecretRef@SecretReference 7nodeStageSecretRef@SecretReference 8nodePublishSecretRef@SecretReference 9controllerExpandSecretRef@SecretReference 10nodeExpandSecretRef@SecretReference
+CSIVolumeSource 1driver 2readOnly? 3fsType 4volumeAttributes% 5nodePublishSecretRef@LocalObjectReference
+EphemeralVolumeSource 1volumeClaimTemplate@PersistentVolumeClaimTemplate
+PersistentVolumeClaimTemplate 1metadata~@meta/v1.ObjectMeta 2spec~@PersistentVolumeClaimSpec
+ContainerPort 1name 2hostPort~ 3containerPort 4protocol 5hostIP
+VolumeMount 1name 2readOnly~? 7recursiveReadOnly 3mountPath 4subPath 5mountPropagation 6subPathExpr 8bindMountOptions*
+VolumeDevice 1name 2devicePath
+EnvVar 1name 2value 3valueFrom@EnvVarSource
+EnvVarSource 1fieldRef@ObjectFieldSelector 2resourceFieldRef@ResourceFieldSelector 3configMapKeyRef@ConfigMapKeySelector 4secretKeyRef@SecretKeySelector 5fileKeyRef@FileKeySelector
+FileKeySelector 1volumeName 2path 3key 4optional?
+ObjectFieldSelector 1apiVersion 2fieldPath
+ResourceFieldSelector 1containerName 2resource 3divisor~@Quantity
+ConfigMapKeySelector 1~@LocalObjectReference 2key 3optional?
+SecretKeySelector 1~@LocalObjectReference 2key 3optional?
+EnvFromSource 1prefix 2configMapRef@ConfigMapEnvSource 3secretRef@SecretEnvSource
+ConfigMapEnvSource 1~@LocalObjectReference 2optional?
+SecretEnvSource 1~@LocalObjectReference 2optional?
+HTTPHeader 1name 2value
+HTTPGetAction 1path 2port~@IntOrString 3host 4scheme 5httpHeaders*@HTTPHeader 6protocol
+TCPSocketAction 1port~@IntOrString 2host
+GRPCAction 1port 2service 3mode
+ExecAction 1command*
+SleepAction 1seconds
+Probe 1~@ProbeHandler 2initialDelaySeconds~ 3timeoutSeconds~ 4periodSeconds~ 5successThreshold~ 6failureThreshold~ 7terminationGracePeriodSeconds
+ContainerResizePolicy 1resourceName 2restartPolicy
+Capabilities 1add* 2drop*
+ResourceRequirements 1limits%@Quantity 2requests%@Quantity 3claims*@ResourceClaim
+VolumeResourceRequirements 1limits%@Quantity 2requests%@Quantity
+ResourceClaim 1name 2request
+Container 1name 2image 3command* 4args* 5workingDir 6ports*@ContainerPort 19envFrom*@EnvFromSource 7env*@EnvVar 8resources~@ResourceRequirements 23resizePolicy*@ContainerResizePolicy 24restartPolicy 25restartPolicyRules*@ContainerRestartRule 9volumeMounts*@VolumeMount 21volumeDevices*@VolumeDevice 10livenessProbe@Probe 11readinessProbe@Probe 22startupProbe@Probe 12lifecycle@Lifecycle 13terminationMessagePath 20terminationMessagePolicy 14imagePullPolicy 15securityContext@SecurityContext 16stdin~? 17stdinOnce~? 18tty~?
+ProbeHandler 1exec@ExecAction 2httpGet@HTTPGetAction 3tcpSocket@TCPSocketAction 4grpc@GRPCAction
+LifecycleHandler 1exec@ExecAction 2httpGet@HTTPGetAction 3tcpSocket@TCPSocketAction 4sleep@SleepAction
+Lifecycle 1postStart@LifecycleHandler 2preStop@LifecycleHandler 3stopSignal
+ContainerStateWaiting 1reason 2message
+ContainerStateRunning 1startedAt~@Time
+ContainerStateTerminated 1exitCode 2signal~ 3reason 4message 5startedAt~@Time 6finishedAt~@Time 7containerID
+ContainerState 1waiting@ContainerStateWaiting 2running@ContainerStateRunning 3terminated@ContainerStateTerminated
+ContainerStatus 1name 2state~@ContainerState 3lastState~@ContainerState 4ready? 5restartCount 6image 7imageID 8containerID 9started? 10allocatedResources%@Quantity 11resources@ResourceRequirements 12volumeMounts*@VolumeMountStatus 13user@ContainerUser 14allocatedResourcesStatus*@ResourceStatus 15stopSignal
+ResourceStatus 1name 2resources*@ResourceHealth
+ResourceHealth 1resourceID 2health 6message
+ContainerUser 1linux@LinuxContainerUser
+LinuxContainerUser 1uid 2gid 3supplementalGroups*
+PodCondition 1type 7observedGeneration~ 2status 3lastProbeTime~@Time 4lastTransitionTime~@Time 5reason 6message
+VolumeMountStatus 1name 2mountPath 3readOnly~? 4recursiveReadOnly 5volumeStatus@VolumeStatus
+VolumeStatus 1image@ImageVolumeStatus
+ImageVolumeStatus 1imageRef
+ContainerRestartRule 1action 2exitCodes@ContainerRestartRuleOnExitCodes
+ContainerRestartRuleOnExitCodes 1operator 2values*
+NodeSelector 1nodeSelectorTerms*@NodeSelectorTerm
+NodeSelectorTerm 1matchExpressions*@NodeSelectorRequirement 2matchFields*@NodeSelectorRequirement
+NodeSelectorRequirement 1key 2operator 3values*
+TopologySelectorTerm 1matchLabelExpressions*@TopologySelectorLabelRequirement
+TopologySelectorLabelRequirement 1key 2values*
+Affinity 1nodeAffinity@NodeAffinity 2podAffinity@PodAffinity 3podAntiAffinity@PodAntiAffinity
+PodAffinity 1requiredDuringSchedulingIgnoredDuringExecution*@PodAffinityTerm 2preferredDuringSchedulingIgnoredDuringExecution*@WeightedPodAffinityTerm
+PodAntiAffinity 1requiredDuringSchedulingIgnoredDuringExecution*@PodAffinityTerm 2preferredDuringSchedulingIgnoredDuringExecution*@WeightedPodAffinityTerm
+WeightedPodAffinityTerm 1weight 2podAffinityTerm~@PodAffinityTerm
+PodAffinityTerm 1labelSelector@meta/v1.LabelSelector 2namespaces* 3topologyKey 4namespaceSelector@meta/v1.LabelSelector 5matchLabelKeys* 6mismatchLabelKeys*
+NodeAffinity 1requiredDuringSchedulingIgnoredDuringExecution@NodeSelector 2preferredDuringSchedulingIgnoredDuringExecution*@PreferredSchedulingTerm
+PreferredSchedulingTerm 1weight 2preference~@NodeSelectorTerm
+Taint 1key 2value 3effect 4timeAdded@Time
+Toleration 1key 2operator 3value 4effect 5tolerationSeconds
+PodReadinessGate 1conditionType
+PodSpec 1volumes*@Volume 20initContainers*@Container 2containers*@Container 34ephemeralContainers*@EphemeralContainer 3restartPolicy 4terminationGracePeriodSeconds 5activeDeadlineSeconds 6dnsPolicy 7nodeSelector% 8serviceAccountName 9serviceAccount 21automountServiceAccountToken? 10nodeName 11hostNetwork~? 12hostPID~? 13hostIPC~? 27shareProcessNamespace? 14securityContext@PodSecurityContext 15imagePullSecrets*@LocalObjectReference 16hostname 17subdomain 18affinity@Affinity 19schedulerName 22tolerations*@Toleration 23hostAliases*@HostAlias 24priorityClassName 25priority 26dnsConfig@PodDNSConfig 28readinessGates*@PodReadinessGate 29runtimeClassName 30enableServiceLinks? 31preemptionPolicy 32overhead%@Quantity 33topologySpreadConstraints*@TopologySpreadConstraint 35setHostnameAsFQDN? 36os@PodOS 37hostUsers? 38schedulingGates*@PodSchedulingGate 39resourceClaims*@PodResourceClaim 40resources@ResourceRequirements 41hostnameOverride 43schedulingGroup@PodSchedulingGroup 44evictionResponders*@EvictionResponder
+PodResourceClaim 1name 3resourceClaimName 4resourceClaimTemplateName
+PodResourceClaimStatus 1name 2resourceClaimName
+PodExtendedResourceClaimStatus 1requestMappings*@ContainerExtendedResourceRequest 2resourceClaimName
+ContainerExtendedResourceRequest 1containerName 2resourceName 3requestName
+PodOS 1name
+PodSchedulingGate 1name
+PodSchedulingGroup 1podGroupName
+TopologySpreadConstraint 1maxSkew 2topologyKey 3whenUnsatisfiable 4labelSelector@meta/v1.LabelSelector 5minDomains 6nodeAffinityPolicy 7nodeTaintsPolicy 8matchLabelKeys*
+HostAlias 1ip 2hostnames*
+PodSecurityContext 1seLinuxOptions@SELinuxOptions 8windowsOptions@WindowsSecurityContextOptions 2runAsUser 6runAsGroup 3runAsNonRoot? 4supplementalGroups* 12supplementalGroupsPolicy 5fsGroup 7sysctls*@Sysctl 9fsGroupChangePolicy 10seccompProfile@SeccompProfile 11appArmorProfile@AppArmorProfile 13seLinuxChangePolicy
+SeccompProfile 1type 2localhostProfile
+AppArmorProfile 1type 2localhostProfile
+PodDNSConfig 1nameservers* 2searches* 3options*@PodDNSConfigOption
+PodDNSConfigOption 1name 2value
+PodIP 1ip
+HostIP 1ip
+EphemeralContainerCommon 1name 2image 3command* 4args* 5workingDir 6ports*@ContainerPort 19envFrom*@EnvFromSource 7env*@EnvVar 8resources~@ResourceRequirements 23resizePolicy*@ContainerResizePolicy 24restartPolicy 25restartPolicyRules*@ContainerRestartRule 9volumeMounts*@VolumeMount 21volumeDevices*@VolumeDevice 10livenessProbe@Probe 11readinessProbe@Probe 22startupProbe@Probe 12lifecycle@Lifecycle 13terminationMessagePath 20terminationMessagePolicy 14imagePullPolicy 15securityContext@SecurityContext 16stdin~? 17stdinOnce~? 18tty~?
+EphemeralContainer 1~@EphemeralContainerCommon 2targetContainerName
+EvictionResponder 1name 2priority
+PodStatus 17observedGeneration~ 1phase 2conditions*@PodCondition 3message 4reason 11nominatedNodeName 5hostIP 16hostIPs*@HostIP 6podIP 12podIPs*@PodIP 7startTime@Time 10initContainerStatuses*@ContainerStatus 8containerStatuses*@ContainerStatus 9qosClass 13ephemeralContainerStatuses*@ContainerStatus 14resize 15resourceClaimStatuses*@PodResourceClaimStatus 18extendedResourceClaimStatus@PodExtendedResourceClaimStatus 19allocatedResources%@Quantity 20resources@ResourceRequirements 21nodeAllocatableResourceClaimStatuses*@NodeAllocatableResourceClaimStatus 22volumeHealth*@PodVolumeHealth
+Pod 1metadata~@meta/v1.ObjectMeta 2spec~@PodSpec 3status~@PodStatus
+PodTemplateSpec 1metadata~@meta/v1.ObjectMeta 2spec~@PodSpec
+PodTemplate 1metadata~@meta/v1.ObjectMeta 2template~@PodTemplateSpec
+ReplicationControllerSpec 1replicas 4minReadySeconds~ 2selector% 3template@PodTemplateSpec
+ReplicationControllerStatus 1replicas 2fullyLabeledReplicas~ 4readyReplicas~ 5availableReplicas~ 3observedGeneration~ 6conditions*@ReplicationControllerCondition
+ReplicationControllerCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message
+ReplicationController 1metadata~@meta/v1.ObjectMeta 2spec~@ReplicationControllerSpec 3status~@ReplicationControllerStatus
+SessionAffinityConfig 1clientIP@ClientIPConfig
+ClientIPConfig 1timeoutSeconds
+ServiceStatus 1loadBalancer~@LoadBalancerStatus 2conditions*@meta/v1.Condition
+LoadBalancerStatus 1ingress*@LoadBalancerIngress
+LoadBalancerIngress 1ip 2hostname 3ipMode 4ports*@PortStatus
+ServiceSpec 1ports*@ServicePort 2selector% 3clusterIP 18clusterIPs* 4type 5externalIPs* 7sessionAffinity 8loadBalancerIP 9loadBalancerSourceRanges* 10externalName 11externalTrafficPolicy 12healthCheckNodePort~ 13publishNotReadyAddresses~? 14sessionAffinityConfig@SessionAffinityConfig 19ipFamilies* 17ipFamilyPolicy 20allocateLoadBalancerNodePorts? 21loadBalancerClass 22internalTrafficPolicy 23trafficDistribution
+ServicePort 1name 2protocol 6appProtocol 3port 4targetPort~@IntOrString 5nodePort~
+Service 1metadata~@meta/v1.ObjectMeta 2spec~@ServiceSpec 3status~@ServiceStatus
+ServiceAccount 1metadata~@meta/v1.ObjectMeta 2secrets*@ObjectReference 3imagePullSecrets*@LocalObjectReference 4automountServiceAccountToken?
+Endpoints 1metadata~@meta/v1.ObjectMeta 2subsets*@EndpointSubset
+EndpointSubset 1addresses*@EndpointAddress 2notReadyAddresses*@EndpointAddress 3ports*@EndpointPort
+EndpointAddress 1ip 3hostname 4nodeName 2targetRef@ObjectReference
+EndpointPort 1name 2port 3protocol 4appProtocol
+NodeSpec 1podCIDR 7podCIDRs* 3providerID 4unschedulable~? 5taints*@Taint 6configSource@NodeConfigSource 2externalID 8podPreemptionPolicy@NodePodPreemptionPolicy
+NodePodPreemptionPolicy 1disableResizePreemption*
+NodeConfigSource 2configMap@ConfigMapNodeConfigSource
+ConfigMapNodeConfigSource 1namespace 2name 3uid 4resourceVersion 5kubeletConfigKey
+DaemonEndpoint 1Port
+NodeDaemonEndpoints 1kubeletEndpoint~@DaemonEndpoint
+NodeRuntimeHandlerFeatures 1recursiveReadOnlyMounts? 2userNamespaces?
+NodeRuntimeHandler 1name 2features@NodeRuntimeHandlerFeatures
+NodeFeatures 1supplementalGroupsPolicy?
+NodeSystemInfo 1machineID 2systemUUID 3bootID 4kernelVersion 5osImage 6containerRuntimeVersion 7kubeletVersion 8kubeProxyVersion 9operatingSystem 10architecture 11swap@NodeSwapStatus 12runningInUserNamespace?
+NodeSwapStatus 1capacity
+NodeConfigStatus 1assigned@NodeConfigSource 2active@NodeConfigSource 3lastKnownGood@NodeConfigSource 4error
+NodeStatus 1capacity%@Quantity 2allocatable%@Quantity 3phase 4conditions*@NodeCondition 5addresses*@NodeAddress 6daemonEndpoints~@NodeDaemonEndpoints 7nodeInfo~@NodeSystemInfo 8images*@ContainerImage 9volumesInUse* 10volumesAttached*@AttachedVolume 11config@NodeConfigStatus 12runtimeHandlers*@NodeRuntimeHandler 13features@NodeFeatures 14declaredFeatures*
+AttachedVolume 1name 2devicePath
+AvoidPods 1preferAvoidPods*@PreferAvoidPodsEntry
+PreferAvoidPodsEntry 1podSignature~@PodSignature 2evictionTime~@Time 3reason 4message
+PodSignature 1podController@meta/v1.OwnerReference
+ContainerImage 1names* 2sizeBytes~
+NodeCondition 1type 2status 3lastHeartbeatTime~@Time 4lastTransitionTime~@Time 5reason 6message
+NodeAddress 1type 2address
+Node 1metadata~@meta/v1.ObjectMeta 2spec~@NodeSpec 3status~@NodeStatus
+NamespaceSpec 1finalizers*
+NamespaceStatus 1phase 2conditions*@NamespaceCondition
+NamespaceCondition 1type 2status 4lastTransitionTime~@Time 5reason 6message
+Namespace 1metadata~@meta/v1.ObjectMeta 2spec~@NamespaceSpec 3status~@NamespaceStatus
+Binding 1metadata~@meta/v1.ObjectMeta 2target~@ObjectReference
+Preconditions 1uid
+PodLogOptions 1container 2follow~? 3previous~? 4sinceSeconds 5sinceTime@Time 6timestamps~? 7tailLines 8limitBytes 9insecureSkipTLSVerifyBackend~? 10stream
+PodAttachOptions 1stdin~? 2stdout~? 3stderr~? 4tty~? 5container
+PodExecOptions 1stdin~? 2stdout~? 3stderr~? 4tty~? 5container 6command*
+PodPortForwardOptions 1ports*
+PodProxyOptions 1path
+NodeProxyOptions 1path
+ServiceProxyOptions 1path
+ObjectReference 1kind 2namespace 3name 4uid 5apiVersion 6resourceVersion 7fieldPath
+LocalObjectReference 1name
+TypedLocalObjectReference 1apiGroup 2kind 3name
+SerializedReference 1reference~@ObjectReference
+EventSource 1component 2host
+Event 1metadata~@meta/v1.ObjectMeta 2involvedObject~@ObjectReference 3reason 4message 5source~@EventSource 6firstTimestamp~@Time 7lastTimestamp~@Time 8count~ 9type 10eventTime~@MicroTime 11series@EventSeries 12action 13related@ObjectReference 14reportingComponent 15reportingInstance
+EventSeries 1count~ 2lastObservedTime~@MicroTime
+LimitRangeItem 1type 2max%@Quantity 3min%@Quantity 4default%@Quantity 5defaultRequest%@Quantity 6maxLimitRequestRatio%@Quantity
+LimitRangeSpec 1limits*@LimitRangeItem
+LimitRange 1metadata~@meta/v1.ObjectMeta 2spec~@LimitRangeSpec
+ResourceQuotaSpec 1hard%@Quantity 2scopes* 3scopeSelector@ScopeSelector
+ScopeSelector 1matchExpressions*@ScopedResourceSelectorRequirement
+ScopedResourceSelectorRequirement 1scopeName 2operator 3values*
+ResourceQuotaStatus 1hard%@Quantity 2used%@Quantity
+ResourceQuota 1metadata~@meta/v1.ObjectMeta 2spec~@ResourceQuotaSpec 3status~@ResourceQuotaStatus
+Secret 1metadata~@meta/v1.ObjectMeta 5immutable? 2data%! 4stringData% 3type
+ConfigMap 1metadata~@meta/v1.ObjectMeta 4immutable? 2data% 3binaryData%!
+ComponentCondition 1type 2status 3message 4error
+ComponentStatus 1metadata~@meta/v1.ObjectMeta 2conditions*@ComponentCondition
+DownwardAPIVolumeSource 1items*@DownwardAPIVolumeFile 2defaultMode 3defaultUser
+DownwardAPIVolumeFile 1path 2fieldRef@ObjectFieldSelector 3resourceFieldRef@ResourceFieldSelector 4mode 5user
+DownwardAPIProjection 1items*@DownwardAPIVolumeFile
+SecurityContext 1capabilities@Capabilities 2privileged? 3seLinuxOptions@SELinuxOptions 10windowsOptions@WindowsSecurityContextOptions 4runAsUser 8runAsGroup 5runAsNonRoot? 6readOnlyRootFilesystem? 7allowPrivilegeEscalation? 9procMount 11seccompProfile@SeccompProfile 12appArmorProfile@AppArmorProfile
+SELinuxOptions 1user 2role 3type 4level
+WindowsSecurityContextOptions 1gmsaCredentialSpecName 2gmsaCredentialSpec 3runAsUserName 4hostProcess?
+RangeAllocation 1metadata~@meta/v1.ObjectMeta 2range 3data!
+Sysctl 1name 2value
+PortStatus 1port 2protocol 3error
+ImageVolumeSource 1reference 2pullPolicy
+NodeAllocatableResourceClaimStatus 1resourceClaimName 2containers* 4mapping*@NodeAllocatableMappedResources 5overhead*@NodeAllocatableOverheadResources
+NodeAllocatableMappedResources 1name 2quantity@Quantity
+NodeAllocatableOverheadResources 1name 2perPod@Quantity 3perContainer@Quantity
+`,
+"discovery/v1": `
+EndpointSlice 1metadata~@meta/v1.ObjectMeta 4addressType 2endpoints*@Endpoint 3ports*@EndpointPort
+Endpoint 1addresses* 2conditions~@EndpointConditions 3hostname 4targetRef@core/v1.ObjectReference 5deprecatedTopology% 6nodeName 7zone 8hints@EndpointHints
+EndpointConditions 1ready? 2serving? 3terminating?
+EndpointHints 1forZones*@ForZone 2forNodes*@ForNode
+ForZone 1name
+ForNode 1name
+EndpointPort 1name 2protocol 3port 4appProtocol
+`,
+"events/v1": `
+Event 1metadata~@meta/v1.ObjectMeta 2eventTime~@MicroTime 3series@EventSeries 4reportingController 5reportingInstance 6action 7reason 8regarding~@core/v1.ObjectReference 9related@core/v1.ObjectReference 10note 11type 12deprecatedSource~@core/v1.EventSource 13deprecatedFirstTimestamp~@Time 14deprecatedLastTimestamp~@Time 15deprecatedCount~
+EventSeries 1count 2lastObservedTime~@MicroTime
+`,
+"flowcontrol/v1": `
+FlowSchema 1metadata~@meta/v1.ObjectMeta 2spec~@FlowSchemaSpec 3status~@FlowSchemaStatus
+FlowSchemaSpec 1priorityLevelConfiguration~@PriorityLevelConfigurationReference 2matchingPrecedence 3distinguisherMethod@FlowDistinguisherMethod 4rules*@PolicyRulesWithSubjects
+FlowDistinguisherMethod 1type
+PriorityLevelConfigurationReference 1name
+PolicyRulesWithSubjects 1subjects*@Subject 2resourceRules*@ResourcePolicyRule 3nonResourceRules*@NonResourcePolicyRule
+Subject 1kind 2user@UserSubject 3group@GroupSubject 4serviceAccount@ServiceAccountSubject
+UserSubject 1name
+GroupSubject 1name
+ServiceAccountSubject 1namespace 2name
+ResourcePolicyRule 1verbs* 2apiGroups* 3resources* 4clusterScope~? 5namespaces*
+NonResourcePolicyRule 1verbs* 6nonResourceURLs*
+FlowSchemaStatus 1conditions*@FlowSchemaCondition
+FlowSchemaCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message
+PriorityLevelConfiguration 1metadata~@meta/v1.ObjectMeta 2spec~@PriorityLevelConfigurationSpec 3status~@PriorityLevelConfigurationStatus
+PriorityLevelConfigurationSpec 1type 2limited@LimitedPriorityLevelConfiguration 3exempt@ExemptPriorityLevelConfiguration
+LimitedPriorityLevelConfiguration 1nominalConcurrencyShares 2limitResponse~@LimitResponse 3lendablePercent 4borrowingLimitPercent
+ExemptPriorityLevelConfiguration 1nominalConcurrencyShares 2lendablePercent
+LimitResponse 1type 2queuing@QueuingConfiguration
+QueuingConfiguration 1queues 2handSize 3queueLengthLimit
+PriorityLevelConfigurationStatus 1conditions*@PriorityLevelConfigurationCondition
+PriorityLevelConfigurationCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message
+`,
+"networking/v1": `
+NetworkPolicy 1metadata~@meta/v1.ObjectMeta 2spec~@NetworkPolicySpec
+NetworkPolicySpec 1podSelector~@meta/v1.LabelSelector 2ingress*@NetworkPolicyIngressRule 3egress*@NetworkPolicyEgressRule 4policyTypes*
+NetworkPolicyIngressRule 1ports*@NetworkPolicyPort 2from*@NetworkPolicyPeer
+NetworkPolicyEgressRule 1ports*@NetworkPolicyPort 2to*@NetworkPolicyPeer
+NetworkPolicyPort 1protocol 2port@IntOrString 3endPort
+IPBlock 1cidr 2except*
+NetworkPolicyPeer 1podSelector@meta/v1.LabelSelector 2namespaceSelector@meta/v1.LabelSelector 3ipBlock@IPBlock
+Ingress 1metadata~@meta/v1.ObjectMeta 2spec~@IngressSpec 3status~@IngressStatus
+IngressSpec 4ingressClassName 1defaultBackend@IngressBackend 2tls*@IngressTLS 3rules*@IngressRule
+IngressTLS 1hosts* 2secretName
+IngressStatus 1loadBalancer~@IngressLoadBalancerStatus
+IngressLoadBalancerStatus 1ingress*@IngressLoadBalancerIngress
+IngressLoadBalancerIngress 1ip 2hostname 4ports*@IngressPortStatus
+IngressPortStatus 1port 2protocol 3error
+IngressRule 1host 2~@IngressRuleValue
+IngressRuleValue 1http@HTTPIngressRuleValue
+HTTPIngressRuleValue 1paths*@HTTPIngressPath
+HTTPIngressPath 1path 3pathType 2backend~@IngressBackend
+IngressBackend 4service@IngressServiceBackend 3resource@core/v1.TypedLocalObjectReference
+IngressServiceBackend 1name 2port~@ServiceBackendPort
+ServiceBackendPort 1name 2number~
+IngressClass 1metadata~@meta/v1.ObjectMeta 2spec~@IngressClassSpec
+IngressClassSpec 1controller 2parameters@IngressClassParametersReference
+IngressClassParametersReference 1apiGroup 2kind 3name 4scope 5namespace
+IPAddress 1metadata~@meta/v1.ObjectMeta 2spec~@IPAddressSpec
+IPAddressSpec 1parentRef@ParentReference
+ParentReference 1group 2resource 3namespace 4name
+ServiceCIDR 1metadata~@meta/v1.ObjectMeta 2spec~@ServiceCIDRSpec 3status~@ServiceCIDRStatus
+ServiceCIDRSpec 1cidrs*
+ServiceCIDRStatus 1conditions*@meta/v1.Condition
+`,
+"node/v1": `
+RuntimeClass 1metadata~@meta/v1.ObjectMeta 2handler 3overhead@Overhead 4scheduling@Scheduling
+Overhead 1podFixed%@Quantity
+Scheduling 1nodeSelector% 2tolerations*@core/v1.Toleration
+`,
+"policy/v1": `
+PodDisruptionBudgetSpec 1minAvailable@IntOrString 2selector@meta/v1.LabelSelector 3maxUnavailable@IntOrString 4unhealthyPodEvictionPolicy
+PodDisruptionBudgetStatus 1observedGeneration~ 2disruptedPods%@Time 3disruptionsAllowed 4currentHealthy 5desiredHealthy 6expectedPods 7conditions*@meta/v1.Condition
+PodDisruptionBudget 1metadata~@meta/v1.ObjectMeta 2spec~@PodDisruptionBudgetSpec 3status~@PodDisruptionBudgetStatus
+Eviction 1metadata~@meta/v1.ObjectMeta 2deleteOptions@meta/v1.DeleteOptions
+`,
+"rbac/v1": `
+PolicyRule 1verbs* 2apiGroups* 3resources* 4resourceNames* 5nonResourceURLs*
+Subject 1kind 2apiGroup 3name 4namespace
+RoleRef 1apiGroup 2kind 3name
+Role 1metadata~@meta/v1.ObjectMeta 2rules*@PolicyRule
+RoleBinding 1metadata~@meta/v1.ObjectMeta 2subjects*@Subject 3roleRef~@RoleRef
+ClusterRole 1metadata~@meta/v1.ObjectMeta 2rules*@PolicyRule 3aggregationRule@AggregationRule
+AggregationRule 1clusterRoleSelectors*@meta/v1.LabelSelector
+ClusterRoleBinding 1metadata~@meta/v1.ObjectMeta 2subjects*@Subject 3roleRef~@RoleRef
+`,
+"resource/v1": `
+ResourceSlice 1metadata~@meta/v1.ObjectMeta 2spec~@ResourceSliceSpec
+ResourceSliceSpec 1driver 2pool~@ResourcePool 3nodeName 4nodeSelector@core/v1.NodeSelector 5allNodes? 6devices*@Device 7perDeviceNodeSelection? 8sharedCounters*@CounterSet 9partitionTypeAttribute 10skipNodeOperations*
+CounterSet 1name 2counters%@Counter
+ResourcePool 1name 2generation 3resourceSliceCount
+Device 1name 2attributes%@DeviceAttribute 3capacity%@DeviceCapacity 4consumesCounters*@DeviceCounterConsumption 5nodeName 6nodeSelector@core/v1.NodeSelector 7allNodes? 8taints*@DeviceTaint 9bindsToNode? 10bindingConditions* 11bindingFailureConditions* 12allowMultipleAllocations? 14nodeAllocatableResources%@NodeAllocatableResource
+NodeAllocatableResource 3mapping@NodeAllocatableMapping 4overhead@NodeAllocatableOverhead
+NodeAllocatableMapping 1capacityKey 2capacityMultiplier@Quantity 3deviceMultiplier@Quantity
+NodeAllocatableOverhead 1perPod@Quantity 2perContainer@Quantity
+DeviceCounterConsumption 1counterSet 2counters%@Counter 3compatibilityGroups*
+DeviceCapacity 1value~@Quantity 2requestPolicy@CapacityRequestPolicy
+Counter 1value~@Quantity
+CapacityRequestPolicy 1default@Quantity 3validValues*@Quantity 4validRange@CapacityRequestPolicyRange
+CapacityRequestPolicyRange 1min@Quantity 2max@Quantity 3step@Quantity
+DeviceAttribute 2int 3bool? 4string 5version 6ints* 7bools*? 8strings* 9versions*
+DeviceTaint 1key 2value 3effect 4timeAdded@Time
+DeviceTaintRule 1metadata~@meta/v1.ObjectMeta 2spec~@DeviceTaintRuleSpec 3status~@DeviceTaintRuleStatus
+DeviceTaintRuleSpec 1deviceSelector@DeviceTaintSelector 2taint~@DeviceTaint
+DeviceTaintSelector 2driver 3pool 4device
+DeviceTaintRuleStatus 1conditions*@meta/v1.Condition
+ResourceClaim 1metadata~@meta/v1.ObjectMeta 2spec~@ResourceClaimSpec 3status~@ResourceClaimStatus
+ResourceClaimSpec 1devices~@DeviceClaim
+DeviceClaim 1requests*@DeviceRequest 2constraints*@DeviceConstraint 3config*@DeviceClaimConfiguration
+DeviceRequest 1name 2exactly@ExactDeviceRequest 3firstAvailable*@DeviceSubRequest
+ExactDeviceRequest 1deviceClassName 2selectors*@DeviceSelector 3allocationMode 4count~ 5adminAccess? 6tolerations*@DeviceToleration 7capacity@CapacityRequirements 8derivedAttributes*@DeviceDerivedAttribute
+DeviceSubRequest 1name 2deviceClassName 3selectors*@DeviceSelector 4allocationMode 5count~ 6tolerations*@DeviceToleration 7capacity@CapacityRequirements 8derivedAttributes*@DeviceDerivedAttribute
+CapacityRequirements 1requests%@Quantity
+DeviceSelector 1cel@CELDeviceSelector
+CELDeviceSelector 1expression
+DeviceDerivedAttribute 1name 2expression
+DeviceConstraint 1requests* 2matchAttribute 3distinctAttribute
+DeviceClaimConfiguration 1requests* 2~@DeviceConfiguration
+DeviceConfiguration 1opaque@OpaqueDeviceConfiguration
+OpaqueDeviceConfiguration 1driver 2parameters~@RawExtension
+DeviceToleration 1key 2operator 3value 4effect 5tolerationSeconds
+ResourceClaimStatus 1allocation@AllocationResult 2reservedFor*@ResourceClaimConsumerReference 4devices*@AllocatedDeviceStatus
+ResourceClaimConsumerReference 1apiGroup 3resource 4name 5uid
+AllocationResult 1devices~@DeviceAllocationResult 3nodeSelector@core/v1.NodeSelector 5allocationTimestamp@Time
+DeviceAllocationResult 1results*@DeviceRequestAllocationResult 2config*@DeviceAllocationConfiguration
+DeviceRequestAllocationResult 1request 2driver 3pool 4device 5adminAccess? 6tolerations*@DeviceToleration 7bindingConditions* 8bindingFailureConditions* 9shareID 10consumedCapacity%@Quantity 11skipNodeOperations*
+DeviceAllocationConfiguration 1source 2requests* 3~@DeviceConfiguration
+DeviceClass 1metadata~@meta/v1.ObjectMeta 2spec~@DeviceClassSpec
+DeviceClassSpec 1selectors*@DeviceSelector 2config*@DeviceClassConfiguration 4extendedResourceName
+DeviceClassConfiguration 1~@DeviceConfiguration
+ResourceClaimTemplate 1metadata~@meta/v1.ObjectMeta 2spec~@ResourceClaimTemplateSpec
+ResourceClaimTemplateSpec 1metadata~@meta/v1.ObjectMeta 2spec~@ResourceClaimSpec
+AllocatedDeviceStatus 1driver 2pool 3device 7shareID 4conditions*@meta/v1.Condition 5data@RawExtension 6networkData@NetworkDeviceData
+NetworkDeviceData 1interfaceName 2ips* 3hardwareAddress
+`,
+"scheduling/v1": `
+PriorityClass 1metadata~@meta/v1.ObjectMeta 2value 3globalDefault~? 4description 5preemptionPolicy
+`,
+"storage/v1": `
+StorageClass 1metadata~@meta/v1.ObjectMeta 2provisioner 3parameters% 4reclaimPolicy 5mountOptions* 6allowVolumeExpansion? 7volumeBindingMode 8allowedTopologies*@core/v1.TopologySelectorTerm
+VolumeAttachment 1metadata~@meta/v1.ObjectMeta 2spec~@VolumeAttachmentSpec 3status~@VolumeAttachmentStatus
+VolumeAttachmentSpec 1attacher 2source~@VolumeAttachmentSource 3nodeName
+VolumeAttachmentSource 1persistentVolumeName 2inlineVolumeSpec@core/v1.PersistentVolumeSpec
+VolumeAttachmentStatus 1attached? 2attachmentMetadata% 3attachError@VolumeError 4detachError@VolumeError
+VolumeError 1time~@Time 2message 3errorCode
+CSIDriver 1metadata~@meta/v1.ObjectMeta 2spec~@CSIDriverSpec
+CSIDriverSpec 1attachRequired? 2podInfoOnMount? 3volumeLifecycleModes* 4storageCapacity? 5fsGroupPolicy 6tokenRequests*@TokenRequest 7requiresRepublish? 8seLinuxMount? 9nodeAllocatableUpdatePeriodSeconds 10serviceAccountTokenInSecrets? 11preventPodSchedulingIfMissing?
+TokenRequest 1audience 2expirationSeconds
+CSINode 1metadata~@meta/v1.ObjectMeta 2spec~@CSINodeSpec 3status~@CSINodeStatus
+CSINodeSpec 1drivers*@CSINodeDriver
+CSINodeDriver 1name 2nodeID 3topologyKeys* 4allocatable@VolumeNodeResources
+VolumeNodeResources 1count
+StorageHealthCondition 1status 2reason 3message 4accessMode 5volumeMode 6lastTransitionTime~@Time
+StorageHealth 1name 2healthConditions*@StorageHealthCondition
+CSINodeStatus 1storageHealth*@StorageHealth
+CSIStorageCapacity 1metadata~@meta/v1.ObjectMeta 2nodeTopology@meta/v1.LabelSelector 3storageClassName 4capacity@Quantity 5maximumVolumeSize@Quantity
+VolumeAttributesClass 1metadata~@meta/v1.ObjectMeta 2driverName 3parameters%
+`,
+"storagemigration/v1": `
+StorageVersionMigration 1metadata~@meta/v1.ObjectMeta 2spec~@StorageVersionMigrationSpec 3status~@StorageVersionMigrationStatus
+StorageVersionMigrationSpec 1resource
+StorageVersionMigrationStatus 1conditions*@meta/v1.Condition 2resourceVersion
+`,
+"meta/v1": `
+TypeMeta 1kind 2apiVersion
+ListMeta 1selfLink 2resourceVersion 3continue 4remainingItemCount 5shardInfo@ShardInfo
+ShardInfo 1selector
+ObjectMeta 1name 2generateName 3namespace 4selfLink 5uid 6resourceVersion 7generation~ 8creationTimestamp~@Time 9deletionTimestamp@Time 10deletionGracePeriodSeconds 11labels% 12annotations% 13ownerReferences*@OwnerReference 14finalizers* 17managedFields*@ManagedFieldsEntry
+OwnerReference 5apiVersion 1kind 3name 4uid 6controller? 7blockOwnerDeletion?
+ListOptions 1labelSelector 2fieldSelector 3watch~? 9allowWatchBookmarks~? 4resourceVersion 10resourceVersionMatch 5timeoutSeconds 7limit~ 8continue 11sendInitialEvents? 15shardSelector
+GetOptions 1resourceVersion
+DeleteOptions 1gracePeriodSeconds 2preconditions@Preconditions 3orphanDependents? 4propagationPolicy 5dryRun* 6ignoreStoreReadErrorWithClusterBreakingPotential?
+CreateOptions 1dryRun* 3fieldManager 4fieldValidation
+PatchOptions 1dryRun* 2force? 3fieldManager 4fieldValidation
+ApplyOptions 1dryRun* 2force? 3fieldManager
+UpdateOptions 1dryRun* 2fieldManager 3fieldValidation
+Preconditions 1uid 2resourceVersion
+Status 1metadata~@ListMeta 2status 3message 4reason 5details@StatusDetails 6code~
+StatusDetails 1name 2group 3kind 6uid 4causes*@StatusCause 5retryAfterSeconds~
+StatusCause 1reason 2message 3field
+APIVersions 1versions* 2serverAddressByClientCIDRs*@ServerAddressByClientCIDR
+APIGroup 1name 2versions*@GroupVersionForDiscovery 3preferredVersion~@GroupVersionForDiscovery 4serverAddressByClientCIDRs*@ServerAddressByClientCIDR
+ServerAddressByClientCIDR 1clientCIDR 2serverAddress
+GroupVersionForDiscovery 1groupVersion 2version
+APIResource 1name 6singularName 2namespaced? 8group 9version 3kind 4verbs* 5shortNames* 7categories* 10storageVersionHash
+RootPaths 1paths*
+LabelSelector 1matchLabels% 2matchExpressions*@LabelSelectorRequirement
+LabelSelectorRequirement 1key 2operator 3values*
+FieldSelectorRequirement 1key 2operator 3values*
+ManagedFieldsEntry 1manager 2operation 3apiVersion 4time@Time 6fieldsType 7fieldsV1@FieldsV1 8subresource
+TableOptions 1includeObject
+PartialObjectMetadata 1metadata~@ObjectMeta
+Condition 1type 2status 3observedGeneration~ 4lastTransitionTime~@Time 5reason 6message
+`,
+"apiextensions/v1": `
+CustomResourceDefinitionSpec 1group 3names~@CustomResourceDefinitionNames 4scope 7versions*@CustomResourceDefinitionVersion 9conversion@CustomResourceConversion 10preserveUnknownFields~?
+CustomResourceConversion 1strategy 2webhook@WebhookConversion
+WebhookConversion 2clientConfig@WebhookClientConfig 3conversionReviewVersions*
+WebhookClientConfig 3url 1service@ServiceReference 2caBundle!
+ServiceReference 1namespace 2name 3path 4port
+CustomResourceDefinitionVersion 1name 2served? 3storage? 7deprecated~? 8deprecationWarning 4schema@CustomResourceValidation 5subresources@CustomResourceSubresources 6additionalPrinterColumns*@CustomResourceColumnDefinition 9selectableFields*@SelectableField
+SelectableField 1jsonPath
+CustomResourceColumnDefinition 1name 2type 3format 4description 5priority~ 6jsonPath
+CustomResourceDefinitionNames 1plural 2singular 3shortNames* 4kind 5listKind 6categories*
+CustomResourceDefinitionCondition 1type 2status 3lastTransitionTime~@Time 4reason 5message 6observedGeneration~
+CustomResourceDefinitionStatus 1conditions*@CustomResourceDefinitionCondition 2acceptedNames~@CustomResourceDefinitionNames 3storedVersions* 4observedGeneration~
+CustomResourceDefinition 1metadata~@meta/v1.ObjectMeta 2spec~@CustomResourceDefinitionSpec 3status~@CustomResourceDefinitionStatus
+CustomResourceValidation 1openAPIV3Schema@JSONSchemaProps
+CustomResourceSubresources 1status 2scale@CustomResourceSubresourceScale
+CustomResourceSubresourceScale 1specReplicasPath 2statusReplicasPath 3labelSelectorPath
+ConversionReview 1request@ConversionRequest 2response@ConversionResponse
+ConversionRequest 1uid 2desiredAPIVersion 3objects*@RawExtension
+ConversionResponse 1uid 2convertedObjects*@RawExtension 3result~@meta/v1.Status
+JSONSchemaProps 1id 2$schema 3$ref 4description 5type 6format 7title 8default@JSON 9maximum. 10exclusiveMaximum~? 11minimum. 12exclusiveMinimum~? 13maxLength 14minLength 15pattern 16maxItems 17minItems 18uniqueItems~? 19multipleOf. 20enum*@JSON 21maxProperties 22minProperties 23required* 24items@JSONSchemaPropsOrArray 25allOf*@JSONSchemaProps 26oneOf*@JSONSchemaProps 27anyOf*@JSONSchemaProps 28not@JSONSchemaProps 29properties%@JSONSchemaProps 30additionalProperties@JSONSchemaPropsOrBool 31patternProperties%@JSONSchemaProps 32dependencies%@JSONSchemaPropsOrStringArray 33additionalItems@JSONSchemaPropsOrBool 34definitions%@JSONSchemaProps 35externalDocs@ExternalDocumentation 36example@JSON 37nullable~? 38x-kubernetes-preserve-unknown-fields? 39x-kubernetes-embedded-resource~? 40x-kubernetes-int-or-string~? 41x-kubernetes-list-map-keys* 42x-kubernetes-list-type 43x-kubernetes-map-type 44x-kubernetes-validations*@ValidationRule
+ValidationRule 1rule 2message 3messageExpression 4reason 5fieldPath 6optionalOldSelf?
+ExternalDocumentation 1description 2url
+JSONSchemaPropsOrArray 1@JSONSchemaProps 2schemas*@JSONSchemaProps
+JSONSchemaPropsOrBool 1allows? 2@JSONSchemaProps
+JSONSchemaPropsOrStringArray 1@JSONSchemaProps 2property*
+`,
+"apiregistration/v1": `
+ServiceReference 1namespace 2name 3port
+APIServiceSpec 1service@ServiceReference 2group 3version 4insecureSkipTLSVerify~? 5caBundle! 7groupPriorityMinimum 8versionPriority
+APIServiceCondition 1type 2status 3lastTransitionTime 4reason 5message
+APIServiceStatus 1conditions*@APIServiceCondition
+APIService 1metadata 2spec~@APIServiceSpec 3status~@APIServiceStatus
+`,
+};

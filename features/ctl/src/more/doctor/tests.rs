@@ -1,0 +1,214 @@
+//! Tests of the findings for clusters with known mistakes.
+
+use std::time::Instant;
+
+use stanchion_client::proto::{Member, ResponseHeader, StatusResponse};
+
+use super::finding::{Finding, Severity};
+use super::{measurements, membership};
+use crate::more::metrics::Metrics;
+use crate::more::survey::{Answer, Cluster, Seen};
+
+const MANUAL: &str = include_str!("../../../../../docs/troubleshooting.md");
+/// The time 2026-01-01 00:00 UTC.
+const NOW: f64 = 1_767_225_600.0;
+
+fn member(id: u64) -> Seen {
+    let header = ResponseHeader { cluster_id: 1, member_id: id, revision: 500, raft_term: 2 };
+    let status = StatusResponse {
+        header: Some(header),
+        version: "3.7.1".to_owned(),
+        db_size: 1 << 20,
+        db_size_in_use: 1 << 19,
+        db_size_quota: 2 << 30,
+        leader: 1,
+        raft_index: 100_000,
+        raft_applied_index: 100_000,
+        ..Default::default()
+    };
+    let endpoint = format!("http://10.0.0.{id}:2379");
+    let member = Member {
+        id,
+        name: format!("m{id}"),
+        peer_ur_ls: vec![format!("http://10.0.0.{id}:2380")],
+        client_ur_ls: vec![endpoint.clone()],
+        is_learner: false,
+    };
+    let metrics = Ok(Metrics::default());
+    Seen { member, answer: Ok(Answer { endpoint, status, metrics }) }
+}
+
+fn cluster(members: u64) -> Cluster {
+    Cluster { members: (1..=members).map(member).collect(), unusable: Vec::new(), at: Instant::now() }
+}
+
+fn status(cluster: &mut Cluster, index: usize) -> &mut StatusResponse {
+    &mut cluster.members[index].answer.as_mut().unwrap().status
+}
+
+fn measure(cluster: &mut Cluster, index: usize, text: &str) {
+    cluster.members[index].answer.as_mut().unwrap().metrics = Ok(Metrics::parse(text));
+}
+
+fn check(cluster: &Cluster) -> Vec<Finding> {
+    [membership::check(cluster), measurements::check(cluster, NOW)].concat()
+}
+
+/// Changes a healthy cluster of three members and expects exactly one finding, which contains `words` in its
+/// fact or remedy.
+fn expect(severity: Severity, name: &str, words: &str, change: impl FnOnce(&mut Cluster)) {
+    let mut cluster = cluster(3);
+    change(&mut cluster);
+    let findings = check(&cluster);
+    let [finding] = findings.as_slice() else { panic!("{name}: {findings:#?}") };
+    assert_eq!((finding.severity, finding.check), (severity, name));
+    assert!(MANUAL.contains(&format!("| `{name}` |")), "the manual lacks {name}");
+    let said = format!("{}: {} / {}", finding.subject, finding.fact, finding.remedy);
+    assert!(said.contains(words), "{words:?} is not in {said:?}");
+}
+
+#[test]
+fn a_healthy_cluster_has_no_findings() {
+    assert_eq!(check(&cluster(3)), []);
+    assert_eq!(check(&cluster(1)), []);
+}
+
+#[test]
+fn mistakes_of_the_membership_are_found() {
+    use Severity::{Error, Note, Warning};
+    let four = check(&cluster(4));
+    assert_eq!(four[0].fact, "4 members vote; a cluster of 4 survives the loss of 1, the same as one of 3");
+    expect(Error, "endpoint", "another cluster", |cluster| {
+        cluster.unusable.push(("10.9.9.9:2379".to_owned(), "belongs to another cluster, 7f".to_owned()));
+    });
+    expect(Error, "unreachable", "m2: the member does not answer: refused", |cluster| {
+        cluster.members[1].answer = Err("refused".to_owned());
+        cluster.unusable.push(("10.0.0.2:2379".to_owned(), "refused".to_owned()));
+    });
+    expect(Error, "unreachable", "m2: the member has never joined the cluster", |cluster| {
+        cluster.members[1].member.client_ur_ls.clear();
+        cluster.members[1].answer = Err("no URL".to_owned());
+    });
+    expect(Warning, "not-started", "member remove 4", |cluster| {
+        let mut added = member(4);
+        added.member = Member { id: 4, is_learner: true, ..Default::default() };
+        added.answer = Err("no URL".to_owned());
+        cluster.members.push(added);
+    });
+    expect(Error, "no-leader", "m3: the member knows no leader", |cluster| status(cluster, 2).leader = 0);
+    expect(Warning, "mixed-versions", "3.6.2 on m2, 3.7.1 on m1 and m3", |cluster| {
+        status(cluster, 1).version = "3.6.2".to_owned();
+    });
+    expect(Warning, "lag", "m2: 5000 log entries behind", |cluster| {
+        (status(cluster, 1).raft_index, status(cluster, 1).raft_applied_index) = (95_000, 95_000);
+    });
+    expect(Warning, "lag", "2000 not applied yet", |cluster| status(cluster, 1).raft_applied_index = 98_000);
+    for (index, severity, words) in
+        [(99_000, Note, "m4: the learner has caught up"), (50_000, Warning, "50000 log entries behind")]
+    {
+        expect(severity, "learner", words, |cluster| {
+            cluster.members.push(member(4));
+            cluster.members[3].member.is_learner = true;
+            (status(cluster, 3).is_learner, status(cluster, 3).raft_index) = (true, index);
+            status(cluster, 3).raft_applied_index = index;
+        });
+    }
+    expect(Error, "alarm", "cluster: alarm CORRUPT", |cluster| {
+        status(cluster, 0).errors = vec!["alarm:CORRUPT ".to_owned()];
+    });
+    expect(Error, "alarm", "m2: alarm NOSPACE", |cluster| {
+        // Each member reports the alarm of member m2.
+        (0..3)
+            .for_each(|index| status(cluster, index).errors = vec!["memberID:2  alarm:NOSPACE ".to_owned()]);
+    });
+}
+
+#[test]
+fn no_member_is_removed_without_a_quorum() {
+    let mut cluster = cluster(3);
+    status(&mut cluster, 0).leader = 0;
+    cluster.members[1].answer = Err("refused".to_owned());
+    cluster.members[2].answer = Err("no URL".to_owned());
+    cluster.members[2].member.name.clear();
+    let findings = check(&cluster);
+    let checks: Vec<&str> = findings.iter().map(|finding| finding.check).collect();
+    assert_eq!(checks, ["no-leader", "unreachable", "not-started"]);
+    assert!(findings.iter().all(|finding| !finding.remedy.contains("member remove")), "{findings:#?}");
+}
+
+#[test]
+fn unusable_client_urls_are_found() {
+    let cases = [
+        (vec![], "advertises no client URL"),
+        (vec!["http://localhost:2379".to_owned()], "only its own machine reaches"),
+        (vec!["http://0.0.0.0:2379".to_owned()], "no client can connect to"),
+    ];
+    for (urls, words) in cases {
+        expect(Severity::Warning, "client-urls", words, |cluster| {
+            cluster.members[0].member.client_ur_ls = urls
+        });
+    }
+    let mut local = cluster(3);
+    for seen in &mut local.members {
+        seen.member.peer_ur_ls = vec!["http://127.0.0.1:2380".to_owned()];
+        seen.member.client_ur_ls = vec!["http://127.0.0.1:2379".to_owned()];
+    }
+    assert_eq!(check(&local), [], "all members are on one machine");
+}
+
+#[test]
+fn mistakes_are_found_in_the_metrics() {
+    use Severity::{Error, Warning};
+    expect(Warning, "quota", "1.8 GB of its quota of 2.1 GB (85 %)", |cluster| {
+        let status = status(cluster, 0);
+        (status.db_size, status.db_size_in_use) = (1_825_361_100, 1_800_000_000);
+    });
+    expect(Error, "quota", "(98 %)", |cluster| {
+        // etcd 3.5 reports the quota only in its metrics.
+        measure(cluster, 0, "etcd_server_quota_backend_bytes 1e+09\n");
+        let status = status(cluster, 0);
+        (status.db_size, status.db_size_in_use, status.db_size_quota) = (980_000_000, 900_000_000, 0);
+    });
+    expect(Warning, "fragmentation", "defrag --endpoints=http://10.0.0.1:2379", |cluster| {
+        (status(cluster, 0).db_size, status(cluster, 0).db_size_in_use) = (500 << 20, 100 << 20);
+    });
+    let slow = |name: &str, label: &str| {
+        format!("{name}_bucket{{{label}le=\"0.128\"}} 50\n{name}_bucket{{{label}le=\"0.256\"}} 200\n")
+    };
+    expect(Warning, "slow-disk", "m1: 1 % of the writes to the log take more than 254 ms", |cluster| {
+        measure(cluster, 0, &slow("etcd_disk_wal_fsync_duration_seconds", ""));
+    });
+    expect(Warning, "slow-peer", "m1: 1 % of the round trips to m3 take more", |cluster| {
+        measure(cluster, 0, &slow("etcd_network_peer_round_trip_time_seconds", "To=\"3\","));
+    });
+    for (days, severity, words) in
+        [(10.2, Warning, "/tls/a.pem expires in 10 days"), (-3.0, Error, "expired 3 days ago")]
+    {
+        expect(severity, "certificate", words, |cluster| {
+            let end = NOW + days * 86_400.0;
+            measure(
+                cluster,
+                0,
+                &format!("stanchion_certificate_expiry_timestamp_seconds{{file=\"/tls/a.pem\"}} {end}\n"),
+            );
+        });
+    }
+    expect(
+        Warning,
+        "no-compaction",
+        "20000 revisions are kept for 50 keys; the last compaction was never",
+        |cluster| {
+            let text =
+                "etcd_debugging_mvcc_current_revision 20000\netcd_debugging_mvcc_compact_revision -1\n";
+            measure(cluster, 0, &format!("{text}etcd_debugging_mvcc_keys_total 50\n"));
+        },
+    );
+    expect(Warning, "clocks", "the clock of m3 is 60 s ahead of that of m1", |cluster| {
+        for (index, ahead) in [(0, -0.4), (1, -0.1), (2, 59.8)] {
+            let answer = cluster.members[index].answer.as_mut().unwrap();
+            if let Ok(metrics) = &mut answer.metrics {
+                metrics.clock_ahead = Some(ahead);
+            }
+        }
+    });
+}
