@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use prost::bytes::Bytes;
-use stanchion_backup::target::TargetError;
+use stanchion_backup::target::{Listed, TargetError};
 
 use super::*;
 
@@ -31,8 +31,8 @@ impl Target for Hanging {
         unreachable!("the archive is empty")
     }
 
-    fn list(&self, _folder: &str, _after: &str) -> Result<Vec<String>, TargetError> {
-        Ok(Vec::new())
+    fn list_part(&self, _folder: &str, _after: &str) -> Result<Listed, TargetError> {
+        Ok(Listed::default())
     }
 
     fn delete(&self, _name: &str) -> Result<(), TargetError> {

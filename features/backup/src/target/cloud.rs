@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{AmazonS3Builder, AwsCredential};
 use object_store::azure::{AzureAccessKey, AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -16,13 +16,15 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::address::{Access, Cloud};
 use super::http::Http;
-use super::{Result, Target, TargetError};
+use super::{Listed, Result, Target, TargetError};
 use crate::format::MAX_OBJECT_BYTES;
 
 /// Time limit of an operation with its repetitions.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Time in which a failed request is repeated.
 const RETRIES: Duration = Duration::from_secs(15);
+/// Number of names that the services return for one request.
+const PAGE: usize = 1000;
 
 /// A bucket that keeps the objects of an archive.
 #[derive(Debug)]
@@ -128,7 +130,7 @@ impl Target for Bucket {
         })
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
+    fn list_part(&self, folder: &str, after: &str) -> Result<Listed> {
         let prefix = self.path(folder);
         let prefix = (!prefix.as_ref().is_empty()).then_some(&prefix);
         let found = if after.is_empty() {
@@ -142,9 +144,13 @@ impl Target for Bucket {
             name.map(|name| name.trim_start_matches('/').to_owned())
         };
         let names = found.try_filter_map(|meta| std::future::ready(Ok(own(meta.location))));
-        let mut names: Vec<String> = self.run("list", folder, names.try_collect())?;
+        let mut names: Vec<String> = self.run("list", folder, names.take(PAGE).try_collect())?;
         names.sort_unstable();
-        Ok(names)
+        if names.first().is_some_and(|first| first.as_str() <= after) {
+            let cause = "the service ignores the start of a listing".to_owned();
+            return Err(TargetError { operation: "list", place: self.path(folder).to_string(), cause });
+        }
+        Ok(Listed { has_more: names.len() == PAGE, names })
     }
 
     fn delete(&self, name: &str) -> Result<()> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stanchion_disk::{Disk, OpenOptions};
 
-use super::{Result, Target, TargetError};
+use super::{Listed, Result, Target, TargetError};
 use crate::format::MAX_OBJECT_BYTES;
 
 /// Only the owner may read the data.
@@ -20,7 +20,7 @@ const PART: &str = ".part";
 pub struct Directory {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    /// Name of the file that becomes the next object.
+    /// Name of the file that becomes the next object. Only one thread may write.
     draft: String,
 }
 
@@ -105,13 +105,13 @@ impl Target for Directory {
         read().map_err(self.error("read", name))
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
+    fn list_part(&self, folder: &str, after: &str) -> Result<Listed> {
         let mut names = Vec::new();
         let listed =
             self.check_root().and_then(|()| self.walk(folder.trim_end_matches('/'), after, &mut names));
         listed.map_err(self.error("list", folder))?;
         names.sort_unstable();
-        Ok(names)
+        Ok(Listed { names, has_more: false })
     }
 
     fn delete(&self, name: &str) -> Result<()> {

@@ -1,6 +1,6 @@
 //! HTTP client for `object_store`, with the TLS of the other components.
 //!
-//! An archive makes one request after the other, so a client has one connection.
+//! A client has one connection for each request that runs at the same time, and keeps them for later requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ impl HttpConnector for Http {
 
 struct Client {
     tls: Connector,
-    /// The connection between two requests, with the scheme and host of its server.
-    idle: Arc<Mutex<Option<(String, Sender)>>>,
+    /// The connections between two requests, with the scheme and host of their server.
+    idle: Arc<Mutex<Vec<(String, Sender)>>>,
 }
 
 impl fmt::Debug for Client {
@@ -58,6 +58,14 @@ fn failed(kind: HttpErrorKind) -> impl Fn(std::io::Error) -> HttpError {
 }
 
 impl Client {
+    /// Takes a connection to `server` that has delivered its last response.
+    async fn reuse(&self, server: &str) -> Option<Sender> {
+        let mut idle = self.idle.lock().await;
+        idle.retain(|(_, sender)| !sender.is_closed());
+        let place = idle.iter().rposition(|(known, sender)| known == server && sender.is_ready())?;
+        Some(idle.remove(place).1)
+    }
+
     async fn dial(&self, uri: &Uri) -> Result<Sender, HttpError> {
         let is_secure = uri.scheme_str() != Some("http");
         let host = uri.host().unwrap_or_default();
@@ -85,14 +93,8 @@ impl HttpService for Client {
         let uri = request.uri().clone();
         let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
         let server = format!("{}://{authority}", uri.scheme_str().unwrap_or("https"));
-        let mut idle = self.idle.lock().await.take().filter(|(known, _)| *known == server);
-        if let Some((_, sender)) = &mut idle
-            && sender.ready().await.is_err()
-        {
-            idle = None;
-        }
-        let mut sender = match idle {
-            Some((_, sender)) => sender,
+        let mut sender = match self.reuse(&server).await {
+            Some(sender) => sender,
             None => self.dial(&uri).await?,
         };
         // A server takes its name from the header, and only the path from the first line.
@@ -103,7 +105,7 @@ impl HttpService for Client {
         *request.uri_mut() = path.into();
         let broken = |cause| HttpError::new(HttpErrorKind::Request, cause);
         let response = sender.send_request(request).await.map_err(broken)?;
-        *self.idle.lock().await = Some((server, sender));
+        self.idle.lock().await.push((server, sender));
         Ok(response.map(|body| {
             HttpResponseBody::new(body.map_err(|cause| HttpError::new(HttpErrorKind::Interrupted, cause)))
         }))

@@ -36,9 +36,18 @@ pub struct TargetError {
     pub cause: String,
 }
 
+/// The beginning of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listed {
+    /// Sorted names.
+    pub names: Vec<String>,
+    /// Whether further names may follow the last one.
+    pub has_more: bool,
+}
+
 /// A place that keeps objects by name. Names have the form of relative paths.
 ///
-/// Calls block, also for a long time if the target hangs.
+/// Calls block, also for a long time if the target hangs. Several threads may call at the same time.
 pub trait Target: fmt::Debug + Send + Sync {
     /// Writes an object, durably and as a whole. An existing object stays as it is.
     ///
@@ -52,11 +61,28 @@ pub trait Target: fmt::Debug + Send + Sync {
     /// The object is missing or cannot be read.
     fn get(&self, name: &str) -> Result<Bytes>;
 
-    /// Returns the sorted names that begin with `folder` and come after `after`. `folder` is empty or ends with a slash.
+    /// Returns the first names that begin with `folder` and come after `after`: as many as one request yields. `folder` is
+    /// empty or ends with a slash.
     ///
     /// # Errors
     /// The target cannot be read.
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<String>>;
+    fn list_part(&self, folder: &str, after: &str) -> Result<Listed>;
+
+    /// Returns all parts of a listing. Each part has its own time limit.
+    ///
+    /// # Errors
+    /// The target cannot be read.
+    fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
+        let mut all: Vec<String> = Vec::new();
+        loop {
+            let Listed { names, has_more } =
+                self.list_part(folder, all.last().map_or(after, String::as_str))?;
+            all.extend(names);
+            if !has_more {
+                return Ok(all);
+            }
+        }
+    }
 
     /// Deletes an object. It may be missing already.
     ///

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use stanchion_sync::Mutex;
 
-use super::{Result, Target};
+use super::{Listed, Result, Target};
 
 /// An operation on a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,11 +17,11 @@ pub struct Operation {
     pub since: Instant,
 }
 
-/// A target that one thread uses and others observe.
+/// A target that some threads use and others observe.
 #[derive(Debug)]
 pub struct Watched {
     target: Arc<dyn Target>,
-    running: Mutex<Option<Operation>>,
+    running: Mutex<Vec<Operation>>,
 }
 
 impl Watched {
@@ -31,15 +31,19 @@ impl Watched {
         Watched { target, running: Mutex::default() }
     }
 
-    /// The running operation.
+    /// The oldest running operation.
     pub fn running(&self) -> Option<Operation> {
-        *self.running.lock()
+        self.running.lock().first().copied()
     }
 
     fn run<T>(&self, name: &'static str, operation: impl FnOnce(&dyn Target) -> T) -> T {
-        *self.running.lock() = Some(Operation { name, since: Instant::now() });
+        let own = Operation { name, since: Instant::now() };
+        self.running.lock().push(own);
         let result = operation(&*self.target);
-        *self.running.lock() = None;
+        let mut running = self.running.lock();
+        if let Some(place) = running.iter().position(|operation| *operation == own) {
+            running.remove(place);
+        }
         result
     }
 }
@@ -53,8 +57,8 @@ impl Target for Watched {
         self.run("read", |target| target.get(name))
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
-        self.run("list", |target| target.list(folder, after))
+    fn list_part(&self, folder: &str, after: &str) -> Result<Listed> {
+        self.run("list", |target| target.list_part(folder, after))
     }
 
     fn delete(&self, name: &str) -> Result<()> {

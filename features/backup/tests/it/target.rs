@@ -7,7 +7,10 @@ use std::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
-use stanchion_backup::target::{Result, Target, TargetError};
+use stanchion_backup::target::{Listed, Result, Target, TargetError};
+
+/// Number of names in a part of a listing.
+const PAGE: usize = 1000;
 
 /// Objects in memory.
 pub(crate) struct Memory {
@@ -64,9 +67,13 @@ impl Target for Memory {
         })
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
-        let fits = |name: &&String| name.starts_with(folder) && name.as_str() > after;
-        self.run("list", folder, |state| state.objects.keys().filter(fits).cloned().collect())
+    fn list_part(&self, folder: &str, after: &str) -> Result<Listed> {
+        self.run("list", folder, |state| {
+            let following = state.objects.range(folder.max(after).to_owned()..).map(|(name, _)| name);
+            let names = following.filter(|name| *name != after).take_while(|name| name.starts_with(folder));
+            let names: Vec<String> = names.take(PAGE).cloned().collect();
+            Listed { has_more: names.len() == PAGE, names }
+        })
     }
 
     fn delete(&self, name: &str) -> Result<()> {
