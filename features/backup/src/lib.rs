@@ -9,6 +9,7 @@
 //! | [`recent`] | entries of a running member that wait for the archive |
 //! | [`archiver`] | what the leader writes next |
 //! | [`replay`] | restore of a state |
+//! | [`when`] | times on a command line |
 //!
 //! Time, disk and target are arguments. `server` runs the archiver on a thread of its own.
 
@@ -20,3 +21,4 @@ pub mod name;
 pub mod recent;
 pub mod replay;
 pub mod target;
+pub mod when;
