@@ -7,6 +7,7 @@ mod doctor;
 mod du;
 mod export;
 mod import;
+mod limits;
 mod lines;
 pub(crate) mod metrics;
 pub(crate) mod pages;

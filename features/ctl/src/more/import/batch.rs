@@ -2,11 +2,7 @@
 
 use std::collections::HashSet;
 
-/// Maximum number of pairs. By default, servers allow 128 operations per transaction and 1.5 MiB per request.
-const ENTRIES_MAX: usize = 128;
-const BYTES_MAX: usize = 1 << 20;
-/// Upper bound of the encoding overhead of a pair.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
+use crate::more::limits::{BYTES_MAX, PAIRS_MAX, pair_bytes};
 
 /// A key-value pair to import.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,10 +17,8 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Returns the size of the pair in the transaction, which contains the key three times: in a condition, a
-    /// put and a read.
     fn bytes(&self) -> usize {
-        3 * self.key.len() + self.value.len() + ENTRY_OVERHEAD_BYTES
+        pair_bytes(&self.key, &self.value)
     }
 }
 
@@ -41,7 +35,7 @@ impl Batch {
     /// size.
     pub(super) fn has_room_for(&self, entry: &Entry) -> bool {
         self.entries.is_empty()
-            || (self.entries.len() < ENTRIES_MAX
+            || (self.entries.len() < PAIRS_MAX
                 && self.bytes + entry.bytes() <= BYTES_MAX
                 && !self.keys.contains(&entry.key))
     }
@@ -65,7 +59,7 @@ mod tests {
     fn a_batch_stays_below_the_limits_of_a_transaction() {
         let mut batch = Batch::default();
         assert!(batch.has_room_for(&entry("large", 4 << 20)));
-        for number in 0..ENTRIES_MAX {
+        for number in 0..PAIRS_MAX {
             let next = entry(&number.to_string(), 10);
             assert!(batch.has_room_for(&next), "{number}");
             batch.add(next);

@@ -8,11 +8,12 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use stanchion_client::proto::{KeyValue, LeaseGrantRequest, TxnResponse};
-use stanchion_client::{Client, Code, Error, Kv as _, Outcome, compare, op};
+use stanchion_client::{Client, Error, Kv as _, Outcome, compare, op};
 
 use super::Stopped;
 use super::batch::{Batch, Entry};
 use crate::failure::exit_code;
+use crate::more::limits::is_too_large;
 use crate::more::print::readable;
 
 /// Action for an existing key with another value.
@@ -188,14 +189,6 @@ fn step(entry: &Entry, found: Option<&KeyValue>, rule: Rule) -> Result<Step, Pro
         (_, Rule::Skip) => Ok(Step::Skip),
         (_, Rule::Refuse) => Err(Problem::Exists { line: entry.line, key: entry.key.clone() }),
     }
-}
-
-fn is_too_large(error: &Error) -> bool {
-    let text = error.to_string();
-    error.code() == Some(Code::ResourceExhausted) && text.contains("larger than max")
-        || ["too many operations in txn request", "request is too large"]
-            .iter()
-            .any(|words| text.contains(words))
 }
 
 #[derive(Debug)]
