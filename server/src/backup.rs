@@ -4,7 +4,6 @@
 //! targets can block for a long time. A target that hangs, such as the mount of a dead server, keeps only this thread:
 //! the database image, waiting entries and the end of the process do not depend on it.
 
-use std::fs;
 use std::io;
 use std::iter;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use stanchion_backup::archiver::{Archiver, Image, Next, STALLED_MS, Source, Written};
 use stanchion_backup::format::Keys;
 use stanchion_backup::recent::Recent;
@@ -46,26 +45,23 @@ const STEADY: Duration = Duration::from_secs(60);
 /// Time without progress after which an image of the database is closed.
 const STALLED: Duration = Duration::from_millis(STALLED_MS);
 
-/// Opens the archive at `address`, the value of `flag`. Returns its keys, too. Without a file, credentials come from the
-/// environment.
+/// Opens the archive at `address`, the value of `flag`. Returns its keys, too. Both follow changes of their files.
 pub(crate) fn open_archive(
     flag: &'static str,
     address: &str,
     key_file: Option<&Path>,
     credentials_file: Option<&Path>,
 ) -> Result<(Arc<dyn Target>, Keys)> {
-    let read = |flag: &str, file: &Path| {
-        fs::read_to_string(file).with_context(|| format!("{flag}: {}", file.display()))
-    };
+    let invalid = |flag: &str, file: &Path, cause: String| anyhow!("{flag}: {}: {cause}", file.display());
     let keys = match key_file {
         None => Keys::default(),
-        Some(file) => Keys::parse(&read("--backup-key-file", file)?)
-            .with_context(|| format!("--backup-key-file: {}", file.display()))?,
+        Some(file) => Keys::of_file(file).map_err(|cause| invalid("--backup-key-file", file, cause))?,
     };
-    let variables = match credentials_file {
-        None => Variables::of_environment(),
-        Some(file) => Variables::parse(&read("--backup-credentials-file", file)?),
-    };
+    let mut variables = Variables::of_environment();
+    if let Some(file) = credentials_file {
+        variables =
+            variables.with_file(file).map_err(|cause| invalid("--backup-credentials-file", file, cause))?;
+    }
     Ok((target::open(address, &variables).context(flag)?, keys))
 }
 

@@ -16,6 +16,7 @@
 pub mod archive;
 pub mod archiver;
 pub mod format;
+mod live_file;
 mod logged;
 pub mod name;
 pub mod recent;

@@ -19,6 +19,8 @@ from typing import Any
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from werkzeug.serving import make_server
 
+from program import require_isolation, wait
+
 MEMBER = "127.0.0.1:2379"
 # Writes that the loss of the member may lose, in seconds.
 PROMISE = 5
@@ -57,18 +59,6 @@ def call(path: str, body: dict[str, Any]) -> dict[str, Any]:
     return json.loads(text)
 
 
-def wait(what: str, is_done: Callable[[], bool]) -> None:
-    """Repeats a check until it succeeds."""
-    for _ in range(600):
-        try:
-            if is_done():
-                return
-        except OSError:
-            pass
-        time.sleep(0.2)
-    sys.exit(f"s3: {what} has not come")
-
-
 def archived_until() -> float:
     """Time up to which the member reports all writes as archived."""
     connection = http.client.HTTPConnection(MEMBER, timeout=60)
@@ -91,9 +81,7 @@ def keys() -> set[str]:
 
 
 def main() -> None:
-    interfaces = [line.split(":")[0].strip() for line in Path("/proc/net/dev").read_text().splitlines()[2:]]
-    if interfaces != ["lo"]:
-        sys.exit(f"s3: this test needs a network namespace with only the loopback interface, not {interfaces}")
+    require_isolation()
     program, seed = sys.argv[1], int(os.environ.get("SEED", time.time()))
     print(f"s3: seed {seed}", flush=True)
     logging.getLogger("werkzeug").setLevel(logging.ERROR)

@@ -1,12 +1,15 @@
 //! Key files. Each line is a key of 32 bytes in hexadecimal form. The first one encrypts, and all decrypt.
 
 use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{aead, hkdf};
 
 use super::object::Damage;
+use crate::live_file::{self, LiveFile};
 
 const KEY_BYTES: usize = 32;
 /// Purpose of the derived keys.
@@ -70,7 +73,11 @@ impl Key {
 
 /// The keys of a key file. Without keys, objects are not encrypted.
 #[derive(Clone, Debug, Default)]
-pub struct Keys(Vec<Key>);
+pub struct Keys {
+    /// The keys that were given as text.
+    fixed: Arc<Vec<Key>>,
+    file: Option<Arc<LiveFile<Vec<Key>>>>,
+}
 
 /// An invalid key file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,22 +99,52 @@ impl Keys {
     /// # Errors
     /// [`KeyFileError`].
     pub fn parse(text: &str) -> Result<Keys, KeyFileError> {
-        let lines = text.lines().map(str::trim).enumerate();
-        let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let keys: Vec<Key> = keys
-            .map(|(at, line)| key(line).ok_or(KeyFileError::Line { line: at + 1 }))
-            .collect::<Result<_, _>>()?;
-        if keys.is_empty() { Err(KeyFileError::Empty) } else { Ok(Keys(keys)) }
+        Ok(Keys { fixed: Arc::new(keys(text)?), file: None })
+    }
+
+    /// Reads a key file now, and again before each use. While it is missing or invalid, its last keys stay in use.
+    ///
+    /// # Errors
+    /// The reason why the file cannot be used.
+    pub fn of_file(path: &Path) -> Result<Keys, String> {
+        let text = live_file::read(path)?;
+        let keys = keys(&text).map_err(|error| error.to_string())?;
+        Ok(Keys { fixed: Arc::default(), file: Some(Arc::new(LiveFile::new(path, text, keys))) })
+    }
+
+    fn all(&self) -> Arc<Vec<Key>> {
+        match &self.file {
+            None => self.fixed.clone(),
+            Some(file) => file.get(|text, previous| {
+                let keys = keys(text).map_err(|error| error.to_string())?;
+                for key in previous.iter().filter(|key| !keys.contains(key)) {
+                    tracing::warn!(
+                        ?key,
+                        "a key has left the key file; `util backup verify` shows whether states need it"
+                    );
+                }
+                Ok(keys)
+            }),
+        }
     }
 
     /// The key that encrypts new objects.
-    pub(super) fn first(&self) -> Option<&Key> {
-        self.0.first()
+    pub(super) fn first(&self) -> Option<Key> {
+        self.all().first().cloned()
     }
 
-    pub(super) fn find(&self, id: [u8; 4]) -> Option<&Key> {
-        self.0.iter().find(|key| key.id() == id)
+    pub(super) fn find(&self, id: [u8; 4]) -> Option<Key> {
+        self.all().iter().find(|key| key.id() == id).cloned()
     }
+}
+
+fn keys(text: &str) -> Result<Vec<Key>, KeyFileError> {
+    let lines = text.lines().map(str::trim).enumerate();
+    let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let keys: Vec<Key> = keys
+        .map(|(at, line)| key(line).ok_or(KeyFileError::Line { line: at + 1 }))
+        .collect::<Result<_, _>>()?;
+    if keys.is_empty() { Err(KeyFileError::Empty) } else { Ok(keys) }
 }
 
 fn key(line: &str) -> Option<Key> {
@@ -131,13 +168,34 @@ mod tests {
     fn a_key_file_has_one_key_a_line() {
         let (old, new) = ("0a".repeat(32), "F1".repeat(32));
         let keys = Keys::parse(&format!("# new\n{new}\n\n{old}\n")).unwrap();
-        assert_eq!(keys.0, [Key([0xf1; 32]), Key([0x0a; 32])]);
-        assert_eq!(keys.find(keys.0[1].id()), Some(&keys.0[1]));
+        assert_eq!(*keys.all(), [Key([0xf1; 32]), Key([0x0a; 32])]);
+        assert_eq!(keys.find(Key([0x0a; 32]).id()), Some(Key([0x0a; 32])));
         assert!(!format!("{keys:?}").contains("241, 241"), "no secret in logs");
         assert_eq!(Keys::parse("# none").unwrap_err(), KeyFileError::Empty);
         for wrong in ["0a", &"0g".repeat(32), &"ä".repeat(32)] {
             let text = format!("{old}\n{wrong}");
             assert_eq!(Keys::parse(&text).unwrap_err(), KeyFileError::Line { line: 2 });
         }
+    }
+
+    #[test]
+    fn a_changed_file_counts_at_once_and_a_broken_one_never() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("keys");
+        let write = |text: &str| std::fs::write(&path, text).unwrap();
+        let (old, new) = (Key([0x0a; 32]), Key([0x0b; 32]));
+        write(&"0a".repeat(32));
+        let keys = Keys::of_file(&path).unwrap();
+        for broken in ["", "0b0b"] {
+            write(broken);
+            assert_eq!(keys.first(), Some(old.clone()));
+            assert!(Keys::of_file(&path).is_err());
+        }
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(keys.first(), Some(old.clone()));
+        write(&format!("{}\n{}", "0b".repeat(32), "0a".repeat(32)));
+        assert_eq!((keys.first(), keys.find(old.id())), (Some(new), Some(old.clone())));
+        write(&"0b".repeat(32));
+        assert_eq!(keys.find(old.id()), None);
     }
 }

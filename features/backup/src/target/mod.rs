@@ -4,8 +4,7 @@ mod address;
 #[cfg(feature = "cloud")]
 mod cloud;
 mod directory;
-#[cfg(feature = "cloud")]
-mod http;
+mod variables;
 mod watched;
 
 use std::fmt;
@@ -17,8 +16,9 @@ use bytes::Bytes;
 use stanchion_disk::RealDisk;
 
 use address::Address;
-pub use address::{InvalidAddress, Variables};
+pub use address::InvalidAddress;
 pub use directory::Directory;
+pub use variables::Variables;
 pub use watched::{Operation, Watched};
 
 /// Result of an operation on a target.
@@ -95,18 +95,16 @@ pub trait Target: fmt::Debug + Send + Sync {
 ///
 /// # Errors
 /// [`InvalidAddress`].
+#[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only clouds have variables"))]
 pub fn open(address: &str, variables: &Variables) -> std::result::Result<Arc<dyn Target>, InvalidAddress> {
-    match Address::parse(address, variables)? {
+    match Address::parse(address)? {
         Address::Directory(path) => {
             let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let writer = format!("{}-{}", process::id(), since.as_nanos());
             Ok(Arc::new(Directory::new(Arc::new(RealDisk), &path, &writer)))
         }
         #[cfg(feature = "cloud")]
-        Address::Cloud(place) => match cloud::Bucket::new(&place) {
-            Ok(bucket) => Ok(Arc::new(bucket)),
-            Err(cause) => Err(InvalidAddress::Client { address: address.to_owned(), cause }),
-        },
+        Address::Cloud(place) => Ok(Arc::new(cloud::Bucket::new(place, variables)?)),
         #[cfg(not(feature = "cloud"))]
         Address::Cloud(_) => Err(InvalidAddress::Unsupported(address.to_owned())),
     }

@@ -1,6 +1,5 @@
 //! `backup`: shows, verifies and prunes the archive of a continuous backup.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -40,18 +39,15 @@ pub(super) struct Place {
 impl Place {
     /// Opens the archive and reads the keys.
     pub(super) fn open(&self) -> Result<(Arc<dyn Target>, Keys), Failure> {
-        let read = |file: &PathBuf| {
-            fs::read_to_string(file).map_err(|cause| error(format_args!("{}: {cause}", file.display())))
-        };
+        let invalid = |file: &PathBuf, cause: String| error(format_args!("{}: {cause}", file.display()));
         let keys = match &self.key_file {
             None => Keys::default(),
-            Some(file) => Keys::parse(&read(file)?)
-                .map_err(|cause| error(format_args!("{}: {cause}", file.display())))?,
+            Some(file) => Keys::of_file(file).map_err(|cause| invalid(file, cause))?,
         };
-        let variables = match &self.credentials_file {
-            None => Variables::of_environment(),
-            Some(file) => Variables::parse(&read(file)?),
-        };
+        let mut variables = Variables::of_environment();
+        if let Some(file) = &self.credentials_file {
+            variables = variables.with_file(file).map_err(|cause| invalid(file, cause))?;
+        }
         Ok((target::open(&self.from, &variables).map_err(error)?, keys))
     }
 }
