@@ -5,6 +5,7 @@ mod auth;
 mod cluster;
 mod ctl;
 mod ctl_more;
+mod ctl_undo;
 mod gateway;
 mod grpc_proxy;
 mod manual;

@@ -1,4 +1,4 @@
-//! Additional commands that etcd's tools do not have: `status`, `top`, `du`, `export`, `import` and `doctor`.
+//! Additional commands that etcd's tools do not have: `status`, `top`, `du`, `export`, `import`, `undo` and `doctor`.
 //!
 //! Each command has its own module. They share [`pages`] for reading many keys, [`survey`] for querying all
 //! members, and [`metrics`] for reading metrics.
@@ -15,6 +15,7 @@ mod print;
 mod status;
 mod survey;
 mod top;
+mod undo;
 
 use stanchion_client::Client;
 
@@ -31,10 +32,11 @@ pub(crate) enum Command {
     Du(du::Du),
     Import(import::Import),
     Export(export::Export),
+    Undo(undo::Undo),
     Doctor(doctor::Doctor),
 }
 
-/// Runs a command. `status`, `top`, `du` and `doctor` print text or JSON. The other commands have one format and ignore
+/// Runs a command. `status`, `top`, `du`, `undo` and `doctor` print text or JSON. The other commands have one format and ignore
 /// `format`.
 pub(crate) async fn run(command: Command, client: &Client, format: Format) -> Result<(), Failure> {
     let is_json = wants_json(format)?;
@@ -44,6 +46,7 @@ pub(crate) async fn run(command: Command, client: &Client, format: Format) -> Re
         Command::Du(du) => du::run(du, client, is_json).await,
         Command::Import(import) => import::run(import, client).await,
         Command::Export(export) => export::run(export, client).await,
+        Command::Undo(undo) => undo::run(undo, client, is_json).await,
         Command::Doctor(doctor) => doctor::run(doctor, client, is_json).await,
     }
 }

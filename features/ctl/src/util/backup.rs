@@ -24,21 +24,21 @@ const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day
 
 /// Flags for the place of an archive.
 #[derive(Debug, Args)]
-pub(super) struct Place {
+pub(crate) struct Place {
     /// The archive: the value of the server's flag --backup-to.
     #[arg(long, value_name = "URL")]
-    pub(super) from: String,
+    pub(crate) from: String,
     /// File with the keys of an encrypted archive.
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
-    key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
     /// File with the credentials for a bucket, in lines NAME=value. Default: the environment.
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
-    credentials_file: Option<PathBuf>,
+    pub(crate) credentials_file: Option<PathBuf>,
 }
 
 impl Place {
     /// Opens the archive and reads the keys.
-    pub(super) fn open(&self) -> Result<(Arc<dyn Target>, Keys), Failure> {
+    pub(crate) fn open(&self) -> Result<(Arc<dyn Target>, Keys), Failure> {
         let invalid = |file: &PathBuf, cause: String| error(format_args!("{}: {cause}", file.display()));
         let keys = match &self.key_file {
             None => Keys::default(),

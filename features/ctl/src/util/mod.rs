@@ -31,6 +31,7 @@ use crate::args::{self, Parsed};
 use crate::failure::{Failure, error, exit_code};
 use crate::help;
 use crate::output::Format;
+pub(crate) use backup::Place;
 pub use import_v2::v2_index;
 use output::Output;
 

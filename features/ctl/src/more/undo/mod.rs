@@ -1,0 +1,335 @@
+//! The `undo` command: brings deleted keys back from the history of the cluster, or from its continuous backup.
+//!
+//! The command keeps no state. Each run compares an old state with the present one, so a second run continues the first.
+
+mod archive;
+mod compare;
+mod history;
+mod list;
+mod report;
+mod write;
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use futures_util::{StreamExt as _, stream};
+use serde_json::Value;
+use stanchion_backup::archive::Point;
+use stanchion_backup::when::{parse_time, time_text};
+use stanchion_client::proto::{KeyValue, ResponseHeader};
+use stanchion_client::{Client, Error, Kv as _};
+use tokio::signal::unix::SignalKind;
+
+use self::archive::{Backup, State};
+use self::compare::{Comparison, Rule};
+use self::history::is_compacted;
+use self::list::Deletions;
+use self::report::{Outcome, Report};
+use super::pages::Pages;
+use super::print::print;
+use crate::client::signals::Listener;
+use crate::client::terminal::Progress;
+use crate::failure::{Failure, error, exit_code};
+use crate::util::Place;
+
+/// Number of transactions that run at the same time.
+const WRITES_AT_ONCE: usize = 8;
+
+/// Brings deleted keys back
+///
+/// Without --to, the command lists the recent deletions. With --to, it compares the keys of that state with the present
+/// ones and shows what would change. With --yes, it writes them. It never deletes a key, and can be repeated after an
+/// interruption.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  stanchion ctl undo /app/\n  stanchion ctl undo /app/ --to 41 --yes")]
+pub(crate) struct Undo {
+    /// Only keys that begin with this prefix
+    prefix: OsString,
+    /// The old state: a revision or, with --from, a time such as 10m-ago
+    #[arg(long, value_name = "REVISION|TIME", value_parser = point)]
+    to: Option<Point>,
+    /// Write the keys
+    #[arg(long, requires = "to")]
+    yes: bool,
+    /// Also give existing keys their old values. With --yes, this needs --seen
+    #[arg(long, requires = "to")]
+    overwrite: bool,
+    /// Revision of the preview. Keys that were written or deleted later stay as they are
+    #[arg(long, requires = "to", value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    seen: Option<i64>,
+    /// Show all deletions, or name all keys
+    #[arg(long)]
+    all: bool,
+    /// Archive for times and for compacted revisions: the value of the server's flag --backup-to
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// List the deletions in the archive from this time on. Default: 24h-ago
+    #[arg(long, requires = "from", conflicts_with = "to", value_name = "TIME", value_parser = time)]
+    since: Option<u64>,
+    /// File with the keys of an encrypted archive
+    #[arg(long, requires = "from", value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    key_file: Option<PathBuf>,
+    /// File with the credentials for a bucket, in lines NAME=value. Default: the environment
+    #[arg(long, requires = "from", value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    credentials_file: Option<PathBuf>,
+}
+
+fn time(text: &str) -> Result<u64, String> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    parse_time(text, u64::try_from(now.as_millis()).unwrap_or(u64::MAX)).map_err(|cause| cause.to_string())
+}
+
+fn point(text: &str) -> Result<Point, String> {
+    match text.parse() {
+        Ok(revision @ 1..) => Ok(Point::Revision(revision)),
+        Ok(_) => Err("a revision is at least 1".to_owned()),
+        Err(_) => time(text).map(Point::Time),
+    }
+}
+
+pub(crate) async fn run(undo: Undo, client: &Client, is_json: bool) -> Result<(), Failure> {
+    if undo.overwrite && undo.yes && undo.seen.is_none() {
+        let text = "--overwrite --yes needs --seen, so that later changes are safe; the command without --yes prints it";
+        return Err(Failure::new(exit_code::BAD_ARGUMENTS, text));
+    }
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let mut signals = Listener::new(&kinds).map_err(error)?;
+    // This read also checks the permission for the whole prefix.
+    let now = client.get(undo.prefix.as_bytes()).prefix().count_only().await.map_err(refused)?;
+    let mut run = Run { undo: &undo, client, is_json, now: now.header.unwrap_or_default(), again: None };
+    let mut report = Report::new(undo.all);
+    let work = async {
+        match undo.to {
+            None => run.list().await,
+            Some(point) => run.undo(point, &mut report).await,
+        }
+    };
+    let done = tokio::select! {
+        done = work => done,
+        () = signals.next() => Err(Failure::new(exit_code::INTERRUPTED, "interrupted")),
+    };
+    done.map_err(|failure| match run.again {
+        None => failure,
+        Some(flags) => {
+            let text = format!(
+                "{failure}At least {} keys are written. To continue, use: {flags}\n",
+                report.writes()
+            );
+            Failure::verbatim(failure.exit_code(), text)
+        }
+    })
+}
+
+fn refused(cause: Error) -> Failure {
+    let remedy = match cause.to_string() {
+        _ if is_compacted(&cause) => {
+            "A compaction has removed a revision while the command ran. Repeat it; if the old state is gone, add --from ARCHIVE."
+        }
+        text if text.contains("permission denied") => {
+            "The user needs permission to read and write the whole prefix."
+        }
+        text if text.contains("database space exceeded") => {
+            "Raise the server's --quota-backend-bytes and run 'alarm disarm'. Do not compact: that removes the deleted keys."
+        }
+        _ => return super::refused(cause),
+    };
+    error(format_args!("{cause}\n{remedy}"))
+}
+
+/// Source of the old pairs.
+enum Past<'a> {
+    Cluster(Pages<'a>),
+    Archive(Box<State>),
+}
+
+impl Past<'_> {
+    async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Failure> {
+        match self {
+            Past::Cluster(pages) => Ok(pages.next().await.map_err(refused)?.map(|page| page.pairs)),
+            Past::Archive(state) => state.next(),
+        }
+    }
+
+    fn origin(&self) -> (i64, &'static str) {
+        match self {
+            Past::Cluster(pages) => (pages.revision(), "cluster"),
+            Past::Archive(state) => (state.revision, "archive"),
+        }
+    }
+}
+
+struct Run<'a> {
+    undo: &'a Undo,
+    client: &'a Client,
+    is_json: bool,
+    /// The cluster's state at the start.
+    now: ResponseHeader,
+    /// Flags that continue the command. Set while it writes.
+    again: Option<String>,
+}
+
+impl<'a> Run<'a> {
+    fn prefix(&self) -> &'a [u8] {
+        self.undo.prefix.as_bytes()
+    }
+
+    /// Reads the archive, if there is one. `read` gets the prefix and a temporary directory.
+    async fn with_backup<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Backup, &[u8], &Path) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<Option<T>, Failure> {
+        let Undo { from: Some(from), key_file, credentials_file, .. } = self.undo else { return Ok(None) };
+        let place = Place {
+            from: from.clone(),
+            key_file: key_file.clone(),
+            credentials_file: credentials_file.clone(),
+        };
+        // Only the owner may read the decrypted data. An open database stays readable after its removal.
+        let private = std::fs::Permissions::from_mode(0o700);
+        let dir = tempfile::Builder::new().prefix("stanchion-undo").permissions(private).tempdir();
+        let dir = dir.map_err(|cause| {
+            error(format_args!("{cause}; TMPDIR selects the place for a copy of the database"))
+        })?;
+        let (cluster_id, prefix, path) = (self.now.cluster_id, self.prefix().to_vec(), dir.path().to_owned());
+        let reading =
+            tokio::task::spawn_blocking(move || read(&Backup::open(&place, cluster_id)?, &prefix, &path));
+        Progress::of(from, reading).await.map_err(error)?.map(Some)
+    }
+
+    async fn list(&self) -> Result<(), Failure> {
+        let mut all =
+            Deletions::of_cluster(self.client, self.prefix(), self.now.revision).await.map_err(refused)?;
+        let since_ms = self.undo.since.map_or_else(|| time("24h ago"), Ok).map_err(error)?;
+        if let Some(archived) =
+            self.with_backup(move |backup, prefix, dir| backup.deletions(since_ms, prefix, dir)).await?
+        {
+            all.join(archived);
+        }
+        if !self.undo.all {
+            all.shorten();
+        }
+        print(if self.is_json {
+            format!("{}\n", all.json())
+        } else {
+            all.text(self.prefix(), self.undo.from.is_some())
+        })
+    }
+
+    /// Opens the old state. A time always comes from the archive, because its revision may belong to another history.
+    async fn past(&self, point: Point) -> Result<Past<'a>, Failure> {
+        let mut lack =
+            "the cluster records no times; list the deletions without --to and use a revision".to_owned();
+        if let Point::Revision(revision) = point {
+            self.check_exists("--to", revision)?;
+            match self.client.get(self.prefix()).prefix().count_only().revision(revision).await {
+                Ok(_) => return Ok(Past::Cluster(Pages::new(self.client, self.prefix(), revision))),
+                Err(cause) if is_compacted(&cause) => {
+                    lack = format!("revision {revision} is compacted; use a snapshot")
+                }
+                Err(cause) => return Err(refused(cause)),
+            }
+        }
+        match self.with_backup(move |backup, prefix, dir| backup.state(point, prefix, dir)).await? {
+            Some(state) => Ok(Past::Archive(Box::new(state))),
+            None => Err(error(format_args!("{lack}, or add --from with the archive of a continuous backup"))),
+        }
+    }
+
+    fn check_exists(&self, flag: &str, revision: i64) -> Result<(), Failure> {
+        let newest = self.now.revision;
+        if revision <= newest {
+            return Ok(());
+        }
+        Err(error(format_args!(
+            "{flag} {revision}: the cluster is at revision {newest}; check the number and --endpoints"
+        )))
+    }
+
+    async fn rule(&self) -> Result<Rule, Failure> {
+        let seen = self.undo.seen.unwrap_or(self.now.revision);
+        self.check_exists("--seen", seen)?;
+        let mut deleted_again = HashSet::new();
+        let add = |_, key: &_| _ = deleted_again.insert(Clone::clone(key));
+        match history::deletions(self.client, self.prefix(), (seen + 1, self.now.revision), add).await {
+            Err(cause) if is_compacted(&cause) => Err(error(format_args!(
+                "the changes since the preview at revision {seen} are compacted; make a new preview without --seen and --yes"
+            ))),
+            done => {
+                done.map(|()| Rule { overwrites: self.undo.overwrite, seen, deleted_again }).map_err(refused)
+            }
+        }
+    }
+
+    async fn undo(&mut self, point: Point, report: &mut Report) -> Result<(), Failure> {
+        let Undo { yes, overwrite, .. } = *self.undo;
+        let mut past = self.past(point).await?;
+        if matches!(past, Past::Archive(_)) {
+            // Keys have changed during the restore, and the first revision may be compacted by now.
+            let now = self.client.get(self.prefix()).prefix().count_only().await.map_err(refused)?;
+            self.now = now.header.unwrap_or_default();
+        }
+        let rule = self.rule().await?;
+        let ((revision, source), seen) = (past.origin(), rule.seen);
+        let time = if let Point::Time(time_ms) = point { Some(time_text(time_ms)) } else { None };
+        let to = time.clone().unwrap_or_else(|| revision.to_string());
+        let flags = format!("--to {to}{} --seen {seen} --yes", if overwrite { " --overwrite" } else { "" });
+        if !self.is_json {
+            let time = time.as_ref().map(|time| format!(" ({time})")).unwrap_or_default();
+            print(format!(
+                "Comparing revision {revision}{time} in the {source} with revision {}.\n",
+                self.now.revision
+            ))?;
+        }
+        self.again = yes.then(|| flags.clone());
+        self.copy(&mut past, rule, report).await?;
+
+        if self.is_json {
+            let mut fields = report.json();
+            let head = [
+                ("revision", revision.into()),
+                ("time", time.into()),
+                ("seen", seen.into()),
+                ("written", yes.into()),
+            ];
+            fields.extend(head.map(|(name, value): (&str, Value)| (name.to_owned(), value)));
+            print(format!("{}\n", Value::Object(fields)))?;
+        } else if !yes && report.writes() > 0 {
+            print(format!("{}Nothing is written yet. To do it, use: {flags}\n", report.text(true)))?;
+        } else {
+            print(report.text(!yes))?;
+        }
+        match report.count(Outcome::TooLarge) {
+            0 => Ok(()),
+            _ => Err(error(
+                "some keys are too large; raise --max-request-bytes of the servers and of this command",
+            )),
+        }
+    }
+
+    /// Compares all pairs and, with `--yes`, writes them.
+    async fn copy(&self, past: &mut Past<'_>, rule: Rule, report: &mut Report) -> Result<(), Failure> {
+        let present = Pages::new(self.client, self.prefix(), self.now.revision);
+        let mut comparison = Comparison::new(self.client, rule, present);
+        let mut progress = Progress::new();
+        while let Some(old) = past.next().await? {
+            let writes = comparison.next(old, report).await.map_err(refused)?;
+            if self.undo.yes {
+                let batches = stream::iter(write::batches(writes));
+                let mut results =
+                    batches.map(|batch| write::write(self.client, batch)).buffered(WRITES_AT_ONCE);
+                while let Some((done, ended)) = results.next().await {
+                    done.iter().for_each(|(outcome, write)| report.add(*outcome, &write.old.key));
+                    ended.map_err(refused)?;
+                }
+            } else {
+                writes.iter().for_each(|write| report.add(write.outcome(), &write.old.key));
+            }
+            progress.show(|| format!("{} keys", report.writes()));
+        }
+        comparison.finish(report).await.map_err(refused)
+    }
+}

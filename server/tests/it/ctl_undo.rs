@@ -1,0 +1,182 @@
+//! `stanchion ctl undo` against a real member.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::ctl_more::{ctl, done};
+use crate::system::process::{Server, TIMEOUT};
+
+/// Runs a command whose arguments have no spaces.
+fn run(server: &Server, command: &str) -> String {
+    done(server, &command.split(' ').collect::<Vec<_>>(), "")
+}
+
+/// Returns the error text of a command that fails.
+fn fails(server: &Server, command: &str) -> String {
+    let (code, out, errors) = ctl(server, &command.split(' ').collect::<Vec<_>>(), "");
+    assert_ne!(code, 0, "{command}: {out}");
+    errors
+}
+
+fn undo(server: &Server, flags: &str) -> Value {
+    serde_json::from_str(&run(server, format!("undo /app/ -w json {flags}").trim())).unwrap()
+}
+
+fn revision(server: &Server) -> i64 {
+    let found: Value = serde_json::from_str(&run(server, "get / -w json")).unwrap();
+    found["header"]["revision"].as_i64().unwrap()
+}
+
+/// Writes the keys `/app/0000` and so on.
+fn fill(server: &Server, keys: usize) {
+    let line = |number| format!("{{\"key\":\"/app/{number:04}\",\"value\":\"{number}\"}}\n");
+    done(server, &["import"], &(0..keys).map(line).collect::<String>());
+}
+
+/// All pairs with their leases.
+fn pairs(server: &Server) -> Vec<String> {
+    run(server, "export --with-leases").lines().skip(1).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_deleted_prefix_is_listed_previewed_and_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    assert_eq!(run(&server, "undo /app/"), "No key below /app/ was deleted after revision 1.\n");
+    fill(&server, 1500);
+    done(
+        &server,
+        &["import"],
+        r#"{"key_base64":"L2FwcC//AA==","value_base64":"AAEC","lease":"7f","lease_ttl":600}"#,
+    );
+    run(&server, "put /apple outside");
+    run(&server, "del /apple");
+    let (before, to) = (pairs(&server), revision(&server));
+    run(&server, "del --prefix /app/");
+
+    let deletion =
+        json!({"revision": to + 1, "time": null, "keys": 1501, "first_key": "/app/0000", "to": to});
+    assert_eq!(undo(&server, "")["deletions"], json!([deletion]));
+    let preview = run(&server, &format!("undo /app/ --to {to}"));
+    assert!(preview.contains("1501 keys would be restored\n  /app/0000\n"), "{preview}");
+    assert_eq!(revision(&server), to + 1, "a preview writes nothing");
+    let flags = preview.trim().rsplit_once("use: ").unwrap().1;
+    assert_eq!(undo(&server, flags)["restored"]["count"], 1501);
+    assert_eq!(pairs(&server), before);
+    let restored = revision(&server);
+    assert_eq!(undo(&server, flags)["unchanged"]["count"], 1501);
+    assert_eq!(revision(&server), restored);
+
+    assert!(fails(&server, "undo /app/ --to 10m-ago").contains("the cluster records no times"));
+    assert!(fails(&server, "undo /app/ --to 99999").contains(&format!("is at revision {restored}")));
+    run(&server, &format!("compaction {restored}"));
+    assert!(
+        fails(&server, &format!("undo /app/ --to {to}"))
+            .contains("is compacted; use a snapshot, or add --from")
+    );
+    assert!(run(&server, "undo /app/").contains(&format!("before revision {restored} is compacted")));
+}
+
+#[test]
+fn later_changes_and_ended_leases_are_named_and_left_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    fill(&server, 6);
+    done(&server, &["import"], r#"{"key":"/app/lock","value":"","lease":"7f","lease_ttl":600}"#);
+    let to = revision(&server);
+    for command in
+        ["del --prefix /app/", "lease revoke 7f", "put /app/0001 bad", "put /app/0002 bad", "put /app/new 1"]
+    {
+        run(&server, command);
+    }
+    assert_eq!(undo(&server, &format!("--to {to}"))["different"]["keys"], json!(["/app/0001", "/app/0002"]));
+    let seen = undo(&server, &format!("--to {to} --overwrite"))["seen"].clone();
+    for command in ["put /app/0002 good", "put /app/0003 good", "put /app/0004 short", "del /app/0004"] {
+        run(&server, command);
+    }
+    assert!(fails(&server, &format!("undo /app/ --to {to} --overwrite --yes")).contains("needs --seen"));
+    let report = undo(&server, &format!("--to {to} --overwrite --seen {seen} --yes"));
+    for (outcome, keys) in [
+        ("restored", json!(["/app/0000", "/app/0005"])),
+        ("overwritten", json!(["/app/0001"])),
+        ("changed_again", json!(["/app/0002", "/app/0003", "/app/0004"])),
+        ("lease_ended", json!(["/app/lock"])),
+        ("created", json!(["/app/new"])),
+    ] {
+        assert_eq!(report[outcome]["keys"], keys, "{report}");
+    }
+    assert_eq!(run(&server, "get --prefix /app/ --print-value-only"), "0\n1\ngood\ngood\n5\n1\n");
+    // Without the revision of a preview, existing keys stay.
+    run(&server, &format!("undo /app/ --to {to} --yes"));
+    assert_eq!(run(&server, "get --prefix /app/ --print-value-only"), "0\n1\ngood\ngood\n4\n5\n1\n");
+}
+
+#[test]
+fn low_limits_and_missing_permissions_lose_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--max-txn-ops=20", "--bcrypt-cost=4"]);
+    fill(&server, 1100);
+    done(&server, &["put", "/app/large"], &"v".repeat(100_000));
+    let (before, to) = (pairs(&server), revision(&server));
+    for command in [
+        "del --prefix /app/",
+        "user add root:root",
+        "user grant-role root root",
+        "user add half:half",
+        "role add half",
+        "role grant-permission half read /app/ --prefix",
+        "role grant-permission half readwrite /app/0 --prefix",
+        "user grant-role half half",
+    ] {
+        run(&server, command);
+    }
+    assert_eq!(ctl(&server, &["auth", "enable"], "").0, 0);
+    let command = format!("undo /app/ --to {to} --yes");
+    assert!(fails(&server, &command).contains("add --user"));
+    let stopped = fails(&server, &format!("{command} --user half:half"));
+    let rest = format!("keys are written. To continue, use: --to {to} --seen {} --yes", to + 1);
+    assert!(stopped.contains("permission to read and write") && stopped.contains(&rest), "{stopped}");
+    run(&server, "auth disable --user root:root");
+    assert!(
+        fails(&server, &format!("{command} --max-request-bytes 50000")).contains("some keys are too large")
+    );
+    assert_eq!(undo(&server, &format!("--to {to} --yes"))["restored"]["keys"], json!(["/app/large"]));
+    assert_eq!(pairs(&server), before);
+}
+
+#[test]
+fn compacted_keys_come_back_from_the_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let [archive, other] = ["archive", "other"].map(|name| dir.path().join(name));
+    [&archive, &other].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
+    let from = format!("--from {}", archive.display());
+    let server = Server::start(dir.path(), &["--backup-to=archive"]);
+    server.line("the backup has a new base");
+    fill(&server, 1100);
+    let (before, to) = (pairs(&server), revision(&server));
+    run(&server, "del --prefix /app/");
+    run(&server, "put /other 1");
+    run(&server, "del /other");
+    run(&server, &format!("compaction {}", to + 3));
+
+    let deadline = Instant::now() + TIMEOUT;
+    let time = loop {
+        let listed = undo(&server, &from);
+        if let [deletion] = &listed["deletions"].as_array().unwrap()[..] {
+            assert_eq!((&deletion["keys"], &deletion["to"]), (&json!(1100), &json!(to)));
+            break deletion["time"].as_str().unwrap().to_owned();
+        }
+        assert!(Instant::now() < deadline, "{listed}");
+        std::thread::sleep(Duration::from_millis(500));
+    };
+    let time_ms = stanchion_backup::when::parse_time(&time, 0).unwrap();
+    let earlier = stanchion_backup::when::time_text(time_ms - 1);
+    let preview = undo(&server, &format!("{from} --to {earlier}"));
+    assert_eq!((&preview["revision"], &preview["restored"]["count"]), (&json!(to), &json!(1100)));
+    undo(&server, &format!("{from} --to {to} --yes"));
+    assert_eq!(pairs(&server), before);
+
+    let stranger = Server::start(&other, &["--initial-cluster-token=other"]);
+    assert!(fails(&stranger, &format!("undo /app/ {from}")).contains("has no state of the cluster"));
+}
