@@ -24,7 +24,7 @@ pub(crate) fn json_of(status: StatusCode, value: &impl Serialize) -> HttpRespons
     }
 }
 
-/// An error of all requests except those for keys (E-2).
+/// An error of all requests except those for keys. It has a message, but no code.
 pub(crate) fn message(status: StatusCode, message: &str) -> HttpResponse {
     json(status, serde_json::json!({ "message": message }).to_string())
 }

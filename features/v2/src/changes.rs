@@ -102,7 +102,7 @@ mod tests {
         mvccpb::Event { r#type: kind.into(), kv: Some(kv), prev_kv }
     }
 
-    /// P-12.
+    /// A put is `set`, a deletion is `delete`, and the deletion of a key with a lease is `expire`.
     #[test]
     fn writes_of_v3_clients_are_events() {
         let removed = |key| KeyValue { key, mod_revision: 7, ..Default::default() };

@@ -136,7 +136,7 @@ impl Service {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// Client URLs of all members (S-4).
+    /// Client URLs of all members, separated by a comma and a blank.
     pub(crate) async fn machines(&self) -> HttpResponse {
         match self.store.member.members(false).await {
             Ok(members) => {
@@ -147,7 +147,7 @@ impl Service {
         }
     }
 
-    /// State of this member (S-1).
+    /// State of this member.
     pub(crate) async fn self_statistics(&self) -> HttpResponse {
         let standing = self.store.member.standing();
         let members = match self.store.member.members(false).await {
@@ -176,7 +176,7 @@ impl Service {
         json_of(StatusCode::OK, &statistics)
     }
 
-    /// The other members, if this one is the leader (S-2).
+    /// The other members, if this one is the leader.
     pub(crate) async fn leader_statistics(&self) -> HttpResponse {
         let standing = self.store.member.standing();
         if standing.leader != standing.member_id {
@@ -194,7 +194,7 @@ impl Service {
         json_of(StatusCode::OK, &serde_json::json!({ "leader": leader, "followers": followers }))
     }
 
-    /// Numbers of requests to this member (S-3).
+    /// Numbers of requests to this member.
     pub(crate) fn store_statistics(&self) -> HttpResponse {
         let mut values = self.figures.values();
         values.insert("expireCount".into(), self.follower.expired().into());

@@ -201,7 +201,8 @@ mod tests {
         paths.iter().map(|text| path(text)).collect()
     }
 
-    /// W-3, W-4, W-5, W-6.
+    /// Children count only for recursive requests, unless they are hidden. The removal of a directory reaches the requests
+    /// for its nodes. Events before the requested index do not count.
     #[test]
     fn events_reach_the_requests_that_wait_for_them() {
         let mut history = History::default();
@@ -225,7 +226,7 @@ mod tests {
         assert_eq!(history.waiting(), 0);
     }
 
-    /// W-7, T-8.
+    /// A refresh takes a place in the history, but no request receives it.
     #[test]
     fn the_last_1000_events_can_be_read() {
         let mut history = History::default();
@@ -242,7 +243,6 @@ mod tests {
         assert_eq!(history.waiting(), 0);
     }
 
-    /// W-11.
     #[test]
     fn a_stream_ends_when_its_reader_is_too_slow() {
         let mut history = History::default();

@@ -53,7 +53,6 @@ impl Leases {
 mod tests {
     use super::*;
 
-    /// P-16.
     #[test]
     fn files_of_one_second_share_a_lease_that_outlives_them() {
         let mut leases = Leases::default();

@@ -4,7 +4,7 @@
 //! ([`RESERVED`]). The log contains only ordinary transactions and leases, so members of etcd can apply it.
 //!
 //! `write`, `expiry`, `changes` and `history` decide without I/O. `store`, `follow` and `keys` read from the member and
-//! propose the results. Comments quote the ids of facts about etcd 3.4, such as `W-7`.
+//! propose the results. The model for all answers is etcd 3.4.
 
 mod access;
 mod answers;

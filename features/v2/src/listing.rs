@@ -181,7 +181,7 @@ mod tests {
         String::from_utf8(listing.json(0)).unwrap()
     }
 
-    /// D-6, A-4, A-5, P-4, P-11.
+    /// Listings are sorted and omit hidden nodes. A directory hides a file with its path, and outdated records do not count.
     #[test]
     fn a_listing_contains_the_visible_nodes_in_order() {
         let recorded = r#","nodes":[{"key":"/r/a","value":"","modifiedIndex":8,"createdIndex":8}]"#;

@@ -122,7 +122,7 @@ impl Event {
         Some(Event { index, action, node, before, refresh: mark.refresh, time: mark.time })
     }
 
-    /// Whether the write has created the node.
+    /// Whether the write has created the node. Its answer then has status 201.
     #[must_use]
     pub(crate) fn has_created(&self) -> bool {
         self.action == Action::Create || self.action == Action::Set && self.before.is_none()
@@ -240,7 +240,7 @@ mod tests {
         String::from_utf8(json).unwrap()
     }
 
-    /// T-2.
+    /// Fields have etcd's order, text has Go's escapes, and a TTL is rounded up.
     #[test]
     fn nodes_look_as_in_etcd() {
         let path = Path::of_key("/a<b".into()).unwrap();

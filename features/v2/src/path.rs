@@ -205,7 +205,6 @@ mod tests {
         assert_eq!(Path::root().join(b"a"), path("/a"));
     }
 
-    /// W-4.
     #[test]
     fn hidden_parts_count_only_below_the_watched_path() {
         assert!(Path::root().hides(&path("/a/_b/c")));
@@ -213,7 +212,7 @@ mod tests {
         assert!(!path("/a").hides(&path("/ab/_c")));
     }
 
-    ///
+    /// The path is cleaned after its escapes are decoded. One slash at its end is clean.
     #[test]
     fn unclean_paths_are_moved() {
         let clean = |text: &str| Location::Path(text.into());

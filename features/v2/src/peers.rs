@@ -103,7 +103,6 @@ mod tests {
 
     use super::*;
 
-    /// S-2.
     #[test]
     fn latencies_are_those_of_all_messages() {
         let appends = Appends::default();
@@ -126,7 +125,6 @@ mod tests {
         assert_eq!(describe(&appends.follower(1)), expected);
     }
 
-    /// S-1.
     #[test]
     fn rates_are_those_of_the_last_seconds() {
         let mut recent = Recent::default();

@@ -53,7 +53,7 @@ pub(crate) struct Mark {
     /// The node before the write.
     #[prost(message, optional, tag = "4")]
     pub(crate) before: Option<Record>,
-    /// Whether watchers do not see the event (T-8).
+    /// Whether watchers do not see the event.
     #[prost(bool, tag = "5")]
     pub(crate) refresh: bool,
     /// Time of the write in nanoseconds since 1970. The event shows the TTLs of that time.

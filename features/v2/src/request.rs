@@ -170,14 +170,14 @@ mod tests {
         Parameters::parse(&Method::PUT, query, form.as_bytes())
     }
 
-    ///
+    /// The form precedes the query, the first of repeated names counts, and the index 0 means none.
     #[test]
     fn the_form_precedes_the_query() {
         let parsed = put("value=q&ttl=5&dir=F&prevIndex=0", "value=a+b%2B&value=z&x=1").unwrap();
         assert_eq!(parsed, Parameters { value: b"a b+".to_vec(), ttl: Some(5), ..Parameters::default() });
     }
 
-    ///
+    /// Parameters are checked in etcd's order, and the first invalid one causes the error.
     #[test]
     fn the_first_invalid_parameter_is_reported() {
         for (query, code, cause) in [

@@ -278,7 +278,7 @@ impl Simulation {
     }
 }
 
-/// P-6, P-8, P-11, P-15.
+/// A write takes effect only if its decision holds for the current state, and a node expires only after its own time.
 #[test]
 #[expect(clippy::print_stderr, reason = "a failed test shows its seed")]
 fn concurrent_writers_and_expiry_agree() {

@@ -299,7 +299,7 @@ impl Service {
                 self.change(caller, RequestKind::AuthUserChangePassword, &request).await?;
             }
         }
-        // The user root always has the role root (U-6).
+        // The user root always has the role root.
         let own = (is_new && name == ROOT_USER).then(|| ROOT_ROLE.to_owned());
         for role in change.roles.iter().cloned().chain(grant).chain(own) {
             let request = pb::AuthUserGrantRoleRequest { user: name.clone(), role };
@@ -472,7 +472,6 @@ fn with_roles(auth: &AuthStore, user: &User) -> serde_json::Value {
 mod tests {
     use super::*;
 
-    /// U-1.
     #[test]
     fn patterns_are_ranges_of_keys() {
         for (text, key, end) in [("/a", "/a", ""), ("/a/*", "/a/", "/a0"), ("/*", "/", "0"), ("*", "", "\0")]

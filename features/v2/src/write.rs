@@ -62,7 +62,7 @@ impl Operation {
 }
 
 impl Write {
-    /// Selects the operation for a request (section O of the facts). `now` is the time in nanoseconds since 1970.
+    /// Selects the operation for a request. The first matching rule counts. `now` is the time in nanoseconds since 1970.
     #[must_use]
     pub(crate) fn of_request(method: &Method, path: Path, parameters: Parameters, now: i64) -> Write {
         let compares = parameters.prev_index > 0 || parameters.prev_value.is_some();

@@ -31,7 +31,6 @@ fn call_as(
     (status, values.next().and_then(Result::ok).unwrap_or_default())
 }
 
-///
 #[test]
 fn without_the_flag_the_paths_are_unknown() {
     let dir = tempfile::tempdir().unwrap();
@@ -41,7 +40,6 @@ fn without_the_flag_the_paths_are_unknown() {
     }
 }
 
-/// P-1, P-13, I-4.
 #[test]
 fn both_apis_share_the_keys_and_a_restart_keeps_the_events() {
     let dir = tempfile::tempdir().unwrap();
@@ -75,7 +73,7 @@ fn both_apis_share_the_keys_and_a_restart_keeps_the_events() {
     assert_eq!(next["node"]["modifiedIndex"], index + 3);
 }
 
-/// P-18. The rules are those of `docs/v2.md`.
+/// The rules are those of `docs/v2.md`.
 #[test]
 fn requests_need_the_permissions_of_v3() {
     let dir = tempfile::tempdir().unwrap();

@@ -24,7 +24,6 @@ fn call(
     (status, serde_json::from_slice(&body).unwrap_or_default())
 }
 
-/// P-18, U-5, S-2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_of_users_apply_to_the_next_write_through_any_member() {
     let dir = tempfile::tempdir().unwrap();

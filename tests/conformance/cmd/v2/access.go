@@ -24,7 +24,7 @@ func manage(method, path, body string) request {
 	return request{method: method, path: "/v2/auth/" + path, kind: "application/json", body: body, authorization: root}
 }
 
-// access compares the management of users and roles, and then random requests of users (U-1 to U-7).
+// access compares the management of users and roles, and then random requests of users.
 func access(p *pair) error {
 	err := p.all(
 		manage("GET", "enable", ""),
@@ -90,7 +90,7 @@ func access(p *pair) error {
 	if err != nil {
 		return err
 	}
-	// Only etcd gives all permissions to requests without credentials (U-4).
+	// Only etcd gives all permissions to requests without credentials.
 	response, err := p.servers[0].send(context.Background(), manage("DELETE", "roles/guest", ""))
 	if err != nil {
 		return err

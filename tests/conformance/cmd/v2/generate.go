@@ -26,7 +26,7 @@ type event struct {
 	index int64
 }
 
-// names: none is the beginning of another one, because etcd's history confuses such siblings (W-10).
+// names: none is the beginning of another one, because etcd's history confuses such siblings.
 var names = []string{"a", "b", "c", "_h", "%C3%BC", "x%20y", "d+"}
 
 func (g *generator) chance(percent int) bool { return g.IntN(100) < percent }

@@ -33,7 +33,7 @@ func (p *pair) all(requests ...request) error {
 	return errors.Join(errs...)
 }
 
-// expiry compares the events of nodes that expire (T-3, T-5, T-7, T-8, T-9).
+// expiry compares the events of nodes that expire: their order, directories with content, a TTL of 0, and refreshes.
 func expiry(p *pair) error {
 	err := p.all(
 		form("PUT", "/short", "value=1&ttl=10"),
