@@ -1,9 +1,11 @@
 //! Start of the log with the configured outputs, level and format.
 
 use anyhow::{Context as _, Result};
+use stanchion_observe::audit::{AuditLog, Flush};
 
 use crate::config::{Config, Notice};
 use crate::logging::{Format, Logging, parse_level};
+use crate::metrics::Metrics;
 
 /// Starts the log and writes the notices about the configuration.
 pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> {
@@ -28,4 +30,10 @@ pub(crate) fn log_format(config: &Config) -> Format {
     let for_people =
         if config.log_format_is_chosen { None } else { Format::for_terminals(&config.log_outputs) };
     for_people.unwrap_or(chosen)
+}
+
+/// Starts the audit log, if one is configured. Dropping the guard writes the queued lines.
+pub(crate) fn start_audit_log(config: &Config, metrics: &Metrics) -> Result<Option<(AuditLog, Flush)>> {
+    let start = |settings| AuditLog::start(settings, metrics.server.audit_lost.clone());
+    config.audit_log.clone().map(start).transpose().context("--audit-log")
 }

@@ -12,7 +12,6 @@ use stanchion_api::membershippb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_console::Console;
 use stanchion_disk::{RealDisk, shorten_time_slices};
-use stanchion_observe::audit::AuditLog;
 use stanchion_observe::duration;
 use stanchion_peer::{Asker, PeerListener};
 use stanchion_replica::boot::{Bootstrap, Layout, NewCluster};
@@ -32,7 +31,7 @@ use crate::free_space;
 use crate::front::{EventLoops, Front, HttpService, Limits, Offer, memory_limit, raise_limit, serve_with};
 use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
 use crate::listeners;
-use crate::log::start_log;
+use crate::log::{start_audit_log, start_log};
 use crate::logging::Control;
 use crate::member::{Caller, MemberHandle};
 use crate::metrics::{Metrics, check_descriptors};
@@ -71,10 +70,7 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
     let listeners = listeners::bind(config)?;
     let peer_listeners = listeners::bind_for_peers(config)?;
     let metrics = Arc::new(Metrics::new(config.extensive_metrics).context("metrics")?);
-    let audit =
-        config.audit_log.clone().map(|settings| AuditLog::start(settings, metrics.server.audit_lost.clone()));
-    // Dropping this guard at the end of the function writes the queued lines.
-    let (audit, _flush) = audit.transpose().context("--audit-log")?.unzip();
+    let (audit, _flush) = start_audit_log(config, &metrics)?.unzip();
     let backup = config.backup.as_ref().map(Backup::new).transpose()?;
     let observer = backup.as_ref().map(Backup::observer);
     let tls = Tls::load(config, &metrics)?;

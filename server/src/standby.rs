@@ -27,7 +27,7 @@ use crate::config::{Config, Notice};
 use crate::front::{EventLoops, Front, HttpService, raise_limit, serve_with};
 use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
 use crate::listeners;
-use crate::log::start_log;
+use crate::log::{start_audit_log, start_log};
 use crate::logging::Control;
 use crate::metrics::Metrics;
 use crate::serve::{self, client_memory, limits, token_provider};
@@ -144,6 +144,7 @@ fn settings(from: &str, config: &Config, places: Places, cluster: &NewCluster) -
             simple_token_ttl: config.auth_token_ttl,
             watch_memory: client_memory(config.client_memory_percent),
             warning_apply_duration: config.warning_apply_duration,
+            audit: None,
         },
     })
 }
@@ -152,7 +153,7 @@ fn settings(from: &str, config: &Config, places: Places, cluster: &NewCluster) -
 async fn follow(
     config: &Config,
     disk: Arc<dyn Disk>,
-    settings: Settings,
+    mut settings: Settings,
     max_connections: usize,
     log: Control,
 ) -> Result<Option<Stop>> {
@@ -162,6 +163,8 @@ async fn follow(
     let listeners = listeners::bind(config)?;
     let metrics = Arc::new(Metrics::new(config.extensive_metrics).context("metrics")?);
     let tls = Tls::load(config, &metrics)?;
+    let (audit, _flush) = start_audit_log(config, &metrics)?.unzip();
+    settings.replica.audit = audit;
     let standby = Standby::start(disk, settings, metrics.clone())
         .with_context(|| format!("the standby cannot start on {}", config.data_dir.display()))?;
     let mut served = standby.member.clone();
@@ -174,7 +177,7 @@ async fn follow(
     let event_loops = EventLoops::start(cores.div_ceil(2)).context("no serving threads")?;
     let pages: Vec<Arc<dyn HttpService>> = vec![
         Arc::new(Health { standby: standby.clone(), member: member.clone() }),
-        Arc::new(Promotion { standby: standby.clone(), member: member.clone() }),
+        Arc::new(Promotion { standby: standby.clone() }),
     ];
     let limits = limits(config, max_connections);
     let front = Front::new(member.clone(), limits, metrics, event_loops, Some(log), pages);

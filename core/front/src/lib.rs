@@ -28,6 +28,8 @@ use stanchion_observe::logging::Control;
 use stanchion_observe::metrics::Metrics;
 
 pub use calls::admission::CommonName;
+pub use calls::entrance::{Entrance, Pass};
+pub use calls::permissions::Need;
 pub use connection::accept::{Listener, Security};
 pub use connection::descriptors::raise_limit;
 pub use connection::event_loops::EventLoops;
@@ -136,8 +138,7 @@ pub struct Front {
     log: Option<Control>,
     audit: Option<AuditLog>,
     services: Vec<Arc<dyn HttpService>>,
-    /// Prefixes of keys that gRPC and JSON requests may not write.
-    reserved: Vec<&'static [u8]>,
+    reserved: calls::reserved::Reserved,
     /// Becomes true when the member stops.
     stopping: tokio::sync::watch::Sender<bool>,
 }
@@ -165,7 +166,9 @@ impl Front {
             health: HealthReporter::new(),
             event_loops,
             log,
-            reserved: services.iter().filter_map(|service| service.reserved()).collect(),
+            reserved: calls::reserved::Reserved(
+                services.iter().filter_map(|service| service.reserved()).collect(),
+            ),
             services,
             stopping: tokio::sync::watch::Sender::new(false),
         })

@@ -110,6 +110,14 @@ impl Identity {
         Ok(self.auth.check_read(self.info(), key, range_end)?)
     }
 
+    /// Checks that the user may write all keys of a range. `range_end` has the form of a range request.
+    ///
+    /// # Errors
+    /// The error of the permission check.
+    pub fn check_write(&self, key: &[u8], range_end: &[u8]) -> Result<(), RpcError> {
+        Ok(self.auth.check_write(self.info(), key, range_end)?)
+    }
+
     /// Checks that the user holds the role `root`.
     ///
     /// # Errors

@@ -25,9 +25,10 @@ use http_body_util::{BodyExt as _, Full};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use stanchion_auth::PermissionType;
-use stanchion_front::{HttpRequest, HttpResponse, HttpService};
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Need};
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{Caller, MemberHandle};
+use stanchion_member::{Caller, Identity, MemberHandle};
+use stanchion_observe::audit::{Effect, Facts};
 use stanchion_observe::metrics::Metrics;
 use tokio::runtime::Handle;
 use tonic::Code;
@@ -103,7 +104,7 @@ impl HttpService for Console {
     fn answer(
         &self,
         request: HttpRequest,
-        certified: Caller,
+        entrance: Entrance,
     ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
         let path = request.uri().path();
         if !path.starts_with(DATA) && changing(path).is_none() {
@@ -111,7 +112,7 @@ impl HttpService for Console {
         }
         let shared = self.shared.clone();
         let answering = self.workers.spawn(async move {
-            match shared.data(request, certified).await {
+            match shared.data(request, entrance).await {
                 Ok(answer) => reply(StatusCode::OK, &answer),
                 Err(error) => refuse(&error),
             }
@@ -124,7 +125,7 @@ impl HttpService for Console {
 
 impl Shared {
     /// Answers a request for data.
-    async fn data(self: &Arc<Self>, request: HttpRequest, certified: Caller) -> Result<Value, RpcError> {
+    async fn data(self: &Arc<Self>, request: HttpRequest, entrance: Entrance) -> Result<Value, RpcError> {
         if !origin::is_own(&request) {
             return Err(RpcError::fixed(Code::PermissionDenied, "the request comes from another origin"));
         }
@@ -138,42 +139,47 @@ impl Shared {
         };
         let path = request.uri().path().to_owned();
         let name = path.strip_prefix(DATA).unwrap_or_default();
+        let facts = || {
+            let mut facts = Facts::new("/console/data");
+            facts.add("path", &path);
+            facts
+        };
+        let admitted = entrance.admit(Ok(caller.clone()), Need::Identity, Effect::Nothing, facts).await;
         if name == "session" {
-            return Ok(self.session(&caller, &certified).await);
+            let user = admitted.ok().and_then(|pass| {
+                let user = pass.identity().ok().flatten();
+                pass.end(Code::Ok);
+                user
+            });
+            return Ok(self.session(user, entrance.certified()));
         }
-        self.require_user(&caller).await?;
+        let pass = admitted?;
+        let answer = self.read(name, &caller, request).await;
+        pass.end(answer.as_ref().map_or_else(|error| error.code, |_| Code::Ok));
+        answer
+    }
+
+    /// Answers an admitted request for the data with this name.
+    async fn read(
+        self: &Arc<Self>,
+        name: &str,
+        caller: &Caller,
+        request: HttpRequest,
+    ) -> Result<Value, RpcError> {
         let body = receive(request.into_body()).await?;
         match name {
             "cluster" => self.cluster().await,
             "load" => Ok(self.load.since(parse(&body)?)),
-            "keys" => keys::list(&self.member, &caller, parse(&body)?).await,
-            "usage" => usage::measure(&self.member, &caller, parse(&body)?).await,
-            "leases" => leases::list(&self.member, &caller, parse(&body)?).await,
+            "keys" => keys::list(&self.member, caller, parse(&body)?).await,
+            "usage" => usage::measure(&self.member, caller, parse(&body)?).await,
+            "leases" => leases::list(&self.member, caller, parse(&body)?).await,
             "checks" => self.checks().await,
             _ => Err(RpcError::fixed(Code::NotFound, "the console has no such path")),
         }
     }
 
-    /// Requires a valid token while access control is enabled.
-    async fn require_user(&self, caller: &Caller) -> Result<(), RpcError> {
-        if !self.member.auth_is_enabled() {
-            return Ok(());
-        }
-        if *caller == Caller::Anonymous {
-            return Err(refusal::USER_EMPTY);
-        }
-        if let Some(known) = self.member.await_token(caller) {
-            known.await?;
-        }
-        self.member.identify(caller).map(drop)
-    }
-
     /// Returns the user with its permissions, and the settings of the console. Needs no token.
-    async fn session(&self, caller: &Caller, certified: &Caller) -> Value {
-        let user = match self.require_user(caller).await {
-            Ok(()) => self.member.identify(caller).ok().flatten(),
-            Err(_) => None,
-        };
+    fn session(&self, user: Option<Identity>, certified: &Caller) -> Value {
         let auth = self.member.auth();
         let mut readable = Vec::new();
         if let Some(user) = user.as_ref().and_then(|identity| auth.user(&identity.username)) {

@@ -5,14 +5,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
+use http::header::{CONTENT_TYPE, ORIGIN};
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use stanchion_front::{HttpRequest, HttpResponse, HttpService};
-use stanchion_member::{Caller, Member as _};
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Need};
 use stanchion_node::runtime::ReadReplica;
+use stanchion_observe::audit::{Effect, Facts};
 use tonic::body::Body;
 
 use crate::service::{Standby, time_text};
@@ -61,7 +61,7 @@ impl HttpService for Health {
         true
     }
 
-    fn answer(&self, _: HttpRequest, _: Caller) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, _: HttpRequest, _: Entrance) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
         let response = self.check();
         Box::pin(async { response })
     }
@@ -74,13 +74,10 @@ impl HttpService for Health {
 pub struct Promotion {
     /// The standby.
     pub standby: Standby,
-    /// The member that knows the users.
-    pub member: Arc<ReadReplica>,
 }
 
 impl Promotion {
-    async fn promote(&self, request: HttpRequest, certified: Caller) -> HttpResponse {
-        let refuse = |status, reason: &str| response(status, &json!({ "error": reason }));
+    async fn promote(&self, request: HttpRequest, entrance: Entrance) -> HttpResponse {
         if request.method() != Method::POST {
             return refuse(StatusCode::METHOD_NOT_ALLOWED, "use POST");
         }
@@ -89,16 +86,18 @@ impl Promotion {
         if headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site") {
             return refuse(StatusCode::FORBIDDEN, "browsers cannot promote a standby");
         }
-        let caller = match headers.get(AUTHORIZATION) {
-            Some(token) => Caller::from_token(&String::from_utf8_lossy(token.as_bytes())),
-            None => certified,
-        };
-        let permitted = self.member.identify(&caller);
-        let permitted =
-            permitted.and_then(|identity| identity.map_or(Ok(()), |identity| identity.check_root()));
-        if let Err(refusal) = permitted {
-            return refuse(StatusCode::FORBIDDEN, &refusal.message);
+        let (caller, facts) = (entrance.caller(headers), || Facts::new(PROMOTE));
+        match entrance.admit(Ok(caller), Need::Root, Effect::Administration, facts).await {
+            Ok(pass) => {
+                let response = self.promote_admitted(request).await;
+                pass.end_with_status(response.status());
+                response
+            }
+            Err(refusal) => refuse(StatusCode::FORBIDDEN, &refusal.message),
         }
+    }
+
+    async fn promote_admitted(&self, request: HttpRequest) -> HttpResponse {
         let body = match Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await {
             Ok(body) => body.to_bytes(),
             Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
@@ -127,13 +126,17 @@ impl HttpService for Promotion {
     fn answer(
         &self,
         request: HttpRequest,
-        certified: Caller,
+        entrance: Entrance,
     ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
         let promotion = self.clone();
-        Box::pin(async move { promotion.promote(request, certified).await })
+        Box::pin(async move { promotion.promote(request, entrance).await })
     }
 
     fn end_streams(&self) {}
+}
+
+fn refuse(status: StatusCode, reason: &str) -> HttpResponse {
+    response(status, &json!({ "error": reason }))
 }
 
 fn response(status: StatusCode, body: &serde_json::Value) -> HttpResponse {

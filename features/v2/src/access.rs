@@ -4,18 +4,21 @@ use std::collections::HashSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{HeaderMap, Method};
 use sha2::{Digest as _, Sha256};
-use stanchion_front::Passwords;
+use stanchion_front::{Entrance, Need, Pass, Passwords};
 use stanchion_member::refusal::{AUTH_FAILED, INVALID_TOKEN, RpcError};
-use stanchion_member::{Caller, MemberHandle};
+use stanchion_member::{Caller, Identity, MemberHandle};
+use stanchion_observe::audit::{Effect, Facts};
 use stanchion_sync::Mutex;
 
 use crate::node::Node;
 use crate::path::Path;
-use crate::write::{Operation, Seen, Write};
+use crate::record::Action;
+use crate::request::Parameters;
+use crate::write::{Operation, Write};
 
 /// Maximum number of remembered passwords.
 const VERIFIED_MAX: usize = 10_000;
@@ -28,22 +31,62 @@ pub(crate) struct Access {
     verified: Mutex<HashSet<[u8; 32]>>,
 }
 
-/// Range of keys: start, and end as in a v3 request.
-type Range = (Bytes, Bytes);
-
 impl Access {
     pub(crate) fn new(member: MemberHandle, bcrypt_cost: u32) -> Access {
         Access { member, passwords: Passwords::new(bcrypt_cost), verified: Mutex::default() }
     }
 
-    pub(crate) fn passwords(&self) -> &Passwords {
-        &self.passwords
+    /// Admits a request about users, members or statistics. `call` is its name in the audit log.
+    pub(crate) async fn admit(
+        &self,
+        entrance: &Entrance,
+        head: &Parts,
+        call: &'static str,
+        need: Need,
+    ) -> Result<Pass, RpcError> {
+        let caller = match need {
+            Need::Nothing => Ok(entrance.certified().clone()),
+            _ => self.identify(&head.headers, entrance).await,
+        };
+        let effect = if is_read(head) { Effect::Nothing } else { Effect::Administration };
+        let facts = || {
+            let mut facts = facts(call, head);
+            facts.add("path", head.uri.path());
+            facts
+        };
+        entrance.admit(caller, need, effect, facts).await
+    }
+
+    /// Admits a request for the node `path`. Its permission depends on the kind of the node, and is checked later.
+    pub(crate) async fn admit_keys(
+        &self,
+        entrance: &Entrance,
+        head: &Parts,
+        path: &Path,
+        parameters: &Parameters,
+    ) -> Result<Pass, RpcError> {
+        let caller = self.identify(&head.headers, entrance).await;
+        let effect = if is_read(head) { Effect::Nothing } else { Effect::Data };
+        let facts = || {
+            let mut facts = facts("/v2/keys", head);
+            facts.add_range(path.as_bytes(), b"");
+            if parameters.recursive || parameters.dir || head.method == Method::POST {
+                let (start, end) = path.inside(b"");
+                facts.add_range(&start, &end);
+            }
+            facts
+        };
+        entrance.admit(caller, Need::Content, effect, facts).await
     }
 
     /// Returns the user of a request: from its `Authorization` header, or else from its certificate.
-    pub(crate) async fn identify(&self, headers: &HeaderMap, certified: Caller) -> Result<Caller, RpcError> {
+    pub(crate) async fn identify(
+        &self,
+        headers: &HeaderMap,
+        entrance: &Entrance,
+    ) -> Result<Caller, RpcError> {
         let Some(header) = headers.get(AUTHORIZATION).filter(|_| self.member.auth_is_enabled()) else {
-            return Ok(certified);
+            return Ok(entrance.certified().clone());
         };
         let (name, password) = header.to_str().ok().and_then(credentials).ok_or(INVALID_TOKEN)?;
         let known = self.member.auth().revision();
@@ -83,49 +126,73 @@ impl Access {
         }
         Ok(is_valid)
     }
+}
 
-    /// Checks that a caller may read ranges of keys.
-    pub(crate) fn permit_read(&self, caller: &Caller, ranges: &[Range]) -> Result<(), RpcError> {
-        let Some(identity) = self.member.identify(caller)? else { return Ok(()) };
-        ranges.iter().try_for_each(|(key, end)| identity.check_read(key, end))
+/// Whether a request only reads.
+pub(crate) fn is_read(head: &Parts) -> bool {
+    matches!(head.method, Method::GET | Method::HEAD)
+}
+
+fn facts(call: &'static str, head: &Parts) -> Facts {
+    let mut facts = Facts::new(call);
+    facts.add("method", head.method.as_str());
+    facts
+}
+
+/// Permissions of a user for one path. The file `/a` is the key `/a`, and the directory `/a` is the prefix `/a/`.
+pub(crate) struct Rights {
+    file: Result<(), RpcError>,
+    directory: Result<(), RpcError>,
+}
+
+impl Rights {
+    /// Permissions to read. `identity` is `None` while access control is disabled.
+    pub(crate) fn to_read(identity: Option<&Identity>, path: &Path) -> Rights {
+        Rights::new(identity, path, Identity::check_read)
     }
 
-    /// Checks that a caller may make a change. The answer contains the old value, so the caller must be allowed to
-    /// read it, too. Returns the caller for the transaction, which fails if users or roles change before it is
-    /// applied.
-    pub(crate) fn permit_write(
-        &self,
-        caller: &Caller,
-        write: &Write,
-        seen: &Seen,
-    ) -> Result<Caller, RpcError> {
-        let Some(identity) = self.member.identify(caller)? else { return Ok(Caller::Server) };
-        for (key, end) in written(write, seen) {
-            identity.check_read(&key, &end)?;
-            identity.auth.check_write(identity.info(), &key, &end)?;
+    /// Permissions to change a node. The answer contains the old value, so they include those to read.
+    pub(crate) fn to_write(identity: Option<&Identity>, path: &Path) -> Rights {
+        Rights::new(identity, path, |identity, key, end| {
+            identity.check_read(key, end).and_then(|()| identity.check_write(key, end))
+        })
+    }
+
+    fn new(
+        identity: Option<&Identity>,
+        path: &Path,
+        check: impl Fn(&Identity, &[u8], &[u8]) -> Result<(), RpcError>,
+    ) -> Rights {
+        let Some(identity) = identity else { return Rights { file: Ok(()), directory: Ok(()) } };
+        let (start, end) = path.inside(b"");
+        Rights { file: check(identity, path.as_bytes(), b""), directory: check(identity, &start, &end) }
+    }
+
+    /// Checks the access to the node at the path. Either permission tells that it is missing.
+    pub(crate) fn check_node(&self, node: Option<&Node>) -> Result<(), RpcError> {
+        match node {
+            Some(node) if node.dir => self.directory.clone(),
+            Some(_) => self.file.clone(),
+            None => self.file.clone().or_else(|_| self.directory.clone()),
         }
-        Ok(Caller::Checked(identity.revision))
     }
 
-    /// Checks that a caller has the role `root`.
-    pub(crate) fn permit_root(&self, caller: &Caller) -> Result<(), RpcError> {
-        self.member.identify(caller)?.map_or(Ok(()), |identity| identity.check_root())
+    /// Checks a write: for the node at the path, and for the one that the write creates.
+    pub(crate) fn check_write(&self, write: &Write, node: Option<&Node>) -> Result<(), RpcError> {
+        self.check_node(node)?;
+        match write.operation {
+            Operation::CreateInOrder => self.directory.clone(),
+            Operation::Plain(Action::Set | Action::Create) if write.dir => self.directory.clone(),
+            Operation::Plain(Action::Set | Action::Create) if node.is_none() => self.file.clone(),
+            Operation::Plain(_) => Ok(()),
+        }
     }
-}
 
-/// The keys of a node: all keys below a directory, or the key of a file.
-pub(crate) fn keys(path: &Path, node: Option<&Node>) -> Range {
-    if node.is_some_and(|node| node.dir) { path.inside(b"") } else { (path.key(), Bytes::new()) }
-}
-
-/// The keys that a write changes.
-fn written(write: &Write, seen: &Seen) -> Vec<Range> {
-    let mut ranges = vec![keys(&write.path, seen.node.as_ref())];
-    let makes_directory = write.dir && !write.operation.action().removes();
-    if makes_directory || write.operation == Operation::CreateInOrder {
-        ranges.push(write.path.inside(b""));
+    /// Checks a request that waits for events. Returns whether it may see those of a file at the path.
+    pub(crate) fn check_wait(&self, recursive: bool) -> Result<bool, RpcError> {
+        if recursive { self.directory.clone() } else { self.check_node(None) }?;
+        Ok(self.file.is_ok())
     }
-    ranges
 }
 
 /// Decodes the user and the password of Basic authentication.

@@ -1,18 +1,20 @@
 //! Requests about members and statistics.
 
-use http::{HeaderMap, Method, StatusCode};
+use http::request::Parts;
+use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stanchion_api::etcdserverpb as pb;
-use stanchion_front::HttpRequest;
-use stanchion_front::HttpResponse;
-use stanchion_member::Caller;
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, Need, Pass};
 use stanchion_member::refusal::{MEMBER_NOT_FOUND, PEER_URL_EXISTS, RpcError};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tonic::body::Body;
 use url::Url;
 
+use crate::access::is_read;
 use crate::answers::{empty, json_of, message, method_not_allowed, text};
 use crate::error::{Code, Error};
 use crate::service::Service;
@@ -42,8 +44,8 @@ impl From<pb::Member> for Member {
 }
 
 /// Reads a request in JSON. Returns `None` if it is invalid.
-pub(crate) async fn read_json<T: DeserializeOwned>(request: HttpRequest) -> Option<T> {
-    let body = Limited::new(request.into_body(), JSON_MAX).collect().await.ok()?;
+pub(crate) async fn read_json<T: DeserializeOwned>(body: Body) -> Option<T> {
+    let body = Limited::new(body, JSON_MAX).collect().await.ok()?;
     serde_json::from_slice(&body.to_bytes()).ok()
 }
 
@@ -57,23 +59,23 @@ pub(crate) fn failed(error: RpcError) -> HttpResponse {
 }
 
 impl Service {
-    /// Checks that a request comes from a user with the role `root`, if authentication is enabled.
-    pub(crate) async fn require_root(
-        &self,
-        headers: &HeaderMap,
-        certified: Caller,
-    ) -> Result<Caller, RpcError> {
-        let caller = self.access.identify(headers, certified).await?;
-        self.access.permit_root(&caller)?;
-        Ok(caller)
-    }
-
     /// Answers a request to `/v2/members` or below it.
-    pub(crate) async fn members(&self, path: &str, request: HttpRequest, certified: Caller) -> HttpResponse {
+    pub(crate) async fn members(
+        &self,
+        path: &str,
+        request: HttpRequest,
+        entrance: &Entrance,
+    ) -> HttpResponse {
         if !matches!(*request.method(), Method::GET | Method::POST | Method::PUT | Method::DELETE) {
             return method_not_allowed("GET,POST,DELETE,PUT");
         }
-        let mut response = match self.try_members(path, request, certified).await {
+        let (head, body) = request.into_parts();
+        let need = if is_read(&head) { Need::Nothing } else { Need::Root };
+        let mut pass = match self.access.admit(entrance, &head, "/v2/members", need).await {
+            Ok(pass) => pass,
+            Err(error) => return failed(error),
+        };
+        let mut response = match self.try_members(&mut pass, path, &head, body).await {
             Ok(response) => response,
             Err(error) if error == MEMBER_NOT_FOUND => {
                 message(StatusCode::NOT_FOUND, &format!("No such member: {path}"))
@@ -83,6 +85,7 @@ impl Service {
             }
             Err(error) => failed(error),
         };
+        pass.end_with_status(response.status());
         if response.status() != StatusCode::UNAUTHORIZED {
             self.identify_cluster(response.headers_mut());
         }
@@ -91,12 +94,13 @@ impl Service {
 
     async fn try_members(
         &self,
+        pass: &mut Pass,
         path: &str,
-        request: HttpRequest,
-        certified: Caller,
+        head: &Parts,
+        body: Body,
     ) -> Result<HttpResponse, RpcError> {
         let member = &self.store.member;
-        match (request.method(), path) {
+        match (&head.method, path) {
             (&Method::GET, "") => {
                 let members = member.members(false).await?.into_iter().map(Member::from);
                 let members: Vec<_> = members.collect();
@@ -113,26 +117,28 @@ impl Service {
             (&Method::GET, _) => return Ok(message(StatusCode::NOT_FOUND, "Not found")),
             _ => {}
         }
-        self.require_root(request.headers(), certified).await?;
-        if path.is_empty() && *request.method() != Method::POST {
+        if path.is_empty() && head.method != Method::POST {
             return Ok(text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n"));
         }
         let id = || u64::from_str_radix(path, 16).map_err(|_| MEMBER_NOT_FOUND);
-        if request.method() == Method::DELETE {
-            member.member_remove(id()?).await?;
+        if head.method == Method::DELETE {
+            pass.call("/etcdserverpb.Cluster/MemberRemove", &pb::MemberRemoveRequest { id: id()? }).await?;
             return Ok(empty(StatusCode::NO_CONTENT));
         }
-        let is_new = request.method() == Method::POST;
+        let is_new = head.method == Method::POST;
         let id = if is_new { 0 } else { id()? };
-        let urls = match peer_urls(request).await {
+        let peer_ur_ls = match peer_urls(head, body).await {
             Ok(urls) => urls,
             Err(refused) => return Ok(refused),
         };
         if is_new {
-            let (added, _) = member.member_add(urls, false).await?;
+            let request = pb::MemberAddRequest { peer_ur_ls, is_learner: false };
+            let added = pass.call("/etcdserverpb.Cluster/MemberAdd", &request).await?;
+            let added =
+                pb::MemberAddResponse::decode(added).map_err(RpcError::unknown)?.member.unwrap_or_default();
             return Ok(json_of(StatusCode::CREATED, &Member::from(added)));
         }
-        member.member_update(id, urls).await?;
+        pass.call("/etcdserverpb.Cluster/MemberUpdate", &pb::MemberUpdateRequest { id, peer_ur_ls }).await?;
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
@@ -204,20 +210,20 @@ impl Service {
 }
 
 /// Reads the peer URLs in a request, or returns the answer to an invalid one.
-async fn peer_urls(request: HttpRequest) -> Result<Vec<String>, HttpResponse> {
+async fn peer_urls(head: &Parts, body: Body) -> Result<Vec<String>, HttpResponse> {
     #[derive(serde::Deserialize)]
-    struct Body {
+    struct Urls {
         #[serde(rename = "peerURLs")]
         peer_urls: Vec<String>,
     }
-    let kind = request.headers().get("content-type").map(|kind| String::from_utf8_lossy(kind.as_bytes()));
+    let kind = head.headers.get("content-type").map(|kind| String::from_utf8_lossy(kind.as_bytes()));
     let kind = kind.unwrap_or_default().into_owned();
     if kind != "application/json" {
         let text = format!("Bad Content-Type {kind}, accept application/json");
         return Err(message(StatusCode::UNSUPPORTED_MEDIA_TYPE, &text));
     }
     let refuse = |text: &str| message(StatusCode::BAD_REQUEST, text);
-    let Some(Body { peer_urls }) = read_json(request).await else {
+    let Some(Urls { peer_urls }) = read_json(body).await else {
         return Err(refuse("invalid JSON in request body"));
     };
     if peer_urls.is_empty() {
@@ -226,10 +232,7 @@ async fn peer_urls(request: HttpRequest) -> Result<Vec<String>, HttpResponse> {
     for text in &peer_urls {
         let url = Url::parse(text).map_err(|error| refuse(&format!("{text}: {error}")))?;
         let authority = text.split_once("://").map_or("", |(_, authority)| authority);
-        let has_port = authority
-            .trim_end_matches('/')
-            .rsplit_once(':')
-            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if !matches!(url.scheme(), "http" | "https") || !has_port || url.path() != "/" {
             return Err(refuse(&format!("URL must have the form http://ADDRESS:PORT: {text}")));
         }

@@ -29,6 +29,8 @@ pub(crate) struct Interest {
     pub(crate) recursive: bool,
     /// Whether the request waits for further events after the first one.
     pub(crate) stream: bool,
+    /// Whether the user may read a file at the path. A permission for the directory does not include it.
+    pub(crate) sees_file: bool,
     /// Smallest index of an event.
     pub(crate) since: i64,
 }
@@ -38,9 +40,10 @@ impl Interest {
     fn matches(&self, event: &Event) -> bool {
         let path = &event.node.path;
         let removes = event.node.dir && event.action.removes();
+        let shows_file = !event.node.dir || event.before.as_ref().is_some_and(|node| !node.dir);
         event.index >= self.since
             && !event.refresh
-            && (*path == self.path
+            && (*path == self.path && (self.sees_file || !shows_file)
                 || self.recursive && self.path.relative(path.as_bytes()).is_some() && !self.path.hides(path)
                 || removes && path.relative(self.path.as_bytes()).is_some())
     }
@@ -194,7 +197,7 @@ mod tests {
     }
 
     fn interest(key: &'static str, recursive: bool, since: i64) -> Interest {
-        Interest { path: path(key), recursive, stream: false, since }
+        Interest { path: path(key), recursive, stream: false, sees_file: true, since }
     }
 
     fn removed(paths: &[&'static str]) -> HashSet<Path> {

@@ -8,13 +8,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
-use stanchion_front::{HttpRequest, HttpResponse};
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, Pass};
 use stanchion_member::refusal::{
     AUTH_OLD_REVISION, COMPACTED, LEARNER, LEASE_NOT_FOUND, RpcError, TIMEOUT, USER_EMPTY,
 };
@@ -22,7 +23,7 @@ use stanchion_member::{Caller, RaftStatus};
 use tokio::sync::mpsc::Receiver;
 use tonic::body::Body;
 
-use crate::access::keys;
+use crate::access::{Rights, is_read};
 use crate::answers::{JSON, hexadecimal, json};
 use crate::error::{Code, Error};
 use crate::follow::Follower;
@@ -32,7 +33,6 @@ use crate::node::{Event, field, now, write_text};
 use crate::path::Path;
 use crate::request::Parameters;
 use crate::service::Service;
-use crate::store::Outcome;
 use crate::write::{Write, decide, missing};
 
 /// Maximum size of a form, as in etcd.
@@ -55,10 +55,19 @@ impl<E: Into<Error>> From<E> for Failure {
     }
 }
 
+/// The sender of an admitted request.
+struct Client<'a> {
+    entrance: &'a Entrance,
+    head: &'a Parts,
+    pass: Pass,
+    /// Revision of users and roles at which its password was verified.
+    verified: u64,
+}
+
 impl Service {
     /// Answers a request for the node `path`.
-    pub(crate) async fn keys(&self, path: Path, request: HttpRequest, certified: Caller) -> HttpResponse {
-        match self.try_keys(path, request, certified).await {
+    pub(crate) async fn keys(&self, path: Path, request: HttpRequest, entrance: &Entrance) -> HttpResponse {
+        match self.try_keys(path, request, entrance).await {
             Ok(response) => response,
             Err(Failure { error, index }) => {
                 let mut body = format!(r#"{{"errorCode":{},"message":"#, error.code as u32).into_bytes();
@@ -81,7 +90,7 @@ impl Service {
         &self,
         path: Path,
         request: HttpRequest,
-        certified: Caller,
+        entrance: &Entrance,
     ) -> Result<HttpResponse, Failure> {
         let (head, body) = request.into_parts();
         let has_form = matches!(head.method, Method::PUT | Method::POST) && is_form(&head.headers);
@@ -89,18 +98,35 @@ impl Service {
             if has_form { self.read_form(&head.headers, body).await? } else { Default::default() };
         let parameters = Parameters::parse(&head.method, head.uri.query().unwrap_or_default(), &form)?;
         drop(form);
-        if !matches!(head.method, Method::GET | Method::HEAD) {
+        // The password is verified for users and roles of this revision or a later one.
+        let verified = self.store.member.auth().revision();
+        let pass = self.access.admit_keys(entrance, &head, &path, &parameters).await?;
+        let mut client = Client { entrance, head: &head, pass, verified };
+        let answered = self.serve(&mut client, path, parameters).await;
+        let status =
+            answered.as_ref().map_or_else(|failure| failure.error.code.status(), HttpResponse::status);
+        client.pass.end_with_status(status);
+        answered
+    }
+
+    async fn serve(
+        &self,
+        client: &mut Client<'_>,
+        path: Path,
+        parameters: Parameters,
+    ) -> Result<HttpResponse, Failure> {
+        let head = client.head;
+        if !is_read(head) {
             let silent = parameters.no_value_on_success && head.method != Method::DELETE;
             let write = Write::of_request(&head.method, path, parameters, now());
-            let event = self.write(&head.headers, certified, &write).await;
+            let event = self.write(client, &write).await;
             self.figures.count(write.operation, event.is_ok());
             return event.map(|event| self.written(&event, silent));
         }
-        let caller = self.access.identify(&head.headers, certified).await?;
         if parameters.wait && !parameters.quorum {
-            return self.wait(&caller, path, &parameters).await;
+            return self.wait(&client.pass, path, &parameters).await;
         }
-        let read = self.read(&caller, &path, &parameters).await;
+        let read = self.read(&client.pass, &path, &parameters).await;
         self.figures.count_read(read.is_ok());
         let (body, index) = read?;
         let mut response = json(StatusCode::OK, body);
@@ -126,16 +152,11 @@ impl Service {
     }
 
     /// Returns the JSON of a node and the index of the store.
-    async fn read(
-        &self,
-        caller: &Caller,
-        path: &Path,
-        parameters: &Parameters,
-    ) -> Result<(Bytes, i64), Failure> {
+    async fn read(&self, pass: &Pass, path: &Path, parameters: &Parameters) -> Result<(Bytes, i64), Failure> {
         loop {
             let seen = self.store.see(path, parameters.quorum).await?;
             let index = seen.revision;
-            self.access.permit_read(caller, &[keys(path, seen.node.as_ref())])?;
+            Rights::to_read(pass.identity()?.as_ref(), path).check_node(seen.node.as_ref())?;
             let Some(node) = seen.node.clone() else {
                 return Err(Failure { error: missing(path, &seen), index });
             };
@@ -153,13 +174,11 @@ impl Service {
     }
 
     /// Makes a change. Repeats the decision while other writes are faster.
-    async fn write(&self, headers: &HeaderMap, certified: Caller, write: &Write) -> Result<Event, Failure> {
+    async fn write(&self, client: &mut Client<'_>, write: &Write) -> Result<Event, Failure> {
         let began = Instant::now();
         if self.store.member.standing().is_learner {
             return Err(LEARNER.into());
         }
-        let mut verified = self.store.member.auth().revision();
-        let mut caller = self.access.identify(headers, certified.clone()).await?;
         // Writes of the same node would only make each other fail.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&write.path);
         let _turn = self.turns[hash as usize % self.turns.len()].lock().await;
@@ -171,12 +190,13 @@ impl Service {
                 false => self.store.see(&write.path, is_current).await?,
             };
             let index = seen.revision;
-            let permitted = self.access.permit_write(&caller, write, &seen);
-            let decided = permitted.map_err(Failure::from).and_then(|proposer| {
-                let change = decide(write, &seen).map_err(|error| Failure { error, index })?;
-                Ok((proposer, change))
-            });
-            let (proposer, mut change) = match decided {
+            let identity = client.pass.identity()?;
+            let permitted =
+                Rights::to_write(identity.as_ref(), &write.path).check_write(write, seen.node.as_ref());
+            let decided = permitted
+                .map_err(Failure::from)
+                .and_then(|()| decide(write, &seen).map_err(|error| Failure { error, index }));
+            let mut change = match decided {
                 // An error must not come from a guess or an old state.
                 Err(_) if !is_current => {
                     (is_guess, is_current) = (false, true);
@@ -185,24 +205,18 @@ impl Service {
                 decided => decided?,
             };
             // The password may have changed together with users and roles.
-            if matches!(proposer, Caller::Checked(revision) if revision != verified) {
-                verified = self.store.member.auth().revision();
-                caller = self.access.identify(headers, certified.clone()).await?;
+            if identity.as_ref().is_some_and(|identity| identity.revision != client.verified) {
+                client.verified = self.store.member.auth().revision();
+                self.access.identify(&client.head.headers, client.entrance).await?;
                 continue;
             }
             // The transaction follows the lease in the log, so it need not wait for it.
             let lease = change.file_to_lease().map(|put| self.lease(write.ttl(), put));
-            let request = change.transaction.encode_to_vec().into();
-            let applied = self.store.member.propose(proposer, RequestKind::Txn, request).await;
-            match applied {
-                Ok(applied) => {
-                    let applied = Outcome::decode(applied).map_err(RpcError::unknown)?;
-                    let revision = applied.header.unwrap_or_default().revision;
-                    if applied.succeeded {
-                        let event = change.event(revision);
-                        return event.ok_or_else(|| RpcError::unknown("invalid event").into());
-                    }
+            match client.pass.write(identity.as_ref(), &change.transaction).await {
+                Ok(Some(revision)) => {
+                    return change.event(revision).ok_or_else(|| RpcError::unknown("invalid event").into());
                 }
+                Ok(None) => {}
                 // The lease was applied later than the transaction. If it is still missing, its proposal was lost.
                 Err(error) if error == LEASE_NOT_FOUND => {
                     if missing_lease == lease {
@@ -245,17 +259,8 @@ impl Service {
         response
     }
 
-    async fn wait(
-        &self,
-        caller: &Caller,
-        path: Path,
-        parameters: &Parameters,
-    ) -> Result<HttpResponse, Failure> {
-        let mut ranges = vec![(path.key(), Bytes::new())];
-        if parameters.recursive {
-            ranges.push(path.inside(b""));
-        }
-        self.access.permit_read(caller, &ranges)?;
+    async fn wait(&self, pass: &Pass, path: Path, parameters: &Parameters) -> Result<HttpResponse, Failure> {
+        let sees_file = Rights::to_read(pass.identity()?.as_ref(), &path).check_wait(parameters.recursive)?;
         let index = self.store.member.standing().revision;
         // The client may know an event that the history does not have yet.
         let reached = self.follower.reach(index);
@@ -268,6 +273,7 @@ impl Service {
             path: path.clone(),
             recursive: parameters.recursive,
             stream: parameters.stream,
+            sees_file,
             since,
         };
         let follower = self.follower.clone();

@@ -170,7 +170,7 @@ mod tests {
         Parameters::parse(&Method::PUT, query, form.as_bytes())
     }
 
-    /// The form precedes the query, the first of repeated names counts, and the index 0 means none.
+    /// The first of repeated names counts, and the index 0 means none.
     #[test]
     fn the_form_precedes_the_query() {
         let parsed = put("value=q&ttl=5&dir=F&prevIndex=0", "value=a+b%2B&value=z&x=1").unwrap();

@@ -7,13 +7,14 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use stanchion_front::{HttpRequest, HttpResponse, HttpService, Memory};
-use stanchion_member::{Caller, MemberHandle};
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Memory, Need};
+use stanchion_member::MemberHandle;
 use stanchion_observe::metrics::Metrics;
 use tokio::task::JoinSet;
 
 use crate::access::Access;
 use crate::answers::{method_not_allowed, moved, not_found, text};
+use crate::cluster::failed;
 use crate::figures::Figures;
 use crate::follow::Follower;
 use crate::leases::Leases;
@@ -87,10 +88,10 @@ impl HttpService for V2 {
     fn answer(
         &self,
         request: HttpRequest,
-        certified: Caller,
+        entrance: Entrance,
     ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
         let service = self.service.clone();
-        Box::pin(async move { service.answer(request, certified).await })
+        Box::pin(async move { service.answer(request, entrance).await })
     }
 
     fn reserved(&self) -> Option<&'static [u8]> {
@@ -103,7 +104,7 @@ impl HttpService for V2 {
 }
 
 impl Service {
-    async fn answer(&self, request: HttpRequest, certified: Caller) -> HttpResponse {
+    async fn answer(&self, request: HttpRequest, entrance: Entrance) -> HttpResponse {
         let path = match locate(request.uri().path()) {
             Location::Path(path) => path,
             Location::Malformed => return text(StatusCode::BAD_REQUEST, "400 Bad Request"),
@@ -121,30 +122,39 @@ impl Service {
                 (
                     &Method::GET | &Method::HEAD | &Method::PUT | &Method::POST | &Method::DELETE,
                     Some(path),
-                ) => self.keys(path, request, certified).await,
+                ) => self.keys(path, request, &entrance).await,
                 (_, Some(_)) => method_not_allowed("HEAD,GET,PUT,POST,DELETE"),
                 (_, None) => text(StatusCode::BAD_REQUEST, "the path has too many parts\n"),
             };
         }
         let Ok(path) = str::from_utf8(&path) else { return not_found() };
         if let Some(path) = path.strip_prefix("/v2/auth/") {
-            return self.auth(path, request, certified).await;
+            return self.auth(path, request, &entrance).await;
         }
         if let Some(id) = path.strip_prefix("/v2/members").filter(|id| id.is_empty() || id.starts_with('/')) {
-            return self.members(id.trim_start_matches('/'), request, certified).await;
+            return self.members(id.trim_start_matches('/'), request, &entrance).await;
         }
         let allowed = if path == "/v2/machines" { "GET,HEAD" } else { "GET" };
         let is_read =
             *request.method() == Method::GET || *request.method() == Method::HEAD && allowed != "GET";
-        match path {
-            "/v2/machines" | "/v2/stats/self" | "/v2/stats/leader" | "/v2/stats/store" if !is_read => {
-                method_not_allowed(allowed)
-            }
+        if !matches!(path, "/v2/machines" | "/v2/stats/self" | "/v2/stats/leader" | "/v2/stats/store") {
+            return not_found();
+        }
+        if !is_read {
+            return method_not_allowed(allowed);
+        }
+        let (head, _) = request.into_parts();
+        let pass = match self.access.admit(&entrance, &head, "/v2/stats", Need::Nothing).await {
+            Ok(pass) => pass,
+            Err(error) => return failed(error),
+        };
+        let response = match path {
             "/v2/machines" => self.machines().await,
             "/v2/stats/self" => self.self_statistics().await,
             "/v2/stats/leader" => self.leader_statistics().await,
-            "/v2/stats/store" => self.store_statistics(),
-            _ => not_found(),
-        }
+            _ => self.store_statistics(),
+        };
+        pass.end_with_status(response.status());
+        response
     }
 }

@@ -231,13 +231,16 @@ impl Simulation {
             let last = self.last_names.insert(write.path.clone(), name.clone());
             assert!(last.is_none_or(|last| last < name), "{name:?}");
             assert_eq!(event.node.value, expected.node.value);
-        } else if seen.has_directory_record || seen.node.is_none_or(|node| !node.dir) {
+        } else if seen.has_directory_record || seen.node.as_ref().is_none_or(|node| !node.dir) {
             assert_eq!(Event { time: expected.time, ..event.clone() }, expected);
         } else {
             // The indexes of a directory without a record are those of its first key, which may have changed since.
             assert_eq!((event.action, event.node.dir), (expected.action, expected.node.dir));
         }
         let now = self.model.see(&event.node.path).node;
+        if event.action.removes() && event.node.dir {
+            return self.check_removed_directory(&write.path, seen.key_revision);
+        }
         assert_eq!(now.is_none(), event.action.removes());
         if let Some(node) = now.filter(|node| !node.dir) {
             assert_eq!(node, event.node, "watchers see what readers see");
@@ -245,7 +248,7 @@ impl Simulation {
     }
 
     fn apply_expiry(&mut self, path: &Path, transaction: &pb::TxnRequest) {
-        let before = self.model.see(path).node;
+        let Seen { node: before, key_revision, .. } = self.model.see(path);
         let Some(changed) = self.model.apply(transaction) else { return };
         let after = self.model.see(path).node;
         if let Some(event) = self.follow(&changed) {
@@ -255,6 +258,9 @@ impl Simulation {
             let is_hidden = before.as_ref().is_some_and(|node| node.dir && !expired.dir);
             if is_hidden {
                 assert_eq!(after, before, "v3 clients have written below the file");
+            } else if expired.dir {
+                assert_eq!(before, Some(expired));
+                self.check_removed_directory(path, key_revision);
             } else {
                 assert_eq!((before, after), (Some(expired), None));
             }
@@ -262,6 +268,14 @@ impl Simulation {
         } else {
             assert_eq!(after, before, "only an old record was removed");
         }
+    }
+
+    /// Only a file that the directory has hidden remains. `key_revision` is its revision, or 0.
+    fn check_removed_directory(&self, path: &Path, key_revision: i64) {
+        let seen = self.model.see(path);
+        assert_eq!(seen.key_revision, key_revision);
+        assert_eq!(seen.node.map(|node| node.dir), (key_revision != 0).then_some(false));
+        assert!(seen.is_empty);
     }
 
     /// Processes changes as a member does. Returns the event of a write through v2.

@@ -30,15 +30,6 @@ pub(crate) struct Store {
     pub(crate) memory: Arc<Memory>,
 }
 
-/// The parts of a `TxnResponse` that tell whether a write took effect.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct Outcome {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<pb::ResponseHeader>,
-    #[prost(bool, tag = "2")]
-    pub(crate) succeeded: bool,
-}
-
 /// Keys and records at one path.
 struct Probe {
     key: Option<KeyValue>,

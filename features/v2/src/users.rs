@@ -1,19 +1,16 @@
 //! Requests to `/v2/auth`. They manage the users and roles of the v3 API, which apply to all requests.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use prost::Message;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{authpb, etcdserverpb as pb};
 use stanchion_auth::{AuthStore, PermissionType, ROOT_ROLE, ROOT_USER, Role, User};
-use stanchion_front::{HttpRequest, HttpResponse};
-use stanchion_member::Caller;
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, Need, Pass};
 use stanchion_member::refusal::{ROOT_USER_MISSING, RpcError};
+use tonic::body::Body;
 
+use crate::access::is_read;
 use crate::answers::{json, json_of, message, method_not_allowed, not_found};
 use crate::cluster::{failed, read_json};
 use crate::service::Service;
@@ -161,7 +158,7 @@ fn done() -> HttpResponse {
 
 impl Service {
     /// Answers a request to a path below `/v2/auth/`.
-    pub(crate) async fn auth(&self, path: &str, request: HttpRequest, certified: Caller) -> HttpResponse {
+    pub(crate) async fn auth(&self, path: &str, request: HttpRequest, entrance: &Entrance) -> HttpResponse {
         let (kind, name) = path.split_once('/').unwrap_or((path, ""));
         let allowed = match (kind, name) {
             ("users" | "roles", "") => "GET",
@@ -171,71 +168,67 @@ impl Service {
         if !allowed.split(',').any(|method| method == request.method().as_str()) {
             return method_not_allowed(allowed);
         }
-        let answered = match kind {
-            "enable" => self.enable(request, certified).await,
-            "users" => self.users(name, request, certified).await,
-            _ => self.roles(name, request, certified).await,
+        let (head, body) = request.into_parts();
+        let need = if kind == "enable" && is_read(&head) { Need::Nothing } else { Need::Root };
+        let mut pass = match self.access.admit(entrance, &head, "/v2/auth", need).await {
+            Ok(pass) => pass,
+            Err(error) => return failed(error),
         };
+        let answered = async {
+            // A change depends on users and roles that another member may just have changed.
+            if !is_read(&head) {
+                self.store.member.read_barrier().await?;
+            }
+            match (kind, &head.method) {
+                ("enable", method) => self.enable(&mut pass, method).await,
+                ("users", &Method::PUT) => self.put_user(&mut pass, name, body).await,
+                ("users", method) => self.users(&mut pass, name, method).await,
+                (_, method) => self.roles(&mut pass, name, method, body).await,
+            }
+        };
+        let answered = answered.await;
         let mut response = answered.unwrap_or_else(|refused| match refused {
             Refused::Answer(status, text) => message(status, &text),
             Refused::Failed(error) => failed(error),
         });
+        pass.end_with_status(response.status());
         if response.status() != StatusCode::UNAUTHORIZED {
             self.identify_cluster(response.headers_mut());
         }
         response
     }
 
-    async fn change(
-        &self,
-        caller: &Caller,
-        kind: RequestKind,
-        request: &impl Message,
-    ) -> Result<(), RpcError> {
-        self.store.member.propose(caller.clone(), kind, request.encode_to_vec().into()).await.map(drop)
-    }
-
-    async fn enable(&self, request: HttpRequest, certified: Caller) -> Result<HttpResponse, Refused> {
+    async fn enable(&self, pass: &mut Pass, method: &Method) -> Result<HttpResponse, Refused> {
         let enabled = self.store.member.auth_is_enabled();
-        if *request.method() == Method::GET {
+        if *method == Method::GET {
             return Ok(json_of(StatusCode::OK, &serde_json::json!({ "enabled": enabled })));
         }
-        let caller = self.require_root(request.headers(), certified).await?;
-        match (*request.method() == Method::PUT, enabled) {
+        match (*method == Method::PUT, enabled) {
             (true, true) => return Err(conflict("auth: already enabled")),
             (false, false) => return Err(conflict("auth: already disabled")),
             (true, false) => {
-                let changed = self.change(&caller, RequestKind::AuthEnable, &pb::AuthEnableRequest {}).await;
+                let changed = pass.call("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await;
                 if changed == Err(ROOT_USER_MISSING) {
                     return Err(conflict("auth: No root user available, please create one"));
                 }
                 changed?;
             }
             (false, true) => {
-                self.change(&caller, RequestKind::AuthDisable, &pb::AuthDisableRequest {}).await?;
+                pass.call("/etcdserverpb.Auth/AuthDisable", &pb::AuthDisableRequest {}).await?;
             }
         }
         Ok(done())
     }
 
-    async fn users(
-        &self,
-        name: &str,
-        request: HttpRequest,
-        certified: Caller,
-    ) -> Result<HttpResponse, Refused> {
-        let caller = self.require_root(request.headers(), certified).await?;
+    async fn users(&self, pass: &mut Pass, name: &str, method: &Method) -> Result<HttpResponse, Refused> {
         let auth = self.store.member.auth();
         if name.is_empty() {
             let users: Vec<_> = auth.users().map(|user| with_roles(&auth, user)).collect();
             let users = if users.is_empty() { None } else { Some(users) };
             return Ok(json_of(StatusCode::OK, &serde_json::json!({ "users": users })));
         }
-        if *request.method() == Method::PUT {
-            return self.put_user(name, &caller, request).await;
-        }
         let user = auth.user(name);
-        if *request.method() == Method::GET {
+        if *method == Method::GET {
             let user = user.ok_or_else(|| missing(format!("auth: User {name} does not exist.")))?;
             return Ok(json_of(StatusCode::OK, &with_roles(&auth, user)));
         }
@@ -247,17 +240,12 @@ impl Service {
             return Err(Refused::Answer(StatusCode::FORBIDDEN, text.to_owned()));
         }
         let request = pb::AuthUserDeleteRequest { name: name.to_owned() };
-        self.change(&caller, RequestKind::AuthUserDelete, &request).await?;
+        pass.call("/etcdserverpb.Auth/UserDelete", &request).await?;
         Ok(done())
     }
 
-    async fn put_user(
-        &self,
-        name: &str,
-        caller: &Caller,
-        request: HttpRequest,
-    ) -> Result<HttpResponse, Refused> {
-        let change: Change<Vec<String>> = read_change("User", name, request).await?;
+    async fn put_user(&self, pass: &mut Pass, name: &str, body: Body) -> Result<HttpResponse, Refused> {
+        let change: Change<Vec<String>> = read_change("User", name, body).await?;
         let auth = self.store.member.auth();
         let old = auth.user(name);
         let (grant, revoke) = (change.grant, change.revoke);
@@ -288,26 +276,24 @@ impl Service {
         }
         let name = name.to_owned();
         if has_password {
-            let hashed_password = STANDARD.encode(self.access.passwords().hash(change.password).await?);
-            let name = name.clone();
+            let (name, password) = (name.clone(), change.password);
             if is_new {
-                let request = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
-                self.change(caller, RequestKind::AuthUserAdd, &request).await?;
+                let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
+                pass.call("/etcdserverpb.Auth/UserAdd", &request).await?;
             } else {
-                let request =
-                    pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
-                self.change(caller, RequestKind::AuthUserChangePassword, &request).await?;
+                let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+                pass.call("/etcdserverpb.Auth/UserChangePassword", &request).await?;
             }
         }
         // The user root always has the role root.
         let own = (is_new && name == ROOT_USER).then(|| ROOT_ROLE.to_owned());
         for role in change.roles.iter().cloned().chain(grant).chain(own) {
             let request = pb::AuthUserGrantRoleRequest { user: name.clone(), role };
-            self.change(caller, RequestKind::AuthUserGrantRole, &request).await?;
+            pass.call("/etcdserverpb.Auth/UserGrantRole", &request).await?;
         }
         for role in revoke {
             let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role };
-            self.change(caller, RequestKind::AuthUserRevokeRole, &request).await?;
+            pass.call("/etcdserverpb.Auth/UserRevokeRole", &request).await?;
         }
         let auth = self.store.member.auth();
         // As in etcd, the list of a new user is `null`.
@@ -318,11 +304,11 @@ impl Service {
 
     async fn roles(
         &self,
+        pass: &mut Pass,
         name: &str,
-        request: HttpRequest,
-        certified: Caller,
+        method: &Method,
+        body: Body,
     ) -> Result<HttpResponse, Refused> {
-        let caller = self.require_root(request.headers(), certified).await?;
         let auth = self.store.member.auth();
         if name.is_empty() {
             let mut roles: Vec<_> = auth.roles().map(|role| RoleAnswer::new(role)).collect();
@@ -332,7 +318,7 @@ impl Service {
             return Ok(json_of(StatusCode::OK, &serde_json::json!({ "roles": roles })));
         }
         if name == ROOT_ROLE {
-            return match *request.method() {
+            return match *method {
                 Method::GET => Ok(json_of(StatusCode::OK, &RoleAnswer::root())),
                 _ => Err(Refused::Answer(
                     StatusCode::FORBIDDEN,
@@ -340,11 +326,11 @@ impl Service {
                 )),
             };
         }
-        if *request.method() == Method::PUT {
-            return self.put_role(name, &caller, request).await;
+        if *method == Method::PUT {
+            return self.put_role(pass, name, body).await;
         }
         let role = auth.role(name);
-        if *request.method() == Method::GET {
+        if *method == Method::GET {
             let role = role.ok_or_else(|| missing(format!("auth: Role {name} does not exist.")))?;
             return Ok(json_of(StatusCode::OK, &RoleAnswer::new(role)));
         }
@@ -352,17 +338,12 @@ impl Service {
             return Err(missing(format!("auth: Role {name} doesn't exist.")));
         }
         let request = pb::AuthRoleDeleteRequest { role: name.to_owned() };
-        self.change(&caller, RequestKind::AuthRoleDelete, &request).await?;
+        pass.call("/etcdserverpb.Auth/RoleDelete", &request).await?;
         Ok(done())
     }
 
-    async fn put_role(
-        &self,
-        name: &str,
-        caller: &Caller,
-        request: HttpRequest,
-    ) -> Result<HttpResponse, Refused> {
-        let change: Change<Permissions> = read_change("Role", name, request).await?;
+    async fn put_role(&self, pass: &mut Pass, name: &str, body: Body) -> Result<HttpResponse, Refused> {
+        let change: Change<Permissions> = read_change("Role", name, body).await?;
         let auth = self.store.member.auth();
         let old = auth.role(name);
         let (mut grant, revoke) = (change.grant.kv, change.revoke.kv);
@@ -379,7 +360,7 @@ impl Service {
         }
         if is_new {
             let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-            self.change(caller, RequestKind::AuthRoleAdd, &request).await?;
+            pass.call("/etcdserverpb.Auth/RoleAdd", &request).await?;
         }
         let mut kv = old.map(|role| RoleAnswer::new(role).permissions.kv).unwrap_or_default();
         let before = kv.clone();
@@ -397,7 +378,7 @@ impl Service {
         for pattern in patterns {
             let access = |kv: &Patterns| (kv.read.contains(pattern), kv.write.contains(pattern));
             if access(&before) != access(&kv) {
-                self.permit(name, caller, pattern, access(&kv)).await?;
+                self.permit(pass, name, pattern, access(&kv)).await?;
             }
         }
         let auth = self.store.member.auth();
@@ -409,8 +390,8 @@ impl Service {
     /// Replaces a role's permission for a pattern. `access` tells whether it may read, and whether it may write.
     async fn permit(
         &self,
+        pass: &mut Pass,
         role: &str,
-        caller: &Caller,
         pattern: &str,
         access: (bool, bool),
     ) -> Result<(), RpcError> {
@@ -419,7 +400,7 @@ impl Service {
         let kind = match access {
             (false, false) => {
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-                return self.change(caller, RequestKind::AuthRoleRevokePermission, &request).await;
+                return pass.call("/etcdserverpb.Auth/RoleRevokePermission", &request).await.map(drop);
             }
             (true, false) => authpb::permission::Type::Read,
             (false, true) => authpb::permission::Type::Write,
@@ -427,7 +408,7 @@ impl Service {
         };
         let permission = authpb::Permission { perm_type: kind.into(), key, range_end };
         let request = pb::AuthRoleGrantPermissionRequest { name: role, perm: Some(permission) };
-        self.change(caller, RequestKind::AuthRoleGrantPermission, &request).await
+        pass.call("/etcdserverpb.Auth/RoleGrantPermission", &request).await.map(drop)
     }
 }
 
@@ -445,9 +426,9 @@ fn grant_all(patterns: &mut Vec<String>, granted: Vec<String>, access: &str) -> 
 async fn read_change<Grant: Default + for<'a> Deserialize<'a>>(
     kind: &str,
     name: &str,
-    request: HttpRequest,
+    body: Body,
 ) -> Result<Change<Grant>, Refused> {
-    let change: Option<Change<Grant>> = read_json(request).await;
+    let change: Option<Change<Grant>> = read_json(body).await;
     let change = change.ok_or_else(|| invalid("Invalid JSON in request body."))?;
     if change.name != name {
         return Err(invalid(format!("{kind} JSON name does not match the name in the URL")));

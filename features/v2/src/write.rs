@@ -286,8 +286,13 @@ fn remove(write: &Write, seen: &Seen) -> Result<Change, Error> {
             }
         }
     }
-    transaction.delete(path.key(), Bytes::new());
-    transaction.delete(record::key(path), Bytes::new());
+    // A file that the directory hides is no part of it, and has other permissions.
+    if !node.dir {
+        transaction.delete(path.key(), Bytes::new());
+    }
+    if !node.dir || seen.has_directory_record {
+        transaction.delete(record::key(path), Bytes::new());
+    }
     let record = Record { dir: node.dir, created: node.created, ..Record::default() };
     Ok(transaction.finish(write, path, record, Some(node), None, false))
 }

@@ -124,9 +124,7 @@ impl Front {
         if needs_leader && standing.leader == 0 {
             return Err(NO_LEADER);
         }
-        if self.member.auth_is_enabled() {
-            self.permit(route.need, &caller).await?;
-        }
+        self.permit(route.need, &caller).await?;
         Ok(Call { caller, needs_leader, origin: origin.cloned(), seen: seen.cloned() })
     }
 

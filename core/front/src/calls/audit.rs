@@ -7,6 +7,7 @@ use std::sync::Arc;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
 use stanchion_api::{authpb, v3electionpb as el, v3lockpb as lk};
+use tonic::Code;
 
 use crate::Front;
 use crate::calls::admission::{Call, CallInfo};
@@ -37,10 +38,34 @@ impl Front {
         };
         let (caller, origin) = (call_info.caller.clone(), call_info.origin.cloned());
         let admitted = self.admit(call_info, route, kind).await;
-        let facts = self.facts(route.path, &caller, origin.as_ref(), request);
-        let pending = audit.begin(&facts, self.limits.request_timeout).await.map_err(|_| AUDIT_LOG_FULL)?;
-        *line = pending.map(|pending| (audit.clone(), pending));
+        *line = self.begin_line(audit, facts(route.path, request), &caller, origin.as_ref()).await?;
         admitted
+    }
+
+    /// Returns the audit log if it records requests with this effect.
+    pub(crate) fn audit_of(&self, effect: Effect) -> Option<&AuditLog> {
+        self.audit.as_ref().filter(|audit| audit.records(effect))
+    }
+
+    /// Starts the audit record of a request before it has any effect. Returns `None` if its line is dropped.
+    pub(crate) async fn begin_line(
+        &self,
+        audit: &AuditLog,
+        facts: Facts,
+        caller: &Caller,
+        origin: Option<&Origin>,
+    ) -> Result<Option<(AuditLog, Pending)>, RpcError> {
+        let facts = self.with_client(facts, caller, origin);
+        let pending = audit.begin(&facts, self.limits.request_timeout).await.map_err(|_| AUDIT_LOG_FULL)?;
+        Ok(pending.map(|pending| (audit.clone(), pending)))
+    }
+
+    /// Completes an audit record. `revision` is that of the response, or 0 for the store's current one.
+    pub(crate) fn end_line(&self, line: Option<(AuditLog, Pending)>, code: Code, revision: i64) {
+        if let Some((audit, line)) = line {
+            let revision = if revision == 0 { self.member.standing().revision } else { revision };
+            audit.end(line, code as i32, revision);
+        }
     }
 
     /// Starts the audit record of a new watcher, if it needs one.
@@ -50,24 +75,16 @@ impl Front {
         origin: Option<&Origin>,
         request: &pb::WatchCreateRequest,
     ) -> Result<Option<(AuditLog, Pending)>, RpcError> {
-        let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(Effect::Nothing)) else {
+        let Some(audit) = self.audit_of(Effect::Nothing) else {
             return Ok(None);
         };
-        let facts = self.facts("/etcdserverpb.Watch/Watch", caller, origin, request);
+        let facts = self.with_client(facts("/etcdserverpb.Watch/Watch", request), caller, origin);
         let pending = audit.try_begin(&facts).map_err(|_| AUDIT_LOG_FULL)?;
         Ok(pending.map(|pending| (audit.clone(), pending)))
     }
 
-    /// Collects the facts about a call that are known before it is served.
-    fn facts(
-        &self,
-        path: &'static str,
-        caller: &Caller,
-        origin: Option<&Origin>,
-        request: &dyn Any,
-    ) -> Facts {
-        let mut facts = Facts::new(path);
-        describe(request, &mut facts);
+    /// Adds the user and the address of the client.
+    fn with_client(&self, mut facts: Facts, caller: &Caller, origin: Option<&Origin>) -> Facts {
         facts.address = origin.map_or_else(String::new, |Origin(address)| address.to_string());
         facts.user = match caller {
             Caller::CommonName(name) => name.to_string(),
@@ -80,6 +97,13 @@ impl Front {
         };
         facts
     }
+}
+
+/// Collects the facts about a call that its request has.
+fn facts(path: &'static str, request: &dyn Any) -> Facts {
+    let mut facts = Facts::new(path);
+    describe(request, &mut facts);
+    facts
 }
 
 /// Returns the kind of change that a request of this method can cause.

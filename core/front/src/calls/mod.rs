@@ -1,9 +1,14 @@
 //! A call of a method, from gRPC or JSON: admission, deadline and metrics.
+//!
+//! Every request of a client passes the rules in this folder: `permissions`, `reserved` and `audit`. Those of other HTTP
+//! services reach them through `entrance`.
 
 pub(crate) mod admission;
 pub(crate) mod audit;
+pub(crate) mod entrance;
 pub(crate) mod permissions;
 pub(crate) mod request;
+pub(crate) mod reserved;
 pub(crate) mod routes;
 
 use std::future::Future;
@@ -69,11 +74,7 @@ impl Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         self.method.handled(self.code as i32, self.began.elapsed().as_secs_f64());
-        if let Some((audit, line)) = self.line.take() {
-            let revision = self.revision;
-            let revision = if revision == 0 { self.front.member.standing().revision } else { revision };
-            audit.end(line, self.code as i32, revision);
-        }
+        self.front.end_line(self.line.take(), self.code, self.revision);
     }
 }
 

@@ -4,9 +4,9 @@ use crate::Front;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, USER_EMPTY};
 
-/// Credentials or role that a method requires.
+/// Credentials or role that a method or another request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub enum Need {
     /// None. Credentials are not checked.
     Nothing,
     /// Any credentials, even those of a user without roles.
@@ -19,10 +19,9 @@ pub(crate) enum Need {
 }
 
 impl Front {
-    /// Checks the permission for a method, except for the content of its request. Call it only while
-    /// authentication is enabled.
+    /// Checks the permission for a method, except for the content of its request.
     pub(crate) async fn permit(&self, need: Need, caller: &Caller) -> Result<(), RpcError> {
-        if need == Need::Nothing {
+        if need == Need::Nothing || !self.member.auth_is_enabled() {
             return Ok(());
         }
         if let Some(known) = self.member.await_token(caller) {

@@ -3,8 +3,10 @@
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 
-use crate::Front;
+use crate::http::gateway::http_status;
 use crate::http::{HttpRequest, HttpResponse, PLAIN, method_not_allowed, refusal, text};
+use crate::{Entrance, Front, Need};
+use stanchion_observe::audit::{Effect, Facts};
 use stanchion_observe::logging::Control;
 
 pub(crate) fn vars(front: &Front) -> HttpResponse {
@@ -42,10 +44,22 @@ struct LogLevel {
 /// Maximum size of this request in bytes.
 const LOG_LEVEL_MAX: usize = 1024;
 
-pub(crate) async fn set_log_level(log: &Control, request: HttpRequest) -> HttpResponse {
+pub(crate) async fn set_log_level(log: &Control, request: HttpRequest, entrance: Entrance) -> HttpResponse {
     if request.method() != Method::PUT {
         return method_not_allowed("PUT");
     }
+    let (caller, facts) = (entrance.caller(request.headers()), || Facts::new("/config/local/log"));
+    match entrance.admit(Ok(caller), Need::Root, Effect::Administration, facts).await {
+        Ok(pass) => {
+            let response = change_log_level(log, request).await;
+            pass.end_with_status(response.status());
+            response
+        }
+        Err(error) => refusal(http_status(error.code), format!("{error}\n")),
+    }
+}
+
+async fn change_log_level(log: &Control, request: HttpRequest) -> HttpResponse {
     let bad = |text: String| refusal(StatusCode::BAD_REQUEST, format!("{text}\n"));
     let body = match Limited::new(request.into_body(), LOG_LEVEL_MAX).collect().await {
         Ok(body) => body.to_bytes(),

@@ -330,7 +330,7 @@ fn failed(status: &Status, body: Bytes) -> HttpResponse {
     response
 }
 
-fn http_status(code: Code) -> StatusCode {
+pub(crate) fn http_status(code: Code) -> StatusCode {
     let number = match code {
         Code::Ok => 200,
         Code::Cancelled => 499,

@@ -14,11 +14,10 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use http_body_util::Full;
-use stanchion_member::Caller;
 use tonic::body::Body;
 
-use crate::Front;
 use crate::calls::admission::CommonName;
+use crate::{Entrance, Front};
 
 /// An HTTP request. Its body arrives in parts.
 pub type HttpRequest = http::Request<Body>;
@@ -48,8 +47,8 @@ pub(crate) async fn serve(front: Arc<Front>, mut request: HttpRequest) -> HttpRe
     let mut response = match service {
         _ if request.method() == Method::OPTIONS => HttpResponse::new(Body::empty()),
         Some(service) => {
-            let caller = front.certified_caller(request.extensions());
-            service.answer(request, caller).await
+            let entrance = Entrance::new(front, request.extensions(), service.reserved());
+            service.answer(request, entrance).await
         }
         None => dispatch(front, request).await,
     };
@@ -72,7 +71,8 @@ pub(crate) async fn serve(front: Arc<Front>, mut request: HttpRequest) -> HttpRe
 pub(crate) async fn serve_metrics(front: Arc<Front>, mut request: HttpRequest) -> HttpResponse {
     let service = front.service_for(request.uri().path());
     if let Some(service) = service.filter(|service| service.serves_metrics()) {
-        return service.answer(request, Caller::Anonymous).await;
+        // Certificates identify no callers here.
+        return service.answer(request, Entrance::new(front, &http::Extensions::new(), None)).await;
     }
     if !unescape(&mut request) {
         return refusal(StatusCode::BAD_REQUEST, "400 Bad Request");
@@ -113,7 +113,8 @@ async fn dispatch(front: Arc<Front>, request: HttpRequest) -> HttpResponse {
     if path == "/config/local/log"
         && let Some(log) = &front.log
     {
-        return debug::set_log_level(log, request).await;
+        let entrance = Entrance::new(front.clone(), request.extensions(), None);
+        return debug::set_log_level(log, request, entrance).await;
     }
     let known = matches!(path, "/version" | "/health" | "/debug/vars") || health::is_check(path);
     if !known {

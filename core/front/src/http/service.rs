@@ -4,9 +4,9 @@ use std::future::Future;
 use std::pin::Pin;
 
 use http::Uri;
-use stanchion_member::Caller;
 
 use super::{HttpRequest, HttpResponse};
+use crate::Entrance;
 
 /// An HTTP service of another crate on the client port. The rules for hosts and origins apply to it.
 pub trait HttpService: Send + Sync + 'static {
@@ -24,12 +24,11 @@ pub trait HttpService: Send + Sync + 'static {
         false
     }
 
-    /// Answers a request. `certified` is the user of the client's certificate with `--client-cert-auth`, and
-    /// otherwise [`Caller::Anonymous`].
+    /// Answers a request. One that reads or changes data must be [admitted](Entrance::admit) first.
     fn answer(
         &self,
         request: HttpRequest,
-        certified: Caller,
+        entrance: Entrance,
     ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>>;
 
     /// Prefix of keys that only this service may write.

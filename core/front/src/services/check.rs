@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request;
-use tonic::Code;
 
 use stanchion_member::refusal::{
     DUPLICATE_KEY, EMPTY_KEY, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, RpcError, STREAM_FILTER,
@@ -81,32 +80,6 @@ fn structure(request: &pb::TxnRequest, budget: usize) -> Result<(), RpcError> {
         }
     }
     Ok(())
-}
-
-/// Rejects a write to a key, or to a range that begins at it, if another API has reserved the key's prefix.
-pub(crate) fn reserved_key(prefixes: &[&[u8]], key: &[u8]) -> Result<(), RpcError> {
-    match prefixes.iter().find(|prefix| key.starts_with(prefix)) {
-        None => Ok(()),
-        Some(prefix) => Err(RpcError {
-            code: Code::InvalidArgument,
-            message: format!(
-                "etcdserver: keys with the prefix {:?} are reserved",
-                prefix.escape_ascii().to_string()
-            )
-            .into(),
-        }),
-    }
-}
-
-/// Applies [`reserved_key`] to all writes of a transaction whose structure is valid.
-pub(crate) fn reserved_keys(prefixes: &[&[u8]], request: &pb::TxnRequest) -> Result<(), RpcError> {
-    let mut ops = request.success.iter().chain(&request.failure);
-    ops.try_for_each(|op| match &op.request {
-        Some(Request::RequestPut(put)) => reserved_key(prefixes, &put.key),
-        Some(Request::RequestDeleteRange(delete)) => reserved_key(prefixes, &delete.key),
-        Some(Request::RequestTxn(txn)) => reserved_keys(prefixes, txn),
-        Some(Request::RequestRange(_)) | None => Ok(()),
-    })
 }
 
 /// Whether all operations of both branches are ranges. A nested transaction counts as a write.
@@ -284,19 +257,6 @@ mod tests {
         assert_eq!(nested(128, 1), Err(TOO_MANY_OPS));
         assert_eq!(nested(100, 28), Ok(()));
         assert_eq!(nested(100, 29), Err(TOO_MANY_OPS));
-    }
-
-    #[test]
-    fn reserved_keys_cannot_be_written() {
-        let reserved: &[&[u8]] = &[b".a/"];
-        let refused = |op| {
-            reserved_keys(reserved, &pb::TxnRequest { success: vec![op], ..Default::default() }).is_err()
-        };
-        assert!(refused(put_op(".a/b")));
-        assert!(refused(delete_op(".a/b", "z")));
-        assert!(refused(txn_op(vec![], vec![put_op(".a/")])));
-        assert!(!refused(put_op(".a")));
-        assert!(!refused(delete_op(".a", "z")), "a range that begins before includes the records");
     }
 
     #[test]

@@ -219,9 +219,7 @@ impl Steps<'_> {
         if lease != 0 {
             return Ok(lease);
         }
-        if self.front.member.auth_is_enabled() {
-            self.front.permit(Need::Identity, &self.call.caller).await.map_err(inner)?;
-        }
+        self.front.permit(Need::Identity, &self.call.caller).await.map_err(inner)?;
         let grant = pb::LeaseGrantRequest { ttl: SESSION_TTL, id: lease::choose_id(self.front) };
         let bytes = grant.encode_to_vec().into();
         let granted: Encoded<pb::LeaseGrantResponse> =

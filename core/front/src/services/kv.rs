@@ -40,7 +40,6 @@ pub(crate) async fn put(
 ) -> Result<Encoded<pb::PutResponse>, RpcError> {
     front.check_quota(quota::put_cost(&request.message)).await?;
     check::put(&request.message)?;
-    check::reserved_key(&front.reserved, &request.message.key)?;
     front.propose(call, RequestKind::Put, request.bytes).await
 }
 
@@ -50,7 +49,6 @@ pub(crate) async fn delete_range(
     request: Raw<pb::DeleteRangeRequest>,
 ) -> Result<Encoded<pb::DeleteRangeResponse>, RpcError> {
     check::delete_range(&request.message)?;
-    check::reserved_key(&front.reserved, &request.message.key)?;
     front.propose(call, RequestKind::DeleteRange, request.bytes).await
 }
 
@@ -66,9 +64,8 @@ pub(crate) async fn txn(
             front.event_loops.run_on_worker(front.member.read_txn(call.caller, request.message)).await?;
         return front.unread(answer);
     }
-    if !front.reserved.is_empty() {
-        check::reserved_keys(&front.reserved, &request.message)?;
-    }
+    // A transaction whose compares fail may need no proposal, but gets the same error.
+    front.reserved.check_txn(&request.message)?;
     if let Some(answer) = front.member.failed_txn(&call.caller, &request.message).await? {
         return Ok(answer);
     }
@@ -179,13 +176,14 @@ impl Front {
         Ok(Encoded::from_parts(self.memory.answer(first)?, rest))
     }
 
-    /// Proposes the original bytes of a request. Returns the response as type `M`.
+    /// Proposes the original bytes of a client's request, unless it writes reserved keys. Returns the response as type `M`.
     pub(crate) async fn propose<M: Message + Default>(
         &self,
         call: Call,
         kind: RequestKind,
         request: Bytes,
     ) -> Result<Encoded<M>, RpcError> {
+        self.reserved.check(kind, &request)?;
         self.member.propose(call.caller, kind, request).await.map(Encoded::from_bytes)
     }
 

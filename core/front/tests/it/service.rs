@@ -4,8 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use http::{Response, Uri};
-use stanchion_front::{EventLoops, HttpRequest, HttpResponse, HttpService, Limits, Offer};
-use stanchion_member::Caller;
+use stanchion_front::{Entrance, EventLoops, HttpRequest, HttpResponse, HttpService, Limits, Offer};
 use tonic::body::Body;
 
 use crate::start_with_services;
@@ -25,7 +24,7 @@ impl HttpService for Echo {
     fn answer(
         &self,
         request: HttpRequest,
-        _certified: Caller,
+        _: Entrance,
     ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
         let path = request.uri().path().to_owned();
         Box::pin(async { Response::new(Body::new(path)) })

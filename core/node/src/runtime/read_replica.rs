@@ -18,6 +18,7 @@ use stanchion_member::{
     Answer, Caller, Encoded, Identity, Image, Member, RaftStatus, Space, Standing, Versions, WatchStream,
     refused,
 };
+use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::{Applier, Effect, TokenChange};
 use stanchion_replica::boot;
@@ -49,6 +50,8 @@ pub struct ReadReplicaConfig {
     pub watch_memory: usize,
     /// Reads that take longer are counted and logged.
     pub warning_apply_duration: Duration,
+    /// The audit log, if one is configured.
+    pub audit: Option<AuditLog>,
 }
 
 /// Serves the state of an [`Applier`] that belongs to another component. That one calls [`publish`](Self::publish) after
@@ -59,6 +62,7 @@ pub struct ReadReplica {
     watch_memory: usize,
     workers: tokio::runtime::Handle,
     ids: Mutex<RequestIds>,
+    audit: Option<AuditLog>,
     /// Time at which the state last had all writes of its source, in milliseconds since 1970.
     current_until_ms: AtomicU64,
 }
@@ -87,6 +91,7 @@ impl ReadReplica {
             watch: RwLock::new(open_hub(shared.store.clone(), config.watch_memory)?),
             shared,
             watch_memory: config.watch_memory,
+            audit: config.audit,
             workers: tokio::runtime::Handle::current(),
             ids: Mutex::new(RequestIds::new(config.identity.member_id, unix_ms())),
             current_until_ms: AtomicU64::new(0),
@@ -212,6 +217,10 @@ impl Member for ReadReplica {
         let applied = self.shared.applied();
         let term = self.shared.applied_term.load(Ordering::Relaxed);
         RaftStatus { term, vote: 0, commit: applied, applied, role: "StateFollower" }
+    }
+
+    fn audit_log(&self) -> Option<AuditLog> {
+        self.audit.clone()
     }
 
     fn next_id(&self) -> u64 {
@@ -363,6 +372,7 @@ mod tests {
 
     fn replica(source: &Source) -> Arc<ReadReplica> {
         let config = ReadReplicaConfig {
+            audit: None,
             identity: boot::Identity { member_id: 1, cluster_id: 2 },
             token_provider: Arc::default(),
             simple_token_ttl: Duration::from_secs(60),

@@ -11,8 +11,7 @@ use http::header::CONTENT_TYPE;
 use http_body_util::Full;
 use stanchion_client::proto::RangeRequest;
 use stanchion_client::{Endpoint, Error};
-use stanchion_front::{HttpRequest, HttpResponse, HttpService};
-use stanchion_member::Caller;
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService};
 use stanchion_observe::metrics::CONTENT_TYPE as METRICS;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -40,7 +39,11 @@ impl HttpService for Pages {
         true
     }
 
-    fn answer(&self, request: HttpRequest, _: Caller) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(
+        &self,
+        request: HttpRequest,
+        _: Entrance,
+    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
         let shared = self.0.clone();
         Box::pin(async move {
             match request.uri().path() {

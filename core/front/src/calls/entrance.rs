@@ -1,0 +1,210 @@
+//! Admission of requests that are no gRPC calls, such as those of the v2 API, the console and the standby.
+//!
+//! An [`HttpService`](crate::HttpService) receives an [`Entrance`] with each request, and exchanges it for a [`Pass`].
+//! The exchange checks the permission and begins the audit record with the same code as for a call. Only a pass makes
+//! changes for a client.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{Extensions, HeaderMap, StatusCode};
+use prost::Message;
+use stanchion_api::raft_request::RequestKind;
+use stanchion_api::{etcdserverpb as pb, quota};
+use stanchion_member::refusal::RpcError;
+use stanchion_member::{Caller, Identity};
+use stanchion_observe::audit::{AuditLog, Effect, Facts, Pending};
+use tonic::Code;
+
+use crate::calls::admission::{CallInfo, token_caller};
+use crate::calls::audit::Origin;
+use crate::calls::permissions::Need;
+use crate::calls::reserved::writes_of;
+use crate::calls::routes::{Handler, Method, by_path};
+use crate::{Front, calls};
+
+/// The connection of a request that is not admitted yet.
+#[derive(Clone)]
+pub struct Entrance {
+    front: Arc<Front>,
+    certified: Caller,
+    origin: Option<Origin>,
+    /// Prefix of the keys that the request's service has reserved.
+    own_keys: Option<&'static [u8]>,
+}
+
+impl fmt::Debug for Entrance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entrance").field("origin", &self.origin).finish_non_exhaustive()
+    }
+}
+
+impl Entrance {
+    pub(crate) fn new(
+        front: Arc<Front>,
+        extensions: &Extensions,
+        own_keys: Option<&'static [u8]>,
+    ) -> Entrance {
+        let certified = front.certified_caller(extensions);
+        Entrance { front, certified, origin: extensions.get().cloned(), own_keys }
+    }
+
+    /// Returns the user of the client's certificate with `--client-cert-auth`, and otherwise [`Caller::Anonymous`].
+    #[must_use]
+    pub fn certified(&self) -> &Caller {
+        &self.certified
+    }
+
+    /// Returns the caller of a request: by its token, or else by its certificate.
+    #[must_use]
+    pub fn caller(&self, headers: &HeaderMap) -> Caller {
+        match token_caller(headers) {
+            Caller::Anonymous => self.certified.clone(),
+            caller => caller,
+        }
+    }
+
+    /// Admits a request. `caller` is an error if the service has found its credentials invalid. `facts` describes the
+    /// request if the audit log records its `effect`. Refused requests are recorded, too.
+    ///
+    /// # Errors
+    /// The caller lacks what the request needs, or the audit log takes no lines.
+    pub async fn admit(
+        &self,
+        caller: Result<Caller, RpcError>,
+        need: Need,
+        effect: Effect,
+        facts: impl FnOnce() -> Facts,
+    ) -> Result<Pass, RpcError> {
+        let front = &self.front;
+        let (caller, permitted) = match caller {
+            Ok(caller) => {
+                let permitted = front.permit(need, &caller).await;
+                (caller, permitted)
+            }
+            Err(refusal) => (Caller::Anonymous, Err(refusal)),
+        };
+        let line = match front.audit_of(effect) {
+            Some(audit) => front.begin_line(audit, facts(), &caller, self.origin.as_ref()).await?,
+            None => None,
+        };
+        let pass = Pass { entrance: self.clone(), caller, line, code: Code::Cancelled, revision: 0 };
+        match permitted {
+            Ok(()) => Ok(pass),
+            Err(refusal) => {
+                pass.end(refusal.code);
+                Err(refusal)
+            }
+        }
+    }
+}
+
+/// An admitted request. Dropping it completes its audit record: as cancelled, unless it has [ended](Self::end).
+#[derive(Debug)]
+pub struct Pass {
+    entrance: Entrance,
+    caller: Caller,
+    line: Option<(AuditLog, Pending)>,
+    code: Code,
+    /// Revision of its write, or 0.
+    revision: i64,
+}
+
+/// The parts of a `TxnResponse` that tell whether a write took effect.
+#[derive(Clone, Copy, PartialEq, Message)]
+struct Outcome {
+    #[prost(message, optional, tag = "1")]
+    header: Option<pb::ResponseHeader>,
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+}
+
+impl Pass {
+    /// Returns the caller with its current permissions, or `None` while access control is disabled.
+    ///
+    /// # Errors
+    /// The caller's token is no longer valid.
+    pub fn identity(&self) -> Result<Option<Identity>, RpcError> {
+        self.entrance.front.member.identify(&self.caller)
+    }
+
+    /// Makes a unary call for the client, with the checks and the audit record of the gRPC method at `path`. These records
+    /// replace that of the request. Returns the encoded response.
+    ///
+    /// # Errors
+    /// Those of the method.
+    pub async fn call(&mut self, path: &str, request: &impl Message) -> Result<Bytes, RpcError> {
+        let Some(Method { route, handler: Handler::Unary(handler), .. }) = by_path(path) else {
+            return Err(RpcError::unknown(format_args!("{path} is no unary method")));
+        };
+        let refusal = |status: tonic::Status| RpcError {
+            code: status.code(),
+            message: status.message().to_owned().into(),
+        };
+        let request = (handler.decode)(request.encode_to_vec().into()).map_err(refusal)?;
+        self.line = None;
+        let Entrance { front, origin, .. } = &self.entrance;
+        let metadata = HeaderMap::new();
+        let call_info = CallInfo {
+            metadata: &metadata,
+            caller: self.caller.clone(),
+            origin: origin.as_ref(),
+            seen: None,
+        };
+        let answer = calls::unary(front.clone(), *route, call_info, None, request).await;
+        Ok(answer.map_err(refusal)?.into_bytes())
+    }
+
+    /// Proposes a transaction that may write the service's reserved keys. For all other keys that it writes, `identity`
+    /// needs the permission. The service checks what the client may read. Returns the revision, or `None` if a compare
+    /// has failed.
+    ///
+    /// # Errors
+    /// Those of a transaction. `AUTH_OLD_REVISION` or `USER_EMPTY` if [`identity`](Self::identity) has changed since.
+    pub async fn write(
+        &mut self,
+        identity: Option<&Identity>,
+        txn: &pb::TxnRequest,
+    ) -> Result<Option<i64>, RpcError> {
+        let Entrance { front, own_keys, .. } = &self.entrance;
+        let is_own = |key: &[u8]| own_keys.is_some_and(|prefix| key.starts_with(prefix));
+        writes_of(txn, &|key, range_end| {
+            if is_own(key) && (range_end.is_empty() || is_own(range_end)) {
+                return Ok(());
+            }
+            front.reserved.check_range(key, range_end)?;
+            identity.map_or(Ok(()), |identity| identity.check_write(key, range_end))
+        })?;
+        front.check_quota(quota::txn_cost(txn)).await?;
+        let proposer = identity.map_or(Caller::Anonymous, |identity| Caller::Checked(identity.revision));
+        let applied = front.member.propose(proposer, RequestKind::Txn, txn.encode_to_vec().into()).await?;
+        let Outcome { header, succeeded } = Outcome::decode(applied).map_err(RpcError::unknown)?;
+        let revision = succeeded.then(|| header.unwrap_or_default().revision);
+        self.revision = revision.unwrap_or(0);
+        Ok(revision)
+    }
+
+    /// Completes the audit record with the result of the request.
+    pub fn end(mut self, code: Code) {
+        self.code = code;
+    }
+
+    /// Completes the audit record with the gRPC code that corresponds to the status of the answer.
+    pub fn end_with_status(self, status: StatusCode) {
+        self.end(match status.as_u16() {
+            ..=399 => Code::Ok,
+            401 => Code::PermissionDenied,
+            404 => Code::NotFound,
+            403 | 409 | 412 => Code::FailedPrecondition,
+            500.. => Code::Unavailable,
+            _ => Code::InvalidArgument,
+        });
+    }
+}
+
+impl Drop for Pass {
+    fn drop(&mut self) {
+        self.entrance.front.end_line(self.line.take(), self.code, self.revision);
+    }
+}
