@@ -237,7 +237,7 @@ impl Service {
     fn lease(&self, ttl: i64, file: &mut pb::PutRequest) -> i64 {
         let id = || (self.store.member.next_id() & i64::MAX.unsigned_abs()).cast_signed();
         let mut leases = self.leases.lock();
-        let lease = leases.lease(ttl, Instant::now(), id);
+        let lease = leases.lease(ttl, now(), Instant::now(), id);
         file.lease = lease.id;
         if let Some(ttl) = lease.grant {
             // Other writers send their transactions only after this proposal, because they need the lock.

@@ -11,7 +11,8 @@ use time::format_description::well_known::Rfc3339;
 use crate::path::Path;
 use crate::record::{Action, Mark, Record};
 
-const SECOND: i64 = 1_000_000_000;
+/// A second in nanoseconds.
+pub(crate) const SECOND: i64 = 1_000_000_000;
 
 /// The wall clock in nanoseconds since 1970.
 pub(crate) fn now() -> i64 {
