@@ -424,6 +424,7 @@ fn http_services(
             memory: client_memory(config.client_memory_percent),
             request_timeout: config.request_timeout(),
             bcrypt_cost: config.bcrypt_cost,
+            compacts: config.v2_compacts,
         };
         services.push(Arc::new(V2::start(member.clone(), metrics.clone(), settings)));
     }

@@ -143,6 +143,8 @@ pub struct Config {
     pub pre_vote: bool,
     /// Automatic compaction.
     pub auto_compaction: AutoCompaction,
+    /// Whether the v2 API compacts the history, because no retention is given.
+    pub v2_compacts: bool,
     /// Whether to free space automatically when the database nears its quota.
     pub auto_free_space: bool,
     /// Maximum number of learners.
@@ -269,6 +271,7 @@ impl Config {
         } else {
             advertised_peers.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
         };
+        let v2_compacts = s.bool("enable-v2") && !s.is_set("auto-compaction-retention");
         Ok(Self {
             dedicated_wal_dir: wal_dir.is_some(),
             wal_dir: wal_dir.unwrap_or_else(|| data_dir.join("member/wal")),
@@ -327,7 +330,9 @@ impl Config {
                 &s.text("auto-compaction-mode"),
                 &s.text("auto-compaction-retention"),
             )?,
-            auto_free_space: s.bool("auto-free-space"),
+            v2_compacts,
+            // Clients of v2 can neither defragment nor disarm an alarm.
+            auto_free_space: s.bool("auto-free-space") || v2_compacts && !s.is_set("auto-free-space"),
             max_learners: usize::try_from(s.int("max-learners")).unwrap_or(0),
             force_new_cluster: s.bool("force-new-cluster"),
             raft_read_timeout: at_least_5_seconds(s, "raft-read-timeout", notices),

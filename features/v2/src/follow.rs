@@ -1,4 +1,5 @@
-//! Follows the member's store: keeps the recent events and the times of expiry, and removes expired nodes.
+//! Follows the member's store: keeps the recent events and the times of expiry, removes expired nodes, and
+//! compacts the history.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -8,9 +9,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use prost::Message as _;
-use stanchion_api::mvccpb;
 use stanchion_api::raft_request::RequestKind;
-use stanchion_member::refusal::RpcError;
+use stanchion_api::{etcdserverpb as pb, mvccpb};
+use stanchion_member::refusal::{COMPACTED, RpcError};
 use stanchion_member::{Answer, Caller, NewWatcher, WatchDelivery};
 use stanchion_observe::metrics::Metrics;
 use stanchion_sync::Mutex;
@@ -23,6 +24,7 @@ use crate::node::{Event, now};
 use crate::path::Path;
 use crate::peers::Peers;
 use crate::record::{self, Action, RESERVED, Record};
+use crate::retention::Retention;
 use crate::store::Store;
 
 /// Interval between two searches for expired nodes, as in etcd.
@@ -45,6 +47,8 @@ pub(crate) struct Follower {
     /// Asks for the watch's progress. Writes outside the paths of v2 cause no events.
     behind: Notify,
     deadlines: Mutex<Deadlines>,
+    /// `None` if the configuration has another rule.
+    retention: Option<Mutex<Retention>>,
     /// The leader, and the time since when it is known.
     leader: Mutex<(u64, SystemTime)>,
     /// Number of events with the action `expire`.
@@ -53,13 +57,14 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    pub(crate) fn new(store: Store, metrics: Arc<Metrics>) -> Arc<Follower> {
+    pub(crate) fn new(store: Store, metrics: Arc<Metrics>, retention: Option<Retention>) -> Arc<Follower> {
         Arc::new(Follower {
             store,
             history: Mutex::default(),
             reached: watch::Sender::default(),
             behind: Notify::new(),
             deadlines: Mutex::default(),
+            retention: retention.map(Mutex::new),
             leader: Mutex::new((0, SystemTime::now())),
             expired: AtomicU64::new(0),
             peers: Peers::new(metrics),
@@ -188,6 +193,11 @@ impl Follower {
         let revision = |event: &mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for changed in events.chunk_by(|one, other| revision(one) == revision(other)) {
             let index = revision(&changed[0]);
+            if let Some(due) =
+                self.retention.as_ref().and_then(|retention| retention.lock().note(index, changed))
+            {
+                self.compact(due);
+            }
             let changes = Changes::new(index, changed, now());
             if index > loaded && !changes.expiries.is_empty() {
                 let mut deadlines = self.deadlines.lock();
@@ -204,6 +214,22 @@ impl Follower {
         if let Some(last) = events.last() {
             self.reached.send_replace(revision(last));
         }
+    }
+
+    /// Proposes a compaction. Every member does so, because the leader may lack the v2 API. The next one makes up for a
+    /// failure.
+    fn compact(&self, revision: i64) {
+        let request = pb::CompactionRequest { revision, physical: false }.encode_to_vec().into();
+        let applied = self.store.member.propose(Caller::Server, RequestKind::Compaction, request);
+        tokio::spawn(async move {
+            match applied.await {
+                Ok(_) => tracing::info!(revision, "compacted the history for the v2 API"),
+                Err(error) if error == COMPACTED => {}
+                Err(error) => {
+                    tracing::warn!(%error, revision, "failed to compact the history for the v2 API")
+                }
+            }
+        });
     }
 
     /// Removes expired nodes and observes the other members for ever.
@@ -233,7 +259,8 @@ impl Follower {
                 None => self.store.see(&path, false).await.ok().and_then(|seen| expire(&path, &seen, now())),
                 removal => removal,
             };
-            let Some(removal) = removal else { continue };
+            let Some(mut removal) = removal else { continue };
+            self.store.fit_removal(&mut removal);
             let request = removal.encode_to_vec().into();
             last = Some(self.store.member.propose(Caller::Server, RequestKind::Txn, request));
             transactions += 1;

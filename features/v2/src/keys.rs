@@ -210,6 +210,9 @@ impl Service {
                 self.access.identify(&client.head.headers, client.entrance).await?;
                 continue;
             }
+            if write.operation.action().removes() {
+                self.store.fit_removal(&mut change.transaction);
+            }
             // The transaction follows the lease in the log, so it need not wait for it.
             let lease = change.file_to_lease().map(|put| self.lease(write.ttl(), put));
             match client.pass.write(identity.as_ref(), &change.transaction).await {

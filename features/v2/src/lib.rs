@@ -23,6 +23,7 @@ mod path;
 mod peers;
 mod record;
 mod request;
+mod retention;
 mod service;
 #[cfg(test)]
 mod simulation;

@@ -20,6 +20,7 @@ use crate::follow::Follower;
 use crate::leases::Leases;
 use crate::path::{Location, Path, locate};
 use crate::record::RESERVED;
+use crate::retention::Retention;
 use crate::store::Store;
 
 /// Number of locks that order the writes of this member.
@@ -34,6 +35,8 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// Binary logarithm of the number of hashing rounds for a password.
     pub bcrypt_cost: u32,
+    /// Whether the service compacts the history of the store.
+    pub compacts: bool,
 }
 
 /// The v2 API of a member, as a service on its client port.
@@ -61,7 +64,14 @@ impl V2 {
     pub fn start(member: MemberHandle, metrics: Arc<Metrics>, settings: Settings) -> V2 {
         let memory = Arc::new(Memory::new(settings.memory, settings.request_timeout));
         let store = Store { member: member.clone(), memory };
-        let follower = Follower::new(store.clone(), metrics);
+        let retention = settings.compacts.then(|| Retention::new(member.space().quota));
+        if let Some(Retention { kept_bytes, .. }) = retention {
+            tracing::info!(
+                kept_bytes,
+                "--enable-v2 compacts the history; --auto-compaction-retention replaces this rule"
+            );
+        }
+        let follower = Follower::new(store.clone(), metrics, retention);
         let mut tasks = JoinSet::new();
         let (following, sweeping) = (follower.clone(), follower.clone());
         tasks.spawn(async move { following.follow().await });

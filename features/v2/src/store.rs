@@ -8,6 +8,7 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request;
 use stanchion_api::etcdserverpb::response_op::Response;
 use stanchion_api::mvccpb::KeyValue;
+use stanchion_api::quota;
 use stanchion_front::Memory;
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Caller, MemberHandle};
@@ -95,6 +96,16 @@ impl Probe {
 }
 
 impl Store {
+    /// Takes the mark out of a removal while the database is full, because it then refuses every put. Watchers see the
+    /// removed files as for a v3 client.
+    pub(crate) fn fit_removal(&self, removal: &mut pb::TxnRequest) {
+        let space = self.member.space();
+        let has_alarm = self.member.alarms().iter().any(|alarm| alarm.alarm() == pb::AlarmType::Nospace);
+        if has_alarm || !quota::fits(quota::txn_cost(removal), space.allocated, space.quota) {
+            removal.success.retain(|op| !matches!(op.request, Some(Request::RequestPut(_))));
+        }
+    }
+
     /// Reads ranges at one revision.
     async fn ranges(
         &self,
