@@ -33,7 +33,9 @@ struct Member {
 }
 
 impl From<pb::Member> for Member {
-    fn from(member: pb::Member) -> Member {
+    fn from(mut member: pb::Member) -> Member {
+        member.peer_ur_ls.sort();
+        member.client_ur_ls.sort();
         Member {
             id: format!("{:x}", member.id),
             name: member.name,
@@ -142,11 +144,13 @@ impl Service {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// Client URLs of all members, separated by a comma and a blank.
+    /// Client URLs of all members, sorted and separated by a comma and a blank.
     pub(crate) async fn machines(&self) -> HttpResponse {
         match self.store.member.members(false).await {
             Ok(members) => {
-                let urls: Vec<String> = members.into_iter().flat_map(|member| member.client_ur_ls).collect();
+                let mut urls: Vec<String> =
+                    members.into_iter().flat_map(|member| member.client_ur_ls).collect();
+                urls.sort();
                 text(StatusCode::OK, urls.join(", "))
             }
             Err(error) => failed(error),
