@@ -20,6 +20,7 @@ mod leases;
 mod listing;
 mod node;
 mod path;
+mod patterns;
 mod peers;
 mod record;
 mod request;

@@ -1,11 +1,11 @@
 //! Requests to `/v2/auth`. They manage the users and roles of the v3 API, which apply to all requests.
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
+
 use http::{Method, StatusCode};
-use serde::ser::SerializeStruct as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::Deserialize;
 use stanchion_api::{authpb, etcdserverpb as pb};
-use stanchion_auth::{AuthStore, PermissionType, ROOT_ROLE, ROOT_USER, Role, User};
+use stanchion_auth::{AuthStore, ROOT_ROLE, ROOT_USER, User};
 use stanchion_front::{Entrance, HttpRequest, HttpResponse, Need, Pass};
 use stanchion_member::refusal::{ROOT_USER_MISSING, RpcError};
 use tonic::body::Body;
@@ -13,100 +13,8 @@ use tonic::body::Body;
 use crate::access::is_read;
 use crate::answers::{json, json_of, message, method_not_allowed, not_found};
 use crate::cluster::{failed, read_json};
+use crate::patterns::{Patterns, Permissions, RoleAnswer, nullable, range};
 use crate::service::Service;
-
-/// Permissions of a role. A pattern is a path, or the beginning of paths and an asterisk.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Permissions {
-    #[serde(default, deserialize_with = "nullable")]
-    kv: Patterns,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-struct Patterns {
-    #[serde(default, deserialize_with = "nullable")]
-    read: Vec<String>,
-    #[serde(default, deserialize_with = "nullable")]
-    write: Vec<String>,
-}
-
-impl Patterns {
-    fn is_empty(&self) -> bool {
-        self.read.is_empty() && self.write.is_empty()
-    }
-}
-
-impl Serialize for Patterns {
-    /// As in etcd, the lists of a new role are `null`.
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let list = |patterns| Some(patterns).filter(|_| !self.is_empty());
-        let mut fields = serializer.serialize_struct("Patterns", 2)?;
-        fields.serialize_field("read", &list(&self.read))?;
-        fields.serialize_field("write", &list(&self.write))?;
-        fields.end()
-    }
-}
-
-/// Reads `null`, which Go writes for empty lists, as the default value.
-fn nullable<'a, D: Deserializer<'a>, T: Default + Deserialize<'a>>(value: D) -> Result<T, D::Error> {
-    Option::deserialize(value).map(Option::unwrap_or_default)
-}
-
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct RoleAnswer {
-    role: String,
-    permissions: Permissions,
-}
-
-impl RoleAnswer {
-    fn root() -> RoleAnswer {
-        let all = || vec!["/*".to_owned()];
-        let kv = Patterns { read: all(), write: all() };
-        RoleAnswer { role: ROOT_ROLE.to_owned(), permissions: Permissions { kv } }
-    }
-
-    /// Omits permissions for ranges that no pattern can express.
-    fn new(role: &Role) -> RoleAnswer {
-        let mut kv = Patterns::default();
-        for permission in &role.permissions {
-            let Some(pattern) = pattern(&permission.key, &permission.range_end) else { continue };
-            if matches!(permission.kind, PermissionType::Read | PermissionType::ReadWrite) {
-                kv.read.push(pattern.clone());
-            }
-            if matches!(permission.kind, PermissionType::Write | PermissionType::ReadWrite) {
-                kv.write.push(pattern);
-            }
-        }
-        RoleAnswer { role: role.name.clone(), permissions: Permissions { kv } }
-    }
-}
-
-/// Returns the pattern of a range of keys.
-fn pattern(key: &[u8], range_end: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(key).ok()?;
-    match range_end {
-        b"" => Some(text.to_owned()),
-        end if end == after_prefix(key) => Some(format!("{text}*")),
-        _ => None,
-    }
-}
-
-/// Returns the range of keys for a pattern.
-fn range(pattern: &str) -> (Bytes, Bytes) {
-    match pattern.strip_suffix('*') {
-        Some(prefix) => (prefix.to_owned().into(), after_prefix(prefix.as_bytes()).into()),
-        None => (pattern.to_owned().into(), Bytes::new()),
-    }
-}
-
-/// Returns the smallest key after all keys with a prefix, in the form of a range end.
-fn after_prefix(prefix: &[u8]) -> Vec<u8> {
-    let kept = prefix.iter().rposition(|byte| *byte != 0xff);
-    let Some(last) = kept else { return vec![0] };
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    end
-}
 
 /// Body of a request that changes a user or a role.
 #[derive(Deserialize)]
@@ -264,15 +172,27 @@ impl Service {
         if old.is_none() && !is_new {
             return Err(missing(format!("auth: User {name} does not exist.")));
         }
-        if !is_new && !changes_roles && !has_password {
-            return Err(invalid("auth: User not updated. Use grant/revoke/password to update the user."));
-        }
-        let has = |role: &String| old.is_some_and(|user| user.has_role(role));
-        if let Some(role) = grant.iter().find(|role| has(role)) {
+        let mut roles: BTreeSet<String> =
+            old.map(|user| user.roles.iter().cloned().collect()).unwrap_or_default();
+        let before = roles.clone();
+        roles.extend(change.roles.iter().cloned());
+        if let Some(role) = grant.iter().find(|role| !roles.insert((*role).clone())) {
             return Err(conflict(format!("auth: Granting duplicate role {role} for user {name}")));
         }
-        if let Some(role) = revoke.iter().find(|role| !has(role)) {
+        if let Some(role) = revoke.iter().find(|role| !roles.remove(*role)) {
             return Err(conflict(format!("auth: Revoking ungranted role {role} for user {name}")));
+        }
+        if !is_new && !has_password && roles == before {
+            return Err(invalid("auth: User not updated. Use grant/revoke/password to update the user."));
+        }
+        // The user root always has the role root.
+        if name == ROOT_USER {
+            roles.insert(ROOT_ROLE.to_owned());
+        }
+        if let Some(role) =
+            roles.difference(&before).find(|role| *role != ROOT_ROLE && auth.role(role).is_none())
+        {
+            return Err(missing(format!("auth: Role {role} does not exist.")));
         }
         let name = name.to_owned();
         if has_password {
@@ -285,13 +205,11 @@ impl Service {
                 pass.call("/etcdserverpb.Auth/UserChangePassword", &request).await?;
             }
         }
-        // The user root always has the role root.
-        let own = (is_new && name == ROOT_USER).then(|| ROOT_ROLE.to_owned());
-        for role in change.roles.iter().cloned().chain(grant).chain(own) {
+        for role in roles.difference(&before).cloned() {
             let request = pb::AuthUserGrantRoleRequest { user: name.clone(), role };
             pass.call("/etcdserverpb.Auth/UserGrantRole", &request).await?;
         }
-        for role in revoke {
+        for role in before.difference(&roles).cloned() {
             let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role };
             pass.call("/etcdserverpb.Auth/UserRevokeRole", &request).await?;
         }
@@ -358,9 +276,10 @@ impl Service {
             None if !is_new => return Err(missing(format!("auth: Role {name} does not exist."))),
             _ => {}
         }
-        if is_new {
-            let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-            pass.call("/etcdserverpb.Auth/RoleAdd", &request).await?;
+        if grant.read.contains("") || grant.write.contains("") {
+            return Err(invalid(
+                "auth: A pattern cannot be empty. Use a path, or the beginning of paths and *.",
+            ));
         }
         let mut kv = old.map(|role| RoleAnswer::new(role).permissions.kv).unwrap_or_default();
         let before = kv.clone();
@@ -371,10 +290,12 @@ impl Service {
         if !is_new && kv == before {
             return Err(invalid("auth: Role not updated. Use grant/revoke to update the role."));
         }
-        let mut patterns: Vec<&String> =
+        if is_new {
+            pass.call("/etcdserverpb.Auth/RoleAdd", &pb::AuthRoleAddRequest { name: name.to_owned() })
+                .await?;
+        }
+        let patterns: BTreeSet<&String> =
             [&before.read, &before.write, &kv.read, &kv.write].into_iter().flatten().collect();
-        patterns.sort();
-        patterns.dedup();
         for pattern in patterns {
             let access = |kv: &Patterns| (kv.read.contains(pattern), kv.write.contains(pattern));
             if access(&before) != access(&kv) {
@@ -396,12 +317,21 @@ impl Service {
         access: (bool, bool),
     ) -> Result<(), RpcError> {
         let (key, range_end) = range(pattern);
+        // A grant replaces only the first permission that begins with its key, and `/a` and `/a*` have the same one.
+        let held =
+            self.store.member.auth().role(role).map(|role| role.permissions.clone()).unwrap_or_default();
+        let mut others = held.iter().filter(|held| held.key == key).skip(1);
         let role = role.to_owned();
+        if access == (false, false) || others.any(|held| held.range_end == range_end) {
+            let request = pb::AuthRoleRevokePermissionRequest {
+                role: role.clone(),
+                key: key.clone(),
+                range_end: range_end.clone(),
+            };
+            pass.call("/etcdserverpb.Auth/RoleRevokePermission", &request).await?;
+        }
         let kind = match access {
-            (false, false) => {
-                let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-                return pass.call("/etcdserverpb.Auth/RoleRevokePermission", &request).await.map(drop);
-            }
+            (false, false) => return Ok(()),
             (true, false) => authpb::permission::Type::Read,
             (false, true) => authpb::permission::Type::Write,
             (true, true) => authpb::permission::Type::Readwrite,
@@ -412,12 +342,16 @@ impl Service {
     }
 }
 
-fn grant_all(patterns: &mut Vec<String>, granted: Vec<String>, access: &str) -> Result<(), Refused> {
+fn grant_all(
+    patterns: &mut BTreeSet<String>,
+    granted: BTreeSet<String>,
+    access: &str,
+) -> Result<(), Refused> {
     for pattern in granted {
         if patterns.contains(&pattern) {
             return Err(conflict(format!("auth: Granting duplicate {access} permission {pattern}")));
         }
-        patterns.push(pattern);
+        patterns.insert(pattern);
     }
     Ok(())
 }
@@ -447,19 +381,4 @@ fn with_roles(auth: &AuthStore, user: &User) -> serde_json::Value {
         return serde_json::json!({ "user": user.name });
     }
     serde_json::json!({ "user": user.name, "roles": roles })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_are_ranges_of_keys() {
-        for (text, key, end) in [("/a", "/a", ""), ("/a/*", "/a/", "/a0"), ("/*", "/", "0"), ("*", "", "\0")]
-        {
-            assert_eq!(range(text), (key.into(), end.into()), "{text}");
-            assert_eq!(pattern(key.as_bytes(), end.as_bytes()).as_deref(), Some(text));
-        }
-        assert_eq!(pattern(b"/a", b"/c"), None);
-    }
 }
