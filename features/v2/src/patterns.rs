@@ -1,7 +1,5 @@
 //! Roles in the form of v2: patterns of paths in place of ranges of keys.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -17,12 +15,20 @@ pub(crate) struct Permissions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Patterns {
     #[serde(default, deserialize_with = "nullable")]
-    pub(crate) read: BTreeSet<String>,
+    pub(crate) read: Vec<String>,
     #[serde(default, deserialize_with = "nullable")]
-    pub(crate) write: BTreeSet<String>,
+    pub(crate) write: Vec<String>,
 }
 
 impl Patterns {
+    /// Sorts the patterns as text, and removes repeated ones.
+    pub(crate) fn sort(&mut self) {
+        for list in [&mut self.read, &mut self.write] {
+            list.sort();
+            list.dedup();
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.read.is_empty() && self.write.is_empty()
     }
@@ -54,7 +60,7 @@ pub(crate) struct RoleAnswer {
 
 impl RoleAnswer {
     pub(crate) fn root() -> RoleAnswer {
-        let all = || BTreeSet::from(["/*".to_owned()]);
+        let all = || vec!["/*".to_owned()];
         let kv = Patterns { read: all(), write: all() };
         RoleAnswer { role: ROOT_ROLE.to_owned(), permissions: Permissions { kv } }
     }
@@ -65,12 +71,13 @@ impl RoleAnswer {
         for permission in &role.permissions {
             let Some(pattern) = pattern(&permission.key, &permission.range_end) else { continue };
             if matches!(permission.kind, PermissionType::Read | PermissionType::ReadWrite) {
-                kv.read.insert(pattern.clone());
+                kv.read.push(pattern.clone());
             }
             if matches!(permission.kind, PermissionType::Write | PermissionType::ReadWrite) {
-                kv.write.insert(pattern);
+                kv.write.push(pattern);
             }
         }
+        kv.sort();
         RoleAnswer { role: role.name.clone(), permissions: Permissions { kv } }
     }
 }

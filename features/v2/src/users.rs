@@ -268,6 +268,7 @@ impl Service {
         let is_new = grant.is_empty() && revoke.is_empty();
         if is_new {
             grant = change.permissions.kv;
+            grant.sort();
         } else if !change.permissions.kv.is_empty() {
             return Err(invalid("Role JSON contains both permissions and grant/revoke"));
         }
@@ -276,7 +277,7 @@ impl Service {
             None if !is_new => return Err(missing(format!("auth: Role {name} does not exist."))),
             _ => {}
         }
-        if grant.read.contains("") || grant.write.contains("") {
+        if grant.read.iter().chain(&grant.write).any(String::is_empty) {
             return Err(invalid(
                 "auth: A pattern cannot be empty. Use a path, or the beginning of paths and *.",
             ));
@@ -342,16 +343,12 @@ impl Service {
     }
 }
 
-fn grant_all(
-    patterns: &mut BTreeSet<String>,
-    granted: BTreeSet<String>,
-    access: &str,
-) -> Result<(), Refused> {
+fn grant_all(patterns: &mut Vec<String>, granted: Vec<String>, access: &str) -> Result<(), Refused> {
     for pattern in granted {
         if patterns.contains(&pattern) {
             return Err(conflict(format!("auth: Granting duplicate {access} permission {pattern}")));
         }
-        patterns.insert(pattern);
+        patterns.push(pattern);
     }
     Ok(())
 }
