@@ -14,6 +14,7 @@ pub(crate) mod order;
 pub(crate) mod output;
 mod similar;
 pub mod util;
+mod v2_records;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;

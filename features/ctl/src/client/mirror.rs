@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use stanchion_client::proto::{EventType, RequestOp, TxnRequest};
-use stanchion_client::{Client, Error, TlsSettings, op};
+use stanchion_client::proto::{EventType, KeyValue, RequestOp, TxnRequest};
+use stanchion_client::{Client, Code, Error, TlsSettings, op};
+use stanchion_tls::Connector;
 
 use crate::client::arguments::{bad_arguments, only};
 use crate::client::global::{Global, credentials};
@@ -18,6 +19,8 @@ use crate::client::print::Printer;
 use crate::client::remote::Refusal;
 use crate::failure::{Failure, exit_code};
 use crate::more::pages::Pages;
+use crate::util::import_v2::target::Target;
+use crate::v2_records::{self, RESERVED, Replay};
 
 /// Maximum size of a write request in bytes, unless a single value is larger. Servers accept 1.5 MiB by
 /// default.
@@ -83,7 +86,10 @@ impl MakeMirror {
             trusted_ca_file: (&self.dest_cacert).into(),
             ..TlsSettings::default()
         });
-        let target = session.limits.client(&[destination.to_owned()], tls, user, String::new()).await?;
+        let target = session
+            .limits
+            .client(&[destination.to_owned()], tls.clone(), user.clone(), String::new())
+            .await?;
 
         let prefix = self.prefix.as_bytes();
         let new_prefix = match (self.no_dest_prefix, self.dest_prefix.as_bytes()) {
@@ -91,11 +97,19 @@ impl MakeMirror {
             (false, b"") => prefix,
             (false, new_prefix) => new_prefix,
         };
+        let has_records = prefix == new_prefix && RESERVED.starts_with(prefix);
+        let is_v2 = has_records && v2_records::are_reserved(&target).await.map_err(Refusal::new)?;
+        let records = is_v2
+            .then(|| v2_api(destination, tls, user))
+            .transpose()
+            .map_err(bad_arguments)?
+            .map(Replay::new);
         let copied = Arc::new(AtomicU64::new(0));
         tokio::spawn(report(session.printer, copied.clone()));
         let batch_max = usize::try_from(self.max_txn_ops).unwrap_or_default().max(1);
         let batch = Batch { target, operations: Vec::new(), bytes: 0, batch_max, copied };
-        let mut mirror = Mirror { source: session.client, prefix, new_prefix, revision: self.rev - 1, batch };
+        let mut mirror =
+            Mirror { source: session.client, prefix, new_prefix, revision: self.rev - 1, batch, records };
         Err(match mirror.run().await {
             Error::Compacted { .. } => {
                 Failure::new(exit_code::ERROR, "etcdserver: mvcc: required revision has been compacted")
@@ -103,6 +117,22 @@ impl MakeMirror {
             error => Refusal::new(error).into(),
         })
     }
+}
+
+/// Returns the v2 API of the destination.
+fn v2_api(
+    destination: &str,
+    tls: Option<TlsSettings>,
+    user: Option<(String, String)>,
+) -> Result<Target, String> {
+    let scheme = if tls.is_some() && !destination.contains("://") { "https://" } else { "" };
+    let connector = Connector::new(tls.unwrap_or_default()).map_err(|error| error.to_string())?;
+    let user = user.map(|(name, password)| format!("{name}:{password}"));
+    Target::new(&[format!("{scheme}{destination}")], connector, user.as_deref())
+}
+
+fn v2_failure(message: String) -> Error {
+    Error::Refused { code: Code::Unknown, message }
 }
 
 /// Prints the number of copied keys at regular intervals.
@@ -120,6 +150,8 @@ struct Mirror<'a> {
     /// Revision of the initial copy. Replication starts with the next revision.
     revision: i64,
     batch: Batch,
+    /// `None` unless the destination serves the v2 API and the prefix includes its records.
+    records: Option<Replay>,
 }
 
 impl Mirror<'_> {
@@ -139,20 +171,51 @@ impl Mirror<'_> {
         [self.new_prefix, &key[self.prefix.len()..]].concat()
     }
 
+    /// Copies a change with the next transaction. `previous` is the pair before it.
+    async fn copy(
+        &mut self,
+        kv: &KeyValue,
+        is_put: bool,
+        previous: Option<&KeyValue>,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        if let Some(records) = &mut self.records
+            && records.take(kv, is_put, previous).await.map_err(v2_failure)?
+        {
+            return Ok(());
+        }
+        let key = self.renamed(&kv.key);
+        let operation: RequestOp =
+            if is_put { op::put(key, kv.value.clone()).into() } else { op::delete(key).into() };
+        self.batch.add(operation, bytes).await
+    }
+
+    /// Sends all changes that wait.
+    async fn flush(&mut self) -> Result<(), Error> {
+        self.batch.send().await?;
+        match &mut self.records {
+            Some(records) => records.finish().await.map_err(v2_failure),
+            None => Ok(()),
+        }
+    }
+
     async fn copy_all(&mut self) -> Result<(), Error> {
-        let mut pages = Pages::new(&self.source, self.prefix, 0);
+        let source = self.source.clone();
+        let mut pages = Pages::new(&source, self.prefix, 0);
         while let Some(page) = pages.next().await? {
             for kv in &page.pairs {
-                self.batch.add(op::put(self.renamed(&kv.key), kv.value.clone()), kv.value.len()).await?;
+                self.copy(kv, true, None, kv.value.len()).await?;
             }
+            self.flush().await?;
         }
         self.revision = pages.revision();
-        self.batch.send().await
+        Ok(())
     }
 
     /// Replicates changes. Changes of one revision stay in one transaction if the limit allows it.
     async fn follow(&mut self) -> Result<Infallible, Error> {
         let watch = self.source.watch(self.prefix).prefix().from_revision(self.revision + 1);
+        let watch = if self.records.is_some() { watch.prev_kv() } else { watch };
         let mut watcher = watch.open().await?;
         loop {
             let mut revision = 0;
@@ -160,17 +223,12 @@ impl Mirror<'_> {
                 let is_put = event.r#type() == EventType::Put;
                 let Some(kv) = event.kv else { continue };
                 if kv.mod_revision != revision {
-                    self.batch.send().await?;
+                    self.flush().await?;
                     revision = kv.mod_revision;
                 }
-                let key = self.renamed(&kv.key);
-                if is_put {
-                    self.batch.add(op::put(key, kv.value.clone()), 0).await?;
-                } else {
-                    self.batch.add(op::delete(key), 0).await?;
-                }
+                self.copy(&kv, is_put, event.prev_kv.as_ref(), 0).await?;
             }
-            self.batch.send().await?;
+            self.flush().await?;
         }
     }
 }

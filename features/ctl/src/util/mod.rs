@@ -9,7 +9,7 @@ mod defrag;
 mod draft;
 mod file;
 mod hashkv;
-mod import_v2;
+pub(crate) mod import_v2;
 mod log;
 mod migrate;
 mod output;

@@ -17,9 +17,11 @@ use self::reader::Reader;
 use self::store::{Rule, Store};
 use super::lines::{Line, Pair};
 use super::print::{print, readable};
+use crate::client::complain;
 use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::quoted;
+use crate::v2_records::{RESERVED, are_reserved};
 
 /// Writes key-value pairs from JSON lines
 ///
@@ -73,7 +75,7 @@ pub(crate) async fn run(import: Import, client: &Client) -> Result<(), Failure> 
         }
     };
     let mut store = Store::new(client, rule, import.dry_run);
-    let done = copy(&import, input, &mut store).await;
+    let done = copy(&import, input, client, &mut store).await;
     let summary = store.counts.summary(import.dry_run);
     match done {
         Ok(()) => print(format!("{summary}\n")),
@@ -97,7 +99,12 @@ impl Stopped {
     }
 }
 
-async fn copy(import: &Import, input: Box<dyn BufRead + Send>, store: &mut Store<'_>) -> Result<(), Stopped> {
+async fn copy(
+    import: &Import,
+    input: Box<dyn BufRead + Send>,
+    client: &Client,
+    store: &mut Store<'_>,
+) -> Result<(), Stopped> {
     let unreadable =
         |error: io::Error| Stopped { exit_code: exit_code::INVALID_INPUT, reason: error.to_string() };
     let mut reader = Reader::new(input).map_err(unreadable)?;
@@ -105,6 +112,7 @@ async fn copy(import: &Import, input: Box<dyn BufRead + Send>, store: &mut Store
     let mut batch = Batch::default();
     // True between the first and the last line of an export.
     let mut is_open = false;
+    let mut skips_records = None;
     let ended = loop {
         let (number, text) = match reader.next() {
             Ok(Some(line)) => line,
@@ -114,6 +122,14 @@ async fn copy(import: &Import, input: Box<dyn BufRead + Send>, store: &mut Store
         match Line::parse(&text).and_then(|line| entry(import, number, line, &mut is_open)) {
             Ok(None) => {}
             Ok(Some(entry)) => {
+                if entry.key.starts_with(RESERVED) {
+                    if skips_records.is_none() {
+                        skips_records = Some(refuses_records(client).await?);
+                    }
+                    if skips_records == Some(true) {
+                        continue;
+                    }
+                }
                 if !batch.has_room_for(&entry) {
                     store.store(std::mem::take(&mut batch)).await?;
                     progress.show(|| format!("line {number}"));
@@ -140,6 +156,20 @@ async fn copy(import: &Import, input: Box<dyn BufRead + Send>, store: &mut Store
         });
     }
     Ok(())
+}
+
+/// Asks whether the cluster refuses records of the v2 API, and tells the user what is left out.
+async fn refuses_records(client: &Client) -> Result<bool, Stopped> {
+    let refuses = are_reserved(client)
+        .await
+        .map_err(|error| Stopped { exit_code: exit_code::ERROR, reason: error.to_string() })?;
+    if refuses {
+        complain(
+            "keys with the prefix .etcd-v2/ are reserved and left out: the files of the v2 API are imported, but not their TTLs and \
+             empty directories. make-mirror and snapshots copy these, too",
+        );
+    }
+    Ok(refuses)
 }
 
 /// Returns the pair on a line, or `None` for the first and last line of an export.

@@ -2,7 +2,7 @@
 
 mod log;
 mod snapshot;
-mod target;
+pub(crate) mod target;
 mod tree;
 mod writer;
 

@@ -28,7 +28,7 @@ const ATTEMPTS: usize = 60;
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// Endpoints, with the connections that no request uses at the moment.
-pub(super) struct Target {
+pub(crate) struct Target {
     endpoints: Vec<Endpoint>,
     tls: Connector,
     /// Value of the header `Authorization`.
@@ -46,40 +46,40 @@ struct Endpoint {
 
 /// Answer of a member: `error_code` is 0 after a success.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     #[serde(default, rename = "errorCode")]
-    pub(super) error_code: u16,
+    pub(crate) error_code: u16,
     #[serde(default)]
     message: String,
     #[serde(default)]
     cause: String,
     #[serde(default)]
-    pub(super) node: Option<Found>,
+    pub(crate) node: Option<Found>,
     /// `X-Etcd-Index`.
     #[serde(skip)]
-    pub(super) index: u64,
+    pub(crate) index: u64,
 }
 
 /// A node of the cluster. Children are not read.
 #[derive(Debug, Deserialize)]
-pub(super) struct Found {
+pub(crate) struct Found {
     #[serde(default)]
-    pub(super) value: String,
+    pub(crate) value: String,
     #[serde(default, rename = "dir")]
-    pub(super) is_directory: bool,
+    pub(crate) is_directory: bool,
     /// Remaining seconds.
-    pub(super) ttl: Option<i64>,
+    pub(crate) ttl: Option<i64>,
 }
 
 impl Answer {
-    pub(super) fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         format!("{} ({}) [{}]", self.message, self.cause, self.error_code)
     }
 }
 
 impl Target {
     /// `user` is `NAME:PASSWORD`.
-    pub(super) fn new(endpoints: &[String], tls: Connector, user: Option<&str>) -> Result<Target, String> {
+    pub(crate) fn new(endpoints: &[String], tls: Connector, user: Option<&str>) -> Result<Target, String> {
         let endpoints = endpoints.iter().map(|url| {
             let (scheme, rest) = url.trim().split_once("://").unwrap_or(("http", url.trim()));
             let authority = rest.trim_end_matches('/').to_owned();
@@ -106,7 +106,13 @@ impl Target {
     }
 
     /// Sends a request for the key `path` until a member answers it. `form` has the parameters.
-    pub(super) async fn call(&self, method: Method, path: &str, form: &str) -> Result<Answer, String> {
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        path: impl AsRef<[u8]>,
+        form: &str,
+    ) -> Result<Answer, String> {
+        let path = path.as_ref();
         let mut reason = String::new();
         let attempts = if self.has_answered.load(Ordering::Relaxed) { ATTEMPTS } else { FIRST_ATTEMPTS };
         for attempt in 0..attempts * self.endpoints.len() {
@@ -117,7 +123,11 @@ impl Target {
             let exchange = self.exchange(endpoint, attempt == 0, method.clone(), path, form);
             reason = match tokio::time::timeout(PATIENCE, exchange).await {
                 Ok(Ok(Some(answer))) if answer.error_code == 110 => {
-                    return Err(format!("{path}: {}; give --user=NAME:PASSWORD", answer.reason()));
+                    return Err(format!(
+                        "{}: {}; give --user=NAME:PASSWORD",
+                        String::from_utf8_lossy(path),
+                        answer.reason()
+                    ));
                 }
                 Ok(Ok(Some(answer))) => {
                     self.has_answered.store(true, Ordering::Relaxed);
@@ -142,7 +152,7 @@ impl Target {
         endpoint: &Endpoint,
         reuses: bool,
         method: Method,
-        path: &str,
+        path: &[u8],
         form: &str,
     ) -> Result<Option<Answer>, Box<dyn std::error::Error + Send + Sync>> {
         let idle = if reuses { self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop() } else { None };
@@ -157,10 +167,10 @@ impl Target {
             error.into()
         };
         sender.ready().await.map_err(ended)?;
-        let (query, body) = if method == Method::GET { (form, "") } else { ("", form) };
+        let (query, body) = if method == Method::PUT { ("", form) } else { (form, "") };
         let mut request = Request::new(Full::new(Bytes::copy_from_slice(body.as_bytes())));
         *request.method_mut() = method;
-        *request.uri_mut() = format!("/v2/keys{}?{query}", escaped(path.as_bytes(), b"/")).parse()?;
+        *request.uri_mut() = format!("/v2/keys{}?{query}", escaped(path, b"/")).parse()?;
         let headers = request.headers_mut();
         headers.insert(HOST, endpoint.authority.parse()?);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
@@ -201,7 +211,7 @@ impl Target {
 }
 
 /// Escapes bytes for a URL or a form, except for letters, digits and `others`.
-pub(super) fn escaped(bytes: &[u8], others: &[u8]) -> String {
+pub(crate) fn escaped(bytes: &[u8], others: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for byte in bytes {
         if byte.is_ascii_alphanumeric() || others.contains(byte) {
