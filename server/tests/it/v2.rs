@@ -1,10 +1,16 @@
 //! Tests of the v2 API with a running member.
 
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustix::process::Signal;
+use serde_json::{Value, json};
 
-use crate::system::process::Server;
+use crate::ctl_more::{ctl, done};
+use crate::system::process::{Server, TIMEOUT};
 
 /// Sends a request with a form. Returns the status and the JSON.
 fn call(server: &Server, method: &str, path: &str, form: &str) -> (u16, serde_json::Value) {
@@ -140,4 +146,262 @@ fn requests_need_the_permissions_of_v3() {
             assert!(refused || status < 300, "{credentials} {method} {path}: {status} {answer}");
         }
     }
+}
+
+/// Starts a member with access control. The user `ann` may read and write the keys of these patterns.
+fn with_role(dir: &Path, patterns: &[&str]) -> Server {
+    let server = Server::start(dir, &["--enable-v2", "--bcrypt-cost=4"]);
+    for (path, change) in [
+        ("users/root", json!({"user": "root", "password": "r"})),
+        ("roles/app", json!({"role": "app", "permissions": {"kv": {"read": patterns, "write": patterns}}})),
+        ("users/ann", json!({"user": "ann", "password": "a", "roles": ["app"]})),
+        ("enable", json!({})),
+    ] {
+        let (status, answer) = call(&server, "PUT", &format!("/v2/auth/{path}"), &change.to_string());
+        assert!(status < 300, "{path}: {answer}");
+    }
+    server
+}
+
+#[test]
+fn a_prefix_allows_all_requests_for_its_directory_and_none_for_the_key_of_that_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = with_role(dir.path(), &["/app/*"]);
+    let ann = |method, path: &str| call_as(&server, "ann:a", method, &format!("/v2/keys{path}"), "");
+    for (method, path, expected) in [
+        ("GET", "/app/?recursive=true", 404),
+        ("DELETE", "/app/?recursive=true", 404),
+        ("PUT", "/app?value=1", 401),
+        ("PUT", "/app/?dir=true", 201),
+        ("DELETE", "/app/?dir=true", 200),
+        ("POST", "/app/?value=1", 201),
+        ("GET", "/app/?wait=true&recursive=true&waitIndex=1", 200),
+        ("DELETE", "/app/?recursive=true", 200),
+    ] {
+        assert_eq!(ann(method, path).0, expected, "{method} {path}");
+    }
+    let secret = call_as(&server, "root:r", "PUT", "/v2/keys/app", "value=secret").1;
+    for (method, path) in [("GET", "/app/"), ("PUT", "/app/?dir=true"), ("DELETE", "/app/?recursive=true")] {
+        assert_eq!(ann(method, path).0, 401, "{method} {path}");
+    }
+    // A key of a v3 client turns `/app` into a directory, which is removed and then expires.
+    let index = &secret["node"]["modifiedIndex"];
+    for (method, path) in [("DELETE", "/app/?recursive=true"), ("PUT", "/app/?prevExist=true&ttl=0")] {
+        done(&server, &["--user=ann:a", "put", "/app/x", "1"], "");
+        let (status, changed) = ann(method, path);
+        assert_eq!(status, 200, "{method} {path}");
+        if method == "PUT" {
+            let next = changed["node"]["modifiedIndex"].as_i64().unwrap() + 1;
+            assert_eq!(ann("GET", &format!("/app/?wait=true&waitIndex={next}")).1["action"], "expire");
+        }
+        assert_eq!(call_as(&server, "root:r", "GET", "/v2/keys/app", "").1["node"], secret["node"]);
+    }
+    let first = ann("GET", &format!("/app/?wait=true&recursive=true&waitIndex={index}")).1;
+    assert_eq!(first["node"]["key"], "/app/x", "the event of the file is left out");
+}
+
+#[test]
+fn changes_of_roles_take_effect_completely_or_not_at_all() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = with_role(dir.path(), &["/a*", "*", "/a!", "/a"]);
+    let root = |method, path: &str, change: Value| {
+        call_as(&server, "root:r", method, &format!("/v2/auth/{path}"), &change.to_string())
+    };
+    let write = |path: &str| call_as(&server, "ann:a", "PUT", &format!("/v2/keys{path}"), "value=1").0;
+    assert_eq!(write("/b"), 201);
+    let change = |how: &str, patterns: &[&str]| {
+        let (status, role) =
+            root("PUT", "roles/app", json!({"role": "app", how: {"kv": {"write": patterns}}}));
+        assert_eq!((status, &role["permissions"]["kv"]["read"]), (200, &json!(["*", "/a", "/a!", "/a*"])));
+        role["permissions"]["kv"]["write"].clone()
+    };
+    assert_eq!(change("revoke", &["*", "/a*"]), json!(["/a", "/a!"]));
+    assert_eq!([write("/b"), write("/ab"), write("/a")], [401, 401, 201]);
+    assert_eq!(change("grant", &["/a*"]), json!(["/a", "/a!", "/a*"]));
+    assert_eq!(change("revoke", &["/a", "/a*"]), json!(["/a!"]));
+    assert_eq!([write("/ab"), write("/a")], [401, 401]);
+    for (path, change, status) in [
+        ("users/bob", json!({"user": "bob", "password": "b", "roles": ["app", "none"]}), 404),
+        ("roles/new", json!({"role": "new", "permissions": {"kv": {"read": ["/a", ""]}}}), 400),
+    ] {
+        assert_eq!([root("PUT", path, change).0, root("GET", path, json!({})).0], [status, 404], "{path}");
+    }
+}
+
+#[test]
+fn overwriting_a_key_does_not_fill_the_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--enable-v2", "--quota-backend-bytes=8000000"]);
+    assert!(server.line("--enable-v2 compacts the history").contains("500000"));
+    let form = format!("value={}&noValueOnSuccess=true", "x".repeat(20_000));
+    for write in 1..=600 {
+        let (status, answer) = call(&server, "PUT", "/v2/keys/leader", &form);
+        assert!(status < 300, "write {write}: {answer}");
+        // A compaction follows every 25 writes. The removal of its rows may take long on a busy machine.
+        if write % 25 == 0 && write >= 75 {
+            server.wait_for_line("finished scheduled compaction");
+        }
+    }
+    // 20 revisions are less than the kept size, and the events do not depend on the store's history.
+    assert_eq!(server.send("POST", "/v3/kv/range", r#"{"key":"eA==","revision":581}"#).0, 200);
+    assert_eq!(
+        call(&server, "GET", "/v2/keys/leader?wait=true&waitIndex=2", "").1["node"]["modifiedIndex"],
+        2
+    );
+}
+
+#[test]
+fn a_full_database_still_removes_nodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--enable-v2"]);
+    for path in ["/file", "/directory/file"] {
+        assert_eq!(call(&server, "PUT", &format!("/v2/keys{path}"), "value=1").0, 201);
+    }
+    server.stop(Signal::TERM);
+    let flags = ["--enable-v2", "--quota-backend-bytes=1", "--auto-compaction-retention=0"];
+    let server = Server::start(dir.path(), &flags);
+    assert!(!server.said.contains("compacts the history"), "a given retention counts");
+    assert_eq!(call(&server, "DELETE", "/v2/keys/file", "").0, 200);
+    assert_eq!(call(&server, "PUT", "/v2/keys/file", "value=1").0, 500);
+    assert_eq!(call(&server, "DELETE", "/v2/keys/directory?recursive=true", "").0, 200);
+    assert_eq!(call(&server, "GET", "/v2/keys/?recursive=true", "").1["node"], json!({"dir": true}));
+}
+
+#[test]
+fn a_wait_sees_the_write_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--enable-v2", "--unsafe-no-fsync"]);
+    for round in 0..1100 {
+        let (_, written) =
+            call(&server, "PUT", "/v2/keys/a", &format!("value={round}&ttl={}", 86_400 + round));
+        let index = written["node"]["modifiedIndex"].as_i64().unwrap();
+        let wait =
+            |index: i64| call(&server, "GET", &format!("/v2/keys/a?wait=true&waitIndex={index}"), "").1;
+        // A history that lacks the write would still have the event that the write displaces.
+        if round >= 1000 {
+            let cause = format!("the requested history has been cleared [{}/{}]", index - 999, index - 1000);
+            assert_eq!(wait(index - 1000)["cause"], cause);
+            assert_eq!(wait(index)["node"]["value"], round.to_string());
+        }
+    }
+    let leases: Value = serde_json::from_str(&server.send("POST", "/v3/lease/leases", "{}").1).unwrap();
+    assert!(leases["leases"].as_array().unwrap().len() <= 2, "all TTLs share them: {leases}");
+}
+
+/// The nodes of a member: a path, its value, and whether it expires.
+fn tree(server: &Server) -> Vec<String> {
+    let (mut nodes, mut lines) =
+        (vec![call(server, "GET", "/v2/keys/?recursive=true", "").1["node"].take()], Vec::new());
+    while let Some(node) = nodes.pop() {
+        nodes.extend(node["nodes"].as_array().into_iter().flatten().cloned());
+        let ttl =
+            node["ttl"].as_i64().map(|ttl| format!(" for {} h", (ttl + 1800) / 3600)).unwrap_or_default();
+        lines.extend(
+            node["key"].as_str().map(|key| format!("{key}={}{ttl}", node["value"].as_str().unwrap_or("dir"))),
+        );
+    }
+    lines.sort();
+    lines
+}
+
+#[test]
+fn mirrors_and_imports_copy_nodes_to_another_member_with_the_v2_api() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let [source, mirrored, imported] = dirs.each_ref().map(|dir| Server::start(dir.path(), &["--enable-v2"]));
+    let change = |requests: &[(&str, &str)]| {
+        for (method, path) in requests {
+            assert!(call(&source, method, &format!("/v2/keys{path}"), "").0 < 300, "{method} {path}");
+        }
+    };
+    change(&[
+        ("PUT", "/app/color?value=red"),
+        ("PUT", "/empty/inner?dir=true&ttl=7200"),
+        ("PUT", "/lock?value=a&ttl=3600"),
+        ("PUT", "/old?value=a&ttl=3600"),
+    ]);
+    done(&source, &["put", "/old", "v3"], "");
+    let (code, _, errors) = ctl(&imported, &["import"], &done(&source, &["export"], ""));
+    assert!(code == 0 && errors.contains("reserved and left out"), "{errors}");
+    assert_eq!(tree(&imported), ["/app/color=red", "/app=dir", "/lock=a", "/old=v3"]);
+
+    let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+    let mut mirror = Mirror(
+        command
+            .args([
+                "ctl",
+                "--command-timeout=60s",
+                "--endpoints",
+                &source.address,
+                "make-mirror",
+                &mirrored.address,
+            ])
+            .spawn()
+            .unwrap(),
+    );
+    let mut await_copy = |expected: &[&str]| {
+        assert_eq!(tree(&source), expected);
+        let deadline = Instant::now() + TIMEOUT;
+        while tree(&mirrored) != expected {
+            assert!(
+                mirror.0.try_wait().unwrap().is_none() && Instant::now() < deadline,
+                "{:?}",
+                tree(&mirrored)
+            );
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    };
+    await_copy(&[
+        "/app/color=red",
+        "/app=dir",
+        "/empty/inner=dir for 2 h",
+        "/empty=dir",
+        "/lock=a for 1 h",
+        "/old=v3",
+    ]);
+    change(&[
+        ("DELETE", "/app/color"),
+        ("PUT", "/app?prevExist=true&ttl=3600"),
+        ("DELETE", "/empty?recursive=true"),
+        ("PUT", "/lock?value=b&prevValue=a"),
+        ("PUT", "/old?dir=true"),
+        ("PUT", "/new/file?value=1&ttl=7200"),
+    ]);
+    await_copy(&["/app=dir for 1 h", "/lock=b", "/new/file=1 for 2 h", "/new=dir", "/old=dir"]);
+}
+
+/// A process that ends with the test.
+struct Mirror(Child);
+
+impl Drop for Mirror {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn records_of_format_1_are_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    let put = |key: &str, value: &[u8]| json!({"request_put": {"key": STANDARD.encode(key), "value": STANDARD.encode(value)}});
+    let success = [
+        put(".etcd-v2/node/d", b"\x08\x01"),
+        put("/d/f", b"v"),
+        // Created at index 1; expires 2^62 ns after 1970.
+        put(".etcd-v2/node/d/f", b"\x10\x01\x20\x80\x80\x80\x80\x80\x80\x80\x80\x40"),
+        // The creation of `/d/f`.
+        put(".etcd-v2/event", b"\x08\x01\x12\x04/d/f\x1a\x00"),
+    ];
+    assert_eq!(server.send("POST", "/v3/kv/txn", &json!({"success": success}).to_string()).0, 200);
+    server.stop(Signal::TERM);
+    let server = Server::start(dir.path(), &["--enable-v2"]);
+    let file = call(&server, "GET", "/v2/keys/d/f", "").1["node"].take();
+    assert_eq!(
+        (&file["createdIndex"], &file["expiration"]),
+        (&json!(1), &json!("2116-02-20T23:53:38.427387904Z"))
+    );
+    assert_eq!(call(&server, "GET", "/v2/keys/d/f?wait=true&waitIndex=2", "").1["action"], "create");
+    assert_eq!(call(&server, "DELETE", "/v2/keys/d/f", "").0, 200);
+    assert_eq!(tree(&server), ["/d=dir"]);
 }

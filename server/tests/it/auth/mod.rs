@@ -27,6 +27,7 @@
 //! | files that other users can read (CVE-2020-15113) | `server/tests/it/auth/secrets.rs` | `other_users_cannot_read_the_data` |
 
 mod audit;
+mod entrances;
 mod gateway;
 mod matrix;
 mod secrets;

@@ -66,6 +66,9 @@ async fn a_standby_follows_and_replaces_a_lost_cluster() {
     answered(async || LeaseClient::new(members[0].channel()).lease_grant(granted).await).await.unwrap();
 
     let mut standby = standby(dir.path(), &archive);
+    let audit_log = dir.path().join("audit.log");
+    standby.set("audit-log", &audit_log.display().to_string());
+    standby.set("audit-log-events", "writes");
     standby.start();
     standby.until_said("serving reads of the standby").await;
     let read = ["get", "--consistency=s", "--print-value-only"];
@@ -142,6 +145,14 @@ async fn a_standby_follows_and_replaces_a_lost_cluster() {
     let promoted: serde_json::Value = serde_json::from_str(&promoted).unwrap();
     assert_eq!(promoted["revision"], before.0);
     assert_eq!(history(&standby, root).await, before);
+    let lines = std::fs::read_to_string(&audit_log).unwrap();
+    for parts in [
+        [r#""user":"root""#, "KV/Put", "FailedPrecondition"],
+        [r#""user":"ann""#, "/standby/promote", "PermissionDenied"],
+        [r#""user":"root""#, "/standby/promote", r#""OK""#],
+    ] {
+        assert!(lines.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}: {lines}");
+    }
     assert!(done(&standby, &["lease", "timetolive", "4d", root]).await.contains("granted with TTL(6000s)"));
     assert!(done(&standby, &["user", "list", root]).await.contains("ann"));
     assert!(text(&ctl(&standby, &["put", "last", "y", ann]).await).contains("permission denied"));
