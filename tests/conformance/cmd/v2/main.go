@@ -45,7 +45,6 @@ func main() {
 		if err := compareClients(j); err != nil {
 			return err
 		}
-		j.Check(mixed(j), "members of etcd 3.7 apply the writes")
 		said, err := patroni(j)
 		j.Check(err, "%s", said)
 		return runScripts(j, "")
@@ -54,6 +53,12 @@ func main() {
 
 // runScripts runs the script with this name, or all of them.
 func runScripts(j *harness.Judge, only string) error {
+	if only == "" || only == "mixed" {
+		j.Check(mixed(j), "members of etcd 3.7 apply the writes")
+	}
+	if only == "" || only == "members" {
+		j.Check(memberLists(j), "members")
+	}
 	for _, script := range scripts {
 		if only != "" && only != script.name {
 			continue

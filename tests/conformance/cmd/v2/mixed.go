@@ -2,9 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"stanchion.invalid/conformance/internal/harness"
 	"stanchion.invalid/conformance/internal/members"
@@ -23,7 +27,7 @@ func mixed(j *harness.Judge) error {
 			return err
 		}
 		if release == harness.Ours {
-			member.Flags = append(member.Flags, "--enable-v2")
+			member.Flags = append(member.Flags, "--enable-v2", "--quota-backend-bytes=16000000")
 		}
 		cluster.Append(member)
 	}
@@ -59,6 +63,25 @@ func mixed(j *harness.Judge) error {
 		}
 		if r.method == "GET" && !strings.Contains(fmt.Sprint(answer.Body), "action:expire") {
 			return fmt.Errorf("%+v: %+v", r, answer)
+		}
+	}
+	// These writes exceed twice a sixteenth of the quota, so the member compacts the history of all three.
+	for range 25 {
+		response, err := ours.send(ctx, form("PUT", "/large", "value="+strings.Repeat("x", 100_000)))
+		if err != nil {
+			return err
+		}
+		response.Body.Close()
+	}
+	for _, member := range cluster.Members() {
+		err := member.Calmly(func(ctx context.Context, c *clientv3.Client) error {
+			if _, err := c.Get(ctx, "/a/b", clientv3.WithRev(2)); !errors.Is(err, rpctypes.ErrCompacted) {
+				return fmt.Errorf("%s has not compacted: %v", member, err)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return cluster.SameHistory()

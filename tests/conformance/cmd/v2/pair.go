@@ -30,6 +30,8 @@ type pair struct {
 type server struct {
 	etcd  *harness.Etcd
 	start int64
+	// keepsFormOfLists is set for etcd if roles are created with lists in any order. It keeps that until their first change.
+	keepsFormOfLists bool
 }
 
 // request is a request in which `{N}` stands for the index N.
@@ -70,14 +72,21 @@ func startPair(j *harness.Judge, name string) (*pair, error) {
 // measure makes the current index of each server the start of the judge's indexes.
 func (p *pair) measure(authorization string) error {
 	for _, server := range p.servers {
-		response, err := server.send(context.Background(), request{method: "GET", path: "/v2/keys/", authorization: authorization})
-		if err != nil {
+		if err := server.measure(authorization); err != nil {
 			return err
 		}
-		response.Body.Close()
-		if server.start, err = strconv.ParseInt(response.Header.Get("X-Etcd-Index"), 10, 64); err != nil {
-			return fmt.Errorf("%s: %s: %w", server.etcd.Release, response.Status, err)
-		}
+	}
+	return nil
+}
+
+func (s *server) measure(authorization string) error {
+	response, err := s.send(context.Background(), request{method: "GET", path: "/v2/keys/", authorization: authorization})
+	if err != nil {
+		return err
+	}
+	response.Body.Close()
+	if s.start, err = strconv.ParseInt(response.Header.Get("X-Etcd-Index"), 10, 64); err != nil {
+		return fmt.Errorf("%s: %s: %w", s.etcd.Release, response.Status, err)
 	}
 	return nil
 }
@@ -258,6 +267,9 @@ func (s *server) mask(field string, value any, sorted bool) any {
 	case map[string]any:
 		for name, inner := range value {
 			value[name] = s.mask(name, inner, sorted)
+		}
+		if s.keepsFormOfLists {
+			sortLists(value)
 		}
 		return value
 	case []any:

@@ -17,6 +17,7 @@ var scripts = []struct {
 	{"expiry", expiry},
 	{"streams", streams},
 	{"access", access},
+	{"roles", roles},
 }
 
 func form(method, path, body string) request {
