@@ -19,7 +19,7 @@ use crate::util::import_v2::target::Target;
 pub(crate) const RESERVED: &[u8] = b".etcd-v2/";
 /// Prefix of the record of a node. Its path follows.
 const NODE: &[u8] = b".etcd-v2/node";
-/// TTL in seconds for a node whose time has passed. Its removal or its next TTL is still to be copied.
+/// TTL in seconds for an expired node. Its removal or its next TTL is still to be copied.
 const OVERDUE_TTL: u64 = 60;
 
 /// Error codes of v2.
@@ -35,6 +35,33 @@ pub(crate) async fn are_reserved(client: &Client) -> Result<bool, Error> {
         Ok(_) => Ok(false),
         Err(Error::Refused { message, .. }) => Ok(message.ends_with("are reserved")),
         Err(error) => Err(error),
+    }
+}
+
+/// Finds the records that a cluster refuses, for commands that only write keys.
+pub(crate) struct RecordFilter<'a> {
+    client: &'a Client,
+    /// `None` before the first record.
+    are_reserved: Option<bool>,
+}
+
+impl RecordFilter<'_> {
+    pub(crate) fn new(client: &Client) -> RecordFilter<'_> {
+        RecordFilter { client, are_reserved: None }
+    }
+
+    /// Returns whether the command must not write `key`. The first such key causes a notice.
+    pub(crate) async fn leaves_out(&mut self, key: &[u8]) -> Result<bool, Error> {
+        if !key.starts_with(RESERVED) {
+            return Ok(false);
+        }
+        if self.are_reserved.is_none() && *self.are_reserved.insert(are_reserved(self.client).await?) {
+            complain(
+                "keys with the prefix .etcd-v2/ are reserved and left out: the files of the v2 API are written, but not their \
+                 TTLs and empty directories. A restore of a snapshot or a backup includes these",
+            );
+        }
+        Ok(self.are_reserved == Some(true))
     }
 }
 

@@ -323,6 +323,11 @@ fn mirrors_and_imports_copy_nodes_to_another_member_with_the_v2_api() {
     let (code, _, errors) = ctl(&imported, &["import"], &done(&source, &["export"], ""));
     assert!(code == 0 && errors.contains("reserved and left out"), "{errors}");
     assert_eq!(tree(&imported), ["/app/color=red", "/app=dir", "/lock=a", "/old=v3"]);
+    let index = call(&imported, "PUT", "/v2/keys/app/size", "value=1").1["node"]["modifiedIndex"].to_string();
+    done(&imported, &["del", "", "--from-key"], "");
+    let (code, _, errors) = ctl(&imported, &["undo", "", "--to", &index, "--yes"], "");
+    assert!(code == 0 && errors.contains("reserved and left out"), "{errors}");
+    assert_eq!(tree(&imported), ["/app/color=red", "/app/size=1", "/app=dir", "/lock=a", "/old=v3"]);
 
     let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
     let mut mirror = Mirror(

@@ -10,18 +10,17 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
-use stanchion_client::Client;
+use stanchion_client::{Client, Error};
 
 use self::batch::{Batch, Entry};
 use self::reader::Reader;
 use self::store::{Rule, Store};
 use super::lines::{Line, Pair};
 use super::print::{print, readable};
-use crate::client::complain;
 use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::quoted;
-use crate::v2_records::{RESERVED, are_reserved};
+use crate::v2_records::RecordFilter;
 
 /// Writes key-value pairs from JSON lines
 ///
@@ -112,7 +111,7 @@ async fn copy(
     let mut batch = Batch::default();
     // True between the first and the last line of an export.
     let mut is_open = false;
-    let mut skips_records = None;
+    let mut records = RecordFilter::new(client);
     let ended = loop {
         let (number, text) = match reader.next() {
             Ok(Some(line)) => line,
@@ -122,13 +121,10 @@ async fn copy(
         match Line::parse(&text).and_then(|line| entry(import, number, line, &mut is_open)) {
             Ok(None) => {}
             Ok(Some(entry)) => {
-                if entry.key.starts_with(RESERVED) {
-                    if skips_records.is_none() {
-                        skips_records = Some(refuses_records(client).await?);
-                    }
-                    if skips_records == Some(true) {
-                        continue;
-                    }
+                let failed =
+                    |error: Error| Stopped { exit_code: exit_code::ERROR, reason: error.to_string() };
+                if records.leaves_out(&entry.key).await.map_err(failed)? {
+                    continue;
                 }
                 if !batch.has_room_for(&entry) {
                     store.store(std::mem::take(&mut batch)).await?;
@@ -156,20 +152,6 @@ async fn copy(
         });
     }
     Ok(())
-}
-
-/// Asks whether the cluster refuses records of the v2 API, and tells the user what is left out.
-async fn refuses_records(client: &Client) -> Result<bool, Stopped> {
-    let refuses = are_reserved(client)
-        .await
-        .map_err(|error| Stopped { exit_code: exit_code::ERROR, reason: error.to_string() })?;
-    if refuses {
-        complain(
-            "keys with the prefix .etcd-v2/ are reserved and left out: the files of the v2 API are imported, but not their TTLs and \
-             empty directories. make-mirror and snapshots copy these, too",
-        );
-    }
-    Ok(refuses)
 }
 
 /// Returns the pair on a line, or `None` for the first and last line of an export.

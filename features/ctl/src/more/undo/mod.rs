@@ -35,6 +35,7 @@ use crate::client::signals::Listener;
 use crate::client::terminal::Progress;
 use crate::failure::{Failure, error, exit_code};
 use crate::util::Place;
+use crate::v2_records::RecordFilter;
 
 /// Number of transactions that run at the same time.
 const WRITES_AT_ONCE: usize = 8;
@@ -315,8 +316,14 @@ impl<'a> Run<'a> {
         let present = Pages::new(self.client, self.prefix(), self.now.revision);
         let mut comparison = Comparison::new(self.client, rule, present);
         let mut progress = Progress::new();
+        let mut records = RecordFilter::new(self.client);
         while let Some(old) = past.next().await? {
-            let writes = comparison.next(old, report).await.map_err(refused)?;
+            let mut writes = Vec::new();
+            for write in comparison.next(old, report).await.map_err(refused)? {
+                if !records.leaves_out(&write.old.key).await.map_err(refused)? {
+                    writes.push(write);
+                }
+            }
             if self.undo.yes {
                 let batches = stream::iter(write::batches(writes));
                 let mut results =
