@@ -73,7 +73,9 @@ mod tests {
 
     #[test]
     fn few_leases_exist_and_each_outlives_its_files() {
-        let series: [(fn(i64) -> i64, usize); 5] = [
+        /// The TTL of each write.
+        type Ttl = fn(i64) -> i64;
+        let series: [(Ttl, usize); 5] = [
             (|_| 30, 3),
             (|_| 86_400, 3),
             (|write| 86_400 + write, 3),

@@ -286,7 +286,7 @@ fn remove(write: &Write, seen: &Seen) -> Result<Change, Error> {
             }
         }
     }
-    // A file that the directory hides is no part of it, and has other permissions.
+    // A file that the directory hides is outside it, and has other permissions.
     if !node.dir {
         transaction.delete(path.key(), Bytes::new());
     }

@@ -69,7 +69,7 @@ impl Entrance {
     /// request if the audit log records its `effect`. Refused requests are recorded, too.
     ///
     /// # Errors
-    /// The caller lacks what the request needs, or the audit log takes no lines.
+    /// The caller lacks the permission, or the audit log takes no lines.
     pub async fn admit(
         &self,
         caller: Result<Caller, RpcError>,
@@ -124,7 +124,7 @@ impl Pass {
     /// Returns the caller with its current permissions, or `None` while access control is disabled.
     ///
     /// # Errors
-    /// The caller's token is no longer valid.
+    /// The caller's token has become invalid.
     pub fn identity(&self) -> Result<Option<Identity>, RpcError> {
         self.entrance.front.member.identify(&self.caller)
     }
@@ -157,7 +157,7 @@ impl Pass {
     }
 
     /// Proposes a transaction that may write the service's reserved keys. For all other keys that it writes, `identity`
-    /// needs the permission. The service checks what the client may read. Returns the revision, or `None` if a compare
+    /// needs the permission. The service checks the permissions to read. Returns the revision, or `None` if a compare
     /// has failed.
     ///
     /// # Errors

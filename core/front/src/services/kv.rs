@@ -64,7 +64,7 @@ pub(crate) async fn txn(
             front.event_loops.run_on_worker(front.member.read_txn(call.caller, request.message)).await?;
         return front.unread(answer);
     }
-    // A transaction whose compares fail may need no proposal, but gets the same error.
+    // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
     if let Some(answer) = front.member.failed_txn(&call.caller, &request.message).await? {
         return Ok(answer);
