@@ -8,7 +8,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::error::ConfigError;
+use crate::error::{ConfigError, LoadError, Problem};
 use crate::live::{Built as _, Live};
 use crate::reason::explained;
 use crate::settings::{ClientSide, Settings};
@@ -46,6 +46,29 @@ impl Connector {
     ) -> Result<Self, ConfigError> {
         let server_name = settings.server_name.clone();
         let side = Live::new(move |files| ClientSide::build(&settings, application_protocols, files))?;
+        Ok(Self { side: Arc::new(side), server_name })
+    }
+
+    /// The same for a proxy. Servers take a common name for a user, so no certificate with one is loaded, now or later.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn anonymous(
+        settings: Settings,
+        application_protocols: &'static [&'static str],
+    ) -> Result<Self, ConfigError> {
+        let server_name = settings.server_name.clone();
+        let side = Live::new(move |files| {
+            let side = ClientSide::build(&settings, application_protocols, files)?;
+            if let Some(identity) = side.identity()
+                && let Some(name) = identity.certificate.common_name.clone().filter(|name| !name.is_empty())
+            {
+                return Err(
+                    LoadError { file: identity.file.clone(), problem: Problem::CommonName(name) }.into()
+                );
+            }
+            Ok(side)
+        })?;
         Ok(Self { side: Arc::new(side), server_name })
     }
 

@@ -78,6 +78,11 @@ pub enum Problem {
         /// When.
         at: String,
     },
+    /// The certificate of a proxy names a user.
+    #[error(
+        "cert has non empty Common Name ({0}); members would treat all clients as this user, so create a certificate without one"
+    )]
+    CommonName(String),
     /// A revocation list is damaged.
     #[error("is no certificate revocation list: {0}; a list in DER or PEM form is needed")]
     MalformedCrl(String),
