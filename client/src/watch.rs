@@ -39,13 +39,14 @@ pub struct Watch<'a> {
     request: WatchCreateRequest,
     /// Namespace prefix, which is removed from the keys of events.
     hidden: Bytes,
+    resumes: bool,
 }
 
 impl Client {
     /// Watches a key or a range of keys.
     pub fn watch(&self, key: impl Into<Vec<u8>>) -> Watch<'_> {
         let request = WatchCreateRequest { key: key.into().into(), fragment: true, ..Default::default() };
-        Watch { client: self, request, hidden: Bytes::new() }
+        Watch { client: self, request, hidden: Bytes::new(), resumes: true }
     }
 }
 
@@ -89,6 +90,13 @@ impl Watch<'_> {
         self
     }
 
+    /// Ends the watch with [`Error::Lost`] or [`Error::Unreachable`] where it would resume. A cache needs this, because the
+    /// cluster may have been restored from a backup during the interruption.
+    pub fn without_resuming(mut self) -> Self {
+        self.resumes = false;
+        self
+    }
+
     /// Opens the watch and waits for the server's confirmation. All later changes are reported.
     ///
     /// # Errors
@@ -101,9 +109,11 @@ impl Watch<'_> {
             client: self.client.clone(),
             request: self.request,
             hidden: self.hidden.len(),
+            resumes: self.resumes,
             open: None,
             is_created: false,
             header: ResponseHeader::default(),
+            was_requested: false,
             fragments: Vec::new(),
             pause: PAUSE_MIN,
             opened: Instant::now(),
@@ -124,10 +134,12 @@ pub struct Watcher {
     /// The request for resuming. `start_revision` is the first revision that was not returned yet.
     request: WatchCreateRequest,
     hidden: usize,
+    resumes: bool,
     open: Option<Open>,
     is_created: bool,
     /// Header of the newest response.
     header: ResponseHeader,
+    was_requested: bool,
     /// Events of an incomplete response that the server has split.
     fragments: Vec<Event>,
     pause: Duration,
@@ -161,6 +173,13 @@ impl Watcher {
     #[must_use]
     pub fn header(&self) -> ResponseHeader {
         self.header
+    }
+
+    /// Tells whether the newest response has answered [`request_progress`](Self::request_progress). Other progress reports
+    /// are periodic.
+    #[must_use]
+    pub fn was_requested(&self) -> bool {
+        self.was_requested
     }
 
     /// Requests a progress report from the server. [`next`](Self::next) returns it as changes without events,
@@ -212,11 +231,18 @@ impl Watcher {
         self.fragments.clear();
         self.is_created = false;
         let Some(open) = self.open.take() else { return Ok(None) };
+        if !self.resumes {
+            let endpoint = open.stream.endpoint().to_owned();
+            self.ended = Some(Error::Lost { endpoint, reason: failure.to_string() });
+        }
         if let Err(failure) = self.client.recover_stream(failure, &open).await {
             self.ended = Some(failure.clone());
             return Err(failure);
         }
         drop(open);
+        if !self.resumes {
+            return Ok(None);
+        }
         if self.opened.elapsed() > PAUSE_MAX {
             self.pause = Duration::ZERO;
         }
@@ -234,7 +260,7 @@ impl Watcher {
         };
         match opened {
             Ok(open) => (self.open, self.opened) = (Some(open), Instant::now()),
-            Err(error) if error.is_passing() => self.wait().await,
+            Err(error) if error.is_passing() && self.resumes => self.wait().await,
             Err(error) => return Err(error),
         }
         Ok(())
@@ -248,6 +274,7 @@ impl Watcher {
     fn accept(&mut self, response: WatchResponse) -> Result<Option<Changes>, Error> {
         let header = response.header.unwrap_or_default();
         self.header = header;
+        self.was_requested = is_requested_progress(&response);
         if response.canceled {
             if response.compact_revision > 0 {
                 return Err(Error::Compacted { first_revision: response.compact_revision });

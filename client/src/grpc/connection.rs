@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) received: AtomicUsize,
     closed: AtomicBool,
     /// Requests an immediate ping.
-    doubt: Notify,
+    pub(crate) doubt: Notify,
     /// Version of the server, once it is known.
     version: OnceCell<String>,
 }

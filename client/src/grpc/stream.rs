@@ -101,6 +101,11 @@ impl Stream {
         &self.shared.endpoint
     }
 
+    /// Pings the server, because an answer is overdue. If it does not respond, all calls of the connection end.
+    pub fn check_server(&self) {
+        self.shared.doubt.notify_one();
+    }
+
     /// Queues one message for sending; `end` marks the last one. The call does not wait: data beyond the
     /// flow-control window stays in the queue.
     ///
