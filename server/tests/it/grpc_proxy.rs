@@ -15,16 +15,20 @@ use stanchion_client::{Client, Code, Error, Kv as _, Options, Watcher};
 use crate::system::process::{Server, TIMEOUT, http};
 
 /// A running proxy.
-struct Proxy {
+pub(crate) struct Proxy {
     child: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Proxy {
     fn start(server: &Server, flags: &[&str]) -> Proxy {
+        Proxy::of(&format!("http://{}", server.address), flags)
+    }
+
+    pub(crate) fn of(endpoints: &str, flags: &[&str]) -> Proxy {
         let mut child = Command::new(env!("CARGO_BIN_EXE_stanchion"))
             .args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"])
-            .arg(format!("--endpoints=http://{}", server.address))
+            .arg(format!("--endpoints={endpoints}"))
             .args(flags)
             .stderr(Stdio::piped())
             .spawn()
@@ -37,12 +41,16 @@ impl Proxy {
         Proxy { child, address: started["address"].as_str().unwrap().to_owned() }
     }
 
-    fn client(&self) -> Client {
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
+    }
+
+    pub(crate) fn client(&self) -> Client {
         client(&self.address, None)
     }
 
     /// Returns a metric of the proxy.
-    fn metric(&self, name: &str) -> i64 {
+    pub(crate) fn metric(&self, name: &str) -> i64 {
         metric(&self.address, "/proxy/metrics", name)
     }
 }
@@ -55,7 +63,7 @@ impl Drop for Proxy {
     }
 }
 
-fn client(address: &str, user: Option<&str>) -> Client {
+pub(crate) fn client(address: &str, user: Option<&str>) -> Client {
     let options = Options::new([address]).unwrap().request_timeout(TIMEOUT);
     Client::with_options(match user {
         Some(name) => options.user(name, "secret"),
@@ -64,7 +72,7 @@ fn client(address: &str, user: Option<&str>) -> Client {
     .unwrap()
 }
 
-fn metric(address: &str, page: &str, name: &str) -> i64 {
+pub(crate) fn metric(address: &str, page: &str, name: &str) -> i64 {
     let text = String::from_utf8(http(address, "GET", page, "").2).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap();
     line.parse().unwrap()
@@ -314,7 +322,7 @@ async fn a_stopping_proxy_ends_its_watches_and_shows_the_signal() {
         assert_eq!((status, &body[..]), (200, &br#"{"health":"true","reason":""}"#[..]), "{page}");
     }
     assert!(metric(&proxy.address, "/metrics", "etcd_server_has_leader") == 1);
-    kill_process(Pid::from_child(&proxy.child), Signal::TERM).unwrap();
+    kill_process(proxy.pid(), Signal::TERM).unwrap();
     assert_eq!(proxy.child.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
 }
 

@@ -1,7 +1,8 @@
 //! Cache for serializable reads of callers without credentials.
 //!
-//! Each cached response has a [`Feed`] of its range, which tells when the range changes. A range gets a feed with its second
-//! read, because a single read does not justify a watch.
+//! Each cached response has a feed of its range, which tells when the range changes. A range gets a feed with its second
+//! read, because a single read does not justify a watch. An interruption of the feed invalidates the response, because a
+//! restore of the cluster changes keys without events.
 //!
 //! Members check permissions for each read. The cache therefore contains no responses to users. It detects that access
 //! control was enabled, or that no member can be reached, by sending one read per second to the cluster.
@@ -17,7 +18,7 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_sync::Mutex;
 
 use super::cluster::header;
-use super::watch::Feed;
+use super::watch::Share;
 
 /// Number of responses, as in etcd.
 const RESPONSES_MAX: usize = 2048;
@@ -61,9 +62,23 @@ struct Entry {
 
 #[derive(Debug)]
 struct Response {
-    feed: Arc<Feed>,
+    guard: Guard,
     bytes: Bytes,
     header: ResponseHeader,
+}
+
+/// The feed of a range, as it was before the range was read.
+#[derive(Clone, Debug)]
+pub(super) struct Guard {
+    feed: Arc<Share>,
+    session: u64,
+}
+
+impl Guard {
+    /// Returns `None` while the feed is interrupted.
+    pub(super) fn new(feed: Arc<Share>) -> Option<Guard> {
+        Some(Guard { session: feed.session()?, feed })
+    }
 }
 
 /// Result of a lookup.
@@ -106,8 +121,8 @@ impl Cache {
         found
     }
 
-    /// Records a response of the cluster. `feed` is absent if the range was not read before.
-    pub(super) fn answered(&self, request: &Bytes, response: &Bytes, feed: Option<Arc<Feed>>, now: Instant) {
+    /// Records a response of the cluster. `guard` is absent if the range was not read before.
+    pub(super) fn answered(&self, request: &Bytes, response: &Bytes, guard: Option<Guard>, now: Instant) {
         let mut state = self.state.lock();
         state.confirmed = Some(now);
         state.is_confirming = false;
@@ -115,10 +130,9 @@ impl Cache {
             return;
         }
         let header = header(response);
-        // The feed must report all later changes. A response without a header has revision 0.
-        let feed = feed.filter(|feed| feed.first <= header.revision + 1);
+        let guard = guard.filter(|_| header.revision > 0);
         // Copied, because received messages may share the memory of larger buffers.
-        let response = feed.map(|feed| Response { feed, bytes: Bytes::copy_from_slice(response), header });
+        let response = guard.map(|guard| Response { guard, bytes: Bytes::copy_from_slice(response), header });
         let size = request.len() + response.as_ref().map_or(0, |response| response.bytes.len());
         let removed = state.insert(Bytes::copy_from_slice(request), Entry { used: now, size, response });
         self.metrics.proxy.cache_keys.set(i64::try_from(state.entries.len()).unwrap_or(i64::MAX));
@@ -181,13 +195,9 @@ impl Response {
     /// Returns the response if the range has not changed since. If the client knows later revisions, the header gets the
     /// revision up to which this is certain.
     fn at(&mut self, seen: i64) -> Option<Bytes> {
-        if self.feed.is_ended() || self.feed.changed() > self.header.revision {
-            return None;
-        }
+        let covered = self.guard.feed.unchanged(self.header.revision, self.guard.session)?;
         if seen > self.header.revision {
-            let covered = self.feed.covered();
-            // The feed may have reported a change since the first comparison.
-            if seen > covered || self.feed.changed() > self.header.revision {
+            if seen > covered {
                 return None;
             }
             let mut rest = self.bytes.clone();
@@ -214,15 +224,15 @@ mod tests {
     use crate::grpc::watch::{Feeds, WatchedRange};
 
     /// Returns a cache, and a feed of a cluster that never answers. The feed has all events after revision 10.
-    async fn cache() -> (Cache, Arc<Feed>, TcpListener) {
+    async fn cache() -> (Cache, Guard, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::new([listener.local_addr().unwrap().to_string()]).unwrap();
         let cluster = Arc::new(Cluster::new(client, Prefix::default()));
         cluster.saw(&ResponseHeader { cluster_id: 1, revision: 10, ..Default::default() });
         let metrics = Arc::new(Metrics::new(false).unwrap());
         let range = WatchedRange { key: "k".into(), range_end: Bytes::new(), prev_kv: false };
-        let feed = Feeds::new(cluster, metrics.clone()).feed(range, 11, &Caller::Anonymous);
-        (Cache::new(metrics), feed, listener)
+        let feed = Feeds::new(cluster, metrics.clone()).share(range, &Caller::Anonymous);
+        (Cache::new(metrics), Guard::new(feed).unwrap(), listener)
     }
 
     fn response(revision: i64) -> Bytes {

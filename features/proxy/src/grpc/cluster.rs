@@ -1,14 +1,18 @@
 //! Connection to the cluster, and the status that its responses contain.
+//!
+//! A restore from a backup replaces the history of the cluster. The proxy recognizes it by another cluster id, or by a
+//! linearizable response with a lower revision than an earlier response.
 
 use bytes::Bytes;
 use prost::Message as _;
 use stanchion_client::grpc::Method;
-use stanchion_client::proto::ResponseHeader;
+use stanchion_client::proto::{RangeRequest, ResponseHeader};
 use stanchion_client::wrap::Prefix;
 use stanchion_client::{Client, Error};
 use stanchion_member::refusal::{INVALID_TOKEN, RpcError};
 use stanchion_member::{Caller, ForwardedCall, Standing};
 use stanchion_sync::Mutex;
+use tokio::sync::watch;
 use tonic::Code;
 
 use super::namespace;
@@ -21,13 +25,15 @@ pub(super) struct Cluster {
     /// Prefix of all keys that clients can access.
     pub(super) prefix: Prefix,
     standing: Mutex<Standing>,
+    /// Number of the current history. It changes only while `standing` is locked.
+    history: watch::Sender<u64>,
 }
 
 impl Cluster {
     pub(super) fn new(client: Client, prefix: Prefix) -> Cluster {
         // A leader is assumed until a member denies it. Otherwise early clients would be refused.
         let standing = Standing { leader: 1, revision: 1, ..Standing::default() };
-        Cluster { client, prefix, standing: Mutex::new(standing) }
+        Cluster { client, prefix, standing: Mutex::new(standing), history: watch::Sender::new(0) }
     }
 
     /// Returns the status as of the newest response.
@@ -35,12 +41,31 @@ impl Cluster {
         *self.standing.lock()
     }
 
-    /// Records the header of a response. The revision never decreases, because members may lag behind each other.
+    /// Returns the number of the cluster's history.
+    pub(super) fn history(&self) -> u64 {
+        *self.history.borrow()
+    }
+
+    /// Waits until another history has replaced this one.
+    pub(super) async fn replaced(&self, history: u64) {
+        // The sender exists.
+        let _ = self.history.subscribe().wait_for(|current| *current != history).await;
+    }
+
+    fn replace_history(&self, standing: &mut Standing, revision: i64) {
+        let before = std::mem::replace(&mut standing.revision, revision.max(1));
+        self.history.send_modify(|history| *history += 1);
+        tracing::warn!(before, revision, "the cluster was restored or replaced; ending its watches");
+    }
+
+    /// Records the header of a response. Within a history the revision never decreases, because members may lag behind each other.
     pub(super) fn saw(&self, header: &ResponseHeader) {
         let mut standing = self.standing.lock();
-        // A cluster that was restored from a backup has another id and begins at an older revision.
-        if standing.cluster_id != header.cluster_id {
-            standing.revision = 1;
+        if header.cluster_id == 0 {
+            return;
+        }
+        if standing.cluster_id != 0 && standing.cluster_id != header.cluster_id {
+            self.replace_history(&mut standing, header.revision);
         }
         standing.cluster_id = header.cluster_id;
         standing.member_id = header.member_id;
@@ -64,24 +89,53 @@ impl Cluster {
         }
     }
 
-    /// Forwards a call and returns the response with its revision, which is 0 if it has none.
-    pub(super) async fn send(
-        &self,
-        method: Method,
-        call: &ForwardedCall,
-        request: &Bytes,
-    ) -> Result<(Bytes, i64), RpcError> {
+    /// Forwards a call and returns the response.
+    pub(super) async fn send(&self, method: Method, call: &ForwardedCall) -> Result<Bytes, RpcError> {
         let client = self.client_of(&call.caller)?;
-        let request = namespace::enter(&self.prefix, method, request)?;
+        let request = namespace::enter(&self.prefix, method, &call.request)?;
+        let (history, known) = (self.history(), self.standing().revision);
         let answer = client.forward(method, &request, call.needs_leader).await.map_err(refusal)?;
         let header = header(&answer);
-        if header.cluster_id != 0 {
-            self.saw(&header);
+        self.saw(&header);
+        if (1..known).contains(&header.revision) && is_linearizable(method, request) {
+            let mut standing = self.standing.lock();
+            if self.history() == history {
+                self.replace_history(&mut standing, header.revision);
+            }
         }
         if let Some(seen) = &call.seen {
             seen.raise(header.revision);
         }
-        Ok((namespace::leave(&self.prefix, method, answer)?, header.revision))
+        namespace::leave(&self.prefix, method, answer)
+    }
+
+    /// Forwards a serializable read. If its revision is below `known`, the member lags behind or the cluster was restored,
+    /// and a linearizable read follows.
+    pub(super) async fn read(&self, call: &ForwardedCall, known: i64) -> Result<Bytes, RpcError> {
+        let response = self.send(Method::Range, call).await?;
+        if header(&response).revision >= known {
+            return Ok(response);
+        }
+        let request = RangeRequest::decode(call.request.clone()).map_err(RpcError::unknown)?;
+        let request = RangeRequest { serializable: false, ..request }.encode_to_vec().into();
+        self.send(Method::Range, &ForwardedCall { request, ..call.clone() }).await
+    }
+
+    /// Confirms that the caller may read a range, and that the known revision belongs to the current history.
+    pub(super) async fn confirm(&self, caller: Caller, key: Bytes, range_end: Bytes) -> Result<(), RpcError> {
+        let request =
+            RangeRequest { key, range_end, serializable: true, count_only: true, ..Default::default() };
+        let (path, request) = (Method::Range.path(), request.encode_to_vec().into());
+        let call = ForwardedCall { path, caller, needs_leader: false, request, seen: None };
+        self.read(&call, self.standing().revision).await.map(drop)
+    }
+}
+
+/// Tells whether the response to a request has at least the revision of every earlier response of the same history.
+fn is_linearizable(method: Method, request: Bytes) -> bool {
+    match method {
+        Method::Range => RangeRequest::decode(request).is_ok_and(|request| !request.serializable),
+        method => matches!(method, Method::Put | Method::DeleteRange),
     }
 }
 
@@ -136,6 +190,7 @@ mod tests {
         for (seen, expected) in [(header(1, 5), 5), (header(1, 3), 5), (header(1, 0), 5), (header(2, 3), 3)] {
             cluster.saw(&seen);
             assert_eq!(cluster.standing().revision, expected, "{seen:?}");
+            assert_eq!(cluster.history(), seen.cluster_id - 1);
         }
     }
 }

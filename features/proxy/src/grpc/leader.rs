@@ -4,10 +4,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use stanchion_client::grpc::{Method, Stream};
 use stanchion_client::proto::watch_request::RequestUnion;
 use stanchion_client::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
 use stanchion_client::{Code, Error};
+use stanchion_member::Caller;
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
@@ -48,15 +50,18 @@ async fn receive(cluster: &Cluster, stream: &mut Stream, has_worked: &mut bool) 
     let create = WatchCreateRequest { key: KEY.into(), start_revision: i64::MAX / 2, ..Default::default() };
     stream.send(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, false)?;
     while let Some(response) = stream.next::<WatchResponse>().await? {
-        if let Some(header) = response.header {
-            cluster.saw(&header);
-        }
+        let header = response.header.unwrap_or_default();
+        cluster.saw(&header);
         if response.canceled && !response.created {
             return Err(Error::Refused { code: Code::Unavailable, message: response.cancel_reason });
         }
         // The first response shows that there is a leader, even if it refuses the key.
         *has_worked = true;
         cluster.set_leader(true);
+        if response.created && header.revision < cluster.standing().revision {
+            // With access control, this read is refused, and the next call of a user reveals a restore.
+            let _ = cluster.confirm(Caller::Anonymous, KEY.into(), Bytes::new()).await;
+        }
     }
     Err(Error::Unreachable { reason: "the member has ended the watch".to_owned() })
 }

@@ -18,10 +18,10 @@ use stanchion_observe::metrics::Metrics;
 use tonic::Code;
 
 use super::Shared;
-use super::cache::Found;
+use super::cache::{Found, Guard};
 use super::cluster::{header, refusal};
 use super::namespace;
-use super::watch::WatchedRange;
+use super::watch::{self, WatchedRange};
 
 /// The proxy as `front` sees it.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ impl Shared {
             Method::MemberList if !self.registration.address.is_empty() => {
                 Ok(self.registration.members(&self.cluster, &call).await?.encode_to_vec().into())
             }
-            _ => Ok(self.cluster.send(method, &call, &call.request).await?.0),
+            _ => self.cluster.send(method, &call).await,
         }
     }
 
@@ -43,40 +43,30 @@ impl Shared {
     async fn range(&self, call: &ForwardedCall) -> Result<Bytes, RpcError> {
         let request = pb::RangeRequest::decode(call.request.clone()).map_err(RpcError::unknown)?;
         let seen = match &call.seen {
-            Some(seen) if request.serializable => seen.get(),
-            _ => return Ok(self.cluster.send(Method::Range, call, &call.request).await?.0),
+            // A higher revision than the cluster's belongs to a replaced history.
+            Some(seen) if request.serializable => seen.get().min(self.cluster.standing().revision),
+            _ => return self.cluster.send(Method::Range, call).await,
         };
-        let is_cached = call.caller == Caller::Anonymous && request.revision <= 0 && !request.key.is_empty();
-        let mut feed = None;
-        if is_cached {
-            match self.cache.find(&call.request, seen, Instant::now()) {
-                Found::Response(response) => {
-                    call.seen.iter().for_each(|shown| shown.raise(header(&response).revision));
-                    return Ok(response);
-                }
-                Found::Repeated => {
-                    let (key, range_end) = (request.key.clone(), request.range_end.clone());
-                    let range = WatchedRange { key, range_end, prev_kv: false };
-                    let next = self.cluster.standing().revision + 1;
-                    feed = Some(self.feeds.feed(range, next, &call.caller));
-                }
-                Found::Nothing => {}
+        if call.caller != Caller::Anonymous || request.revision > 0 || request.key.is_empty() {
+            return self.cluster.read(call, seen).await;
+        }
+        let guard = match self.cache.find(&call.request, seen, Instant::now()) {
+            Found::Response(response) => {
+                call.seen.iter().for_each(|shown| shown.raise(header(&response).revision));
+                return Ok(response);
             }
-        }
-        let answer = self.cluster.send(Method::Range, call, &call.request).await;
-        if is_cached {
-            match &answer {
-                Ok((response, _)) => self.cache.answered(&call.request, response, feed, Instant::now()),
-                Err(_) => self.cache.failed(),
+            Found::Repeated => {
+                let range = WatchedRange { key: request.key, range_end: request.range_end, prev_kv: false };
+                Guard::new(self.feeds.share(range, &call.caller))
             }
+            Found::Nothing => None,
+        };
+        let answer = self.cluster.read(call, seen).await;
+        match &answer {
+            Ok(response) => self.cache.answered(&call.request, response, guard, Instant::now()),
+            Err(_) => self.cache.failed(),
         }
-        let (response, revision) = answer?;
-        if revision >= seen {
-            return Ok(response);
-        }
-        // Another member has answered than before, and it lags behind.
-        let current = pb::RangeRequest { serializable: false, ..request }.encode_to_vec().into();
-        Ok(self.cluster.send(Method::Range, call, &current).await?.0)
+        answer
     }
 
     async fn stream(&self, call: ForwardedCall) -> Result<Responses, RpcError> {
@@ -97,21 +87,6 @@ impl Shared {
             }
         })))
     }
-
-    /// Counts the keys of a range with the caller's credentials. The cluster checks the permission and returns its revision.
-    async fn permit_watch(&self, caller: Caller, key: Bytes, range_end: Bytes) -> Result<(), RpcError> {
-        let request =
-            pb::RangeRequest { key, range_end, serializable: true, count_only: true, ..Default::default() };
-        let request = Bytes::from(request.encode_to_vec());
-        let call = ForwardedCall {
-            path: Method::Range.path(),
-            caller,
-            needs_leader: false,
-            request: request.clone(),
-            seen: None,
-        };
-        self.cluster.send(Method::Range, &call, &request).await.map(drop)
-    }
 }
 
 impl Upstream for Proxy {
@@ -128,7 +103,11 @@ impl Upstream for Proxy {
     fn permit_watch(&self, caller: &Caller, key: &Bytes, range_end: &Bytes) -> Answer<()> {
         let (shared, caller) = (self.0.clone(), caller.clone());
         let (key, range_end) = (key.clone(), range_end.clone());
-        Box::pin(async move { shared.permit_watch(caller, key, range_end).await })
+        Box::pin(async move {
+            shared.cluster.confirm(caller, key.clone(), range_end.clone()).await?;
+            shared.feeds.update(&key, &range_end).await;
+            Ok(())
+        })
     }
 
     fn watch_stream(
@@ -137,7 +116,7 @@ impl Upstream for Proxy {
         seen: Option<SeenRevision>,
         response_bytes: usize,
     ) -> WatchStream {
-        self.0.feeds.open(caller, seen, response_bytes)
+        watch::open(&self.0.feeds, caller, seen, response_bytes)
     }
 }
 
@@ -161,8 +140,8 @@ impl Member for Proxy {
         self.0.ids.fetch_add(1, Ordering::Relaxed)
     }
     fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
-        let renewals = self.0.renewals.clone();
-        Box::pin(async move { renewals.renew(&caller, id).await })
+        let shared = self.0.clone();
+        Box::pin(async move { shared.renewals.renew(&caller, id).await })
     }
 
     // The cluster authenticates callers.
@@ -194,6 +173,6 @@ impl Member for Proxy {
         true
     }
     fn watch_stream(&self, response_bytes: usize) -> WatchStream {
-        self.0.feeds.open(&Caller::Anonymous, None, response_bytes)
+        watch::open(&self.0.feeds, &Caller::Anonymous, None, response_bytes)
     }
 }

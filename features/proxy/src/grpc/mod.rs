@@ -62,16 +62,6 @@ pub enum StartError {
         "--experimental-leasing-prefix is not supported; leave it out, and send reads that may be stale as serializable ones"
     )]
     Leasing,
-    /// The members would treat the proxy and all of its clients as this user.
-    #[error(
-        "cert has non empty Common Name ({name}): {file}; members would treat all clients as this user, so create a certificate without one"
-    )]
-    CommonName {
-        /// The common name.
-        name: String,
-        /// File of the certificate.
-        file: String,
-    },
     /// The domain has no records, or no DNS server answers.
     #[error("--discovery-srv: {0}; create the records, or write --endpoints instead")]
     Records(#[source] stanchion_client::Error),
@@ -99,7 +89,7 @@ pub enum StartError {
 struct Shared {
     cluster: Arc<Cluster>,
     feeds: Arc<Feeds>,
-    renewals: Arc<Renewals>,
+    renewals: Renewals,
     cache: Cache,
     registration: Registration,
     metrics: Arc<Metrics>,
@@ -279,13 +269,9 @@ impl Start {
                 "--insecure-skip-tls-verify: certificates of members are not verified; use it only for tests"
             );
         }
-        let connector = Connector::offering(settings, &["h2"])
-            .map_err(|source| StartError::Tls { side: "members", source })?;
-        match connector.common_name().filter(|name| !name.is_empty()) {
-            Some(name) => Err(StartError::CommonName { name, file: self.cert.display().to_string() }),
-            // An endpoint without a scheme uses TLS only if a flag for it is given.
-            None => Ok(Some(connector)),
-        }
+        // An endpoint without a scheme uses TLS only if a flag for it is given.
+        let connector = Connector::anonymous(settings, &["h2"]);
+        connector.map(Some).map_err(|source| StartError::Tls { side: "members", source })
     }
 
     async fn client(&self, connector: Option<Connector>) -> Result<Client, StartError> {
@@ -342,5 +328,28 @@ async fn sync_endpoints(cluster: Arc<Cluster>, every: Duration) {
             Ok(()) => {}
             Err(error) => tracing::warn!(%error, "failed to update the endpoints of the members"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_with_a_common_name_is_never_used() {
+        let dir = tempfile::tempdir().unwrap();
+        let authority = stanchion_tls::Authority::new(dir.path()).unwrap();
+        let [own, root] = ["", "root"].map(|name| authority.issue(name, &[]).unwrap());
+        let (cert, key) = (own.cert_file.to_str().unwrap(), own.key_file.to_str().unwrap());
+        let Command::Start(start) = Cli::parse_from(["", "start", "--cert", cert, "--key", key]).command;
+        let connector = start.connector().unwrap().unwrap();
+        std::fs::rename(root.cert_file, cert).unwrap();
+        std::fs::rename(root.key_file, key).unwrap();
+        connector.refresh(std::time::SystemTime::now());
+        assert_eq!(connector.common_name().unwrap_or_default(), "");
+        let Err(StartError::Tls { source, .. }) = start.connector() else { panic!("it is accepted") };
+        assert!(source.to_string().contains("cert has non empty Common Name (root)"), "{source}");
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP pages of the proxy: its own metrics and health, and those of the cluster.
+//! HTTP pages of the proxy: its own metrics and health, and the metrics and version of a member.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
-use http::header::CONTENT_TYPE;
-use http_body_util::Full;
+use http::header::{CONTENT_TYPE, HOST};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
 use stanchion_client::proto::RangeRequest;
-use stanchion_client::{Endpoint, Error};
+use stanchion_client::{Client, Endpoint, Error};
 use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService};
 use stanchion_observe::metrics::CONTENT_TYPE as METRICS;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -23,7 +24,7 @@ use super::Shared;
 /// Time limit for the answer of a member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of a member's page in bytes. A typical page has about 100 kB.
-const PAGE_BYTES_MAX: u64 = 16 << 20;
+const PAGE_BYTES_MAX: usize = 16 << 20;
 const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The pages. They replace those of a member, so that only the JSON gateway remains on other paths.
@@ -47,13 +48,9 @@ impl HttpService for Pages {
         let shared = self.0.clone();
         Box::pin(async move {
             match request.uri().path() {
-                "/metrics" => match shared.member_page("/metrics").await {
-                    Ok(page) => response(StatusCode::OK, "text/plain; version=0.0.4", page),
-                    Err(error) => {
-                        tracing::warn!(%error, "no metrics of a member");
-                        response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "Internal server error\n")
-                    }
-                },
+                "/metrics" => shared.member_page("/metrics", "text/plain; version=0.0.4").await,
+                // Clients of the JSON API choose its path by the version.
+                "/version" => shared.member_page("/version", "application/json").await,
                 "/proxy/metrics" => {
                     shared.feeds.refresh();
                     match shared.metrics.render() {
@@ -91,37 +88,42 @@ impl Shared {
         }
     }
 
-    /// Reads a page of the first member that answers.
-    async fn member_page(&self, path: &str) -> Result<Vec<u8>, Error> {
-        if let Some(page) = self.cluster.client.with_timeout(ANSWER_TIMEOUT).page(path).await? {
-            return Ok(page.into_body().into());
-        }
+    /// Returns a page of the first member that answers.
+    async fn member_page(&self, path: &str, kind: &'static str) -> HttpResponse {
+        let client = self.cluster.client.with_timeout(ANSWER_TIMEOUT);
         let mut reasons = Vec::new();
-        for endpoint in self.cluster.client.endpoints() {
-            match timeout(ANSWER_TIMEOUT, plain_page(&endpoint, path)).await {
-                Ok(Ok(page)) => return Ok(page),
-                Ok(Err(error)) => reasons.push(format!("{endpoint}: {error}")),
-                Err(_) => reasons.push(format!("{endpoint}: no answer within {ANSWER_TIMEOUT:?}")),
+        for endpoint in client.endpoints() {
+            let page = timeout(ANSWER_TIMEOUT, page(&client, &endpoint, path)).await;
+            match page.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_TIMEOUT:?}").into())) {
+                Ok(page) if page.status().is_success() => {
+                    return response(StatusCode::OK, kind, page.into_body());
+                }
+                Ok(page) => reasons.push(format!("{endpoint}: {}", page.status())),
+                Err(error) => reasons.push(format!("{endpoint}: {error}")),
             }
         }
-        Err(Error::Unreachable { reason: reasons.join("; ") })
+        tracing::warn!(path, error = reasons.join("; "), "no member has returned the page");
+        response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "Internal server error\n")
     }
 }
 
-/// Reads a page over HTTP/1.0, which ends with the connection.
-async fn plain_page(endpoint: &str, path: &str) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
-    let endpoint: Endpoint = endpoint.parse()?;
-    let (host, port) = endpoint.host_and_port().ok_or("pages are not read over Unix sockets")?;
-    let mut stream = TcpStream::connect((host, port)).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n").as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(PAGE_BYTES_MAX).read_to_end(&mut answer).await?;
-    let head_len = answer.windows(4).position(|end| end == b"\r\n\r\n").ok_or("an incomplete answer")?;
-    if answer.get(8..12) != Some(b" 200") {
-        let status = answer.split(|&byte| byte == b'\r').next().unwrap_or_default();
-        return Err(String::from_utf8_lossy(status).into());
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Reads a page of a member. Without TLS, members offer pages only over HTTP/1.1.
+async fn page(client: &Client, endpoint: &str, path: &str) -> Result<Response<Bytes>, AnyError> {
+    if let Some(page) = client.at(endpoint)?.page(path).await? {
+        return Ok(page);
     }
-    Ok(answer.split_off(head_len + 4))
+    let endpoint: Endpoint = endpoint.parse()?;
+    let address = endpoint.host_and_port().ok_or("pages are not read over Unix sockets")?;
+    let stream = TcpStream::connect(address).await?;
+    let host = if address.0.contains(':') { format!("[{}]", address.0) } else { address.0.to_owned() };
+    let request = Request::get(path).header(HOST, format!("{host}:{}", address.1)).body(Body::empty())?;
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+    // The connection ends when the sender and the response are dropped.
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    Ok(Response::from_parts(head, Limited::new(body, PAGE_BYTES_MAX).collect().await?.to_bytes()))
 }
 
 /// Returns the response of etcd's health pages.

@@ -82,7 +82,7 @@ impl Registration {
         if members.is_empty() {
             members.push(member(host_name(), self.address.clone()));
         }
-        Ok(MemberListResponse { header: None, members })
+        Ok(MemberListResponse { header: Some(cluster.standing().header(0)), members })
     }
 
     async fn registered(&self, cluster: &Cluster, caller: &Caller) -> Result<Vec<Member>, RpcError> {

@@ -1,10 +1,13 @@
 //! Lease renewals. All clients with the same credentials share one stream of the cluster.
+//!
+//! A member answers the renewals of a stream in order, and a refusal ends the stream. The refusal thus belongs to the oldest
+//! unanswered renewal. The others are repeated on a new stream, as after the loss of a member.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use stanchion_client::grpc::{Method, Stream};
+use stanchion_client::grpc::Method;
 use stanchion_client::proto::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use stanchion_client::{Client, Error};
 use stanchion_member::Caller;
@@ -12,19 +15,33 @@ use stanchion_member::refusal::{RpcError, STOPPED};
 use stanchion_sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::cluster::{Cluster, refusal};
+use super::cluster::{Cluster, may_pass, refusal};
 
 /// Time for which a renewal is repeated after the loss of a member. Clients renew after a third of the TTL.
-const REPEAT_TIME: Duration = Duration::from_secs(3);
+const REPEAT_TIME: Duration = Duration::from_secs(5);
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+/// Time without an answer after which the renewals move to another member. It doubles with each move until an answer arrives,
+/// up to the second value.
+const OVERDUE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
 /// Time after which a stream without renewals ends.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
-/// A renewal and the receiver of its result: the TTL in seconds, or 0 if the lease does not exist.
-type Renewal = (i64, oneshot::Sender<Result<i64, RpcError>>);
+#[derive(Debug)]
+struct Renewal {
+    id: i64,
+    asked: Instant,
+    /// Receives the TTL in seconds, or 0 if the lease does not exist.
+    result: oneshot::Sender<Result<i64, RpcError>>,
+}
+
+impl Renewal {
+    fn answer(self, result: Result<i64, RpcError>) {
+        // The client may have left.
+        let _ = self.result.send(result);
+    }
+}
 
 /// The streams for renewals.
 #[derive(Debug)]
@@ -37,101 +54,116 @@ pub(super) struct Renewals {
 
 impl Renewals {
     /// Must be called on the tokio runtime that runs the streams.
-    pub(super) fn new(cluster: Arc<Cluster>) -> Arc<Renewals> {
-        Arc::new(Renewals { cluster, runtime: Handle::current(), streams: Mutex::default() })
+    pub(super) fn new(cluster: Arc<Cluster>) -> Renewals {
+        Renewals { cluster, runtime: Handle::current(), streams: Mutex::default() }
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
     pub(super) async fn renew(&self, caller: &Caller, id: i64) -> Result<i64, RpcError> {
-        let deadline = Instant::now() + REPEAT_TIME;
-        loop {
-            match self.ask(caller, id)?.await.unwrap_or(Err(STOPPED)) {
-                Err(refusal) if refusal.code == Code::Unavailable && Instant::now() < deadline => {
-                    sleep(REPEAT_PAUSE).await;
-                }
-                renewed => return renewed,
-            }
-        }
+        let (result, renewed) = oneshot::channel();
+        self.queue(caller, Renewal { id, asked: Instant::now(), result })?;
+        renewed.await.unwrap_or(Err(STOPPED))
     }
 
     /// Queues a renewal in the stream of the caller. Starts the stream if there is none.
-    fn ask(&self, caller: &Caller, id: i64) -> Result<oneshot::Receiver<Result<i64, RpcError>>, RpcError> {
-        let (sender, renewed) = oneshot::channel();
-        let token = match caller {
-            Caller::Token(token) => Some(token.clone()),
-            _ => None,
-        };
+    fn queue(&self, caller: &Caller, renewal: Renewal) -> Result<(), RpcError> {
+        let token = if let Caller::Token(token) = caller { Some(token.clone()) } else { None };
         let mut streams = self.streams.lock();
         let unsent = match streams.get(&token) {
-            Some(stream) => stream.send((id, sender)).err().map(|unsent| unsent.0),
-            None => Some((id, sender)),
+            Some(stream) => stream.send(renewal).err().map(|unsent| unsent.0),
+            None => Some(renewal),
         };
         if let Some(renewal) = unsent {
-            let client = self.cluster.client_of(caller)?;
-            let (stream, renewals) = mpsc::unbounded_channel();
-            // The receiver exists.
-            let _ = stream.send(renewal);
+            let (cluster, client) = (self.cluster.clone(), self.cluster.client_of(caller)?);
+            let (stream, arriving) = mpsc::unbounded_channel();
             streams.retain(|_, stream| !stream.is_closed());
             streams.insert(token, stream);
-            self.runtime.spawn(run(client, renewals));
+            let waiting = [renewal].into();
+            self.runtime.spawn(Renewer { cluster, client, arriving, waiting, patience: OVERDUE.0 }.run());
         }
-        Ok(renewed)
+        Ok(())
     }
 }
 
-/// Runs a stream until an error ends it or no client uses it.
-async fn run(client: Client, mut renewals: mpsc::UnboundedReceiver<Renewal>) {
-    let mut waiting = VecDeque::new();
-    let Err(error) = renew_all(&client, &mut renewals, &mut waiting).await else { return };
-    renewals.close();
-    while let Ok(renewal) = renewals.try_recv() {
-        waiting.push_back(renewal);
-    }
-    let refusal = refusal(error);
-    for (_, renewed) in waiting {
-        // The client may have left.
-        let _ = renewed.send(Err(refusal.clone()));
-    }
+/// The task that sends the renewals with one token.
+struct Renewer {
+    cluster: Arc<Cluster>,
+    client: Client,
+    arriving: mpsc::UnboundedReceiver<Renewal>,
+    /// Unanswered renewals, oldest first.
+    waiting: VecDeque<Renewal>,
+    patience: Duration,
 }
 
-async fn renew_all(
-    client: &Client,
-    renewals: &mut mpsc::UnboundedReceiver<Renewal>,
-    waiting: &mut VecDeque<Renewal>,
-) -> Result<(), Error> {
-    let mut stream = client.open_stream(Method::LeaseKeepAlive).await?;
-    let ended = exchange(&mut stream, renewals, waiting).await;
-    if ended.as_ref().is_err_and(|error| error.code() == Some(stanchion_client::Code::Unavailable)) {
-        // Another member may know the leader.
-        client.leave_server_of(&stream);
-    }
-    ended
-}
-
-async fn exchange(
-    stream: &mut Stream,
-    renewals: &mut mpsc::UnboundedReceiver<Renewal>,
-    waiting: &mut VecDeque<Renewal>,
-) -> Result<(), Error> {
-    while !(renewals.is_closed() && renewals.is_empty() && waiting.is_empty()) {
-        tokio::select! {
-            Some(renewal) = renewals.recv() => {
-                let id = renewal.0;
-                waiting.push_back(renewal);
-                stream.send(&LeaseKeepAliveRequest { id }, false)?;
-            }
-            // Renewals that have arrived meanwhile are still served.
-            () = sleep(IDLE_TIME), if waiting.is_empty() => renewals.close(),
-            // A stream has one answer for each renewal, in the same order.
-            answer = stream.next::<LeaseKeepAliveResponse>() => {
-                let lost = || Error::Unreachable { reason: "the member has ended the renewals".to_owned() };
-                let answer = answer?.ok_or_else(lost)?;
-                if let Some((_, renewed)) = waiting.pop_front() {
-                    // The client may have left.
-                    let _ = renewed.send(Ok(answer.ttl));
+impl Renewer {
+    /// Opens one stream after the other while renewals wait.
+    async fn run(mut self) {
+        while !self.waiting.is_empty() {
+            match self.exchange().await {
+                Ok(()) => return,
+                Err(error) if may_pass(&error) => {
+                    while let Some(late) = self.waiting.pop_front_if(|one| one.asked.elapsed() >= REPEAT_TIME)
+                    {
+                        late.answer(Err(refusal(error.clone())));
+                    }
+                    sleep(REPEAT_PAUSE).await;
+                }
+                Err(error) => {
+                    if let Some(refused) = self.waiting.pop_front() {
+                        refused.answer(Err(refusal(error)));
+                    }
                 }
             }
+            self.waiting.retain(|renewal| !renewal.result.is_closed());
+            if self.waiting.is_empty() && self.arriving.is_empty() {
+                self.arriving.close();
+            }
+            while let Ok(renewal) = self.arriving.try_recv() {
+                self.waiting.push_back(renewal);
+            }
         }
     }
-    Ok(())
+
+    /// Runs a stream until an error ends it or no client uses it.
+    async fn exchange(&mut self) -> Result<(), Error> {
+        let mut stream = self.client.open_stream(Method::LeaseKeepAlive).await?;
+        let (mut sent, mut heard) = (0, Instant::now());
+        let error = loop {
+            for renewal in self.waiting.range(sent..) {
+                // If the stream has ended, its receiving side has the reason.
+                let _ = stream.send(&LeaseKeepAliveRequest { id: renewal.id }, false);
+            }
+            sent = self.waiting.len();
+            if sent == 0 && self.arriving.is_closed() && self.arriving.is_empty() {
+                return Ok(());
+            }
+            let oldest = self.waiting.front().map_or(heard, |oldest| oldest.asked.max(heard));
+            tokio::select! {
+                biased;
+                answer = stream.next::<LeaseKeepAliveResponse>() => match answer {
+                    Ok(Some(answer)) => {
+                        self.cluster.saw(&answer.header.unwrap_or_default());
+                        self.waiting.pop_front().into_iter().for_each(|renewal| renewal.answer(Ok(answer.ttl)));
+                        (sent, heard, self.patience) = (self.waiting.len(), Instant::now(), OVERDUE.0);
+                    }
+                    Ok(None) => break Error::Unreachable { reason: "the member has ended the renewals".to_owned() },
+                    Err(error) => break error,
+                },
+                () = sleep_until(oldest + self.patience), if sent > 0 => {
+                    // If the member hangs, this also moves the watches and calls of the connection.
+                    stream.check_server();
+                    let limit = self.patience;
+                    self.patience = OVERDUE.1.min(2 * limit);
+                    break Error::TimedOut { limit, cause: None };
+                }
+                Some(renewal) = self.arriving.recv() => self.waiting.push_back(renewal),
+                // Renewals that have arrived meanwhile are still served.
+                () = sleep(IDLE_TIME), if sent == 0 => self.arriving.close(),
+            }
+        };
+        if may_pass(&error) {
+            self.client.leave_server_of(&stream);
+        }
+        Err(error)
+    }
 }

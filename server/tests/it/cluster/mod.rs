@@ -10,6 +10,7 @@ mod corruption;
 mod discovery;
 mod disk;
 mod failover;
+mod proxy;
 mod quorum;
 mod refusals;
 mod repairs;
