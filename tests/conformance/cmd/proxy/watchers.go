@@ -97,6 +97,38 @@ func watchThroughFailures(dir string) (string, error) {
 	return said, members.Retry(harness.Patience, func() error { return cheap(cluster) })
 }
 
+// pastWithoutProgress watches the past of a quiet range, in front of a release whose progress reports are unusable.
+func pastWithoutProgress(dir string) error {
+	member, err := harness.Start("3.4", dir+"/data")
+	if err != nil {
+		return err
+	}
+	defer member.Kill()
+	client, err := member.Client()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	defer cancel()
+	for _, key := range []string{prefix, last, "other"} {
+		if _, err := client.Put(ctx, key, ""); err != nil {
+			return err
+		}
+	}
+	proxy, err := harness.StartProxy(harness.Ours, "grpc-proxy", dir+"/proxy", member.Endpoint)
+	if err != nil {
+		return err
+	}
+	defer proxy.Kill()
+	// The second watcher meets the shared watch of the first one.
+	results := make(chan result, 2)
+	if err := errors.Join(watch(ctx, proxy.Endpoint, true, results), watch(ctx, proxy.Endpoint, true, results)); err != nil {
+		return err
+	}
+	return errors.Join((<-results).check([]int64{2, 3}), (<-results).check([]int64{2, 3}))
+}
+
 // result has the revisions of the events that a client has received.
 type result struct {
 	// begin is the first revision that the client must receive.

@@ -42,6 +42,11 @@ func TestMain(m *testing.M) {
 // run starts a cluster with random traffic of the suite, injects a fault, and validates what clients and watchers have seen. The
 // test is skipped if the checker runs out of time.
 func run(t *testing.T, size int, fault failpoint.Failpoint, changes ...func(*scenarios.TestScenario)) {
+	runThrough(t, directly, size, fault, changes...)
+}
+
+// runThrough does the same with clients that reach the cluster through an entrance.
+func runThrough(t *testing.T, enter entrance, size int, fault failpoint.Failpoint, changes ...func(*scenarios.TestScenario)) {
 	s := choose(t, size)
 	for _, change := range changes {
 		change(&s)
@@ -58,7 +63,7 @@ func run(t *testing.T, size int, fault failpoint.Failpoint, changes ...func(*sce
 	require.NoError(t, err)
 	defer func() { require.NoError(t, saved.Finalize(t.Failed(), false)) }()
 
-	history := load(t, cluster, s, fault)
+	history := load(t, cluster, enter(t, cluster), s, fault)
 	saved.SetClientReports(history)
 	logged, err := report.PersistedRequestsCluster(logger, cluster)
 	require.NoError(t, err)
@@ -92,8 +97,9 @@ func choose(t *testing.T, size int) scenarios.TestScenario {
 	return s
 }
 
-// load runs clients and watchers while the fault is injected, and returns what they have seen.
-func load(t *testing.T, cluster *e2e.EtcdProcessCluster, s scenarios.TestScenario, fault failpoint.Failpoint) []report.ClientReport {
+// load runs clients and watchers while the fault is injected, and returns what they have seen. They use the endpoints of
+// `entered`.
+func load(t *testing.T, cluster, entered *e2e.EtcdProcessCluster, s scenarios.TestScenario, fault failpoint.Failpoint) []report.ClientReport {
 	logger := s.Cluster.Logger
 	began, ids := time.Now(), identity.NewIDProvider()
 	clients, watchers := client.NewSet(ids, began), client.NewSet(ids, began)
@@ -118,10 +124,10 @@ func load(t *testing.T, cluster *e2e.EtcdProcessCluster, s scenarios.TestScenari
 	last, watched := make(chan int64, 1), make(chan error, 1)
 	go func() {
 		watched <- client.CollectClusterWatchEvents(t.Context(), client.CollectClusterWatchEventsParam{
-			Lg: logger, Endpoints: cluster.EndpointsGRPC(), MaxRevisionChan: last, ClientSet: watchers,
+			Lg: logger, Endpoints: entered.EndpointsGRPC(), MaxRevisionChan: last, ClientSet: watchers,
 		})
 	}()
-	seen := traffic.SimulateTraffic(t.Context(), t, logger, cluster, s.Profile, s.Traffic, injected, clients)
+	seen := traffic.SimulateTraffic(t.Context(), t, logger, entered, s.Profile, s.Traffic, injected, clients)
 	last <- report.OperationsMaxRevision(seen)
 	close(last)
 	require.NoError(t, <-watched)
