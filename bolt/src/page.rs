@@ -30,10 +30,26 @@ pub(crate) struct LeafElement<'a> {
 impl<'a> Page<'a> {
     /// Creates a page after checking its type and element count. `bytes` is the whole page.
     pub(crate) fn new(bytes: &'a [u8], base: u64, header: Header) -> Result<Self> {
-        Self::sound(bytes, base, header).ok_or_else(|| Self { bytes, base, header }.unreadable())
+        let page =
+            Self::sound(bytes, base, header).ok_or_else(|| Self { bytes, base, header }.unreadable())?;
+        page.check_count().map(|()| page)
     }
 
-    /// Creates a page like [`new`](Self::new), but returns `None` instead of an error.
+    /// Checks that the first key follows the last element, as writers store it. A count that is too low would hide elements
+    /// from a scan, and the next change of the page would drop them.
+    fn check_count(&self) -> Result<()> {
+        let count = self.len();
+        if count == 0 {
+            return Ok(());
+        }
+        let first_key = u32_at(self.bytes, HEADER_SIZE + if self.is_leaf() { 4 } else { 0 }) as usize;
+        if first_key == count * ELEMENT_SIZE {
+            return Ok(());
+        }
+        Err(self.fault(format!("the first key is at offset {first_key}, not behind the {count} elements")))
+    }
+
+    /// Creates a page for a lookup, with the checks that keep reads within it. Returns `None` instead of an error.
     #[inline]
     pub(crate) fn sound(bytes: &'a [u8], base: u64, header: Header) -> Option<Self> {
         let is_known = header.flags == FLAG_LEAF || header.flags == FLAG_BRANCH && header.count > 0;
