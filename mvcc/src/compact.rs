@@ -5,14 +5,11 @@
 //! file, oldest first. After a restart, an unfinished compaction starts again.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
-
-use bytes::Bytes;
 
 use crate::commit::put_all;
 use crate::file::FileTxn;
 use crate::hash::{Kept, KvHash, KvHasher};
-use crate::schema::{self, Table};
+use crate::schema;
 use crate::store::Store;
 use crate::{Error, Result, Revision, RowKey};
 
@@ -260,23 +257,12 @@ impl Store {
     ) -> Result<Found> {
         let image = self.published.read().rows.image.clone();
         let mut found = Found { stale: Vec::new(), scanned: 0, next: None };
-        let mut failure = None;
         let nothing_kept = kept.is_empty();
-        image.scan(Table::Key, &RowKey::put(from).encode(), |key, value| {
-            let Some(row) = RowKey::decode(key) else {
-                failure = Some(Error::Record {
-                    bucket: Table::Key.name(),
-                    key: Bytes::copy_from_slice(key),
-                    what: "the key is not a revision".into(),
-                });
-                return ControlFlow::Break(());
-            };
-            if row.revision.main > job.revision {
-                return ControlFlow::Break(());
-            }
+        let mut scan = image.rows_from(from)?;
+        while let Some((row, value)) = scan.next_until(job.revision)? {
             if found.stale.len() == rows || found.scanned == rows.saturating_mul(EXAMINED_PER_REMOVED) {
                 found.next = Some(row.revision);
-                return ControlFlow::Break(());
+                break;
             }
             found.scanned += 1;
             let is_kept = kept.contains(row.revision);
@@ -288,11 +274,15 @@ impl Store {
             if !is_kept {
                 found.stale.push(row);
             }
-            ControlFlow::Continue(())
-        })?;
-        match failure {
-            Some(failure) => Err(failure),
-            None => Ok(found),
+        }
+        // If a kept row is missing, a row that seems stale may be that one with a damaged revision. Only tombstones at the
+        // compact revision may be missing: etcd removes them before 3.5.16.
+        let scanned_until = found.next.unwrap_or(Revision::new(job.revision, 0));
+        match kept.first_unseen() {
+            Some(revision) if revision < scanned_until && revision.main < job.revision => {
+                Err(Error::MissingRow { revision })
+            }
+            _ => Ok(found),
         }
     }
 }

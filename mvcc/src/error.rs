@@ -69,6 +69,13 @@ pub enum Error {
         /// Revision of the row.
         revision: Revision,
     },
+    /// The revision of a row contradicts its value or its position in the file.
+    DamagedRow {
+        /// Revision in the key of the row.
+        revision: Revision,
+        /// Description of the contradiction.
+        what: String,
+    },
     /// A record of a bucket cannot be decoded.
     Record {
         /// Name of the bucket.
@@ -121,6 +128,10 @@ impl fmt::Display for Error {
             Self::MissingRow { revision } => {
                 write!(f, "the row of revision {revision} is in the key index but not in the file")
             }
+            Self::DamagedRow { revision, what } => write!(
+                f,
+                "the database is damaged at the row of revision {revision}: {what}; replace the member, or restore a backup"
+            ),
             Self::Record { bucket, key, what } => {
                 write!(f, "record {} of bucket {bucket}: {what}", key.escape_ascii())
             }

@@ -3,12 +3,11 @@
 //! This module contains all uses of `stanchion-bolt`. The module `schema` interprets the records.
 
 use std::fmt;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use stanchion_bolt::{Bucket, BucketMut, Db, Finder, Options, ReadTx, WriteTx};
+use stanchion_bolt::{Bucket, BucketMut, Db, Entry, Finder, Options, ReadTx, WriteTx};
 use stanchion_disk::Disk;
 
 use crate::schema::Table;
@@ -218,34 +217,19 @@ impl Image {
         finder.get(key).map_err(fault(&self.path))
     }
 
-    /// Visits the records of a table from the key `from` on, until the visitor breaks.
-    pub(crate) fn scan<'a>(
-        &'a self,
-        table: Table,
-        from: &[u8],
-        visit: impl FnMut(&'a [u8], &'a [u8]) -> ControlFlow<()>,
-    ) -> Result<(), FileError> {
-        self.scan_bucket(table.name().as_bytes(), from, visit)
-    }
-
-    /// Visits records like [`scan`](Self::scan), in any bucket of the file.
-    pub(crate) fn scan_bucket<'a>(
+    /// Visits all records of a bucket. Module `scan` reads rows by revision.
+    pub(crate) fn each_record<'a>(
         &'a self,
         name: &[u8],
-        from: &[u8],
-        mut visit: impl FnMut(&'a [u8], &'a [u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&'a [u8], &'a [u8]),
     ) -> Result<(), FileError> {
         let fault = fault(&self.path);
         let Some(bucket) = self.tx.bucket(name).map_err(&fault)? else {
             return Ok(());
         };
-        let mut cursor = bucket.cursor();
-        let mut next = cursor.seek(from).map_err(&fault)?;
-        while let Some((key, value)) = next {
-            if visit(key, plain(name, key, value)?).is_break() {
-                break;
-            }
-            next = cursor.next().map_err(&fault)?;
+        for entry in bucket.iter() {
+            let (key, value) = entry.map_err(&fault)?;
+            visit(key, plain(name, key, value)?);
         }
         Ok(())
     }
@@ -256,24 +240,9 @@ impl Image {
         names.collect::<Result<_, _>>().map_err(fault(&self.path))
     }
 
-    /// The first record with a key of at least `from`.
-    pub(crate) fn first_from(&self, table: Table, from: &[u8]) -> Result<Option<Record<'_>>, FileError> {
-        let mut first = None;
-        self.scan(table, from, |key, value| {
-            first = Some((key, value));
-            ControlFlow::Break(())
-        })?;
-        Ok(first)
-    }
-
-    pub(crate) fn last(&self, table: Table) -> Result<Option<Record<'_>>, FileError> {
-        let Some(bucket) = self.bucket(table)? else {
-            return Ok(None);
-        };
-        match bucket.cursor().last().map_err(fault(&self.path))? {
-            Some((key, value)) => Ok(Some((key, plain(table.name().as_bytes(), key, value)?))),
-            None => Ok(None),
-        }
+    /// Creates a cursor without a position.
+    pub(crate) fn cursor(&self, table: Table) -> Result<Cursor<'_>, FileError> {
+        Ok(Cursor { inner: self.bucket(table)?.map(|bucket| bucket.cursor()), table, path: &self.path })
     }
 
     /// Writes a copy of the file as of this image to `out`. Returns its length in bytes.
@@ -284,6 +253,42 @@ impl Image {
     /// Length in bytes of the copy that [`write_to`](Self::write_to) writes.
     pub(crate) fn size(&self) -> u64 {
         self.tx.size()
+    }
+}
+
+/// A position in a table. Without one, which is also the case behind either end, `prev` moves to the last record.
+#[derive(Clone, Debug)]
+pub(crate) struct Cursor<'a> {
+    /// `None` if the bucket is missing in a read-only file.
+    inner: Option<stanchion_bolt::Cursor<'a>>,
+    table: Table,
+    path: &'a Path,
+}
+
+impl<'a> Cursor<'a> {
+    /// Moves to the first record with a key of at least `key`.
+    pub(crate) fn seek(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, FileError> {
+        self.moved(|cursor| cursor.seek(key))
+    }
+
+    #[inline]
+    pub(crate) fn next(&mut self) -> Result<Option<Record<'a>>, FileError> {
+        self.moved(stanchion_bolt::Cursor::next)
+    }
+
+    pub(crate) fn prev(&mut self) -> Result<Option<Record<'a>>, FileError> {
+        self.moved(stanchion_bolt::Cursor::prev)
+    }
+
+    #[inline]
+    fn moved(
+        &mut self,
+        step: impl FnOnce(&mut stanchion_bolt::Cursor<'a>) -> Result<Option<Entry<'a>>, stanchion_bolt::Error>,
+    ) -> Result<Option<Record<'a>>, FileError> {
+        match self.inner.as_mut().map_or(Ok(None), step).map_err(fault(self.path))? {
+            Some((key, value)) => Ok(Some((key, plain(self.table.name().as_bytes(), key, value)?))),
+            None => Ok(None),
+        }
     }
 }
 

@@ -41,13 +41,15 @@ pub struct KvHash {
 pub(crate) struct Kept {
     revisions: Vec<Revision>,
     at: usize,
+    /// Number of revisions from the first one on that have all been queried.
+    seen: usize,
 }
 
 impl Kept {
     /// Creates the set from revisions in any order.
     pub(crate) fn new(mut revisions: Vec<Revision>) -> Self {
         revisions.sort_unstable();
-        Self { revisions, at: 0 }
+        Self { revisions, at: 0, seen: 0 }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -59,7 +61,14 @@ impl Kept {
         while self.revisions.get(self.at).is_some_and(|kept| *kept < revision) {
             self.at += 1;
         }
-        self.revisions.get(self.at) == Some(&revision)
+        let is_kept = self.revisions.get(self.at) == Some(&revision);
+        self.seen += usize::from(is_kept && self.seen == self.at);
+        is_kept
+    }
+
+    /// The lowest kept revision that has not been queried.
+    pub(crate) fn first_unseen(&self) -> Option<Revision> {
+        self.revisions.get(self.seen).copied()
     }
 
     /// Determines which revisions up to the compact revision are part of the hash at `main`. Later revisions are never

@@ -104,6 +104,17 @@ pub(crate) fn user_key(row: &[u8]) -> Result<&[u8], DecodeError> {
     }
 }
 
+/// Returns the `mod_revision` of an encoded `KeyValue` without reading later fields; `None` if it has none or is invalid.
+#[inline]
+pub(crate) fn mod_revision(row: &[u8]) -> Option<i64> {
+    let mut reader = Reader::new(row);
+    loop {
+        if let (field @ 3, value) = reader.next().ok()?? {
+            return value.int(field).ok();
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

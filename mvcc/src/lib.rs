@@ -34,6 +34,7 @@ mod read;
 mod records;
 mod restore;
 mod revision;
+mod scan;
 pub mod schema;
 mod shrink;
 mod store;

@@ -42,6 +42,11 @@ impl RowImage {
         std::iter::once(&self.active).chain(&self.frozen)
     }
 
+    /// The first main revision that is not in the file.
+    pub(crate) fn buffered_from(&self) -> i64 {
+        self.frozen.as_ref().unwrap_or(&self.active).first_main()
+    }
+
     /// Visits the rows with main revisions from `from` to `to` in order, until the visitor breaks.
     pub(crate) fn scan(
         &self,
@@ -49,32 +54,27 @@ impl RowImage {
         to: i64,
         mut visit: impl FnMut(RowKey, RowBytes<'_>) -> ControlFlow<()>,
     ) -> Result<()> {
-        let (mut failure, mut done) = (None, false);
-        let start = RowKey::put(Revision::new(from.max(0), 0)).encode();
-        self.image.scan(Table::Key, &start, |key, value| {
-            let Some(row) = RowKey::decode(key) else {
-                failure = Some(Error::record(Table::Key.name(), key, "the key is not a revision"));
-                return ControlFlow::Break(());
-            };
-            if row.revision.main > to || visit(row, RowBytes::Mapped(value)).is_break() {
-                done = true;
-                return ControlFlow::Break(());
+        let start = Revision::new(from.max(0), 0);
+        let buffered_from = self.buffered_from();
+        let mut rows = self.image.rows_from(start)?;
+        while let Some((row, value)) = rows.next()? {
+            if row.revision.main >= buffered_from {
+                let what = format!("the file ends before revision {buffered_from}");
+                return Err(Error::DamagedRow { revision: row.revision, what });
             }
-            ControlFlow::Continue(())
-        })?;
-        if let Some(failure) = failure {
-            return Err(failure);
+            if row.revision.main > to || visit(row, RowBytes::Mapped(value)).is_break() {
+                return Ok(());
+            }
         }
         for buffer in self.buffers().rev() {
-            let mut next = Revision::new(from.max(0), 0);
-            while !done {
+            let mut next = start;
+            loop {
                 let some = buffer.rows_from(next);
                 let Some(last) = some.last() else { break };
                 next = Revision::new(last.key.revision.main, last.key.revision.sub + 1);
                 for Row { key, value } in some {
                     if key.revision.main > to || visit(key, RowBytes::Buffered(value)).is_break() {
-                        done = true;
-                        break;
+                        return Ok(());
                     }
                 }
             }
@@ -96,7 +96,7 @@ impl RowImage {
 
     /// See [`RowSource::each_row`].
     fn each_row(&self, revisions: &[Revision], mut visit: impl FnMut(RowBytes<'_>)) -> Result<()> {
-        let buffered_from = self.frozen.as_ref().unwrap_or(&self.active).first_main();
+        let buffered_from = self.buffered_from();
         let in_file = |revision: &Revision| revision.main < buffered_from;
         for run in revisions.chunk_by(|a, b| in_file(a) == in_file(b)) {
             if !in_file(&run[0]) {
@@ -189,9 +189,8 @@ impl ReadRecords for FileRecords<'_> {
 
     fn records(&self, table: Table) -> Result<Vec<(Bytes, Bytes)>> {
         let mut all = Vec::new();
-        self.image.scan(table, b"", |key, value| {
+        self.image.each_record(table.name().as_bytes(), |key, value| {
             all.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-            ControlFlow::Continue(())
         })?;
         Ok(all)
     }
@@ -375,12 +374,11 @@ impl ReadTxn {
         let mut crc = Crc::new();
         for bucket in self.rows.image.buckets()? {
             crc.update(&bucket);
-            self.rows.image.scan_bucket(&bucket, b"", |key, value| {
+            self.rows.image.each_record(&bucket, |key, value| {
                 if counts(&bucket, key) {
                     crc.update(key);
                     crc.update(value);
                 }
-                ControlFlow::Continue(())
             })?;
         }
         Ok(crc.finish())

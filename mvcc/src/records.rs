@@ -58,11 +58,10 @@ impl RecordEditor {
     /// The newest revision; 0 in an empty store.
     ///
     /// # Errors
-    /// The newest row's key is none, or beyond what counting up could have reached.
+    /// The newest row is damaged, or beyond what counting up could have reached.
     pub fn last_revision(&self) -> Result<i64> {
-        let Some((key, _)) = self.image.last(Table::Key)? else { return Ok(0) };
-        let row = RowKey::decode(key).ok_or_else(|| Error::record("key", key, "no revision"))?;
-        let found = row.revision.main;
+        let compacted = schema::finished_compaction(self)?.max(schema::scheduled_compaction(self)?);
+        let found = self.image.last_main(compacted.unwrap_or(-1))?;
         if found > REVISION_MAX {
             return Err(Error::RevisionRange { found, max: REVISION_MAX });
         }

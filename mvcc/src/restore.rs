@@ -5,7 +5,6 @@
 //! tree. A partition fits into the CPU cache, which makes sorting fast. Values are neither copied nor read. The result
 //! does not depend on the number of threads.
 
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -66,10 +65,10 @@ struct Item<'a> {
 }
 
 impl Notes {
-    fn push(&mut self, change: Change, kv: &KeyValueRef<'_>) {
-        self.keys.extend_from_slice(kv.key);
-        let KeyValueRef { create_revision, version, lease, .. } = *kv;
-        self.rows.push(Note { key_end: self.keys.len(), change, create: create_revision, version, lease });
+    fn push(&mut self, changed: &StoredChange<'_>) {
+        let StoredChange { key, change, create, version, lease } = *changed;
+        self.keys.extend_from_slice(key);
+        self.rows.push(Note { key_end: self.keys.len(), change, create, version, lease });
     }
 
     fn items(&self) -> impl Iterator<Item = Item<'_>> {
@@ -82,22 +81,23 @@ impl Notes {
     }
 }
 
-/// Reads all rows with `threads` threads; 0 uses one thread per processor.
-pub(crate) fn restore(image: &Image, threads: usize) -> Result<Restored> {
+/// Reads all rows with `threads` threads; 0 uses one thread per processor. `last_main` is the store's revision.
+pub(crate) fn restore(image: &Image, last_main: i64, threads: usize) -> Result<Restored> {
     let threads = match threads {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         threads => threads,
     };
-    let Some((first, last_main)) = bounds(image)? else {
+    let Some((first, _)) = image.rows_from(Revision::default())?.next()? else {
         return Ok(Restored::default());
     };
+    // The first row is higher only in a damaged file, which the scans report.
+    let first = first.revision.main.min(last_main);
     let pieces = if threads == 1 { 1 } else { threads * PIECES_PER_THREAD };
     let rows = last_main.saturating_sub(first);
     let parts = usize::try_from(rows / PART_ROWS).unwrap_or(PARTS_MAX).clamp(pieces, PARTS_MAX.max(pieces));
     let pivots = pivots(image, first, last_main, parts)?;
     let segments = segments(first, last_main, pieces);
-    let read =
-        in_parallel(threads, segments.len(), |i| read_segment(image, segments[i], last_main, &pivots))?;
+    let read = in_parallel(threads, segments.len(), |i| read_segment(image, segments[i], &pivots))?;
     let read = Mutex::new(read);
     let built = in_parallel(threads, pivots.len() + 1, |part| {
         let mine: Vec<_> = read.lock().iter_mut().map(|segment| std::mem::take(&mut segment[part])).collect();
@@ -141,22 +141,6 @@ fn in_parallel<T: Send>(
     results.into_iter().map(|result| result.into_inner().expect("every task was run")).collect()
 }
 
-fn row_key(key: &[u8]) -> Result<RowKey> {
-    RowKey::decode(key).ok_or_else(|| Error::record(Table::Key.name(), key, "the key is not a revision"))
-}
-
-/// Main revisions of the first and the last row.
-fn bounds(image: &Image) -> Result<Option<(i64, i64)>> {
-    let first = image.first_from(Table::Key, &RowKey::put(Revision::new(1, 0)).encode())?;
-    let last = image.last(Table::Key)?;
-    match (first, last) {
-        (Some((first, _)), Some((last, _))) => {
-            Ok(Some((row_key(first)?.revision.main, row_key(last)?.revision.main)))
-        }
-        _ => Ok(None),
-    }
-}
-
 /// Divides a range of main revisions into intervals. The end of an interval is exclusive.
 fn segments(first: i64, last: i64, parts: usize) -> Vec<(i64, i64)> {
     let (span, parts) = (i128::from(last) - i128::from(first) + 1, parts as i128);
@@ -174,47 +158,25 @@ fn pivots(image: &Image, first: i64, last: i64, parts: usize) -> Result<Vec<Vec<
     }
     let mut samples = Vec::new();
     for (from, _) in segments(first, last, parts * SAMPLES_PER_PART) {
-        if let Some((key, row)) =
-            image.first_from(Table::Key, &RowKey::put(Revision::new(from, 0)).encode())?
-        {
-            samples.push(kv::user_key(row).map_err(|e| Error::row(key, e))?);
+        if let Some((row, value)) = image.rows_from(Revision::new(from, 0))?.next()? {
+            samples.push(kv::user_key(value).map_err(|e| Error::row(&row.encode(), e))?);
         }
     }
     samples.sort_unstable();
-    let mut pivots: Vec<_> = (1..parts).map(|i| samples[samples.len() * i / parts].to_vec()).collect();
+    let pivots = (1..parts).filter_map(|i| samples.get(samples.len() * i / parts));
+    let mut pivots: Vec<_> = pivots.map(|key| key.to_vec()).collect();
     // A key that was sampled several times must not create empty partitions.
     pivots.dedup();
     Ok(pivots)
 }
 
-/// Reads rows and adds them to the partitions between the pivots, in revision order.
-///
-/// The following steps require ascending revisions up to `last`, so other rows are an error.
-fn read_segment(image: &Image, (from, to): (i64, i64), last: i64, pivots: &[Vec<u8>]) -> Result<Vec<Notes>> {
+/// Reads the rows of a segment and adds them to the partitions between the pivots, in revision order.
+fn read_segment(image: &Image, (from, to): (i64, i64), pivots: &[Vec<u8>]) -> Result<Vec<Notes>> {
     let mut parts: Vec<Notes> = (0..=pivots.len()).map(|_| Notes::default()).collect();
-    let mut result = Ok(());
-    let mut before = Revision::new(from, -1);
-    image.scan(Table::Key, &RowKey::put(Revision::new(from, 0)).encode(), |key, row| {
-        let noted = row_key(key).and_then(|RowKey { revision, tombstone }| {
-            if revision.main >= to {
-                return Ok(ControlFlow::Break(()));
-            }
-            if revision <= before || revision.main > last {
-                let what = format!("it stands between {before} and the last revision {last}");
-                return Err(Error::record(Table::Key.name(), key, what));
-            }
-            before = revision;
-            let kv = row_value(key, row)?;
-            let part = pivots.partition_point(|pivot| &pivot[..] <= kv.key);
-            parts[part].push(Change { main: revision.main, sub: sub(key, revision)?, tombstone }, &kv);
-            Ok(ControlFlow::Continue(()))
-        });
-        noted.unwrap_or_else(|error| {
-            result = Err(error);
-            ControlFlow::Break(())
-        })
+    changes(image, from, to - 1, |changed| {
+        parts[pivots.partition_point(|pivot| &pivot[..] <= changed.key)].push(&changed);
     })?;
-    result.map(|()| parts)
+    Ok(parts)
 }
 
 /// Visits the rows with main revisions from `from` to `to` in order, as changes for the index.
@@ -224,50 +186,24 @@ pub(crate) fn changes(
     to: i64,
     mut visit: impl FnMut(StoredChange<'_>),
 ) -> Result<()> {
-    let (mut before, mut result) = (Revision::new(from, -1), Ok(()));
-    image.scan(Table::Key, &RowKey::put(Revision::new(from, 0)).encode(), |key, row| {
-        let visited = row_key(key).and_then(|RowKey { revision, tombstone }| {
-            if revision.main > to {
-                return Ok(ControlFlow::Break(()));
-            }
-            if revision <= before {
-                return Err(Error::record(Table::Key.name(), key, format!("it stands after {before}")));
-            }
-            before = revision;
-            let KeyValueRef { key: user_key, create_revision: create, version, lease, .. } =
-                row_value(key, row)?;
-            let change = Change { main: revision.main, sub: sub(key, revision)?, tombstone };
-            visit(StoredChange { key: user_key, change, create, version, lease });
-            Ok(ControlFlow::Continue(()))
-        });
-        visited.unwrap_or_else(|error| {
-            result = Err(error);
-            ControlFlow::Break(())
-        })
-    })?;
-    result
-}
-
-/// Main revision of the newest row; 0 if there is none.
-pub(crate) fn last_main(image: &Image) -> Result<i64> {
-    Ok(bounds(image)?.map_or(0, |(_, last)| last))
-}
-
-fn sub(key: &[u8], revision: Revision) -> Result<u32> {
-    u32::try_from(revision.sub).map_err(|_| {
-        Error::record(Table::Key.name(), key, format!("sub revision {} is too large", revision.sub))
-    })
-}
-
-/// Decodes the value of a row. Checks that its numbers are low enough to be incremented without overflow.
-fn row_value<'a>(key: &[u8], row: &'a [u8]) -> Result<KeyValueRef<'a>> {
-    let kv = KeyValueRef::decode(row).map_err(|e| Error::row(key, e))?;
-    let KeyValueRef { create_revision, version, .. } = kv;
-    if [create_revision, version].iter().all(|number| (0..=REVISION_MAX).contains(number)) {
-        return Ok(kv);
+    let mut rows = image.rows_from(Revision::new(from, 0))?;
+    while let Some((row, value)) = rows.next_until(to)? {
+        visit(change_of(row, value)?);
     }
-    let what = format!("create revision {create_revision} or version {version} is out of range");
-    Err(Error::record(Table::Key.name(), key, what))
+    Ok(())
+}
+
+/// Decodes a row. Checks that its numbers are low enough to be incremented without overflow.
+fn change_of(row: RowKey, value: &[u8]) -> Result<StoredChange<'_>> {
+    let invalid = |what: String| Error::record(Table::Key.name(), &row.encode(), what);
+    let KeyValueRef { key, create_revision: create, version, lease, .. } =
+        KeyValueRef::decode(value).map_err(|e| Error::row(&row.encode(), e))?;
+    if ![create, version].iter().all(|number| (0..=REVISION_MAX).contains(number)) {
+        return Err(invalid(format!("create revision {create} or version {version} is out of range")));
+    }
+    let Revision { main, sub } = row.revision;
+    let sub = u32::try_from(sub).map_err(|_| invalid(format!("sub revision {sub} is too large")))?;
+    Ok(StoredChange { key, change: Change { main, sub, tombstone: row.tombstone }, create, version, lease })
 }
 
 /// Builds the part of the index for one partition from the notes of all segments.
@@ -349,7 +285,7 @@ mod tests {
             let mut notes = Notes::default();
             for (main, key) in keys.iter().enumerate() {
                 let change = Change { main: main as i64, sub: 0, tombstone: false };
-                notes.push(change, &KeyValueRef { key, ..KeyValueRef::default() });
+                notes.push(&StoredChange { key, change, create: 0, version: 0, lease: 0 });
             }
             let mut items: Vec<_> = notes.items().collect();
             sort(&mut items, 0);

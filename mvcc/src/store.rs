@@ -161,7 +161,7 @@ impl Store {
         let finished = schema::finished_compaction(&rows)?;
         let scheduled = schema::scheduled_compaction(&rows)?;
         let compact_revision = finished.unwrap_or(-1).max(scheduled.unwrap_or(-1));
-        let revision = restore::last_main(&rows.image)?.max(compact_revision).max(1);
+        let revision = rows.image.last_main(compact_revision)?.max(compact_revision).max(1);
         if revision > restore::REVISION_MAX {
             return Err(Error::RevisionRange { found: revision, max: restore::REVISION_MAX });
         }
@@ -174,7 +174,8 @@ impl Store {
                 (loaded.index, loaded.lease_keys, Some(checkpoints), None)
             }
             (from, loaded) => {
-                let Restored { index, lease_keys } = restore::restore(&rows.image, options.restore_threads)?;
+                let Restored { index, lease_keys } =
+                    restore::restore(&rows.image, revision, options.restore_threads)?;
                 let size = file.size();
                 let missing = |path| Checkpoints::missing(disk, path, revision, &lease_keys, size);
                 let checkpoints = from.map(missing);

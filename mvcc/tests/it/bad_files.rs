@@ -26,8 +26,9 @@ fn row(main: i64, sub: i64) -> Vec<u8> {
     RowKey::put(Revision::new(main, sub)).encode().to_vec()
 }
 
+/// A value without a revision of its own, which fits every row.
 fn pair(create_revision: i64, version: i64) -> Vec<u8> {
-    let kv = KeyValueRef { key: b"k", create_revision, mod_revision: 3, version, value: b"v", lease: 0 };
+    let kv = KeyValueRef { key: b"k", create_revision, mod_revision: 0, version, value: b"v", lease: 0 };
     kv.encode().to_vec()
 }
 

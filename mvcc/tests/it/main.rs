@@ -4,6 +4,7 @@ mod bad_files;
 mod beside;
 mod checkpoint;
 mod crash;
+mod damaged_rows;
 mod model;
 mod range_cache;
 mod requests;
