@@ -167,7 +167,7 @@ impl Store {
             }
             // Rows must not be removed before a checkpoint includes them.
             Phase::Rows { .. }
-                if !self.knows_free_pages()? || !self.checkpoint_before_removal(running.job.revision)? =>
+                if !self.prepare_removal()? || !self.checkpoint_before_removal(running.job.revision)? =>
             {
                 None
             }

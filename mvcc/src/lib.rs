@@ -44,7 +44,7 @@ mod write;
 
 pub use stanchion_disk as disk;
 
-pub use crate::checkpoint::CheckpointExtent;
+pub use crate::checkpoint::{CheckpointExtent, CheckpointSizes};
 pub use crate::commit::{CommitSchedule, Committed};
 pub use crate::compact::{CompactionProgress, CompactionStep};
 pub use crate::error::{Error, Result};

@@ -31,7 +31,7 @@ impl Store {
     /// # Errors
     /// Those of [`commit`](Self::commit).
     pub fn shrink_step(&self, pages: u64) -> Result<ShrinkStep> {
-        if !self.file.is_read_only() && !self.knows_free_pages()? {
+        if !self.file.is_read_only() && !self.prepare_removal()? {
             return Ok(ShrinkStep { file_size: self.size(), ..ShrinkStep::default() });
         }
         let mut committing = self.committer.lock();

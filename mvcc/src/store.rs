@@ -24,7 +24,7 @@ use stanchion_disk::Disk;
 use stanchion_sync::{Mutex, RwLock};
 
 use crate::buffer::{Buffer, RowArena};
-use crate::checkpoint::{Checkpoints, Facts};
+use crate::checkpoint::{CheckpointSizes, Checkpoints, Facts};
 use crate::compact::{Queue, Running};
 use crate::file::{File, FileOptions};
 use crate::hash::KvHash;
@@ -58,11 +58,20 @@ pub struct StoreOptions {
     /// checkpoint, the time to open a store does not depend on its size. The caller then runs
     /// [`Store::finish_opening`] and, regularly, [`Store::checkpoint`]. The file may be deleted at any time.
     pub checkpoint: Option<PathBuf>,
+    /// Sizes within the checkpoint.
+    pub checkpoint_sizes: CheckpointSizes,
 }
 
 impl Default for StoreOptions {
     fn default() -> Self {
-        Self { restore_threads: 0, read_only: false, initial_map_size: 0, sync: true, checkpoint: None }
+        Self {
+            restore_threads: 0,
+            read_only: false,
+            initial_map_size: 0,
+            sync: true,
+            checkpoint: None,
+            checkpoint_sizes: CheckpointSizes::default(),
+        }
     }
 }
 
@@ -108,8 +117,8 @@ pub struct Store {
     pub(crate) hashes: Mutex<VecDeque<KvHash>>,
     pub(crate) checkpoints: Option<Checkpoints>,
     ranges: RangeCache,
-    /// Held while the rest of the index is loaded and free pages are searched.
-    opening: Mutex<()>,
+    /// Held while the rest of the index is loaded and free pages are searched. True after that.
+    opening: Mutex<bool>,
 }
 
 /// State published to readers. Aligned so that it does not share a cache line with its lock word, which every reader
@@ -167,17 +176,20 @@ impl Store {
         }
         let from = options.checkpoint.as_deref().filter(|_| !options.read_only);
         let facts = Facts { compacted: compact_revision, revision };
-        let loaded = from.map(|path| Checkpoints::load(&disk, path, &rows.image, facts)).transpose()?;
+        let loaded =
+            from.map(|path| Checkpoints::load(&disk, path, &rows.image, facts, options)).transpose()?;
         let (index, lease_keys, checkpoints, unused_checkpoint) = match (from, loaded) {
             (Some(path), Some(Ok(loaded))) => {
-                let checkpoints = Checkpoints::continued(disk, path, &loaded);
+                let checkpoints = Checkpoints::continued(disk, path, options.checkpoint_sizes, &loaded);
                 (loaded.index, loaded.lease_keys, Some(checkpoints), None)
             }
             (from, loaded) => {
                 let Restored { index, lease_keys } =
                     restore::restore(&rows.image, revision, options.restore_threads)?;
                 let size = file.size();
-                let missing = |path| Checkpoints::missing(disk, path, revision, &lease_keys, size);
+                let missing = |path| {
+                    Checkpoints::missing(disk, path, options.checkpoint_sizes, revision, &lease_keys, size)
+                };
                 let checkpoints = from.map(missing);
                 (index.finish(revision), lease_keys, checkpoints, loaded.and_then(std::result::Result::err))
             }
@@ -219,9 +231,15 @@ impl Store {
     /// The file contains a page that is used twice. Do not write to the store any more.
     ///
     /// # Panics
-    /// If the checkpoint is damaged. It is removed before, so the next start does not need it.
+    /// If a part of the index can be loaded neither from the checkpoint nor from the rows, because the database is damaged.
     pub fn finish_opening(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool> {
-        let _opening = self.opening.lock();
+        self.open_rest(&mut self.opening.lock(), go_on)
+    }
+
+    fn open_rest(&self, is_finished: &mut bool, go_on: &mut dyn FnMut() -> bool) -> Result<bool> {
+        if *is_finished {
+            return Ok(true);
+        }
         let mut cursor = Vec::new();
         loop {
             let index = self.published.read().index.clone();
@@ -237,14 +255,15 @@ impl Store {
                 return Ok(false);
             }
         }
-        Ok(self.file.find_free_pages(go_on)?)
+        *is_finished = self.file.find_free_pages(go_on)?;
+        Ok(*is_finished)
     }
 
-    /// Prepares the removal of rows or pages. Returns false if another thread [finishes the
-    /// opening](Self::finish_opening).
-    pub(crate) fn knows_free_pages(&self) -> Result<bool> {
+    /// Prepares the removal of rows or pages: [finishes the opening](Self::finish_opening), which releases the first image
+    /// of the file. Returns false if another thread is doing that.
+    pub(crate) fn prepare_removal(&self) -> Result<bool> {
         match self.opening.try_lock() {
-            Some(_opening) => Ok(self.file.find_free_pages(&mut || true)?),
+            Some(mut is_finished) => self.open_rest(&mut is_finished, &mut || true),
             None => Ok(false),
         }
     }

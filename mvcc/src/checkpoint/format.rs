@@ -122,8 +122,14 @@ pub(super) fn read_table(file: &dyn File) -> Result<(TableOfParts, u64), Fault> 
         let first = take_bytes(&mut rest)?.to_vec();
         let (live, len) = (take_number(&mut rest)?, take_number(&mut rest)?);
         let checksum = take_number(&mut rest)? as u32;
+        if live > len {
+            return Err(Fault::Invalid("a part has more keys than bytes"));
+        }
         table.parts.push(PartEntry { first, live, offset: at, len, checksum });
         at = at.checked_add(len).ok_or(Invalid("a part is too long"))?;
+    }
+    if at != offset {
+        return Err(Fault::Invalid("the parts do not end at the table"));
     }
     while !rest.is_empty() {
         let key = Bytes::copy_from_slice(take_bytes(&mut rest)?);

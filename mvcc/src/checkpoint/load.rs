@@ -1,21 +1,18 @@
 //! Opens the index from a checkpoint. Reads only its table and the changes since; the parts follow when they are needed.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use stanchion_disk::{Disk, File, OpenOptions};
+use stanchion_disk::{File, OpenOptions};
 
 use super::format::{self, Changes, Fault, PartEntry, State};
-use super::{Files, SLOTS};
+use super::part::{Source, StoredPart};
+use super::{Damage, Files, SLOTS};
 use crate::file::Image;
-use crate::index::stored::{self, StoredChange};
-use crate::index::{IndexBuilder, KeyIndex, LoadPart, Part};
-use crate::{LeaseKey, Result, restore};
-
-/// Maximum number of new keys in a part that is loaded later. A part with more is loaded and split at once.
-const NEW_KEYS_MAX: u64 = if cfg!(debug_assertions) { 8 } else { 512 };
+use crate::index::stored::{Outline, StoredChange};
+use crate::index::{IndexBuilder, KeyIndex, Part};
+use crate::{LeaseKey, Result, StoreOptions, restore};
 
 /// The leases of all keys that have one.
 pub(super) type Leases = BTreeMap<Bytes, i64>;
@@ -37,6 +34,7 @@ pub(crate) struct Loaded {
     pub(crate) index: KeyIndex,
     pub(crate) lease_keys: Vec<LeaseKey>,
     pub(super) chain: Chain,
+    pub(super) damage: Damage,
 }
 
 /// Revisions in the database that decide whether a checkpoint can be used.
@@ -53,48 +51,6 @@ struct Pending {
     live: i64,
     new_keys: u64,
     later: Vec<u8>,
-}
-
-/// The file, for all of its parts.
-#[derive(Debug)]
-struct Source {
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
-    file: Arc<dyn File>,
-    compacted: i64,
-}
-
-/// A part that has not been read yet.
-#[derive(Debug)]
-struct StoredPart {
-    source: Arc<Source>,
-    entry: PartEntry,
-    live: u64,
-    later: Vec<u8>,
-}
-
-impl StoredPart {
-    fn read(&self, single: bool) -> std::result::Result<Vec<Part>, Fault> {
-        let PartEntry { offset, len, checksum, ref first, .. } = self.entry;
-        let bytes = format::read_section(&*self.source.file, offset, len, checksum)?;
-        Ok(stored::merge(first, &bytes, &self.later, self.source.compacted, self.live, single)?)
-    }
-}
-
-impl LoadPart for StoredPart {
-    fn load(&self) -> Part {
-        let parts = self.read(true).unwrap_or_else(|fault| {
-            let Source { disk, path, .. } = &*self.source;
-            // The database contains all data. Without the checkpoint, the next start reads it from there.
-            let removed = disk.remove_file(path);
-            panic!(
-                "the checkpoint {} of the key index is damaged: {fault}. Start again: the index is then built from \
-                 the database. (Removal of the checkpoint: {removed:?})",
-                path.display()
-            )
-        });
-        parts.into_iter().next().expect("there is one part")
-    }
 }
 
 /// The table and the valid changes of a checkpoint that the database knows.
@@ -153,7 +109,12 @@ pub(super) fn follow_leases(leases: &mut Leases, mut changes: &[u8]) -> std::res
 }
 
 /// Opens the index from the checkpoint. The inner error is the reason why it cannot be used.
-pub(super) fn load(files: &Files, image: &Image, facts: Facts) -> Result<std::result::Result<Loaded, Fault>> {
+pub(super) fn load(
+    files: Files,
+    image: &Arc<Image>,
+    facts: Facts,
+    options: &StoreOptions,
+) -> Result<std::result::Result<Loaded, Fault>> {
     let mut known = [0; SLOTS.len()];
     for (id, table) in known.iter_mut().zip(SLOTS) {
         *id = image.sequence(table)?;
@@ -179,7 +140,15 @@ pub(super) fn load(files: &Files, image: &Image, facts: Facts) -> Result<std::re
         changed.encode(&mut bytes);
         loading.assign(&changed, &bytes);
     })?;
-    Ok(loading.finish(files, facts))
+    let source = Source {
+        files,
+        file: loading.chain.file.clone(),
+        damage: Damage::default(),
+        image: image.clone(),
+        restore_threads: options.restore_threads,
+        rebuilt: OnceLock::new(),
+    };
+    Ok(loading.finish(&Arc::new(source), facts, options.checkpoint_sizes.new_keys_max))
 }
 
 /// The parts of a checkpoint while later changes are assigned to them.
@@ -231,22 +200,26 @@ impl Loading {
         follow_lease(&mut self.leases, changed);
     }
 
-    fn finish(self, files: &Files, facts: Facts) -> std::result::Result<Loaded, Fault> {
-        let source = Arc::new(Source {
-            disk: files.disk.clone(),
-            path: files.path.clone(),
-            file: self.chain.file.clone(),
-            compacted: facts.compacted,
-        });
+    /// Creates the index. A part with more than `new_keys_max` new keys is loaded and split at once.
+    fn finish(
+        self,
+        source: &Arc<Source>,
+        facts: Facts,
+        new_keys_max: u64,
+    ) -> std::result::Result<Loaded, Fault> {
+        let Facts { compacted, revision } = facts;
         let mut parts = Vec::with_capacity(self.parts.len());
-        for Pending { entry, live, new_keys, later } in self.parts {
+        let mut all = self.parts.into_iter().peekable();
+        while let Some(Pending { mut entry, live, new_keys, later }) = all.next() {
             let live = u64::try_from(live).map_err(|_| Fault::Invalid("a part has less than no keys"))?;
-            let first = entry.first.clone();
-            let part = StoredPart { source: source.clone(), entry, live, later };
-            if new_keys > NEW_KEYS_MAX {
-                parts.extend(part.read(false)?);
+            let (first, end) =
+                (std::mem::take(&mut entry.first), all.peek().map(|next| next.entry.first.clone()));
+            let outline = Outline { first, end, live, compacted, revision };
+            let part = StoredPart { source: source.clone(), entry, outline, later };
+            if new_keys > new_keys_max {
+                parts.extend(part.read()?.into_parts(&part.outline));
             } else {
-                parts.push(Part::deferred(first, live, Arc::new(part)));
+                parts.push(Part::deferred(part.outline.first.clone(), live, Arc::new(part)));
             }
         }
         let lease_keys = self.leases.into_iter().map(|(key, lease)| LeaseKey { lease, key }).collect();
@@ -255,6 +228,6 @@ impl Loading {
         } else {
             IndexBuilder::join(parts, facts.revision)
         };
-        Ok(Loaded { index, lease_keys, chain: self.chain })
+        Ok(Loaded { index, lease_keys, chain: self.chain, damage: source.damage.clone() })
     }
 }

@@ -34,12 +34,18 @@
 //!
 //! # Damage
 //!
-//! Every part has a checksum. If a part is damaged, the process removes the checkpoint and panics, because an index
-//! without the part would give wrong answers. [`Store::finish_opening`] reads all parts soon after the start, so damage
-//! does not remain undetected for long.
+//! Every section has a checksum, and the rows replace a section that cannot be read:
+//!
+//! | section | found | consequence |
+//! |---|---|---|
+//! | header, table | at the start | the index is built from all rows |
+//! | changes | at the start | the checkpoint ends before them; it is used if the database still has the ID of that state |
+//! | part | when it is first needed, at the latest in [`Store::finish_opening`] | the part is built from all rows while its readers wait, and a new checkpoint is due |
+//! | table or changes, after the start | when the whole index is written | the leases of the new file come from the rows |
 
 mod format;
 mod load;
+mod part;
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -58,7 +64,7 @@ use self::load::{Chain, Leases};
 use crate::file::{FileTxn, Image};
 use crate::index::KeyIndex;
 use crate::schema::Table;
-use crate::{Error, LeaseKey, Result, Store, restore};
+use crate::{Error, LeaseKey, Result, Store, StoreOptions, restore};
 
 /// The buckets whose sequence numbers contain the IDs of the last two checkpoints.
 const SLOTS: [Table; 2] = [Table::Key, Table::Meta];
@@ -67,10 +73,35 @@ const SLOTS: [Table; 2] = [Table::Key, Table::Meta];
 const ROWS_DUE: u64 = 64 << 20;
 /// Assumed minimum size of a row in bytes. It limits the number of rows.
 pub(crate) const ROW_MIN: usize = 512;
-/// The file is written again when its changes have this size in bytes, or [`CHANGES_SHARE`] of the index if that is
-/// more. A start applies all of them. Tests use a lower limit.
-const CHANGES_MAX: u64 = if cfg!(debug_assertions) { 2 << 10 } else { 16 << 20 };
+/// The changes in the file may always take one part in this many of the size of the index.
 const CHANGES_SHARE: u64 = 4;
+
+/// Sizes within a checkpoint. A store reads checkpoints of any sizes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CheckpointSizes {
+    /// Number of keys in a part, which is the unit of loading.
+    pub part_keys: usize,
+    /// A part with more new keys is loaded and split at the start.
+    pub new_keys_max: u64,
+    /// The whole index is written when the changes in the file exceed this size in bytes, and a quarter of the index. A
+    /// start applies all of them.
+    pub changes_max: u64,
+}
+
+impl CheckpointSizes {
+    /// Sizes for simulations and random tests, with which a few keys reach every limit.
+    pub const SMALL: Self = Self { part_keys: 16, new_keys_max: 8, changes_max: 2 << 10 };
+}
+
+impl Default for CheckpointSizes {
+    /// A part with its new keys fits into one inner node of the index.
+    fn default() -> Self {
+        Self { part_keys: 48 * 56, new_keys_max: 512, changes_max: 16 << 20 }
+    }
+}
+
+/// Why a part of the current file could not be loaded.
+type Damage = Arc<Mutex<Option<String>>>;
 
 /// How much of the index a checkpoint writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +125,8 @@ struct Files {
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     files: Files,
+    sizes: CheckpointSizes,
+    damage: Damage,
     /// Revision of the last checkpoint. Rows above it must not be removed.
     revision: AtomicI64,
     /// Size of the rows since the last checkpoint, in bytes.
@@ -116,19 +149,29 @@ impl Checkpoints {
     pub(crate) fn load(
         disk: &Arc<dyn Disk>,
         path: &Path,
-        image: &Image,
+        image: &Arc<Image>,
         facts: Facts,
+        options: &StoreOptions,
     ) -> Result<std::result::Result<Loaded, String>> {
         let files = Files { disk: disk.clone(), path: path.to_path_buf() };
-        Ok(load::load(&files, image, facts)?.map_err(|fault| match fault {
+        Ok(load::load(files, image, facts, options)?.map_err(|fault| match fault {
             Fault::Io(error) if error.kind() == io::ErrorKind::NotFound => "there is none".to_owned(),
             fault => fault.to_string(),
         }))
     }
 
     /// Continues the checkpoint from which the index was opened.
-    pub(crate) fn continued(disk: Arc<dyn Disk>, path: &Path, loaded: &Loaded) -> Self {
-        Self::new(disk, path, loaded.chain.state.revision, Last::Written(loaded.chain.clone()))
+    pub(crate) fn continued(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        sizes: CheckpointSizes,
+        loaded: &Loaded,
+    ) -> Self {
+        let Loaded { chain, damage, .. } = loaded;
+        Self {
+            damage: damage.clone(),
+            ..Self::new(disk, path, sizes, chain.state.revision, Last::Written(chain.clone()))
+        }
     }
 
     /// Starts without a checkpoint at `revision`. `size` is that of the database in bytes. A small one needs no
@@ -136,19 +179,27 @@ impl Checkpoints {
     pub(crate) fn missing(
         disk: Arc<dyn Disk>,
         path: &Path,
+        sizes: CheckpointSizes,
         revision: i64,
         leases: &[LeaseKey],
         size: u64,
     ) -> Self {
         let leases = leases.iter().map(|LeaseKey { lease, key }| (key.clone(), *lease)).collect();
-        let checkpoints = Self::new(disk, path, revision, Last::Missing(leases));
+        let checkpoints = Self::new(disk, path, sizes, revision, Last::Missing(leases));
         checkpoints.since.store(size, Ordering::Relaxed);
         checkpoints
     }
 
-    fn new(disk: Arc<dyn Disk>, path: &Path, revision: i64, last: Last) -> Self {
+    fn new(disk: Arc<dyn Disk>, path: &Path, sizes: CheckpointSizes, revision: i64, last: Last) -> Self {
         let files = Files { disk, path: path.to_path_buf() };
-        Self { files, revision: revision.into(), since: 0.into(), state: Mutex::new(last) }
+        Self {
+            files,
+            sizes,
+            damage: Damage::default(),
+            revision: revision.into(),
+            since: 0.into(),
+            state: Mutex::new(last),
+        }
     }
 
     /// Counts committed rows by their size in bytes, at least [`ROW_MIN`] each.
@@ -181,12 +232,19 @@ enum Written {
 }
 
 impl Store {
-    /// Whether many rows have been written since the last checkpoint. False for small stores, and without
-    /// [`StoreOptions::checkpoint`](crate::StoreOptions::checkpoint).
+    /// Whether many rows have been written since the last checkpoint, or that one is [damaged](Self::checkpoint_damage).
+    /// False without [`StoreOptions::checkpoint`].
     #[must_use]
     pub fn is_checkpoint_due(&self) -> bool {
         let due = |checkpoints: &Checkpoints| checkpoints.since.load(Ordering::Relaxed) >= ROWS_DUE;
-        self.checkpoints.as_ref().is_some_and(due)
+        self.checkpoints.as_ref().is_some_and(due) || self.checkpoint_damage().is_some()
+    }
+
+    /// Describes the damage if a part of the index had to be built from the rows after the start. The next
+    /// [`checkpoint`](Self::checkpoint) of the usual extent replaces the file.
+    #[must_use]
+    pub fn checkpoint_damage(&self) -> Option<String> {
+        self.checkpoints.as_ref()?.damage.lock().clone()
     }
 
     /// Writes a checkpoint of the key index, from which the next [`open`](Self::open) starts. Reads, write transactions
@@ -234,8 +292,7 @@ impl Store {
     /// The file, and the last revision in it.
     fn committed(&self) -> (Arc<Image>, i64) {
         let rows = &self.published.read().rows;
-        let first_buffered = rows.frozen.as_ref().unwrap_or(&rows.active).first_main();
-        (rows.image.clone(), first_buffered - 1)
+        (rows.image.clone(), rows.buffered_from() - 1)
     }
 
     fn write_checkpoint(
@@ -250,6 +307,9 @@ impl Store {
             (published.index.clone(), published.current)
         };
         let before = checkpoints.revision.load(Ordering::Relaxed);
+        let is_damaged = checkpoints.damage.lock().is_some();
+        let extent =
+            if is_damaged && extent == CheckpointExtent::Usual { CheckpointExtent::Whole } else { extent };
         let slot = match last {
             Last::Failed(_) => return Ok(()),
             Last::Missing(_) if extent == CheckpointExtent::Changes => return Ok(()),
@@ -264,21 +324,25 @@ impl Store {
         let mut changes = Vec::new();
         let (image, _) = self.committed();
         restore::changes(&image, before + 1, revision, |changed| changed.encode(&mut changes))?;
-        drop(image);
 
         let is_long = |chain: &Chain| {
             let index_bytes = chain.end - chain.changes;
-            chain.changes + changes.len() as u64 > CHANGES_MAX.max(index_bytes / CHANGES_SHARE)
+            chain.changes + changes.len() as u64
+                > checkpoints.sizes.changes_max.max(index_bytes / CHANGES_SHARE)
         };
         let written = match last {
             Last::Written(chain)
                 if extent == CheckpointExtent::Changes
                     || extent == CheckpointExtent::Usual && !is_long(chain) =>
             {
-                drop(index);
+                drop((index, image));
                 append(chain, state, slot, &changes).map(Written::Complete)
             }
-            _ => checkpoints.rewrite(&index, last, state, slot, &changes, go_on),
+            _ => {
+                let leases = leases_at(revision, last, &changes, &image)?;
+                drop(image);
+                checkpoints.rewrite(&index, &leases, state, slot, go_on)
+            }
         };
         match written {
             Ok(Written::Interrupted) => return Ok(()),
@@ -292,6 +356,7 @@ impl Store {
                 let _ = checkpoints.files.disk.remove_file(&checkpoints.files.new_path());
                 let _ = checkpoints.files.disk.remove_file(&checkpoints.files.path);
                 *last = Last::Failed(Some(error));
+                *checkpoints.damage.lock() = None;
                 checkpoints.revision.store(i64::MAX, Ordering::Relaxed);
             }
         }
@@ -305,26 +370,33 @@ fn append(chain: &Chain, state: State, slot: usize, changes: &[u8]) -> io::Resul
     Ok(Chain { end, state, slot, changes: chain.changes + (end - chain.end), ..chain.clone() })
 }
 
+/// Returns the leases at `revision`: those of the last checkpoint after `changes`. Reads all rows if it is damaged.
+fn leases_at(revision: i64, last: &Last, changes: &[u8], image: &Image) -> Result<Leases> {
+    let stored = match last {
+        Last::Missing(leases) => Ok(leases.clone()),
+        Last::Written(chain) => load::read_leases(chain),
+        Last::Failed(_) => unreachable!("there are no further checkpoints"),
+    };
+    stored.and_then(|mut leases| load::follow_leases(&mut leases, changes).map(|()| leases)).or_else(|_| {
+        let mut leases = Leases::new();
+        restore::changes(image, 1, revision, |changed| load::follow_lease(&mut leases, &changed))?;
+        Ok(leases)
+    })
+}
+
 impl Checkpoints {
     /// Writes the whole index to a new file.
     fn rewrite(
         &self,
         index: &KeyIndex,
-        last: &Last,
+        leases: &Leases,
         state: State,
         slot: usize,
-        changes: &[u8],
         go_on: &mut dyn FnMut() -> bool,
     ) -> io::Result<Written> {
-        let mut leases = match last {
-            Last::Missing(leases) => leases.clone(),
-            Last::Written(chain) => load::read_leases(chain).map_err(into_io)?,
-            Last::Failed(_) => unreachable!("there are no further checkpoints"),
-        };
-        load::follow_leases(&mut leases, changes).map_err(into_io)?;
         let file = self.files.create()?;
         let mut writer = format::Writer::new(file.clone());
-        let done = index.encode(|part| {
+        let done = index.encode(self.sizes.part_keys, |part| {
             writer.part(part).map_err(Some)?;
             if go_on() { Ok(()) } else { Err(None) }
         });
@@ -336,16 +408,10 @@ impl Checkpoints {
                 return Ok(Written::Interrupted);
             }
         }
-        let end = writer.finish(state, &leases)?;
+        let end = writer.finish(state, leases)?;
         self.files.install()?;
+        *self.damage.lock() = None;
         Ok(Written::Complete(Chain { file, end, state, slot, changes: 0 }))
-    }
-}
-
-fn into_io(fault: Fault) -> io::Error {
-    match fault {
-        Fault::Io(error) => error,
-        Fault::Invalid(what) => io::Error::new(io::ErrorKind::InvalidData, what),
     }
 }
 

@@ -9,11 +9,9 @@ use stanchion_protobuf::{Excess, put_varint, take_varint};
 
 use super::deferred::Part;
 use super::slot::{Compacted, Slot};
-use super::{Change, IndexBuilder, KeyIndex, KeyRange};
+use super::{Change, IndexBuilder, KeyIndex, KeyRange, RangeEnd};
+use crate::restore::REVISION_MAX;
 
-/// Number of keys in an encoded part. It fits into one inner node of the tree. Tests use smaller parts, so that a few
-/// keys need several.
-const PART_KEYS: usize = if cfg!(debug_assertions) { 16 } else { 48 * 56 };
 /// Approximate maximum size of an encoded part in bytes.
 const PART_BYTES: usize = 256 << 10;
 
@@ -125,18 +123,32 @@ impl EncodedPart {
 }
 
 impl KeyIndex {
-    /// Encodes the index in parts and passes each to `write`, until it fails.
-    pub(crate) fn encode<E>(&self, mut write: impl FnMut(&EncodedPart) -> Result<(), E>) -> Result<(), E> {
+    /// Encodes the index in parts of at most `part_keys` keys, and passes each to `write`, until it fails.
+    pub(crate) fn encode<E>(
+        &self,
+        part_keys: usize,
+        mut write: impl FnMut(&EncodedPart) -> Result<(), E>,
+    ) -> Result<(), E> {
         let (mut part, mut result) = (EncodedPart::default(), Ok(()));
         self.walk_slots(KeyRange::ALL, false, |key, history| {
             part.push(key, history.slot);
-            if part.keys == PART_KEYS || part.bytes.len() >= PART_BYTES {
+            if part.keys >= part_keys || part.bytes.len() >= PART_BYTES {
                 result = write(&std::mem::take(&mut part));
             }
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         result?;
         if part.keys > 0 { write(&part) } else { Ok(()) }
+    }
+
+    /// Copies the keys of a part, in place of its damaged encoding.
+    pub(crate) fn extract(&self, outline: &Outline) -> Result<Merged, Invalid> {
+        let mut merged = Merged::default();
+        self.walk_slots(outline.range(), false, |key, history| {
+            merged.push_slot(outline, key, history.slot.clone());
+            ControlFlow::Continue(())
+        });
+        merged.checked(outline)
     }
 }
 
@@ -192,18 +204,57 @@ fn append(changes: &mut Vec<Change>, change: Change) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Collects the keys of a part after a compaction.
-struct Merged {
+/// What is known about a part before it is read.
+#[derive(Debug)]
+pub(crate) struct Outline {
+    /// The lowest possible key.
+    pub(crate) first: Vec<u8>,
+    /// The lowest possible key of the next part.
+    pub(crate) end: Option<Vec<u8>>,
+    /// Number of existing keys.
+    pub(crate) live: u64,
+    /// Compact revision and current revision of the store.
+    pub(crate) compacted: i64,
+    pub(crate) revision: i64,
+}
+
+impl Outline {
+    fn range(&self) -> KeyRange<'_> {
+        KeyRange {
+            start: &self.first,
+            end: self.end.as_deref().map_or(RangeEnd::Unbounded, RangeEnd::Before),
+        }
+    }
+}
+
+/// The keys of a part after a compaction.
+#[derive(Default)]
+pub(crate) struct Merged {
     index: IndexBuilder,
     live: u64,
-    compacted: i64,
 }
 
 impl Merged {
-    fn push(&mut self, key: &[u8], create: i64, version: i64, changes: &[Change]) {
-        let slot = Slot::from_changes(create, version, changes);
+    fn push(
+        &mut self,
+        outline: &Outline,
+        key: &[u8],
+        (create, version): (i64, i64),
+        changes: &[Change],
+    ) -> Result<(), Invalid> {
+        let is_possible = outline.range().contains(key)
+            && [create, version].iter().all(|number| (0..=REVISION_MAX).contains(number))
+            && changes.iter().all(|change| (1..=outline.revision).contains(&change.main));
+        if !is_possible {
+            return Err(Invalid("a key or a revision is out of range"));
+        }
+        self.push_slot(outline, key, Slot::from_changes(create, version, changes));
+        Ok(())
+    }
+
+    fn push_slot(&mut self, outline: &Outline, key: &[u8], slot: Slot) {
         self.live += u64::from(slot.is_live());
-        match slot.compact(self.compacted, |_| ()) {
+        match slot.compact(outline.compacted, |_| ()) {
             Compacted::Unchanged => self.index.0.push(key, slot),
             Compacted::Cut(rest) => self.index.0.push(key, rest),
             Compacted::Gone => {}
@@ -211,27 +262,33 @@ impl Merged {
     }
 
     /// Adds a key that the part did not contain.
-    fn push_new(&mut self, changes: &[StoredChange<'_>]) -> Result<(), Invalid> {
+    fn push_new(&mut self, outline: &Outline, changes: &[StoredChange<'_>]) -> Result<(), Invalid> {
         let (first, mut all) = (changes[0], Vec::with_capacity(changes.len()));
         changes.iter().try_for_each(|stored| append(&mut all, stored.change))?;
-        self.push(first.key, first.create, first.version, &all);
-        Ok(())
+        self.push(outline, first.key, (first.create, first.version), &all)
+    }
+
+    fn checked(self, outline: &Outline) -> Result<Self, Invalid> {
+        if self.live == outline.live {
+            Ok(self)
+        } else {
+            Err(Invalid("the number of existing keys is wrong"))
+        }
+    }
+
+    /// Creates one part, which may be wider than usual.
+    pub(crate) fn into_part(self, outline: &Outline) -> Part {
+        self.index.0.finish_parts(&outline.first, true).pop().expect("there is one part")
+    }
+
+    /// Creates parts of the usual width.
+    pub(crate) fn into_parts(self, outline: &Outline) -> Vec<Part> {
+        self.index.0.finish_parts(&outline.first, false)
     }
 }
 
-/// Decodes a part, applies later changes in their order, and then a compaction at `compacted`. The result must have
-/// `live` existing keys.
-///
-/// Returns one part if `single` is set. Otherwise it may be split, because it has many new keys. `first` is the lowest
-/// possible key.
-pub(crate) fn merge(
-    first: &[u8],
-    part: &[u8],
-    mut later: &[u8],
-    compacted: i64,
-    live: u64,
-    single: bool,
-) -> Result<Vec<Part>, Invalid> {
+/// Decodes a part, applies later changes in their order, and then the compaction.
+pub(crate) fn merge(outline: &Outline, part: &[u8], mut later: &[u8]) -> Result<Merged, Invalid> {
     let mut changes = Vec::new();
     while !later.is_empty() {
         changes.push(StoredChange::take(&mut later)?);
@@ -239,21 +296,18 @@ pub(crate) fn merge(
     // The sort is stable, so the changes of a key stay in order.
     changes.sort_by_key(|stored| stored.key);
     let mut changed = changes.chunk_by(|a, b| a.key == b.key).peekable();
-    let mut merged = Merged { index: IndexBuilder::default(), live: 0, compacted };
+    let mut merged = Merged::default();
     let mut keys =
         StoredKeys { rest: part, key: Vec::new(), create: 0, version: 0, changes: Vec::with_capacity(8) };
     while keys.advance()? {
         while let Some(new) = changed.next_if(|of_key| *of_key[0].key < *keys.key) {
-            merged.push_new(new)?;
+            merged.push_new(outline, new)?;
         }
         for stored in changed.next_if(|of_key| *of_key[0].key == *keys.key).into_iter().flatten() {
             append(&mut keys.changes, stored.change)?;
         }
-        merged.push(&keys.key, keys.create, keys.version, &keys.changes);
+        merged.push(outline, &keys.key, (keys.create, keys.version), &keys.changes)?;
     }
-    changed.try_for_each(|new| merged.push_new(new))?;
-    if merged.live != live {
-        return Err(Invalid("the number of existing keys is wrong"));
-    }
-    Ok(merged.index.0.finish_parts(first, single))
+    changed.try_for_each(|new| merged.push_new(outline, new))?;
+    merged.checked(outline)
 }

@@ -1,22 +1,27 @@
 //! Checkpoints that belong to the database, and those that do not. In every case, the store must have the same contents
-//! as one that builds its index from all rows.
+//! as one that builds its index from all rows. The sizes are the default ones unless a test names others.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
 use stanchion_bolt::{Db, Options};
 use stanchion_disk::{Disk, Faults, OpenOptions, SimDisk};
 use stanchion_mvcc::{
-    CheckpointExtent, CompactionStep, Error, KeyRange, Put, RangeOptions, Recovered, Store, StoreOptions,
+    CheckpointExtent, CheckpointSizes, CompactionStep, Error, KeyRange, Put, RangeOptions, Recovered, Store,
+    StoreOptions,
 };
 
 const DB: &str = "db";
 const CHECKPOINT: &str = "checkpoint";
 
 fn open(disk: &SimDisk, checkpoint: bool) -> (Store, Recovered) {
+    open_with(disk, checkpoint, CheckpointSizes::default())
+}
+
+fn open_with(disk: &SimDisk, checkpoint: bool, checkpoint_sizes: CheckpointSizes) -> (Store, Recovered) {
     let checkpoint = checkpoint.then(|| CHECKPOINT.into());
-    let options = StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() };
+    let options =
+        StoreOptions { restore_threads: 1, checkpoint, checkpoint_sizes, ..StoreOptions::default() };
     Store::open(Arc::new(disk.clone()), Path::new(DB), &options).expect("the store opens")
 }
 
@@ -62,10 +67,33 @@ fn close(store: Store) {
     store.checkpoint(CheckpointExtent::Changes, &mut || true).unwrap();
 }
 
-/// Creates a store with a checkpoint, and some changes after it.
-fn sample() -> SimDisk {
+/// Puts many keys with one revision. Their names begin with `prefix`.
+fn put_together(store: &Store, prefix: &str, numbers: impl IntoIterator<Item = u32>) {
+    let mut txn = store.write();
+    for number in numbers {
+        let (key, lease) = (format!("{prefix}{number:05}"), Some(i64::from(number % 3)));
+        txn.put(Put { key: key.as_bytes(), value: Some(b"v"), lease, prev_kv: false }).unwrap();
+    }
+    drop(txn.end());
+}
+
+/// Creates a store whose checkpoint has three parts of the default size, and changes of each.
+fn large_sample() -> SimDisk {
     let disk = SimDisk::new(1);
     let (store, _) = open(&disk, true);
+    put_together(&store, "k", 0..6000);
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    put_together(&store, "k", (0..6100).step_by(20));
+    put_together(&store, "a", 0..5);
+    delete(&store, "k02600", "k02800");
+    close(store);
+    disk
+}
+
+/// Creates a store with a checkpoint of many small parts, and some changes after it.
+fn sample() -> SimDisk {
+    let disk = SimDisk::new(1);
+    let (store, _) = open_with(&disk, true, CheckpointSizes::SMALL);
     put(&store, 0..300, "first");
     delete(&store, "k0100", "k0110");
     store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
@@ -241,31 +269,120 @@ fn a_missing_checkpoint_is_written_again() {
     assert_eq!(check(&disk), None);
 }
 
-/// Damages one byte of the file, in many places. The damage is found at the start, or when the part is loaded. Damage to the last changes
-/// makes them end earlier.
+fn checkpoint_len(disk: &SimDisk) -> u64 {
+    disk.metadata(CHECKPOINT.as_ref()).unwrap().len
+}
+
+/// Inverts one bit of the file, in many places. The damage is found at the start, or when the part is loaded. Damage to the
+/// last changes makes them end earlier.
 #[test]
 fn damage_never_gives_a_wrong_index() {
-    let disk = sample();
-    let bytes = disk.read(CHECKPOINT.as_ref()).unwrap();
-    let (store, recovered) = open(&copy(&disk), false);
-    let expected = contents(&store, &recovered);
-    let (mut unused, mut panics) = (0, 0);
-    for at in (0..60).map(|place| bytes.len() * place / 60) {
-        let damaged = copy(&disk);
-        let file = damaged.open(CHECKPOINT.as_ref(), OpenOptions::write()).unwrap();
-        file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
-        let (store, recovered) = open(&damaged, true);
-        unused += usize::from(recovered.unused_checkpoint.is_some());
-        let seen = catch_unwind(AssertUnwindSafe(|| contents(&store, &recovered)));
-        let Ok(seen) = seen else {
-            panics += 1;
-            drop(store);
-            assert_unused(&damaged, "there is none");
-            continue;
-        };
-        assert_eq!(seen, expected, "byte {at}");
+    for (disk, places) in [(sample(), 30), (large_sample(), 12)] {
+        let (store, recovered) = open(&copy(&disk), false);
+        let expected = contents(&store, &recovered);
+        let (mut unused, mut rebuilt) = (0, 0);
+        for at in (0..places).map(|place| checkpoint_len(&disk) * place / places) {
+            let damaged = copy(&disk);
+            damaged.flip_bit(CHECKPOINT.as_ref(), at, 0).unwrap();
+            let (store, recovered) = open(&damaged, true);
+            assert!(contents(&store, &recovered) == expected, "byte {at}");
+            unused += usize::from(recovered.unused_checkpoint.is_some());
+            rebuilt += usize::from(store.checkpoint_damage().is_some());
+        }
+        assert!(unused > 0 && rebuilt > 0, "{unused} unused, {rebuilt} rebuilt");
     }
-    assert!(unused > 0 && panics > 0, "{unused} unused, {panics} panics");
+}
+
+/// Whatever needs a damaged part first, the store continues, and its next checkpoint is sound.
+#[test]
+fn a_checkpoint_that_is_destroyed_after_the_start_is_replaced() {
+    let first_uses: [fn(&Store); 5] = [
+        |store| assert!(store.get(b"k03000", 0).unwrap().is_some()),
+        |store| delete(store, "k02000", "k03000"),
+        |store| compact(store, store.revision()),
+        |store| assert!(store.finish_opening(&mut || true).unwrap()),
+        |store| while !store.shrink_step(64).unwrap().done {},
+    ];
+    let sample = large_sample();
+    for first_use in first_uses {
+        let (disk, plain) = (copy(&sample), copy(&sample));
+        let (store, _) = open(&disk, true);
+        disk.open(CHECKPOINT.as_ref(), OpenOptions::write()).unwrap().set_len(10).unwrap();
+        first_use(&store);
+        assert!(store.checkpoint_damage().unwrap().contains("a section ends beyond the file"));
+        assert!(store.is_checkpoint_due());
+        store.checkpoint(CheckpointExtent::Usual, &mut || true).unwrap();
+        assert!(!store.is_checkpoint_due());
+        close(store);
+
+        let (store, _) = open(&plain, false);
+        first_use(&store);
+        close(store);
+        let (store, recovered) = open(&plain, false);
+        let expected = contents(&store, &recovered);
+        let (store, recovered) = open(&disk, true);
+        assert!(contents(&store, &recovered) == expected);
+        assert_eq!((recovered.unused_checkpoint, store.checkpoint_damage()), (None, None));
+    }
+}
+
+#[test]
+fn a_damaged_part_is_rebuilt_during_an_unfinished_compaction() {
+    let disk = large_sample();
+    let (store, _) = open(&disk, true);
+    store.compact(store.revision()).unwrap();
+    while !matches!(store.compaction_step(20).unwrap(), CompactionStep::Working(done) if done.rows_removed > 0)
+    {
+    }
+    close(store);
+    disk.flip_bit(CHECKPOINT.as_ref(), 100, 0).unwrap();
+    assert_eq!(check(&disk), None);
+    let (store, _) = open(&disk, true);
+    while store.compaction_step(500).unwrap() != CompactionStep::Idle {}
+    assert!(store.checkpoint_damage().is_some());
+    close(store);
+    assert_eq!(check(&disk), None);
+}
+
+/// One part gets as many new keys as a deferred part may have, and one gets more. Long keys make leaves narrow.
+#[test]
+fn parts_take_many_new_keys() {
+    let most = CheckpointSizes::default().new_keys_max as u32;
+    for (prefix, new_keys) in
+        [("k00100+".to_owned(), most), ("k03000+".to_owned(), 8 * most), ("k".repeat(5000), most)]
+    {
+        let disk = large_sample();
+        let (store, _) = open(&disk, true);
+        store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+        put_together(&store, &prefix, 0..new_keys);
+        close(store);
+        assert_eq!(check(&disk), None);
+        let (store, _) = open(&disk, true);
+        put_together(&store, &prefix, new_keys..new_keys + 200);
+        delete(&store, "k00000", "k04000");
+        compact(&store, store.revision());
+        close(store);
+        assert_eq!(check(&disk), None);
+    }
+}
+
+#[test]
+fn the_whole_index_is_written_when_the_changes_reach_their_limit() {
+    let disk = SimDisk::new(1);
+    let (store, _) = open(&disk, true);
+    let (limit, prefix) = (CheckpointSizes::default().changes_max, "k".repeat(1 << 20));
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    // Each change of this key takes 1 MiB.
+    let [below, beyond] = [15, 1].map(|changes| {
+        (0..changes).for_each(|_| put_together(&store, &prefix, 0..1));
+        store.checkpoint(CheckpointExtent::Usual, &mut || true).unwrap();
+        checkpoint_len(&disk)
+    });
+    assert!((15 << 20..limit).contains(&below) && beyond < 3 << 20, "{below} bytes, then {beyond}");
+    close(store);
+    let (store, recovered) = open(&disk, true);
+    assert_eq!((recovered.unused_checkpoint, recovered.keys), (None, 1));
+    assert_eq!(store.read().meta(format!("{prefix}00000").as_bytes()).unwrap().version, 16);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use stanchion_disk::SimDisk;
 use stanchion_mvcc::{
-    Applied, CheckpointExtent, CompactionStep, Error, KeyRange, Put, Recovered, Store, StoreOptions, schema,
+    Applied, CheckpointExtent, CheckpointSizes, CompactionStep, Error, KeyRange, Put, Recovered, Store,
+    StoreOptions, schema,
 };
 
 use crate::seeds::each_seed;
@@ -19,7 +20,12 @@ const ENTRIES: u64 = 60;
 
 fn open(disk: &SimDisk) -> Result<(Store, Recovered), Error> {
     let checkpoint = Some("checkpoint".into());
-    let options = StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() };
+    let options = StoreOptions {
+        restore_threads: 1,
+        checkpoint,
+        checkpoint_sizes: CheckpointSizes::SMALL,
+        ..StoreOptions::default()
+    };
     Store::open(Arc::new(disk.clone()), Path::new("db"), &options)
 }
 

@@ -53,6 +53,12 @@ impl Checkpoints {
         if disk_space::free(store.path()).is_some_and(|free| free < needed) {
             return Ok(());
         }
+        if let Some(damage) = store.checkpoint_damage() {
+            tracing::warn!(
+                damage,
+                "the checkpoint of the key index is damaged; the index was built from the database"
+            );
+        }
         warn(store.checkpoint(CheckpointExtent::Usual, &mut self.paced(CHECKPOINT_REST)))
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stanchion_disk::{Disk, SimDisk};
-use stanchion_mvcc::StoreOptions;
+use stanchion_mvcc::{CheckpointSizes, StoreOptions};
 use stanchion_raft::{Message, Snapshot};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, Layout, boot};
@@ -162,7 +162,12 @@ impl Node {
         let mut checkpoint_random = Random::of(with.seed, "checkpoints", with.start);
         // Like etcd, some processes do not know the checkpoint. They write and compact without updating it.
         let checkpoint = checkpoint_random.chance(0.8).then(|| layout.checkpoint.clone());
-        let options = StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() };
+        let options = StoreOptions {
+            restore_threads: 1,
+            checkpoint,
+            checkpoint_sizes: CheckpointSizes::SMALL,
+            ..StoreOptions::default()
+        };
         let booted = or_stop!(boot(disk.clone(), &layout, config, &options, wal, with.bootstrap), "start");
         let id = booted.identity.member_id;
         let consensus_config = ConsensusConfig {

@@ -378,8 +378,7 @@ impl World {
         if node.checkpoint_random.chance(0.1) {
             let extents = [CheckpointExtent::Changes, CheckpointExtent::Usual, CheckpointExtent::Whole];
             let extent = *node.checkpoint_random.pick(&extents);
-            // A server continues without checkpoints. Here, the power may be off, so that the rest of the index cannot
-            // be read.
+            // A server continues without checkpoints. Here, an error means that the power is off.
             or_stop!(store.checkpoint(extent, &mut || true), "checkpoint");
         }
         if node.checkpoint_random.chance(0.1) {
