@@ -9,6 +9,7 @@ mod backup_object;
 mod bolt_open;
 mod ctl_import_v2;
 mod lease_requests;
+mod mvcc_checkpoint;
 mod mvcc_ops;
 mod mvcc_restore;
 mod peer_stream;
@@ -34,6 +35,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("bolt_open", bolt_open::run),
     ("ctl_import_v2", ctl_import_v2::run),
     ("lease_requests", lease_requests::run),
+    ("mvcc_checkpoint", mvcc_checkpoint::run),
     ("mvcc_ops", mvcc_ops::run),
     ("mvcc_restore", mvcc_restore::run),
     ("peer_stream", peer_stream::run),
