@@ -5,10 +5,12 @@ use std::net::IpAddr;
 use der::Tag;
 
 use super::certificate::Certificate;
-use super::domains::{authority, is_domain, is_within, mailbox};
-use super::extensions::{Names, ip_address};
+use super::domains::{is_constraint, is_domain, is_within, mailbox, overlaps};
+use super::extensions::Names;
+use super::networks::{self, Network};
 use super::refusal::Refusal;
 use super::strings::ia5;
+use super::uri::Uri;
 use super::values::{DNS, EMAIL, IP, Malformed, URI, Values, field};
 
 /// Largest number of comparisons between a name and a constraint for one chain. They take a few milliseconds. Chains of
@@ -30,12 +32,6 @@ struct Subtrees {
     uris: Vec<String>,
 }
 
-#[derive(Clone, Debug)]
-struct Network {
-    address: IpAddr,
-    prefix_bits: u32,
-}
-
 impl Constraints {
     /// Reads the extension. Tells whether all its types of names are known.
     pub(super) fn decode(value: &[u8]) -> Result<(Constraints, bool), Malformed> {
@@ -51,6 +47,7 @@ impl Constraints {
         }
         fields.end()?;
         outer.end()?;
+        networks::sort_and_prune(&mut constraints.permitted.networks);
         if is_empty { Err(outer.error()) } else { Ok((constraints, is_complete)) }
     }
 
@@ -62,61 +59,48 @@ impl Constraints {
     fn check(&self, names: &Names) -> Result<(), Refusal> {
         let (permitted, excluded) = (&self.permitted, &self.excluded);
         for address in &names.ip_addresses {
-            let contains = |network: &Network| network.contains(*address);
-            decide(address, &permitted.networks, &excluded.networks, contains, contains)?;
+            let is_permitted =
+                permitted.networks.is_empty() || networks::permit(&permitted.networks, *address);
+            if !is_permitted || networks::exclude(&excluded.networks, *address) {
+                return Err(Refusal::ForeignName(address.to_string()));
+            }
         }
         for name in &names.dns {
-            let permits = |domain: &String| is_within(name, domain);
-            let excludes = |domain: &String| is_within(name, domain) || is_sibling(name, domain);
             if !is_domain(name) {
                 return Err(Refusal::ForeignName(name.clone()));
             }
-            decide(name, &permitted.dns, &excluded.dns, permits, excludes)?;
+            decide(name, &permitted.dns, &excluded.dns, |compare, domain| compare(name, domain))?;
         }
-        for uri in &names.uris {
-            let host = host(uri).ok_or_else(|| Refusal::ForeignName(uri.clone()))?;
-            let contains = |domain: &String| is_within(host, domain);
-            decide(uri, &permitted.uris, &excluded.uris, contains, contains)?;
+        for Uri { text, domain } in &names.uris {
+            let host = domain.as_ref().ok_or_else(|| Refusal::ForeignName(text.clone()))?;
+            decide(text, &permitted.uris, &excluded.uris, |compare, domain| compare(host, domain))?;
         }
         for email in &names.emails {
             let (local, domain) = mailbox(email).ok_or_else(|| Refusal::ForeignName(email.clone()))?;
-            let contains = |constraint: &String| match mailbox(constraint) {
-                Some((only, at)) => only == local && at.eq_ignore_ascii_case(domain),
-                None => is_within(domain, constraint),
-            };
-            decide(email, &permitted.emails, &excluded.emails, contains, contains)?;
+            decide(email, &permitted.emails, &excluded.emails, |compare, constraint| {
+                match mailbox(constraint) {
+                    Some((only, at)) => only == local && at.eq_ignore_ascii_case(domain),
+                    None => compare(domain, constraint),
+                }
+            })?;
         }
         Ok(())
     }
 }
 
-/// Refuses a name outside of all permitted subtrees, if there are any, and a name in an excluded one.
-fn decide<T>(
-    name: &(impl ToString + ?Sized),
-    permitted: &[T],
-    excluded: &[T],
-    permits: impl Fn(&T) -> bool,
-    excludes: impl Fn(&T) -> bool,
+/// Refuses a name outside of all permitted subtrees, if there are any, and a name in an excluded one. `matches` receives the
+/// comparison of a domain with a constraint, and the constraint.
+fn decide(
+    name: &str,
+    permitted: &[String],
+    excluded: &[String],
+    matches: impl Fn(fn(&str, &str) -> bool, &str) -> bool,
 ) -> Result<(), Refusal> {
-    let is_permitted = permitted.is_empty() || permitted.iter().any(permits);
-    if is_permitted && !excluded.iter().any(excludes) {
+    let is_permitted = permitted.is_empty() || permitted.iter().any(|subtree| matches(is_within, subtree));
+    if is_permitted && !excluded.iter().any(|subtree| matches(overlaps, subtree)) {
         return Ok(());
     }
-    Err(Refusal::ForeignName(name.to_string()))
-}
-
-/// Whether the name is a wildcard that also stands for the excluded domain.
-fn is_sibling(name: &str, domain: &str) -> bool {
-    let parents = (name.strip_prefix("*."), domain.split_once('.'));
-    matches!(parents, (Some(above), Some((_, other))) if above.eq_ignore_ascii_case(other))
-}
-
-/// The host of a URI. Absent if there is none, or if it is an address: neither can be compared with domains.
-fn host(uri: &str) -> Option<&str> {
-    let authority = authority(uri);
-    let (host, _port) = authority.split_once(':').unwrap_or((authority, ""));
-    let is_name = !host.is_empty() && !host.starts_with('[') && host.parse::<IpAddr>().is_err();
-    is_name.then_some(host)
+    Err(Refusal::ForeignName(name.to_owned()))
 }
 
 impl Subtrees {
@@ -125,12 +109,10 @@ impl Subtrees {
         let mut is_complete = true;
         while !list.is_empty() {
             let base = list.inside(Tag::Sequence)?.any()?;
-            let domain = || {
-                let name = ia5(base.value()).filter(|name| is_domain(name.strip_prefix('.').unwrap_or(name)));
-                name.ok_or(list.error())
-            };
+            let domain = || ia5(base.value()).filter(|name| is_constraint(name)).ok_or(list.error());
             match base.header().tag() {
                 DNS => self.dns.push(domain()?),
+                URI if domain()?.parse::<IpAddr>().is_ok() => return Err(list.error()),
                 URI => self.uris.push(domain()?),
                 EMAIL if base.value().contains(&b'@') => {
                     let address = ia5(base.value()).filter(|address| mailbox(address).is_some());
@@ -146,32 +128,6 @@ impl Subtrees {
 
     fn len(&self) -> usize {
         self.dns.len() + self.networks.len() + self.emails.len() + self.uris.len()
-    }
-}
-
-impl Network {
-    /// Reads an address and a mask of the same length.
-    fn decode(octets: &[u8]) -> Option<Network> {
-        let (address, mask) = octets.split_at(octets.len() / 2);
-        let address = ip_address(address).filter(|_| address.len() == mask.len())?;
-        let width = if address.is_ipv4() { u32::BITS } else { u128::BITS };
-        let mask = mask.iter().fold(0, |bits, octet| bits << 8 | u128::from(*octet));
-        let prefix_bits = mask.count_ones();
-        let is_prefix = mask.trailing_zeros().min(width) == width - prefix_bits;
-        is_prefix.then_some(Network { address, prefix_bits })
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        let differing = match (self.address, address) {
-            (IpAddr::V4(network), IpAddr::V4(address)) => {
-                (network.to_bits() ^ address.to_bits()).leading_zeros()
-            }
-            (IpAddr::V6(network), IpAddr::V6(address)) => {
-                (network.to_bits() ^ address.to_bits()).leading_zeros()
-            }
-            _ => return false,
-        };
-        differing >= self.prefix_bits
     }
 }
 
@@ -219,17 +175,38 @@ mod tests {
         }
     }
 
+    /// Decodes an extension with one excluded name.
+    fn excluding(tag: u8, name: &str) -> Result<Constraints, Malformed> {
+        let wrap = |tag: u8, content: &[u8]| [&[tag, content.len() as u8], content].concat();
+        let extension = [0x30, 0xa1, 0x30]
+            .iter()
+            .fold(wrap(0x80 | tag, name.as_bytes()), |inner, tag| wrap(*tag, &inner));
+        Constraints::decode(&extension).map(|(constraints, _)| constraints)
+    }
+
     #[test]
-    fn masks_are_prefixes() {
-        for (octets, prefix_bits) in [
-            (&[0; 8][..], Some(0)),
-            (&[10, 0, 0, 1, 255, 255, 255, 255], Some(32)),
-            (&[10, 0, 0, 0, 255, 0, 255, 0], None),
-            (&[10, 0, 0, 0, 255, 0, 0], None),
-            (&[10, 0, 0, 0, 255, 255, 255, 255, 255], None),
-            (&[], None),
-        ] {
-            assert_eq!(Network::decode(octets).map(|network| network.prefix_bits), prefix_bits, "{octets:?}");
+    fn malformed_constraints_are_refused() {
+        for tag in [1, 2, 6] {
+            excluding(tag, ".example.com").unwrap();
+            for name in [".", "..", "example.com.", "a b"] {
+                assert_eq!(excluding(tag, name).unwrap_err(), Malformed("name constraints"), "{tag} {name}");
+            }
+        }
+        for address in ["10.0.0.1", "::1"] {
+            excluding(6, address).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn a_wildcard_of_any_type_must_not_stand_for_an_excluded_name() {
+        for host in ["*.example.com", "*t.example.com"] {
+            let dns = Names { dns: vec![host.to_owned()], ..Names::default() };
+            let email = Names { emails: vec![format!("a@{host}")], ..Names::default() };
+            let uri = Names { uris: vec![Uri::parse(format!("a://{host}")).unwrap()], ..Names::default() };
+            for (tag, names) in [(2, dns), (1, email), (6, uri)] {
+                excluding(tag, "secret.example.com").unwrap().check(&names).unwrap_err();
+                excluding(tag, "secret.example.org").unwrap().check(&names).unwrap();
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Domain names, and those in URIs and mail addresses.
+//! Domain names, and those in mail addresses.
 
 /// Whether this may be a domain name. Any printable characters are permitted, as in Go, and no name at all.
 pub(super) fn is_domain(name: &str) -> bool {
@@ -14,25 +14,37 @@ pub(super) fn is_within(name: &str, domain: &str) -> bool {
         && (domain.is_empty() || domain.starts_with('.') || above.last().is_none_or(|byte| *byte == b'.'))
 }
 
-/// Whether this may be a URI: it has no control characters, and its host is a domain name.
-pub(super) fn is_uri(uri: &str) -> bool {
-    !uri.bytes().any(|byte| byte.is_ascii_control()) && is_domain(authority(uri))
+/// Whether this may be a constraint for domain names.
+pub(super) fn is_constraint(domain: &str) -> bool {
+    domain != "." && is_domain(domain.strip_prefix('.').unwrap_or(domain))
 }
 
-/// The host and port in a URI; empty if it has none.
-pub(super) fn authority(uri: &str) -> &str {
-    let after_scheme = uri.split_once(':').map_or(uri, |(_, rest)| rest);
-    let begin = after_scheme.strip_prefix("//").unwrap_or_default();
-    let authority = begin.split(['/', '?', '#']).next().unwrap_or_default();
-    authority.rsplit_once('@').map_or(authority, |(_, host)| host)
+/// Whether the name is within the domain, or is a wildcard that may stand for it. As in Go, every first label that begins
+/// with a star is a wildcard.
+pub(super) fn overlaps(name: &str, domain: &str) -> bool {
+    let parents = name.split_once('.').zip(domain.split_once('.'));
+    is_within(name, domain)
+        || name.starts_with('*')
+            && parents.is_some_and(|((_, one), (_, other))| one.eq_ignore_ascii_case(other))
 }
 
-/// The local part and the domain of a mail address. Local parts with quotes or backslashes are not supported.
-pub(super) fn mailbox(address: &str) -> Option<(&str, &str)> {
-    let (local, domain) = address.split_once('@')?;
-    let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~.".contains(&byte);
-    let is_local = local.bytes().all(is_usual) && !local.split('.').any(str::is_empty);
-    (is_local && is_domain(domain)).then_some((local, domain))
+/// The local part of a mail address without quotes and backslashes, and its domain (RFC 2821, section 4.1.2).
+pub(super) fn mailbox(address: &str) -> Option<(String, &str)> {
+    let quoted = address.strip_prefix('"');
+    let (mut rest, mut local) = (quoted.unwrap_or(address).chars(), String::new());
+    let is_text = |c: &char| !matches!(c, '\0' | '\n' | '\r');
+    let domain = loop {
+        match (rest.next()?, quoted.is_some()) {
+            ('"', true) => break rest.as_str().strip_prefix('@')?,
+            ('@', false) if !local.split('.').any(str::is_empty) => break rest.as_str(),
+            ('\\', true) => local.push(rest.next().filter(is_text)?),
+            ('\\', false) => local.push(rest.next()?),
+            (c, true) if is_text(&c) && c != '\t' => local.push(c),
+            (c, false) if c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~.".contains(c) => local.push(c),
+            _ => return None,
+        }
+    };
+    is_domain(domain).then_some((local, domain))
 }
 
 #[cfg(test)]
@@ -55,15 +67,21 @@ mod tests {
     }
 
     #[test]
-    fn uris_and_addresses_have_domains() {
-        assert_eq!(authority("spiffe://cluster.local/ns/default"), "cluster.local");
-        assert_eq!(authority("https://user@host:1?x"), "host:1");
-        assert_eq!(authority("urn:uuid:1"), "");
-        assert!(is_uri("urn:uuid:1") && !is_uri("urn:a\nb") && !is_uri("https://a b/"));
-        assert_eq!(mailbox("a.b@c.d"), Some(("a.b", "c.d")));
-        for invalid in ["a", "@b", "a..b@c", "a@b.", "\"a\"@b", "a@b c"] {
+    fn mail_addresses_have_a_local_part_and_a_domain() {
+        for (address, local) in [("a.b@c.d", "a.b"), ("\"a @\\\"\"@c.d", "a @\""), ("a\\@b@c.d", "a@b")] {
+            assert_eq!(mailbox(address), Some((local.to_owned(), "c.d")));
+        }
+        for invalid in ["a", "@b", "a..b@c", "a@b.", "\"a\"b@c", "\"a@b", "a b@c", "a@b c"] {
             assert_eq!(mailbox(invalid), None, "{invalid}");
         }
+    }
+
+    #[test]
+    fn only_constraints_may_begin_with_a_point() {
+        assert_eq!(
+            ["", ".a", "a", ".", "..a", "a."].map(is_constraint),
+            [true, true, true, false, false, false]
+        );
         assert!(is_domain("*.a_b") && is_domain("") && !is_domain(".a") && !is_domain("a."));
     }
 }

@@ -9,9 +9,9 @@ use der::oid::db::rfc5280::{
 };
 
 use super::constraints::Constraints;
-use super::domains::is_uri;
 use super::policies::Policies;
 use super::strings::ia5;
+use super::uri::Uri;
 use super::values::{DNS, EMAIL, IP, Malformed, URI, Values, field};
 
 /// The side of a connection that shows a certificate.
@@ -37,7 +37,7 @@ pub(crate) struct Names {
     pub(crate) dns: Vec<String>,
     pub(crate) ip_addresses: Vec<IpAddr>,
     pub(super) emails: Vec<String>,
-    pub(super) uris: Vec<String>,
+    pub(super) uris: Vec<Uri>,
     /// The whole extension, to compare it with others.
     pub(super) encoded: Vec<u8>,
 }
@@ -84,7 +84,8 @@ impl Extensions {
         let number = match id {
             [0x55, 0x1d, number] => *number,
             _ if id == ID_PE_AUTHORITY_INFO_ACCESS.as_bytes() => {
-                return if is_critical { Err(Malformed("authority information access")) } else { Ok(true) };
+                let value = Values::new(value, "authority information access")?;
+                return if is_critical { Err(value.error()) } else { check_access(value).map(|()| true) };
             }
             _ => return Ok(false),
         };
@@ -103,8 +104,7 @@ impl Extensions {
                 self.constraints = Some(constraints);
                 return Ok(is_complete);
             }
-            // Where revocation lists are published. Members read them from files.
-            31 => {}
+            31 => check_distribution_points(part("CRL distribution points")?)?,
             32 => self.policies.read_policies(part("certificate policies")?)?,
             33 => self.policies.read_mappings(part("policy mappings")?)?,
             35 => {
@@ -123,6 +123,29 @@ impl Extensions {
     pub(super) fn permits(&self, role: Role) -> bool {
         self.roles.as_ref().is_none_or(|roles| roles.contains(&role))
     }
+}
+
+/// Checks the form of `authorityInfoAccess`. Members do not use its addresses.
+fn check_access(mut value: Values<'_>) -> Result<(), Malformed> {
+    let mut list = value.inside(Tag::Sequence)?;
+    while !list.is_empty() {
+        let mut access = list.inside(Tag::Sequence)?;
+        access.identifier()?;
+        access.take_if(URI)?;
+    }
+    Ok(())
+}
+
+/// Checks the form of `cRLDistributionPoints`. Members read revocation lists from files.
+fn check_distribution_points(mut value: Values<'_>) -> Result<(), Malformed> {
+    let mut list = value.inside(Tag::Sequence)?;
+    while !list.is_empty() {
+        if let Some(name) = list.inside(Tag::Sequence)?.take_if(field(0, true))? {
+            let mut full_name = Values::new(name, value.error().0)?.inside(field(0, true))?;
+            while full_name.take_if(URI)?.is_some() {}
+        }
+    }
+    Ok(())
 }
 
 /// Reads `keyUsage`. An extension without any usage is ignored, as in Go.
@@ -166,7 +189,7 @@ impl Names {
             match name.header().tag() {
                 DNS => names.dns.push(text()?),
                 EMAIL => names.emails.push(text()?),
-                URI => names.uris.push(Some(text()?).filter(|uri| is_uri(uri)).ok_or(list.error())?),
+                URI => names.uris.push(Uri::parse(text()?).ok_or(list.error())?),
                 IP => names.ip_addresses.push(ip_address(name.value()).ok_or(list.error())?),
                 _ => {}
             }
@@ -184,4 +207,23 @@ impl Names {
 pub(super) fn ip_address(octets: &[u8]) -> Option<IpAddr> {
     let short = <[u8; 4]>::try_from(octets).map(IpAddr::from);
     short.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extensions_that_are_not_used_must_be_well_formed() {
+        let points: &[u8] = &[0x30, 9, 0x30, 7, 0xa0, 5, 0xa0, 3, 0x86, 1, b'a'];
+        let access: &[u8] = &[0x30, 8, 0x30, 6, 0x06, 1, 0x2a, 0x86, 1, b'a'];
+        for (id, value) in [(&[0x55, 0x1d, 31][..], points), (ID_PE_AUTHORITY_INFO_ACCESS.as_bytes(), access)]
+        {
+            assert_eq!(Extensions::default().read(id, false, value), Ok(true));
+            // The length of the address.
+            let mut damaged = value.to_vec();
+            damaged[value.len() - 2] = 2;
+            Extensions::default().read(id, false, &damaged).unwrap_err();
+        }
+    }
 }

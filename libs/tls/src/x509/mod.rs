@@ -9,15 +9,19 @@
 //! | `pool`, `path` | find a chain from a certificate to a trusted one |
 //! | `policies`, `constraints` | check the limits of authorities for the certificates below them |
 //! | `hosts`, `domains` | compare the names of a certificate with a host; domain names |
+//! | `uri`, `networks` | URIs and ranges of addresses |
+//! | `curves` | checks that a key is a point of its curve |
 //! | `refusal` | reasons for refusals |
 
 mod certificate;
 mod constraints;
+mod curves;
 mod domains;
 mod extensions;
 mod handshake;
 mod hosts;
 mod key;
+mod networks;
 mod path;
 mod policies;
 mod pool;
@@ -28,6 +32,7 @@ mod signature;
 mod small_rsa;
 mod strings;
 mod times;
+mod uri;
 mod values;
 
 pub(crate) use certificate::Certificate;

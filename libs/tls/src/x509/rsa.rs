@@ -37,7 +37,7 @@ fn power(signature: &[u8], exponent: &[u8], modulus: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The public exponent. As in Go, it must be odd and have less than 32 bits.
-fn exponent_of(octets: &[u8]) -> Option<u64> {
+pub(super) fn exponent_of(octets: &[u8]) -> Option<u64> {
     let exponent = u64::from(u32::from_be_bytes(extended(octets)?));
     (exponent > 1 && exponent < 1 << 31 && exponent % 2 == 1).then_some(exponent)
 }

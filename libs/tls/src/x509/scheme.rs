@@ -109,7 +109,7 @@ fn pss(mut algorithm: Values<'_>) -> Option<Scheme> {
 fn hash(values: &mut Values<'_>) -> Option<Hash> {
     let mut algorithm = values.inside(Tag::Sequence).ok()?;
     let identifier = algorithm.take(Tag::ObjectIdentifier).ok()?;
-    algorithm.take_if(Tag::Null).ok()?;
+    algorithm.take_if(Tag::Null).ok()?.is_none_or(<[u8]>::is_empty).then_some(())?;
     algorithm.end().ok()?;
     let known = [Hash::Sha256, Hash::Sha384, Hash::Sha512];
     known.into_iter().find(|hash| hash.identifier().as_bytes() == identifier)

@@ -42,6 +42,8 @@ impl PublicKey {
             (Kind::P384, Scheme::Ecdsa(hash)) => verify_ecdsa!(p384, key, &hash.digest(message), signature),
             (Kind::P521, Scheme::Ecdsa(hash)) => verify_ecdsa!(p521, key, &hash.digest(message), signature),
             (Kind::Rsa, Scheme::Rsa(padding, hash)) => match self.rsa_bits() {
+                // `ring` would accept exponents of 33 bits.
+                _ if self.rsa_parts().and_then(|(_, exponent)| rsa::exponent_of(exponent)).is_none() => false,
                 Some(RSA_BITS_OF_RING..=RSA_BITS_MAX) => with_ring(rsa_of_ring(padding, hash)),
                 Some(RSA_BITS_MIN..RSA_BITS_OF_RING) => {
                     rsa::has_signed(self, padding, hash, message, signature)

@@ -40,9 +40,10 @@ impl<'a> Values<'a> {
         if self.is_empty() { Ok(()) } else { Err(self.error()) }
     }
 
-    /// The next value of any type.
+    /// The next value of any type. As in Go, its tag must have one byte.
     pub(super) fn any(&mut self) -> Result<AnyRef<'a>, Malformed> {
-        self.reader.decode().map_err(|_| self.error())
+        let value: AnyRef<'a> = self.reader.decode().map_err(|_| self.error())?;
+        if value.header().tag().number().0 < 31 { Ok(value) } else { Err(self.error()) }
     }
 
     /// The content of the next value, which must have this tag.
@@ -230,5 +231,6 @@ mod tests {
         assert_eq!(values.inside(Tag::Sequence).unwrap().boolean_or_false(), Ok(true));
         assert_eq!(values.end(), Err(Malformed("x")));
         assert_eq!(values.any().unwrap_err().to_string(), "malformed x");
+        Values::new(&[0x9f, 31, 0], "x").unwrap().any().unwrap_err();
     }
 }

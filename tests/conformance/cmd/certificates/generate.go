@@ -90,6 +90,14 @@ func generate(random *rand.Rand, keys []key) (*test, error) {
 		fault.apply(random, plans[place], place, t)
 		t.faults = append(t.faults, fmt.Sprintf("%s (%d of %d)", fault.name, place+1, len(plans)))
 	}
+	if err := t.issue(random, plans); err != nil {
+		return nil, err
+	}
+	return t, t.arrange(random, plans, keys)
+}
+
+// issue signs the certificates. The first one is trusted, and the others are shown.
+func (t *test) issue(random *rand.Rand, plans []*plan) error {
 	made := make([][]byte, len(plans))
 	for i, p := range plans {
 		above := plans[max(0, i-1)]
@@ -101,7 +109,7 @@ func generate(random *rand.Rand, keys []key) (*test, error) {
 		}
 		der, err := p.make(random, above)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		made[i] = der
 	}
@@ -109,7 +117,7 @@ func generate(random *rand.Rand, keys []key) (*test, error) {
 	for i := len(made) - 1; i > 0; i-- {
 		t.chain = append(t.chain, made[i])
 	}
-	return t, t.arrange(random, plans, keys)
+	return nil
 }
 
 // usual returns the plan of a valid certificate.

@@ -1,7 +1,8 @@
 // Compares Stanchion's verification of certificates with that of Go's crypto/x509, which etcd uses.
 //
 // A seed selects 2,000 chains: authorities, purposes, names, constraints, policies, keys and signatures of many forms, valid
-// and invalid. Both programs must accept or refuse the same ones. `judge-certificates N` repeats only case N.
+// and invalid. Further 3,000 have odd names and constraints, and as many certificates have one inverted bit. Both programs must
+// accept or refuse the same ones. `judge-certificates N` repeats only case N.
 // `judge-certificates bits` inverts each bit of trusted certificates instead.
 package main
 
@@ -25,7 +26,12 @@ import (
 	"stanchion.invalid/conformance/internal/harness"
 )
 
-const cases = 2000
+const cases = 8000
+
+// generators take turns.
+var generators = []func(*rand.Rand, []key) (*test, error){
+	generate, oddNames, oneInvertedBit, oddNames, generate, oneInvertedBit, oddNames, oneInvertedBit,
+}
 
 // test is one question to both programs.
 type test struct {
@@ -39,6 +45,8 @@ type test struct {
 	faults []string
 	// isDamaged tells whether a certificate has an inverted bit.
 	isDamaged bool
+	// mayBeStricter tells whether the chain has names for which Stanchion's check of constraints is stricter.
+	mayBeStricter bool
 }
 
 func main() {
@@ -61,13 +69,13 @@ func main() {
 				return err
 			}
 		}
-		accepted, reasons := 0, map[string]int{}
+		accepted, stricter, reasons := 0, 0, map[string]int{}
 		for n := range harness.Share(cases) {
 			if only >= 0 && n != only {
 				continue
 			}
 			random := rand.New(rand.NewPCG(harness.Seed(), uint64(n)))
-			t, err := generate(random, keys)
+			t, err := generators[n%len(generators)](random, keys)
 			if err != nil {
 				return fmt.Errorf("case %d: %w", n, err)
 			}
@@ -77,10 +85,13 @@ func main() {
 			if err != nil {
 				return err
 			}
-			if theirs == nil {
-				accepted++
-			} else {
+			switch {
+			case theirs != nil:
 				reasons[kind(theirs)]++
+			case answer == "accepted":
+				accepted++
+			default:
+				stricter++
 			}
 			if !t.agrees(theirs, answer) {
 				j.Check(fmt.Errorf("Go says %v, Stanchion says %s; files in %s", theirs, answer, dir),
@@ -89,7 +100,7 @@ func main() {
 				os.RemoveAll(dir)
 			}
 		}
-		j.Check(nil, "%d chains are accepted by both, and %d refused", accepted, sum(reasons))
+		j.Check(nil, "%d chains are accepted by both, %d refused by both, and %d only by Stanchion", accepted, sum(reasons), stricter)
 		for _, reason := range slices.Sorted(maps.Keys(reasons)) {
 			j.Say("%4d %s", reasons[reason], reason)
 		}
@@ -130,28 +141,22 @@ func (t *test) verify() error {
 	return err
 }
 
-// agrees tells whether Go's verdict and Stanchion's answer are the same, apart from the known differences.
+// agrees tells whether Go's verdict and Stanchion's answer are the same. Stanchion must never accept what Go refuses.
 //
-// Hardly any certificate has these differences, and the generator reaches them only with an inverted bit:
-//   - Stanchion does not support keys on the curve P-224. Other unknown kinds of keys in a chain only matter if they are used.
-//   - If an authority limits names, Stanchion refuses mail addresses with quotes or backslashes before the @.
-//   - Stanchion refuses times without seconds or in another zone than UTC, and malformed values that Go skips or repairs.
-//   - Stanchion does not read the addresses of revocation lists and of the authority, and only the host of a URI.
-//   - Go checks that a key is a point of its curve when it reads a certificate. Stanchion notices it when the key is used:
-//     the handshake, or the signature of an authority, then fails.
+// It may refuse more in these cases, which hardly any certificate has:
+//   - After an inverted bit: keys on the curve P-224 or of unknown kinds, times without seconds or in another zone than UTC, and
+//     malformed values that Go skips or repairs.
+//   - With odd names and constraints: names in excluded subtrees that Go's search misses, IPv4 addresses in the form of IPv6
+//     within an excluded IPv4 network, and URIs whose host is empty or has a stray bracket.
 func (t *test) agrees(theirs error, answer string) bool {
-	containsAny := func(text string, parts ...string) bool {
-		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
+	containsAny := func(parts ...string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(answer, part) })
 	}
-	switch {
-	case (theirs == nil) == (answer == "accepted"):
-		return true
-	case theirs == nil:
-		return t.isDamaged && containsAny(answer, "cannot be read: malformed", "refused: malformed", "unsupported public key")
-	default:
-		return t.isDamaged && containsAny(theirs.Error(), "CRL distribution point", "cannot parse URI",
-			"point not on curve", "invalid uncompressed public key", "Element encoding", "element encoding")
+	if answer == "accepted" || theirs != nil {
+		return (answer == "accepted") == (theirs == nil)
 	}
+	return t.isDamaged && containsAny("cannot be read: malformed", "refused: malformed", "unsupported public key") ||
+		t.mayBeStricter && containsAny("is not authorized to sign for this name")
 }
 
 // kind returns an error without the details that differ between certificates.
@@ -159,6 +164,9 @@ func kind(err error) string {
 	text := err.Error()
 	if at := strings.LastIndex(text, "possibly because of"); at >= 0 {
 		text = "unknown authority: " + text[at+len("possibly because of "):]
+	}
+	if !strings.HasPrefix(text, "unknown authority") {
+		text, _, _ = strings.Cut(text, " \"")
 	}
 	for _, end := range []string{" while trying", ": current time", " (possibly", "\" is", ", not ", " for \""} {
 		text, _, _ = strings.Cut(text, end)
