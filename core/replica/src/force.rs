@@ -1,110 +1,122 @@
 //! `--force-new-cluster`: turns one member into a cluster of its own when the others are lost.
 //!
-//! Committed entries and the member's ids remain. Uncommitted entries are dropped, as in etcd. Then one entry
-//! per other member removes it.
+//! Committed entries and the member's ids remain. Uncommitted entries are dropped, as in etcd. One new entry makes the
+//! member a voter if it is none, and one entry per other member removes it.
+//!
+//! These entries may have the same indexes and terms as other entries of the old cluster. A member with only some of them
+//! must therefore not meet that cluster again. The file [`Layout::forcing`] exists while they are written, and prevents a
+//! start without the flag.
 
+use std::io;
+
+use stanchion_disk::{Disk, OpenOptions};
 use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_wal::HardState;
 
 use crate::apply::Fatal;
-use crate::boot::{BootError, Booted, ENTRY_CONF_CHANGE, append_changes};
-use crate::membership::{ChangeContext, Member};
+use crate::boot::{BootError, Booted, ENTRY_CONF_CHANGE, Layout, append_changes};
+use crate::membership::{Change, ChangeContext, Cluster, Member};
 
-/// Peer URL for a member that is missing from its own member list. No member connects to it.
-const OWN_PEER_URL: &str = "http://localhost:2380";
-
-/// Removes all other members. Returns their ids.
+/// Makes the member the only voter, and removes all others. Returns their ids.
 ///
 /// # Errors
-/// [`BootError::DatabaseAhead`] if the log lacks applied entries; new entries in their places would have no
-/// effect. [`BootError::State`] for an unreadable membership change, and errors of the log. In the first two
-/// cases nothing was written.
-pub fn force_new_cluster(booted: &mut Booted) -> Result<Vec<u64>, BootError> {
-    let start = &mut booted.start;
-    let applied = booted.applier.applied().index;
-    let commit = start.hard_state.commit.max(applied);
-    let last = start.entries.last().map_or(start.base.index, |entry| entry.index);
+/// The log is unchanged after these errors:
+/// - [`BootError::DatabaseAhead`] if the log lacks applied entries; new entries in their places would have no effect.
+/// - [`BootError::ForcedAfterRemoval`], [`BootError::ForcedWithoutData`].
+/// - [`BootError::State`] for an unreadable membership change.
+///
+/// After an error of the disk, the call must be repeated with the next start.
+pub fn force_new_cluster(
+    disk: &dyn Disk,
+    layout: &Layout,
+    booted: &mut Booted,
+) -> Result<Vec<u64>, BootError> {
+    let (own, applied) = (booted.identity.member_id, booted.applier.applied().index);
+    let mut commit = booted.start.hard_state.commit.max(applied);
+    let last = booted.start.entries.last().map_or(booted.start.base.index, |entry| entry.index);
     if commit > last {
         return Err(BootError::DatabaseAhead { applied: commit, last });
     }
+    let cluster = members_at(booted, commit)?;
+    if cluster.is_removed(own) {
+        return Err(BootError::ForcedAfterRemoval { db: layout.db.clone() });
+    }
+    if cluster.members().next().is_none() {
+        return Err(BootError::ForcedWithoutData);
+    }
+    let start = &mut booted.start;
+    if cluster.voters().map(|voter| voter.id).eq([own]) {
+        // The only voter has committed all its entries up to the next membership change, even if its log does not say so.
+        let later = start.entries.iter().filter(|entry| entry.index > commit);
+        commit += later.take_while(|entry| entry.kind != ENTRY_CONF_CHANGE).count() as u64;
+    }
     start.entries.retain(|entry| entry.index <= commit);
 
-    let own = booted.identity.member_id;
-    let mut ids: Vec<u64> = start.voters.iter().chain(&start.learners).copied().collect();
-    for entry in start.entries.iter().filter(|e| e.kind == ENTRY_CONF_CHANGE && e.index > start.applied) {
-        let change = ConfChange::decode(entry.data.clone())
-            .map_err(|e| Fatal::Entry { index: entry.index, what: e.to_string() })?;
-        match change.change_type {
-            ConfChangeType::RemoveNode => ids.retain(|id| *id != change.node_id),
-            ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => ids.push(change.node_id),
-            ConfChangeType::UpdateNode => {}
-        }
-    }
-    ids.sort_unstable();
-    ids.dedup();
+    let others: Vec<u64> = cluster.members().map(|member| member.id).filter(|id| *id != own).collect();
+    // The new voter comes first, because raft refuses a configuration without voters.
+    let removals = others.iter().map(|id| ConfChange::new(ConfChangeType::RemoveNode, *id));
+    let changes: Vec<ConfChange> = making_voter(&cluster, own).into_iter().chain(removals).collect();
+    let term = start.hard_state.term.max(start.entries.last().map_or(1, |entry| entry.term));
+    start.hard_state = HardState { term, commit: commit + changes.len() as u64, ..start.hard_state };
 
-    let mut changes = Vec::new();
-    if !ids.contains(&own) {
-        let member = Member { id: own, peer_urls: vec![OWN_PEER_URL.to_owned()], ..Member::default() };
-        let context = ChangeContext { member, is_promote: false }.to_json().into();
-        changes.push(ConfChange { context, ..ConfChange::new(ConfChangeType::AddNode, own) });
-    }
-    ids.retain(|id| *id != own);
-    changes.extend(ids.iter().map(|id| ConfChange::new(ConfChangeType::RemoveNode, *id)));
-
-    let (term, commit) = (start.hard_state.term.max(1), commit + changes.len() as u64);
-    start.hard_state = HardState { term, commit, ..start.hard_state };
+    let failed = |source| BootError::Io { path: layout.forcing.clone(), source };
+    set_forcing(disk, layout, true).map_err(failed)?;
     start.entries.extend(append_changes(&mut booted.wal, &start.hard_state, &changes)?);
-    Ok(ids)
+    set_forcing(disk, layout, false).map_err(failed)?;
+    Ok(others)
 }
 
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use bytes::Bytes;
-    use stanchion_disk::RealDisk;
-    use stanchion_mvcc::StoreOptions;
-    use stanchion_wal::{EntryRef, Options};
-
-    use super::*;
-    use crate::apply::Config;
-    use crate::boot::{Bootstrap, Layout, NewCluster, boot};
-
-    fn start(dir: &std::path::Path) -> Booted {
-        let member = |name: &str, port: u16| (name.to_owned(), vec![format!("http://127.0.0.1:{port}")]);
-        let cluster = NewCluster {
-            token: "tok".into(),
-            members: vec![member("a", 1), member("b", 2), member("c", 3)],
-            name: "a".into(),
-        };
-        let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
-        let layout = Layout::new(dir, None);
-        let (store, wal) = (StoreOptions::default(), Options::default());
-        boot(Arc::new(RealDisk), &layout, config, &store, wal, &Bootstrap::New(cluster)).unwrap()
+/// Refuses a start without `--force-new-cluster` if the last one with it was interrupted.
+///
+/// # Errors
+/// [`BootError::ForceInterrupted`], or an error of the disk.
+pub fn check_not_interrupted(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
+    let path = layout.forcing.clone();
+    match disk.exists(&path) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(BootError::ForceInterrupted { path }),
+        Err(source) => Err(BootError::Io { path, source }),
     }
+}
 
-    #[test]
-    fn force_new_cluster_removes_members_and_uncommitted_entries() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut booted = start(dir.path());
-        let own = booted.identity.member_id;
-        // An entry without a quorum.
-        let lost = Bytes::from_static(b"x");
-        let state = HardState { term: 2, vote: own, commit: 3 };
-        booted.wal.save(&state, &[EntryRef::new(4, 2, 0, &lost)]).unwrap();
-        drop(booted);
-
-        let mut booted = start(dir.path());
-        assert_eq!(booted.start.entries.len(), 4);
-        let gone = force_new_cluster(&mut booted).unwrap();
-        assert_eq!(gone.len(), 2);
-        assert!(!gone.contains(&own));
-        let kinds: Vec<u8> = booted.start.entries.iter().map(|entry| entry.kind).collect();
-        assert_eq!((kinds, booted.start.hard_state.commit), (vec![1; 5], 5));
-        drop(booted);
-        // The removal is permanent.
-        let again = start(dir.path());
-        assert_eq!((again.start.entries.len(), again.start.hard_state.commit), (5, 5));
+/// Creates or removes the file [`Layout::forcing`] durably.
+fn set_forcing(disk: &dyn Disk, layout: &Layout, exists: bool) -> io::Result<()> {
+    if exists {
+        disk.open(&layout.forcing, OpenOptions::create())?.sync_all()?;
+    } else {
+        disk.remove_file(&layout.forcing)?;
     }
+    layout.forcing.parent().map_or(Ok(()), |dir| disk.sync_dir(dir))
+}
+
+/// The members that the applier will have at `commit`. Changes that it will refuse do not count.
+fn members_at(booted: &Booted, commit: u64) -> Result<Cluster, Fatal> {
+    let mut cluster = booted.applier.cluster().clone();
+    let unapplied = booted.applier.applied().index + 1..=commit;
+    for entry in &booted.start.entries {
+        if entry.kind == ENTRY_CONF_CHANGE && unapplied.contains(&entry.index) {
+            let (_, change) =
+                Change::read(entry.data.clone()).map_err(|what| Fatal::Entry { index: entry.index, what })?;
+            if cluster.check(&change, booted.applier.max_learners()).is_ok() {
+                cluster.apply(&change);
+            }
+        }
+    }
+    Ok(cluster)
+}
+
+/// The change that makes the member `own` a voter; `None` if it is one.
+fn making_voter(cluster: &Cluster, own: u64) -> Option<ConfChange> {
+    let context = match cluster.member(own) {
+        Some(member) if !member.is_learner => return None,
+        Some(_) => ChangeContext { member: Member { id: own, ..Member::default() }, is_promote: true },
+        // A new member has not received its own addition yet. It gets etcd's default URL, or the next one that is unused.
+        None => {
+            let is_unused = |url: &String| cluster.members().all(|other| !other.peer_urls.contains(url));
+            let urls = (2380..=u16::MAX).map(|port| format!("http://localhost:{port}"));
+            let peer_urls = urls.filter(is_unused).take(1).collect();
+            ChangeContext { member: Member { id: own, peer_urls, ..Member::default() }, is_promote: false }
+        }
+    };
+    Some(ConfChange { context: context.to_json().into(), ..ConfChange::new(ConfChangeType::AddNode, own) })
 }

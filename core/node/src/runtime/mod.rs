@@ -52,7 +52,7 @@ use stanchion_raft::Entry;
 use stanchion_replica::apply;
 use stanchion_replica::boot::{BootError, Bootstrap, Layout, boot};
 use stanchion_replica::consensus::{Consensus, ConsensusConfig, ConsensusError, TruncationPolicy};
-use stanchion_replica::force::force_new_cluster;
+use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachine};
 use stanchion_replica::membership::RequestIds;
 use stanchion_sync::{Mutex, Queue};
@@ -268,8 +268,13 @@ impl Runtime {
         {
             return Err(StartError::NewerCluster { cluster });
         }
-        if config.force_new_cluster {
-            let gone = force_new_cluster(&mut booted)?;
+        if !config.force_new_cluster {
+            check_not_interrupted(&*disk, &layout)?;
+        } else if booted.recovery.is_none() {
+            // As in etcd. A wrong path must not turn a founder or a joining member into an empty cluster of its own.
+            tracing::warn!(data_dir = %config.data_dir.display(), "--force-new-cluster has no effect on a new data directory");
+        } else {
+            let gone = force_new_cluster(&*disk, &layout, &mut booted)?;
             let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
             tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
         }

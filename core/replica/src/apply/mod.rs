@@ -469,6 +469,11 @@ impl Applier {
         quota::fits(cost, self.store.size(), self.config.quota_bytes)
     }
 
+    /// Number of learners above which an addition is refused.
+    pub(crate) fn max_learners(&self) -> usize {
+        self.config.max_learners
+    }
+
     /// Whether any member has raised this alarm.
     #[must_use]
     pub fn has_alarm(&self, alarm: i32) -> bool {

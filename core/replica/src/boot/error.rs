@@ -75,6 +75,30 @@ pub enum BootError {
         /// Last entry in the log.
         last: u64,
     },
+    /// `--force-new-cluster` was given to a member that its cluster has removed. Its id cannot be used again.
+    #[error(
+        "--force-new-cluster is refused, because this member was removed from its cluster: use another member, or make a \
+         new cluster from this one's data with `stanchion util snapshot restore {} --skip-hash-check --data-dir NEW`",
+        db.display()
+    )]
+    ForcedAfterRemoval {
+        /// Path of the database.
+        db: PathBuf,
+    },
+    /// `--force-new-cluster` was given to a new member that has received nothing from its cluster.
+    #[error(
+        "--force-new-cluster is refused, because this member has no data yet: use another member, or restore a backup"
+    )]
+    ForcedWithoutData,
+    /// The last start with `--force-new-cluster` has not finished its changes of the log.
+    #[error(
+        "a start with --force-new-cluster was interrupted ({} exists): start once more with this flag",
+        path.display()
+    )]
+    ForceInterrupted {
+        /// Path of the file that records it.
+        path: PathBuf,
+    },
     /// The database and the log belong to different members.
     #[error(
         "the database {} does not belong to the log {} of member {member_id:x}: put the member's own database there, \

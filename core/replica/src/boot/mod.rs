@@ -46,6 +46,8 @@ pub struct Layout {
     pub db: PathBuf,
     /// Path of the checkpoint of the database's key index. etcd ignores this file. It may be deleted at any time.
     pub checkpoint: PathBuf,
+    /// Path of an empty file that exists while `--force-new-cluster` changes the log.
+    pub forcing: PathBuf,
 }
 
 impl Layout {
@@ -59,6 +61,7 @@ impl Layout {
             db: snap.join("db"),
             snap,
             checkpoint: data_dir.join("index-checkpoint"),
+            forcing: member.join("force-new-cluster"),
         }
     }
 }

@@ -181,7 +181,7 @@ fn a_database_that_is_newer_than_the_log_needs_other_members() {
         let refused = match start(dir.path(), names) {
             Ok(mut booted) => {
                 assert!(starts);
-                force_new_cluster(&mut booted).unwrap_err()
+                force_new_cluster(&RealDisk, &Layout::new(dir.path(), None), &mut booted).unwrap_err()
             }
             Err(refused) => {
                 assert!(!starts);

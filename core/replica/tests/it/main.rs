@@ -3,6 +3,7 @@
 
 mod catching_up;
 mod cluster;
+mod force;
 mod hanging_disk;
 mod lost_files;
 mod scenarios;

@@ -71,6 +71,36 @@ async fn force_new_cluster_keeps_the_data_of_the_last_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn force_new_cluster_makes_a_learner_the_only_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = [alone(dir.path())];
+    put(&members[0], "k", "kept").await;
+    let mut learner = joining(dir.path(), &members);
+    added(&members[0], &flag(&learner, "initial-advertise-peer-urls"), true).await;
+    // A new directory has nothing to force, so the member joins.
+    learner.set("force-new-cluster", "true");
+    learner.start();
+    learner.until_said("ready to serve client requests").await;
+    assert!(learner.said("--force-new-cluster has no effect on a new data directory"));
+    assert!(learner.status().await.unwrap().is_learner);
+    members[0].kill();
+    learner.stop().await;
+
+    for flag in ["true", "false"] {
+        learner.set("force-new-cluster", flag);
+        learner.start();
+        agreed_leader(std::slice::from_ref(&learner)).await;
+        assert_eq!(get(&learner, "k").await, Some("kept".to_owned()));
+        put(&learner, "flag", flag).await;
+        assert_eq!(
+            listed(&learner).await.iter().map(|member| member.is_learner).collect::<Vec<_>>(),
+            [false]
+        );
+        learner.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_comes_back_at_another_peer_url() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path());
