@@ -403,12 +403,23 @@ async fn tokens_are_renewed_and_large_answers_read() {
     assert!(open.get("k").await.is_err());
 }
 
-/// Forwards connections to a member. The result is set once the member has ended one because of its pings.
-async fn forwarded(member: &Member) -> (String, Arc<AtomicBool>) {
+/// What a member has sent in response to pings.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pings {
+    answered: usize,
+    /// The member has ended a connection because of its pings.
+    refused: bool,
+}
+
+/// Header of the HTTP/2 frame that answers a ping.
+const PING_ANSWER: &[u8] = b"\0\0\x08\x06\x01\0\0\0\0";
+
+/// Forwards connections to a member. Returns the address for clients.
+async fn forwarded(member: &Member) -> (String, watch::Receiver<Pings>) {
     let target = member.client.trim_start_matches("http://").to_owned();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, refused) = (listener.local_addr().unwrap().to_string(), Arc::new(AtomicBool::new(false)));
-    let seen = refused.clone();
+    let address = listener.local_addr().unwrap().to_string();
+    let (seen, pings) = watch::channel(Pings::default());
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let (mut from_client, mut to_client) = near.into_split();
@@ -419,17 +430,20 @@ async fn forwarded(member: &Member) -> (String, Arc<AtomicBool>) {
             tokio::spawn(async move {
                 let mut bytes = vec![0; 1 << 16];
                 while let Ok(len @ 1..) = from_member.read(&mut bytes).await {
-                    // The member sends this text in one frame.
-                    if bytes[..len].windows(14).any(|text| text == b"too_many_pings") {
-                        seen.store(true, Ordering::Release);
-                    }
+                    // The member sends each frame in one piece.
+                    let count =
+                        |text: &[u8]| bytes[..len].windows(text.len()).filter(|at| *at == text).count();
+                    seen.send_modify(|pings| {
+                        pings.answered += count(PING_ANSWER);
+                        pings.refused |= count(b"too_many_pings") > 0;
+                    });
                     to_client.write_all(&bytes[..len]).await?;
                 }
                 std::io::Result::Ok(())
             });
         }
     });
-    (address, refused)
+    (address, pings)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -437,19 +451,20 @@ async fn calls_without_an_answer_do_not_cause_too_many_pings() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path());
     agreed_leader(&members).await;
-    let (address, refused) = forwarded(&members[0]).await;
-    let client = Client::new([address]).unwrap();
+    let (address, mut pings) = forwarded(&members[0]).await;
+    let client = Client::with_options(Options::new([address]).unwrap().request_timeout(SOON)).unwrap();
     client.put("k", "").await.unwrap();
     members[1].kill();
     members[2].kill();
-    let mut calls = JoinSet::new();
-    for _ in 0..40 {
-        let client = client.clone();
-        calls.spawn(async move { client.put("k", "").await });
-        tokio::time::sleep(Duration::from_millis(200)).await;
+    // Each overdue call asks for a ping. The member would refuse the third one that comes too early.
+    for _ in 0..4 {
+        let before = pings.borrow().answered;
+        let next =
+            tokio::time::timeout(SOON, pings.wait_for(|pings| pings.answered > before || pings.refused));
+        let calls = async { while client.put("k", "").await.is_err() {} };
+        tokio::select! {
+            next = next => assert!(!next.expect("no ping has come").unwrap().refused, "the member has ended a connection"),
+            () = calls => panic!("one member of three has written"),
+        }
     }
-    while let Some(ended) = calls.join_next().await {
-        assert!(ended.unwrap().is_err(), "one member of three has written");
-    }
-    assert!(!refused.load(Ordering::Acquire), "the member has ended a connection");
 }
