@@ -61,7 +61,7 @@ pub enum Refusal {
     #[error("too many intermediates for path length constraint")]
     TooManyIntermediates,
     /// An authority is not responsible for a name.
-    #[error("a root or intermediate certificate is not authorized to sign for this name: {0}")]
+    #[error("a root or intermediate certificate is not authorized to sign for this name: {}", .0.escape_debug())]
     ForeignName(String),
     /// The policies of its authorities do not allow it.
     #[error("no valid chains built: 1 candidate chains with invalid policies")]
@@ -87,5 +87,20 @@ pub(crate) fn for_hosts(has: &[String], wanted: &str) -> String {
     if has.is_empty() {
         return format!("certificate is not valid for any names, but wanted to match {wanted}");
     }
-    format!("certificate is valid for {}, not {wanted}", has.join(", "))
+    format!("certificate is valid for {}, not {wanted}", has.join(", ").escape_debug())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_a_certificate_add_no_line_to_a_message() {
+        let name = || "a\nb".to_owned();
+        for refusal in
+            [Refusal::ForeignName(name()), Refusal::WrongHost { has: vec![name()], host: "c".to_owned() }]
+        {
+            assert!(refusal.to_string().contains(r"a\nb"), "{refusal}");
+        }
+    }
 }
