@@ -204,7 +204,7 @@ fn append(changes: &mut Vec<Change>, change: Change) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// What is known about a part before it is read.
+/// The properties of a part that are known before it is read.
 #[derive(Debug)]
 pub(crate) struct Outline {
     /// The lowest possible key.

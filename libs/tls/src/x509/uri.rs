@@ -8,7 +8,7 @@ use super::domains::is_domain;
 #[derive(Clone, Debug)]
 pub(super) struct Uri {
     pub(super) text: String,
-    /// Absent if there is no host, or if it is no domain name. Constraints cannot be applied to such a URI.
+    /// Absent if the host is missing or not a domain name. Constraints cannot be applied to such a URI.
     pub(super) domain: Option<String>,
 }
 
