@@ -173,6 +173,14 @@ fn convert(flag: &Flag, key: &str, json: &Json) -> Result<Value, String> {
             }),
             None => Err(mismatch("time.Duration")),
         },
+        Kind::Period => {
+            let text = scalar(json).ok_or_else(|| mismatch("time.Duration"))?;
+            let text = match Value::parse(Kind::Int, &text) {
+                Ok(Value::Int(nanos)) => format!("{nanos}ns"),
+                _ => text,
+            };
+            Value::parse(flag.kind, &text).map_err(|e| format!("{key}: {e}"))
+        }
         Kind::List => strings(json).map(Value::List).ok_or_else(|| mismatch("[]string")),
         Kind::Urls => {
             let text = json.as_str().ok_or_else(|| mismatch("string"))?;

@@ -15,6 +15,8 @@ pub(crate) enum Kind {
     Int,
     /// Duration: Go syntax on the command line (`1h30m`), integer nanoseconds in a config file.
     Duration,
+    /// Duration that is not negative, also in days (`7d`). A config file has this text or nanoseconds.
+    Period,
     /// Arbitrary text.
     Text,
     /// One of these words.
@@ -91,7 +93,7 @@ const fn unkeyed(name: &'static str, kind: Kind, default: &'static str, help: &'
     Flag { name, kind, default, file_key: None, help, support: Support::Full }
 }
 
-use Kind::{Bool, Duration, Gates, Int, List, Text, Uint, Urls, Word};
+use Kind::{Bool, Duration, Gates, Int, List, Period, Text, Uint, Urls, Word};
 
 /// Defines the sections of the help text. The comment of a flag is its help.
 macro_rules! flags {
@@ -409,8 +411,8 @@ flags! {
     "Backup" {
         /// Archive all writes in this directory or bucket (empty: no backup).
         flag("backup-to", Text, "");
-        /// Period in which every state can be restored (at least 1h).
-        flag("backup-retention", Duration, "168h0m0s");
+        /// Period in which every state can be restored, such as 7d or 36h (at least 1h).
+        flag("backup-retention", Period, "168h0m0s");
         /// File with lines NAME=value for a bucket (empty: the environment), such as AWS_ACCESS_KEY_ID.
         flag("backup-credentials-file", Text, "");
         /// File with keys that encrypt the backup, the newest first.

@@ -38,7 +38,7 @@ fn sample(flag: &Flag) -> String {
         Kind::Bool => (flag.default != "true").to_string(),
         Kind::Uint(_) => (flag.default.parse::<u64>().unwrap() + 1).to_string(),
         Kind::Int => "7".to_owned(),
-        Kind::Duration => "17s".to_owned(),
+        Kind::Duration | Kind::Period => "17s".to_owned(),
         Kind::Text | Kind::List => "x".to_owned(),
         Kind::Word(words) => (*words.iter().find(|word| **word != flag.default).unwrap()).to_owned(),
         Kind::Urls => "http://127.0.0.1:7".to_owned(),

@@ -261,8 +261,9 @@ fn unbuilt(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Result<(), In
 
 fn advise(c: &Config, s: &Settings, notices: &mut Vec<Notice>) {
     // A small number such as `7200` was probably meant as seconds, not nanoseconds.
-    let durations =
-        flags::all().filter(|flag| s.from_file && flag.kind == Kind::Duration && s.is_set(flag.name));
+    let durations = flags::all().filter(|flag| {
+        s.from_file && matches!(flag.kind, Kind::Duration | Kind::Period) && s.is_set(flag.name)
+    });
     for (flag, nanos) in durations.map(|flag| (flag.name, s.nanos(flag.name))) {
         if (1..1_000_000).contains(&nanos) {
             notices.push(

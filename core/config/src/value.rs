@@ -24,6 +24,7 @@ impl Value {
             Kind::Uint(bits) => Self::Uint(parse_uint(text, bits)?),
             Kind::Int => Self::Int(parse_int(text)?),
             Kind::Duration => Self::Duration(duration::parse(text).map_err(|e| format!("parse error: {e}"))?),
+            Kind::Period => Self::Duration(duration::parse_period(text)?),
             Kind::Text => Self::Text(text.to_owned()),
             Kind::Word(words) if words.contains(&text) => Self::Text(text.to_owned()),
             Kind::Word(_) => return Err(format!("invalid value {text:?}")),

@@ -11,6 +11,28 @@ pub const SECOND: Nanos = 1_000_000_000;
 /// # Errors
 /// Go's error message.
 pub fn parse(text: &str) -> Result<Nanos, String> {
+    parse_with(text, unit_nanos)
+}
+
+/// Parses a period such as a retention. It can also have the units `d` and `w`, and cannot be negative.
+///
+/// # Errors
+/// The reason, for the user.
+pub fn parse_period(text: &str) -> Result<Nanos, String> {
+    const DAY: i128 = 24 * 3_600_000_000_000;
+    let nanos = parse_with(text, |unit| match unit {
+        "d" => Some(DAY),
+        "w" => Some(7 * DAY),
+        _ => unit_nanos(unit),
+    })?;
+    if nanos < 0 {
+        Err(format!("the period {text:?} is negative; use one such as 7d or 36h"))
+    } else {
+        Ok(nanos)
+    }
+}
+
+fn parse_with(text: &str, unit_nanos: impl Fn(&str) -> Option<i128>) -> Result<Nanos, String> {
     let bad = || format!("time: invalid duration {text:?}");
     let (negative, mut rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -126,6 +148,14 @@ mod tests {
         ] {
             assert_eq!(parse(text), Ok(nanos), "{text}");
         }
+    }
+
+    #[test]
+    fn a_period_has_days_and_is_not_negative() {
+        for (text, hours) in [("7d", 168), ("1w", 168), ("1d12h", 36), ("1.5d", 36), ("36h", 36)] {
+            assert_eq!(parse_period(text), Ok(hours * 3600 * SECOND), "{text}");
+        }
+        assert!(parse_period("-1h").unwrap_err().contains("negative") && parse_period("7").is_err());
     }
 
     #[test]
