@@ -78,15 +78,16 @@ groups:
           summary: "{{ $labels.instance }}: the database uses {{ $value | humanizePercentage }} of its quota"
           action: "Compact and defragment, or raise --quota-backend-bytes. At 100 %, the cluster refuses writes."
 
-      # Only the leader writes the backup, so the newest time of all members counts. The metric is 0 without a backup.
+      # Only the leader writes the backup, so the newest time of all members counts. The metric is 0 without a backup,
+      # and 1 without a verified state.
       - alert: EtcdBackupLate
         expr: time() - max by (job) (stanchion_backup_archived_timestamp_seconds > 0) > 60
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: the backup lacks the writes of the last {{ $value | humanizeDuration }}"
-          action: "Check the target of --backup-to: space, permissions and network. The leader's log has the error."
+          summary: "{{ $labels.job }}: the backup has no restorable state of the last minute"
+          action: "Run stanchion ctl doctor. Check the target of --backup-to: space, permissions and network. The leader's log has the error."
 
       - alert: EtcdFileDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (instance, job) etcd_server_has_leader

@@ -13,14 +13,19 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use stanchion_backup::archiver::{Archiver, Image, Next, STALLED_MS, Source, Written};
+use stanchion_backup::archiver::{
+    Archiver, Condition, Image, KvHash, Next, Refusal, STALLED_MS, Source, Written,
+};
 use stanchion_backup::format::Keys;
+use stanchion_backup::lineage::LineageFile;
+use stanchion_backup::objects::Objects;
 use stanchion_backup::recent::Recent;
 use stanchion_backup::target::{self, Target, Variables, Watched};
 use stanchion_disk::RealDisk;
 use stanchion_node::runtime::AppliedObserver;
 use stanchion_node::unix_ms;
 use stanchion_raft::Entry;
+use stanchion_replica::boot::Layout;
 use stanchion_wal::{Replay, read_entry};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -40,10 +45,12 @@ const QUIET_ERRORS: u32 = 60;
 const LAST_ENTRIES: Duration = Duration::from_secs(3);
 /// Time without an answer after which the log names a target.
 const SILENCE: Duration = Duration::from_secs(10);
-/// Time with answers after which a silent target counts as repaired.
+/// Time without errors after which a target counts as repaired.
 const STEADY: Duration = Duration::from_secs(60);
 /// Time without progress after which an image of the database is closed.
 const STALLED: Duration = Duration::from_millis(STALLED_MS);
+/// Value of the metric while no state is known to be restorable. 0 means that there is no backup.
+const UNVERIFIED: i64 = 1;
 
 /// Opens the archive at `address`, the value of `flag`. Returns its keys, too. Both follow changes of their files.
 pub(crate) fn open_archive(
@@ -105,21 +112,31 @@ impl Backup {
         Arc::new(Observer(self.recent.clone()))
     }
 
-    /// Starts the backup of a member whose log is in the directory `wal`. Must be called within a tokio runtime.
+    /// Starts the backup of a member with these files. Must be called within a tokio runtime.
     pub(crate) fn start(
         self,
         member: MemberHandle,
-        wal: PathBuf,
+        layout: Layout,
         metrics: Arc<Metrics>,
     ) -> io::Result<Running> {
-        self.run(Leader { member, wal, tokio: Handle::current() }, metrics)
+        let lineage = LineageFile::new(Arc::new(RealDisk), &layout);
+        self.run(Leader { member, wal: layout.wal, tokio: Handle::current() }, lineage, metrics)
     }
 
-    fn run(self, source: impl Source + Send + 'static, metrics: Arc<Metrics>) -> io::Result<Running> {
+    fn run(
+        self,
+        source: impl Source + Send + 'static,
+        lineage: LineageFile,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Running> {
         let retention_ms = u64::try_from(self.retention.as_millis()).unwrap_or(u64::MAX);
-        let archiver = Archiver::new(self.target.clone(), self.recent.clone(), self.keys, retention_ms);
-        // The alert also fires if the first attempt fails.
-        metrics.server.backup_archived.set((unix_ms() / 1000).cast_signed());
+        let archiver = Archiver::new(
+            Objects::new(self.target.clone(), self.keys),
+            self.recent.clone(),
+            lineage,
+            retention_ms,
+        );
+        publish(&metrics, Condition::Incomplete);
         let (stop, stopped) = channel();
         let (done, is_done) = channel();
         let thread = thread::Builder::new().name("backup".to_owned()).spawn(move || {
@@ -184,33 +201,45 @@ impl Running {
 }
 
 fn run(mut archiver: Archiver, source: &dyn Source, metrics: &Metrics, stopped: &Receiver<()>) {
-    let mut errors = 0;
+    let (mut errors, mut failed) = (0, Instant::now());
     loop {
         let pause = match archiver.step(unix_ms(), source) {
             Ok(next) => {
-                if errors > 0 {
+                // An error of the upkeep returns with each round.
+                if errors > 0 && failed.elapsed() >= STEADY {
                     tracing::info!(errors, "the backup works again");
+                    errors = 0;
                 }
-                errors = 0;
                 if next == Next::Now { Duration::ZERO } else { PAUSE }
             }
             Err(error) => {
                 if errors % QUIET_ERRORS == 0 {
                     tracing::warn!(%error, errors, "the backup cannot be written; trying again");
                 }
-                errors += 1;
+                (errors, failed) = (errors + 1, Instant::now());
                 RETRY
             }
         };
-        if let Some(until_ms) = archiver.archived_until_ms() {
-            metrics.server.backup_archived.set((until_ms / 1000).cast_signed());
-        }
+        publish(metrics, archiver.condition());
         if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
             if let Err(error) = archiver.finish(unix_ms(), source) {
                 tracing::warn!(%error, "the backup lacks the last writes; the next start adds them");
             }
             return;
         }
+    }
+}
+
+fn publish(metrics: &Metrics, condition: Condition) {
+    match condition {
+        // The last verified time stays true, and the alert takes the newest one of all members.
+        Condition::Unknown => {}
+        Condition::Restorable(time_ms) => metrics.server.backup_archived.set((time_ms / 1000).cast_signed()),
+        Condition::Incomplete | Condition::Refused(_) => metrics.server.backup_archived.set(UNVERIFIED),
+    }
+    for refusal in Refusal::ALL {
+        let gauge = metrics.server.backup_refused.with_label_values(&[refusal.word()]);
+        gauge.set(i64::from(condition == Condition::Refused(refusal)));
     }
 }
 
@@ -242,6 +271,20 @@ impl Source for Leader {
             size: image.size,
             pieces: Box::new(pieces.map(|piece| piece.map_err(|refusal| refusal.to_string()))),
         })
+    }
+
+    fn hash(&self) -> Receiver<Result<KvHash, String>> {
+        let ((sender, result), answer) = (channel(), self.member.hash_kv(0));
+        self.tokio.spawn(async move {
+            let hash = answer.await.map_err(|refusal| refusal.to_string()).map(|answer| KvHash {
+                hash: answer.hash,
+                compact_revision: answer.compact_revision,
+                revision: answer.hash_revision,
+            });
+            // An error means that the member no longer leads.
+            let _ = sender.send(hash);
+        });
+        result
     }
 
     fn entry(&self, index: u64) -> Result<Option<Entry>, String> {

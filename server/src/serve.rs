@@ -98,7 +98,9 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
         let server = tls.for_peers(runtime.peer_server());
         tokio::spawn(server.serve(listener, std::future::pending()));
     }
-    let backup = backup.map(|backup| backup.start(member.clone(), config.wal_dir.clone(), metrics.clone()));
+    let backup = backup.map(|backup| {
+        backup.start(member.clone(), Layout::new(&config.data_dir, Some(&config.wal_dir)), metrics.clone())
+    });
     let backup = backup.transpose();
     let backup = backup.context("no thread for the backup")?;
     // Leave the other cores to clients, peers and the member's own threads.

@@ -3,12 +3,13 @@
 //! | module | topic |
 //! |---|---|
 //! | [`mod@format`] | contents of the objects: compression, checksums, encryption |
-//! | [`name`] | names of the objects |
-//! | [`archive`] | what a listing contains: restorable states, obsolete objects |
-//! | [`target`] | places that keep objects |
+//! | [`name`], [`note`] | names of the objects |
+//! | [`target`], [`objects`] | places that keep objects, and verified access to them |
+//! | [`archive`] | what a listing contains: histories, restorable states, obsolete objects |
+//! | [`lineage`] | what a member remembers about its archive |
 //! | [`recent`] | entries of a running member that wait for the archive |
-//! | [`archiver`] | what the leader writes next |
-//! | [`replay`] | restore of a state |
+//! | [`archiver`] | what the leader writes, checks and deletes next |
+//! | [`replay`], [`restore`], [`verify`] | restore of a state, and checks that read the archive |
 //! | [`when`] | times on a command line |
 //!
 //! Time, disk and target are arguments. `server` runs the archiver on a thread of its own.
@@ -16,10 +17,14 @@
 pub mod archive;
 pub mod archiver;
 pub mod format;
+pub mod lineage;
 mod live_file;
-mod logged;
 pub mod name;
+pub mod note;
+pub mod objects;
 pub mod recent;
 pub mod replay;
+pub mod restore;
 pub mod target;
+pub mod verify;
 pub mod when;

@@ -5,15 +5,22 @@
 //! | part of a base | `bases/<history>/<index>-<term>-<revision>-<time>/<part>` |
 //! | end of a base | `bases/<history>/<index>-<term>-<revision>-<time>/complete` |
 //! | segment | `segments/<history>/<first index>-<last index>-<last term>-<revision>-<time>` |
+//! | note | see [`note`](crate::note) |
+//! | report that an object is damaged | `damaged/<name of the object>` |
 //!
 //! A history is `<time of its start>-<cluster id>`. Times are milliseconds since 1970.
 
 use std::fmt;
+use std::str::FromStr;
+
+use crate::note::{NOTES, Note};
 
 /// Folder of all bases.
 pub const BASES: &str = "bases/";
 /// Folder of all segments.
 pub const SEGMENTS: &str = "segments/";
+/// Folder of all reports of damage.
+pub const DAMAGED: &str = "damaged/";
 const COMPLETE: &str = "complete";
 
 /// A log without gaps, with the bases that belong to it. A cluster begins another history if it cannot continue the last
@@ -61,7 +68,7 @@ pub struct Segment {
 }
 
 /// Name of an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
     /// Part of a base, with its number from 0.
     Part(Base, u64),
@@ -69,6 +76,8 @@ pub enum Name {
     Complete(Base),
     /// A segment.
     Segment(Segment),
+    /// A note.
+    Note(Note),
 }
 
 impl Base {
@@ -80,6 +89,12 @@ impl Base {
 }
 
 impl Segment {
+    /// Prefix of the names of a history's segments.
+    #[must_use]
+    pub fn folder(history: History) -> String {
+        format!("{SEGMENTS}{history}/")
+    }
+
     /// Name that sorts directly before the segments with a first index above `index`.
     #[must_use]
     pub fn after(history: History, index: u64) -> String {
@@ -111,11 +126,32 @@ impl fmt::Display for Name {
             Name::Part(base, part) => write!(f, "{}{part:08}", base.folder()),
             Name::Complete(base) => write!(f, "{}{COMPLETE}", base.folder()),
             Name::Segment(segment) => segment.fmt(f),
+            Name::Note(note) => note.fmt(f),
         }
     }
 }
 
 impl Name {
+    /// The history of the object.
+    #[must_use]
+    pub fn history(&self) -> History {
+        match self {
+            Name::Part(base, _) | Name::Complete(base) => base.history,
+            Name::Segment(segment) => segment.history,
+            Name::Note(note) => note.history,
+        }
+    }
+
+    /// The place of the object in the log.
+    #[must_use]
+    pub fn at(&self) -> Position {
+        match self {
+            Name::Part(base, _) | Name::Complete(base) => base.at,
+            Name::Segment(segment) => segment.last,
+            Name::Note(note) => note.at,
+        }
+    }
+
     /// Parses a name. Returns `None` for an object that does not belong to an archive.
     #[must_use]
     pub fn parse(text: &str) -> Option<Name> {
@@ -125,6 +161,9 @@ impl Name {
     }
 
     fn read(text: &str) -> Option<Name> {
+        if let Some(rest) = text.strip_prefix(NOTES) {
+            return Note::read(rest).map(Name::Note);
+        }
         if let Some(rest) = text.strip_prefix(SEGMENTS) {
             let (history, place) = rest.split_once('/')?;
             let (first, last) = place.split_once('-')?;
@@ -141,12 +180,22 @@ impl Name {
     }
 }
 
+impl FromStr for History {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<History, Self::Err> {
+        history_of(text).ok_or(
+            "a history has a name such as 1797926400000-cdf818194e3a8c32; `util backup list` shows them",
+        )
+    }
+}
+
 fn history_of(text: &str) -> Option<History> {
     let (began, cluster) = text.split_once('-')?;
     Some(History { began_ms: began.parse().ok()?, cluster_id: u64::from_str_radix(cluster, 16).ok()? })
 }
 
-fn position(text: &str) -> Option<Position> {
+pub(crate) fn position(text: &str) -> Option<Position> {
     let mut parts = text.split('-');
     let position = Position {
         index: parts.next()?.parse().ok()?,
@@ -154,7 +203,9 @@ fn position(text: &str) -> Option<Position> {
         revision: parts.next()?.parse().ok()?,
         time_ms: parts.next()?.parse().ok()?,
     };
-    parts.next().is_none().then_some(position)
+    // Sums of these numbers cannot overflow.
+    let is_small = position.index.max(position.time_ms) < 1 << 62;
+    (is_small && parts.next().is_none()).then_some(position)
 }
 
 #[cfg(test)]

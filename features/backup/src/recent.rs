@@ -3,7 +3,7 @@
 //! Followers keep them for a while, so that the next leader can continue the archive. Older entries are only in the
 //! member's log. The log has neither times nor revisions, so the queue remembers those for the ends of forgotten batches.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
 use stanchion_raft::Entry;
 use stanchion_sync::Mutex;
@@ -36,6 +36,12 @@ struct Queue {
     bytes: usize,
     /// Batches before the others, of which only the log has the entries.
     forgotten: VecDeque<Forgotten>,
+    /// End of the last batch of which the queue has kept nothing.
+    dropped: Option<Position>,
+    /// Time of the first batch in milliseconds since 1970.
+    began_ms: u64,
+    /// End of the first batch, or of the last one with an entry before the newest term.
+    earlier_terms: Option<Position>,
 }
 
 #[derive(Debug)]
@@ -80,6 +86,13 @@ impl Recent {
         if queue.batches.back().is_some_and(|last| last.last() + 1 != batch.first()) {
             *queue = Queue::default();
         }
+        let end = batch.end();
+        match queue.batches.back().map(Batch::end) {
+            None => (queue.began_ms, queue.earlier_terms) = (time_ms, Some(end)),
+            Some(_) if batch.entries[0].term != end.term => queue.earlier_terms = Some(end),
+            Some(last) if last.term != end.term => queue.earlier_terms = Some(last),
+            Some(_) => {}
+        }
         queue.bytes += batch.bytes();
         queue.batches.push_back(batch);
         while queue.bytes > self.max_bytes && queue.batches.len() > 1 {
@@ -107,17 +120,19 @@ impl Recent {
         self.queue.lock().batches.front().map(Batch::first)
     }
 
-    /// Whether this member's log continues after these archived entries. Returns `false` also if the last one is
-    /// forgotten.
-    ///
-    /// A new cluster can have the ids, indexes and terms of an earlier one. Requests differ, because they contain the time.
-    pub fn follows(&self, archived: &[Batch]) -> bool {
+    /// The entry at an index, unless it is forgotten.
+    pub fn entry(&self, index: u64) -> Option<Entry> {
         let queue = self.queue.lock();
-        let own: HashMap<u64, &Entry> =
-            queue.batches.iter().flat_map(|batch| &batch.entries).map(|entry| (entry.index, entry)).collect();
-        let mut archived = archived.iter().rev().flat_map(|batch| batch.entries.iter().rev());
-        let has_last = archived.next().is_some_and(|last| own.get(&last.index) == Some(&last));
-        has_last && archived.all(|entry| own.get(&entry.index).is_none_or(|own| *own == entry))
+        let batch = queue.batches.iter().find(|batch| batch.last() >= index)?;
+        batch.entries.iter().find(|entry| entry.index == index).cloned()
+    }
+
+    /// The last entry whose time is unknown, for an archive that knows all times up to `known_ms`.
+    ///
+    /// A member that started later has applied the entries of earlier terms only then.
+    pub fn untimed(&self, known_ms: u64) -> Option<Position> {
+        let queue = self.queue.lock();
+        queue.earlier_terms.filter(|_| queue.began_ms > known_ms).max(queue.dropped)
     }
 
     /// Returns entries after `index`, up to the batch that exceeds `max_bytes`.
@@ -151,10 +166,11 @@ impl Recent {
     pub fn release(&self, index: u64) {
         let mut queue = self.queue.lock();
         while queue.batches.front().is_some_and(|first| first.last() < index) {
-            queue.drop_first();
+            queue.dropped = queue.drop_first().map(|batch| batch.end());
         }
         let forgotten = queue.forgotten.partition_point(|batch| batch.end.index <= index);
-        queue.forgotten.drain(..forgotten);
+        let dropped = queue.forgotten.drain(..forgotten).next_back().map(|batch| batch.end);
+        queue.dropped = queue.dropped.max(dropped);
     }
 
     /// Forgets entries that wait for more than a minute. The archive then reads them from the log.
@@ -186,7 +202,7 @@ impl Queue {
         }
         self.forgotten.push_back(Forgotten { from_ms: end.time_ms, end, bytes });
         if self.forgotten.len() > MAX_FORGOTTEN {
-            self.forgotten.pop_front();
+            self.dropped = self.forgotten.pop_front().map(|batch| batch.end);
         }
     }
 }
@@ -267,16 +283,15 @@ mod tests {
     }
 
     #[test]
-    fn archived_entries_must_be_those_of_the_log() {
+    fn times_before_the_start_are_unknown() {
         let recent = Recent::default();
         recent.add(100, 7, &entries(4, 6));
-        recent.add(200, 9, &entries(7, 8));
-        let batch = |entries| vec![Batch { time_ms: 1, revision: 7, entries }];
-        assert!(recent.follows(&batch(entries(5, 6))) && recent.follows(&batch(entries(1, 8))));
-        assert!(!recent.follows(&[]) && !recent.follows(&batch(entries(1, 3))));
-        assert!(!recent.follows(&batch(entries(7, 9))), "the last one is missing");
-        let mut other = entries(5, 6);
-        other[0].data = vec![1].into();
-        assert!(!recent.follows(&batch(other)));
+        recent.add(110, 8, &entries(7, 7));
+        recent.add(200, 9, &[Entry { index: 8, term: 4, ..Entry::default() }]);
+        assert_eq!((recent.entry(5), recent.entry(3)), (entries(5, 5).pop(), None));
+        let untimed = |known_ms| recent.untimed(known_ms).map(|at| at.index);
+        assert_eq!((untimed(99), untimed(100)), (Some(7), None));
+        recent.release(7);
+        assert_eq!(untimed(100), Some(6), "the queue no longer has its time");
     }
 }

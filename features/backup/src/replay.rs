@@ -3,20 +3,21 @@
 //! A restore ends with the state that it looks for. A standby keeps its [`Replay`] and applies further segments.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use ring::digest::{Context, SHA256};
 use stanchion_disk::{Disk, OpenOptions};
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_mvcc::{KvHash, Store, StoreOptions};
 use stanchion_raft::{Entry, EntryType};
 use stanchion_replica::apply::{Applier, Config, Effect, Fatal};
 use stanchion_replica::membership::Change;
 
-use crate::archive::{Plan, Point};
-use crate::format::{Batch, Complete, Damage, Keys, decode, open};
+use crate::archive::{Plan, Point, Unreachable};
+use crate::format::{Batch, Damage};
 use crate::name::{Base, Name, Position, Segment};
-use crate::target::{Target, TargetError};
+pub use crate::objects::Objects;
+use crate::target::TargetError;
 
 /// Number of changes after which they are written to the database file.
 const COMMIT_CHANGES: usize = 100_000;
@@ -26,9 +27,40 @@ const COMPACTION_ROWS: usize = 10_000;
 /// Reason why a state cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// An object cannot be read.
+    /// The target does not work.
     #[error(transparent)]
     Target(#[from] TargetError),
+    /// An object cannot be read.
+    #[error("{cause}")]
+    Read {
+        /// Its name.
+        name: String,
+        /// The reason.
+        cause: TargetError,
+    },
+    /// No objects contain the state.
+    #[error(transparent)]
+    Unreachable(#[from] Unreachable),
+    /// A base contains entries behind the selected one.
+    #[error("{} contains later entries", .0.folder())]
+    Ahead(Base),
+    /// The selected entry and revision do not belong together.
+    #[error("entry {} has revision {}", .0.index, .0.revision)]
+    OtherRevision(Position),
+    /// A trial restore has nothing to compare with.
+    #[error("the cluster has not recorded a hash in this history yet; its leader does so after each base")]
+    NoHash,
+    /// A trial restore differs from the cluster.
+    #[error(
+        "at revision {}, the restored state has hash {} and compact revision {}, but the cluster had {} and {}",
+        .recorded.revision, .found.hash, .found.compact_revision, .recorded.hash, .recorded.compact_revision
+    )]
+    Hash {
+        /// Hash of the cluster.
+        recorded: KvHash,
+        /// Hash of the restored state.
+        found: KvHash,
+    },
     /// An object cannot be used.
     #[error("{name}: {cause}")]
     Object {
@@ -72,72 +104,40 @@ pub enum Error {
     },
 }
 
-fn damaged(name: impl ToString, cause: Damage) -> Error {
-    Error::Object { name: name.to_string(), cause }
-}
+impl Error {
+    pub(crate) fn damaged(name: impl ToString, cause: Damage) -> Error {
+        Error::Object { name: name.to_string(), cause }
+    }
 
-/// Reader of an archive's objects, which verifies them.
-#[derive(Clone, Debug)]
-pub struct Objects {
-    target: Arc<dyn Target>,
-    keys: Keys,
-}
-
-impl Objects {
-    /// Creates a reader.
+    /// The object that has caused the error. Other objects may contain the same state.
     #[must_use]
-    pub fn new(target: Arc<dyn Target>, keys: Keys) -> Objects {
-        Objects { target, keys }
+    pub fn object(&self) -> Option<Name> {
+        match self {
+            Error::Read { name, .. } | Error::Object { name, .. } => Name::parse(name),
+            Error::Ahead(base) => Some(Name::Complete(*base)),
+            _ => None,
+        }
     }
 
-    /// Reads a segment and compares its content with its name.
-    ///
-    /// # Errors
-    /// [`Error::Target`], [`Error::Object`].
-    pub fn segment(&self, segment: &Segment) -> Result<Vec<Batch>, Error> {
-        let name = segment.to_string();
-        let batches = open(&name, &self.target.get(&name)?, &self.keys).and_then(decode);
-        let batches = batches.map_err(|cause| damaged(&name, cause))?;
-        let ends =
-            (batches.first().map(Batch::first), batches.last().map(|batch| (batch.last(), batch.revision)));
-        if ends != (Some(segment.first), Some((segment.last.index, segment.last.revision))) {
-            return Err(damaged(&name, Damage::Content("its entries are not those of its name".to_owned())));
-        }
-        Ok(batches)
-    }
-
-    /// Reads a base and passes its content on in parts, each with the size of the whole base.
-    ///
-    /// # Errors
-    /// [`Error::Target`], [`Error::Object`], and those of `write`.
-    pub fn base(
-        &self,
-        base: &Base,
-        mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
-    ) -> Result<(), Error> {
-        let read = |name: Name| {
-            let name = name.to_string();
-            open(&name, &self.target.get(&name)?, &self.keys).map_err(|cause| damaged(&name, cause))
-        };
-        let last = Name::Complete(*base);
-        let complete = Complete::decode(read(last)?).map_err(|cause| damaged(last, cause))?;
-        let (mut hash, mut size) = (Context::new(&SHA256), 0);
-        for part in 0..complete.parts {
-            let content = read(Name::Part(*base, part))?;
-            hash.update(&content);
-            size += content.len() as u64;
-            write(&content, complete.size)?;
-        }
-        if size != complete.size || hash.finish().as_ref() != complete.hash {
-            return Err(damaged(last, Damage::Hash));
-        }
-        Ok(())
+    /// Whether an object is encrypted with an unknown key.
+    #[must_use]
+    pub fn lacks_key(&self) -> bool {
+        matches!(self, Error::Object { cause: Damage::MissingKey(_), .. })
     }
 }
 
 /// Progress of a restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
+    /// The restore begins with these objects.
+    Planned {
+        /// The base.
+        base: Base,
+        /// Number of segments.
+        segments: usize,
+    },
+    /// An object is unusable for this reason. The restore looks for others.
+    Unusable(String),
     /// A part of the base is written.
     Base {
         /// Number of written bytes.
@@ -168,7 +168,7 @@ impl Replay {
         let applied = replay.applier.applied().index;
         if applied < base.at.index {
             let cause = format!("its database ends at entry {applied}");
-            return Err(damaged(Name::Complete(*base), Damage::Content(cause)));
+            return Err(Error::damaged(Name::Complete(*base), Damage::Content(cause)));
         }
         Ok(replay)
     }
@@ -222,7 +222,7 @@ impl Replay {
             }
             let Batch { time_ms, revision: expected, entries } = batch;
             for entry in entries {
-                if matches!(point, Point::Revision(revision) if self.applier.store().revision() >= revision) {
+                if self.has_reached(point) {
                     return Ok(true);
                 }
                 if let Some(effect) = self.apply_entry(entry)? {
@@ -242,7 +242,33 @@ impl Replay {
                 store.commit()?;
             }
         }
-        Ok(matches!(point, Point::Revision(revision) if self.applier.store().revision() >= revision))
+        Ok(self.has_reached(point))
+    }
+
+    fn has_reached(&self, point: Point) -> bool {
+        match point {
+            Point::Revision(revision) => self.applier.store().revision() >= revision,
+            Point::Entry { index, .. } => self.applier.applied().index >= index,
+            Point::Newest | Point::Time(_) => false,
+        }
+    }
+
+    /// Reads segments ahead and applies them up to `point`. Calls `progress` after each.
+    pub(crate) fn follow(
+        &mut self,
+        objects: &Objects,
+        segments: &[Segment],
+        point: Point,
+        mut progress: impl FnMut(Position),
+    ) -> Result<(), Error> {
+        if self.has_reached(point) {
+            return Ok(());
+        }
+        objects.segments(segments.iter().copied(), |_, batches| {
+            let is_reached = self.apply(batches?, point, |_, _| {})?;
+            progress(self.at());
+            Ok(if is_reached { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })
     }
 
     fn apply_entry(&mut self, entry: Entry) -> Result<Option<Effect>, Error> {
@@ -310,19 +336,19 @@ pub fn restore(
 ) -> Result<Position, Error> {
     write_base(objects, &**disk, path, &plan.base, &mut progress)?;
     let mut replay = Replay::begin(disk.clone(), path, &plan.base, false)?;
-    for segment in &plan.segments {
-        let is_reached = replay.apply(objects.segment(segment)?, point, |_, _| {})?;
-        progress(Progress::Entries(replay.at()));
-        if is_reached {
-            break;
-        }
+    if matches!(point, Point::Entry { index, .. } if replay.at().index > index) {
+        return Err(Error::Ahead(plan.base));
     }
+    replay.follow(objects, &plan.segments, point, |at| progress(Progress::Entries(at)))?;
     replay.commit()?;
     let at = replay.at();
     drop(replay);
     disk.open(path, OpenOptions::write())?.sync_all()?;
     match point {
         Point::Revision(revision) if at.revision < revision => Err(Error::TooNew { newest: at.revision }),
+        Point::Entry { revision, index } if (at.revision, at.index) != (revision, index) => {
+            Err(Error::OtherRevision(at))
+        }
         _ => Ok(at),
     }
 }

@@ -1,26 +1,35 @@
 //! The state that follows an archive.
 //!
-//! [`Follower::step`] does a limited piece of work: a new base, or one segment. After a crash between any two changes of
+//! [`Follower::step`] does a limited piece of work: a new base, or some segments. After a crash between any two changes of
 //! the disk, the next start continues from the last committed state.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_backup::archive::{Archive, Plan, Point, Unreachable};
-use stanchion_backup::format::Keys;
+use stanchion_backup::archive::{Archive, Plan, Point, QUIET_MS, Unreachable};
 use stanchion_backup::name::{BASES, Base, History, Name, Position, Segment};
-use stanchion_backup::replay::{self, Objects, Replay, write_base};
-use stanchion_backup::target::{Target, TargetError};
+use stanchion_backup::note::{Descent, Note};
+use stanchion_backup::objects::Objects;
+use stanchion_backup::replay::{self, Replay, write_base};
+use stanchion_backup::target::TargetError;
 use stanchion_disk::Disk;
 use stanchion_replica::apply::{Applier, Effect, Fatal};
 use stanchion_snap::DIR_MODE;
 
+use crate::course::{Course, Own, decide};
 use crate::record::{Origin, Places, Promotion, Record};
 
-/// Time between two complete listings of the archive that look for a better base, in milliseconds.
-const SEARCH_EVERY_MS: u64 = 60_000;
+/// Time between two complete listings of the archive while the standby cannot go on, in milliseconds.
+const SEARCH_EVERY_MS: u64 = 5000;
+/// Time between two complete listings of an archive that does not grow, in milliseconds.
+const SILENT_MS: u64 = 60_000;
+/// Number of segments that one step applies.
+const SEGMENTS: usize = 512;
+/// Number of failed reads after which the standby looks for other objects with the same states.
+const ATTEMPTS: u32 = 3;
 
 /// Reason why a step or the start failed.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +43,23 @@ pub enum Error {
     /// A segment cannot be read or applied, or a base cannot be written.
     #[error(transparent)]
     Replay(#[from] replay::Error),
+    /// The newest history does not continue the standby's data.
+    #[error(
+        "the archive goes on with history {0}, which does not descend from the standby's data; the standby keeps its data. To \
+         follow that history, start it with an empty --data-dir"
+    )]
+    Foreign(History),
+    /// A later history cannot be restored yet.
+    #[error("history {history} has later writes up to revision {revision}, but no complete base")]
+    Unfinished {
+        /// The history.
+        history: History,
+        /// Its last revision.
+        revision: i64,
+    },
+    /// The reason why the last complete listing did not lead on.
+    #[error("{0}")]
+    Blocked(String),
     /// An earlier error has made the store unusable. Only another base can help.
     #[error("the standby needs a new base after an error: {0}")]
     Stuck(String),
@@ -84,6 +110,14 @@ pub enum Next {
 struct State {
     replay: Replay,
     history: History,
+    /// Relatives of the history, if the archive records its ancestors.
+    descent: Option<Descent>,
+    /// End of the history in the last listing.
+    end: Option<Position>,
+    /// Whether the cluster has said there that it stops.
+    is_stopped: bool,
+    /// Time up to which earlier listings have confirmed the state, in milliseconds since 1970.
+    current_ms: u64,
     /// All segments with the next entries begin behind this index.
     after: u64,
     /// The last position that the database file contains for sure.
@@ -112,13 +146,20 @@ impl Stuck {
 pub struct Follower {
     disk: Arc<dyn Disk>,
     places: Places,
-    target: Arc<dyn Target>,
     objects: Objects,
     state: Option<State>,
     /// Listed segments that are not applied yet.
     waiting: VecDeque<Segment>,
-    next_search_ms: u64,
-    complete_ms: u64,
+    /// Time of the last complete listing in milliseconds since 1970. `None` if the next one is due.
+    searched_ms: Option<u64>,
+    /// Why that listing did not lead on.
+    obstacle: Option<String>,
+    /// A history in it that has later writes, but no base.
+    unfinished: Option<(History, Position)>,
+    /// Names of the complete bases of later histories.
+    later_bases: Vec<String>,
+    /// Objects that could not be used, with the number of failures and the reason.
+    failed: BTreeMap<Name, (u32, String)>,
 }
 
 impl Follower {
@@ -129,21 +170,22 @@ impl Follower {
     pub fn open(
         disk: Arc<dyn Disk>,
         places: Places,
-        target: Arc<dyn Target>,
-        keys: Keys,
+        objects: Objects,
         readers: &mut dyn Readers,
     ) -> Result<Follower, Error> {
         let (path, log) = (places.data_dir.clone(), places.layout.wal.clone());
         let record = Record::read(&*disk, &places).map_err(file(&path))?;
         let mut follower = Follower {
-            objects: Objects::new(target.clone(), keys),
+            objects,
             disk,
             places,
-            target,
             state: None,
             waiting: VecDeque::new(),
-            next_search_ms: 0,
-            complete_ms: 0,
+            searched_ms: None,
+            obstacle: None,
+            unfinished: None,
+            later_bases: Vec::new(),
+            failed: BTreeMap::new(),
         };
         match record {
             Some(Record::Installing(origin)) => {
@@ -179,8 +221,18 @@ impl Follower {
         };
         readers.begin(replay.applier()).map_err(file(&self.places.layout.db))?;
         let committed = replay.at();
-        let (history, after) = (origin.history(), origin.after);
-        self.state = Some(State { replay, history, after, committed, stuck: None });
+        let (history, after, descent) = (origin.history(), origin.after, origin.relatives.map(Descent::from));
+        self.state = Some(State {
+            replay,
+            history,
+            descent,
+            end: None,
+            is_stopped: false,
+            current_ms: 0,
+            after,
+            committed,
+            stuck: None,
+        });
         Ok(())
     }
 
@@ -190,133 +242,175 @@ impl Follower {
         self.state.as_ref().map(|state| state.replay.at())
     }
 
-    /// Time at which the state last had all entries of the archive, in milliseconds since 1970.
+    /// Time up to which the state has all writes of the cluster, in milliseconds since 1970. Only the cluster's own writes and
+    /// signs of life advance it.
     #[must_use]
     pub fn current_until_ms(&self) -> u64 {
-        self.complete_ms.max(self.at().map_or(0, |at| at.time_ms))
+        let Some(state) = &self.state else { return 0 };
+        let at = state.replay.at();
+        state
+            .end
+            .filter(|end| end.index <= at.index)
+            .map_or(0, |end| end.time_ms)
+            .max(state.current_ms)
+            .max(at.time_ms)
     }
 
     /// Does the next piece of work.
     ///
     /// # Errors
-    /// [`Error`]. The next step tries again.
+    /// [`Error`]. A later step tries again.
     pub fn step(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<Next, Error> {
-        let Some(state) = &self.state else {
-            let plan = self.search()?;
-            self.begin(plan, readers)?;
-            return Ok(Next::Now);
+        if self.waiting.is_empty() {
+            self.list()?;
+        }
+        let next = if self.waiting.is_empty() { self.search(now_ms, readers) } else { self.apply(readers) };
+        if let Err(Error::Replay(error)) = &next
+            && let Some(name) = error.object()
+        {
+            let (failures, reason) = self.failed.entry(name).or_default();
+            // An object that cannot be read may have been merged, or the target may fail for a moment.
+            *failures += if matches!(error, replay::Error::Read { .. }) { 1 } else { ATTEMPTS };
+            *reason = error.to_string();
+            self.waiting.clear();
+            self.searched_ms = None;
+        }
+        next
+    }
+
+    /// Applies everything that the archive has now.
+    ///
+    /// # Errors
+    /// The state lacks writes of the archive, or the archive cannot be read.
+    pub fn catch_up(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<(), Error> {
+        self.searched_ms = None;
+        // A cluster that still runs adds segments all the time, so the first complete listing sets the goal.
+        while self.searched_ms.is_none() || !self.waiting.is_empty() {
+            let next = if self.waiting.is_empty() {
+                self.search(now_ms, readers)
+            } else {
+                self.step(now_ms, readers)
+            };
+            next?;
+        }
+        while self.step(now_ms, readers)? == Next::Now && self.is_behind() {}
+        self.unfinished
+            .map_or(Ok(()), |(history, end)| Err(Error::Unfinished { history, revision: end.revision }))
+    }
+
+    /// Whether the last listing has mentioned entries that the state lacks.
+    fn is_behind(&self) -> bool {
+        let lacks = |state: &State| {
+            state.stuck.is_some() || state.end.is_some_and(|end| end.index > state.replay.at().index)
         };
-        if state.stuck.is_none() {
-            if self.waiting.is_empty() {
-                self.list()?;
-            }
-            if let Some(segment) = self.waiting.front().copied() {
-                return self.apply(segment, readers).map(|()| Next::Now);
-            }
-            self.complete_ms = now_ms;
-        }
-        if now_ms >= self.next_search_ms && self.has_candidate()? {
-            self.next_search_ms = now_ms + SEARCH_EVERY_MS;
-            let plan = self.search()?;
-            if self.is_better(&plan) {
-                self.begin(plan, readers)?;
-                return Ok(Next::Now);
-            }
-        }
-        match self.state.as_ref().and_then(|state| state.stuck.clone()) {
-            Some(Stuck { cause, .. }) => Err(Error::Stuck(cause)),
-            None => Ok(Next::Later),
-        }
+        self.state.as_ref().is_none_or(lacks)
     }
 
-    /// Finds the objects of the newest state.
-    fn search(&self) -> Result<Plan, Error> {
-        let names = self.target.list("", "")?;
-        Ok(Archive::new(names.iter().map(String::as_str)).plan(Point::Newest)?)
-    }
-
-    /// Whether the archive can have a base that is better than the state: in a later history, or after an error.
-    fn has_candidate(&self) -> Result<bool, Error> {
-        let Some(state) = &self.state else { return Ok(true) };
-        // The character after the slash: all names of this history come before.
-        let names = self.target.list(BASES, &format!("{BASES}{}0", state.history))?;
-        let is_complete = |name: &String| matches!(Name::parse(name), Some(Name::Complete(_)));
-        Ok(state.stuck.is_some() || names.iter().any(is_complete))
-    }
-
-    fn is_better(&self, plan: &Plan) -> bool {
-        let Some(state) = &self.state else { return true };
-        let at = state.replay.at();
-        if plan.base.history == state.history {
-            let stuck = state.stuck.as_ref();
-            return stuck.is_some_and(|stuck| stuck.is_local || plan.base.at.index > at.index);
-        }
-        plan.base.history > state.history && plan.end().time_ms > at.time_ms
-    }
-
-    /// Looks for further segments of the history.
+    /// Looks at the end of the own history, and for later histories.
     fn list(&mut self) -> Result<(), Error> {
-        let Some(state) = &self.state else { return Ok(()) };
-        let (history, applied) = (state.history, state.replay.at().index);
-        let folder = format!("segments/{history}/");
-        let names = self.target.list(&folder, &Segment::after(history, state.after))?;
-        let segments = names.iter().filter_map(|name| match Name::parse(name) {
-            Some(Name::Segment(segment)) if segment.last.index > applied => Some(segment),
-            _ => None,
-        });
-        self.waiting = segments.collect();
+        let current_ms = self.current_until_ms();
+        let Some(state) = self.state.as_mut().filter(|state| state.stuck.is_none()) else { return Ok(()) };
+        let (target, history) = (self.objects.target(), state.history);
+        // A sign of life follows the segments before it, so the later listing has them.
+        let mut names = target.list(&Note::folder(history), "")?;
+        names.extend(target.list(&Segment::folder(history), &Segment::after(history, state.after))?);
+        let mut tail = Archive::new(names.iter().map(String::as_str));
+        exclude(&self.failed, &mut tail);
+        (state.current_ms, state.end, state.is_stopped) =
+            (current_ms, tail.end(history), tail.is_stopped(history));
+        state.descent = descent(&tail, history).or(state.descent);
+        self.waiting = tail.chain(history, state.replay.at().index).into();
+        // The character after the slash: all names of this history come before.
+        let mut later = target.list(BASES, &format!("{BASES}{history}0"))?;
+        later.retain(|name| matches!(Name::parse(name), Some(Name::Complete(_))));
+        if later != self.later_bases {
+            (self.later_bases, self.searched_ms) = (later, None);
+        }
         Ok(())
     }
 
-    /// Applies a segment.
-    fn apply(&mut self, segment: Segment, readers: &mut dyn Readers) -> Result<(), Error> {
-        let Some(state) = &mut self.state else { return Ok(()) };
-        let applied = state.replay.at().index;
-        if segment.first > applied + 1 {
-            self.waiting.clear();
-            return self.bridge(applied, readers);
-        }
-        if segment.last.index > applied {
-            let batches = self.objects.segment(&segment)?;
-            let done = state.replay.apply(batches, Point::Newest, |applier, effect| {
-                readers.notify(applier, effect);
-            });
-            readers.publish(state.replay.applier());
-            if let Err(error) = done {
-                self.waiting.clear();
-                state.stuck = Some(Stuck::new(&error));
-                return Err(error.into());
+    /// Lists the whole archive if the end of the own history does not lead on, and takes the course that it shows.
+    fn search(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<Next, Error> {
+        let has_waited =
+            |pause_ms| self.searched_ms.is_none_or(|last_ms| now_ms.abs_diff(last_ms) >= pause_ms);
+        let is_due = match (&self.obstacle, self.is_behind()) {
+            (Some(_), _) if self.state.is_some() => has_waited(SEARCH_EVERY_MS),
+            (_, true) => true,
+            (_, false) => {
+                self.searched_ms.is_none()
+                    || self.current_until_ms() + SILENT_MS < now_ms && has_waited(SILENT_MS)
             }
-            state.after = segment.first.saturating_sub(1);
+        };
+        if !is_due {
+            return self.obstacle.clone().map_or(Ok(Next::Later), |cause| Err(Error::Blocked(cause)));
         }
-        self.waiting.pop_front();
-        if self.waiting.is_empty() { self.commit() } else { Ok(()) }
+        let mut archive = Archive::read(&self.objects)?;
+        exclude(&self.failed, &mut archive);
+        let own = self.state.as_ref().map(|state| Own {
+            history: state.history,
+            family: state.descent.map(|descent| descent.family),
+            at: state.replay.at(),
+            stuck: state.stuck.as_ref().map(|stuck| stuck.is_local),
+        });
+        let stuck = self.state.as_ref().and_then(|state| state.stuck.as_ref());
+        let course = match (decide(&archive, own), stuck) {
+            (Ok(Course::Segments(_)), Some(stuck)) => Err(Error::Stuck(stuck.cause.clone())),
+            (course, _) => course,
+        };
+        (self.searched_ms, self.unfinished) = (Some(now_ms), archive.unfinished());
+        self.obstacle = course.as_ref().err().map(ToString::to_string);
+        // Without another way, the failed objects get another chance.
+        match course.inspect_err(|_| self.failed.clear())? {
+            Course::Segments(segments) if segments.is_empty() => return Ok(Next::Later),
+            Course::Segments(segments) => self.waiting = segments.into(),
+            Course::Base(plan) => {
+                if own.is_some() {
+                    tracing::warn!(history = %plan.base.history, "the standby continues with a new base");
+                }
+                let history = plan.base.history;
+                self.begin(plan, descent(&archive, history), readers)
+                    .inspect_err(|_| self.searched_ms = None)?;
+            }
+        }
+        if let Some(state) = &mut self.state {
+            (state.end, state.is_stopped) = (archive.end(state.history), archive.is_stopped(state.history));
+        }
+        Ok(Next::Now)
     }
 
-    /// Continues behind missing segments: with others that have the same entries, or with a base.
-    fn bridge(&mut self, applied: u64, readers: &mut dyn Readers) -> Result<(), Error> {
-        let plan = self.search()?;
-        let follows = |segment: &&Segment| segment.last.index > applied;
-        let is_same = self.state.as_ref().is_some_and(|state| state.history == plan.base.history);
-        let next = plan.segments.iter().find(follows);
-        if is_same && next.is_some_and(|next| next.first <= applied + 1) {
-            self.waiting = plan.segments.iter().filter(follows).copied().collect();
-            return Ok(());
+    /// Applies the next waiting segments.
+    fn apply(&mut self, readers: &mut dyn Readers) -> Result<Next, Error> {
+        let Some(state) = &mut self.state else { return Ok(Next::Now) };
+        let next: Vec<Segment> = self.waiting.iter().take(SEGMENTS).copied().collect();
+        let applied = self.objects.segments(next, |segment, batches| {
+            let done = state
+                .replay
+                .apply(batches?, Point::Newest, |applier, effect| readers.notify(applier, effect));
+            readers.publish(state.replay.applier());
+            done.inspect_err(|error| state.stuck = Some(Stuck::new(error)))?;
+            state.after = segment.first.saturating_sub(1);
+            self.waiting.pop_front();
+            Ok::<_, replay::Error>(ControlFlow::Continue(()))
+        });
+        if state.stuck.is_some() {
+            self.waiting.clear();
         }
-        if is_same && plan.base.at.index <= applied {
-            let before = self.at().unwrap_or(plan.base.at);
-            let next = next.map_or(applied + 1, |next| next.first);
-            return Err(Unreachable::Gap { before, next }.into());
+        self.commit()?;
+        applied?;
+        // The next look at the whole archive shows whether the obstacle is still there.
+        if self.obstacle.is_some() {
+            self.searched_ms = None;
         }
-        tracing::warn!(
-            index = applied,
-            "the archive lacks the next entries; the standby begins with a new base"
-        );
-        self.begin(plan, readers)
+        Ok(Next::Now)
     }
 
     /// Replaces the state by that of a base. The old one is served until the new one is open.
-    fn begin(&mut self, plan: Plan, readers: &mut dyn Readers) -> Result<(), Error> {
+    fn begin(
+        &mut self,
+        plan: Plan,
+        descent: Option<Descent>,
+        readers: &mut dyn Readers,
+    ) -> Result<(), Error> {
         let (part, folder) = (self.places.new_database(), self.places.layout.snap.clone());
         self.disk.create_dir_all(&folder, DIR_MODE).map_err(file(&folder))?;
         if self.disk.exists(&part).map_err(file(&part))? {
@@ -334,13 +428,14 @@ impl Follower {
         self.disk.sync_dir(&folder).map_err(file(&folder))?;
         let after =
             plan.segments.first().map_or(plan.base.at.index, |segment| segment.first.saturating_sub(1));
-        let origin = Origin::new(plan.base.history, after, plan.base.at.time_ms);
+        let origin = Origin::new(plan.base.history, descent, after, plan.base.at.time_ms);
         self.write(Record::Installing(origin))?;
         // Its file is replaced. The readers still have the store.
         self.state = None;
         self.install(origin)?;
+        self.resume(origin, Some(&plan.base), readers)?;
         self.waiting = plan.segments.into();
-        self.resume(origin, Some(&plan.base), readers)
+        Ok(())
     }
 
     /// Gives a complete database its final name.
@@ -370,7 +465,7 @@ impl Follower {
             return Err(error.into());
         }
         state.committed = at;
-        let origin = Origin::new(state.history, state.after, at.time_ms);
+        let origin = Origin::new(state.history, state.descent, state.after, at.time_ms);
         self.write(Record::Following(origin))
     }
 
@@ -378,12 +473,39 @@ impl Follower {
     ///
     /// # Errors
     /// [`Error::Empty`], [`Error::Replay`], [`Error::File`]. Without an error, the decision is final.
-    pub fn promote(mut self, skipped_revisions: i64) -> Result<Promotion, (Box<Follower>, Error)> {
+    pub fn promote(
+        mut self,
+        skipped_revisions: i64,
+        now_ms: u64,
+    ) -> Result<Promotion, (Box<Follower>, Error)> {
         let promoted = self.commit().and_then(|()| {
-            let at = self.state.as_ref().ok_or(Error::Empty)?.committed;
-            let promotion = Promotion { revision: at.revision, time_ms: at.time_ms, skipped_revisions };
+            let state = self.state.as_ref().ok_or(Error::Empty)?;
+            let last_ms = self
+                .unfinished
+                .map(|(_, end)| end)
+                .or(state.end.filter(|_| !state.is_stopped))
+                .map(|end| end.time_ms);
+            let promotion = Promotion {
+                revision: state.committed.revision,
+                time_ms: state.committed.time_ms,
+                skipped_revisions,
+                relatives: Some(state.descent.unwrap_or(Descent::of_first(state.history)).into()),
+                alive_ms: last_ms.filter(|last_ms| now_ms < last_ms + QUIET_MS),
+            };
             self.write(Record::Promoting(promotion)).map(|()| promotion)
         });
         promoted.map_err(|error| (Box::new(self), error))
+    }
+}
+
+/// Relatives of a history, if the archive records its ancestors.
+fn descent(archive: &Archive, history: History) -> Option<Descent> {
+    archive.knows_ancestors(history).then(|| archive.descent(history))
+}
+
+/// Excludes the objects that have failed often enough.
+fn exclude(failed: &BTreeMap<Name, (u32, String)>, archive: &mut Archive) {
+    for (name, (_, reason)) in failed.iter().filter(|(_, (failures, _))| *failures >= ATTEMPTS) {
+        archive.exclude(*name, reason.clone());
     }
 }

@@ -10,12 +10,13 @@ use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use stanchion_backup::when::time_text;
 use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Need};
 use stanchion_node::runtime::ReadReplica;
 use stanchion_observe::audit::{Effect, Facts};
 use tonic::body::Body;
 
-use crate::service::{Standby, time_text};
+use crate::service::Standby;
 
 /// Path of the request that promotes a standby.
 pub const PROMOTE: &str = "/standby/promote";
@@ -45,7 +46,8 @@ impl Health {
     fn check(&self) -> HttpResponse {
         let lag = self.member.lag_seconds();
         let is_healthy = self.member.is_current();
-        let error = self.standby.condition.borrow().error.clone().unwrap_or_default();
+        let error = self.standby.condition.borrow().error.clone();
+        let error = error.as_deref().unwrap_or("the cluster writes nothing to the archive");
         let reason = if is_healthy { String::new() } else { format!("STANDBY {lag} s BEHIND: {error}") };
         let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         response(status, &json!({ "health": is_healthy.to_string(), "reason": reason }))
@@ -109,10 +111,20 @@ impl Promotion {
             Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
         };
         match self.standby.promote(bump_revision.into(), force).await {
-            Ok(promotion) => response(
-                StatusCode::OK,
-                &json!({ "revision": promotion.revision, "time": time_text(promotion.time_ms) }),
-            ),
+            Ok(promotion) => {
+                let warning = promotion.alive_ms.map(|alive_ms| {
+                    format!(
+                        "the old cluster wrote to the archive a moment ago, at {}; if it still runs, stop it now: the new cluster \
+                         lacks its further writes",
+                        time_text(alive_ms)
+                    )
+                });
+                let time = time_text(promotion.time_ms);
+                response(
+                    StatusCode::OK,
+                    &json!({ "revision": promotion.revision, "time": time, "warning": warning }),
+                )
+            }
             Err(reason) => refuse(StatusCode::CONFLICT, &reason),
         }
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use stanchion_backup::lineage::{Lineage, LineageFile};
 use stanchion_disk::Disk;
 use stanchion_mvcc::RecordEditor;
 use stanchion_replica::boot::{BootError, Layout, NewCluster, restore_member};
@@ -60,6 +61,9 @@ pub fn finish(
         if let Some(parent) = wal.parent() {
             disk.sync_dir(parent)?;
         }
+    }
+    if let Some(relatives) = promotion.relatives {
+        LineageFile::new(disk.clone(), &places.layout).write(Lineage::Restored(relatives.into()))?;
     }
     Record::Promoted(promotion).write(&**disk, places)?;
     Ok(Some(promotion))

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stanchion_backup::name::History;
+use stanchion_backup::note::Descent;
 use stanchion_disk::{Disk, OpenOptions};
 use stanchion_replica::boot::Layout;
 use stanchion_snap::DIR_MODE;
@@ -44,6 +45,35 @@ impl Places {
     }
 }
 
+/// A [`History`] in the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "History")]
+struct HistoryForm {
+    began_ms: u64,
+    cluster_id: u64,
+}
+
+/// A [`Descent`] in the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relatives {
+    #[serde(with = "HistoryForm")]
+    family: History,
+    #[serde(with = "HistoryForm")]
+    line: History,
+}
+
+impl From<Descent> for Relatives {
+    fn from(Descent { family, line }: Descent) -> Relatives {
+        Relatives { family, line }
+    }
+}
+
+impl From<Relatives> for Descent {
+    fn from(Relatives { family, line }: Relatives) -> Descent {
+        Descent { family, line }
+    }
+}
+
 /// Place of the database in the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
@@ -55,11 +85,15 @@ pub struct Origin {
     pub(crate) after: u64,
     /// The state is not older than this time, in milliseconds since 1970.
     pub(crate) time_ms: u64,
+    /// Relatives of the history. `None` if it began in format 1.
+    #[serde(default)]
+    pub(crate) relatives: Option<Relatives>,
 }
 
 impl Origin {
-    pub(crate) fn new(history: History, after: u64, time_ms: u64) -> Origin {
-        Origin { began_ms: history.began_ms, cluster_id: history.cluster_id, after, time_ms }
+    pub(crate) fn new(history: History, descent: Option<Descent>, after: u64, time_ms: u64) -> Origin {
+        let relatives = descent.map(Relatives::from);
+        Origin { began_ms: history.began_ms, cluster_id: history.cluster_id, after, time_ms, relatives }
     }
 
     pub(crate) fn history(&self) -> History {
@@ -76,6 +110,12 @@ pub struct Promotion {
     pub time_ms: u64,
     /// Number of revisions that the new cluster skips.
     pub skipped_revisions: i64,
+    /// Relatives of the history that the new cluster descends from. `None` in format 1.
+    #[serde(default)]
+    pub relatives: Option<Relatives>,
+    /// Time of the old cluster's last write to the archive in milliseconds since 1970, if it may still run.
+    #[serde(default)]
+    pub alive_ms: Option<u64>,
 }
 
 /// Content of the file.

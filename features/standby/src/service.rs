@@ -7,14 +7,13 @@ use std::thread::Builder;
 use std::time::Duration;
 
 use stanchion_backup::format::Keys;
+use stanchion_backup::objects::Objects;
 use stanchion_backup::target::Target;
 use stanchion_disk::Disk;
 use stanchion_node::runtime::{ReadReplica, ReadReplicaConfig};
 use stanchion_node::unix_ms;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::{Applier, Effect};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
@@ -23,14 +22,6 @@ use crate::record::{Places, Promotion};
 
 /// Pause between two looks into the archive, also after an error.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// Formats a time in milliseconds since 1970.
-#[must_use]
-pub fn time_text(time_ms: u64) -> String {
-    let seconds = i64::try_from(time_ms / 1000).unwrap_or(i64::MAX);
-    let time = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|time| time.format(&Rfc3339).ok());
-    time.unwrap_or_else(|| format!("{seconds} s after 1970"))
-}
 
 /// Settings of a running standby.
 #[derive(Clone, Debug)]
@@ -87,7 +78,8 @@ impl Standby {
             member,
         };
         let places = settings.places.clone();
-        let follower = Follower::open(disk, places, settings.target, settings.keys, &mut serving)?;
+        let follower =
+            Follower::open(disk, places, Objects::new(settings.target, settings.keys), &mut serving)?;
         let (commands, requests) = channel();
         let (condition, shown) = watch::channel(Condition::default());
         let worker = Worker { serving, condition, errors: String::new() };
@@ -167,13 +159,7 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let rest = loop {
-                match self.step(&mut follower) {
-                    Ok(Next::Now) => {}
-                    Ok(Next::Later) => break Ok(()),
-                    Err(error) => break Err(error),
-                }
-            };
+            let rest = follower.catch_up(unix_ms(), &mut self.serving);
             if let Err(error) = rest.as_ref()
                 && !force
             {
@@ -184,9 +170,14 @@ impl Worker {
                 let _ = reply.send(Err(reason));
                 continue;
             }
-            match follower.promote(skipped_revisions) {
+            match follower.promote(skipped_revisions, unix_ms()) {
                 Ok(promotion) => {
                     tracing::info!(revision = promotion.revision, "the standby becomes a cluster");
+                    if promotion.alive_ms.is_some() {
+                        tracing::warn!(
+                            "the old cluster wrote to the archive a moment ago; stop it if it still runs"
+                        );
+                    }
                     let _ = reply.send(Ok(promotion));
                     self.condition.send_modify(|condition| condition.promotion = Some(promotion));
                     return;

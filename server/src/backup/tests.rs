@@ -3,7 +3,8 @@
 use std::sync::Mutex;
 
 use prost::bytes::Bytes;
-use stanchion_backup::target::{Listed, TargetError};
+use stanchion_backup::target::{Directory, Listed, TargetError};
+use stanchion_disk::SimDisk;
 
 use super::*;
 
@@ -13,26 +14,27 @@ const LIMIT: Duration = Duration::from_secs(1);
 /// A target that hangs when a base is written.
 #[derive(Debug)]
 struct Hanging {
+    objects: Directory,
     began: mpsc::UnboundedSender<()>,
     /// The target answers when the other end is dropped.
     answers: Mutex<Receiver<()>>,
 }
 
 impl Target for Hanging {
-    fn put(&self, name: &str, _object: Bytes) -> Result<(), TargetError> {
+    fn put(&self, name: &str, object: Bytes) -> Result<(), TargetError> {
         if name.starts_with("bases/") {
             let _ = self.began.send(());
             let _ = self.answers.lock().unwrap().recv();
         }
-        Ok(())
+        self.objects.put(name, object)
     }
 
-    fn get(&self, _name: &str) -> Result<Bytes, TargetError> {
-        unreachable!("the archive is empty")
+    fn get(&self, name: &str) -> Result<Bytes, TargetError> {
+        self.objects.get(name)
     }
 
-    fn list_part(&self, _folder: &str, _after: &str) -> Result<Listed, TargetError> {
-        Ok(Listed::default())
+    fn list_part(&self, folder: &str, after: &str) -> Result<Listed, TargetError> {
+        self.objects.list_part(folder, after)
     }
 
     fn delete(&self, _name: &str) -> Result<(), TargetError> {
@@ -64,6 +66,10 @@ impl Source for Endless {
         Ok(Image { revision: 1, time_ms: unix_ms(), size: u64::MAX, pieces: Box::new(pieces) })
     }
 
+    fn hash(&self) -> Receiver<Result<KvHash, String>> {
+        unreachable!("no base is complete")
+    }
+
     fn entry(&self, _index: u64) -> Result<Option<Entry>, String> {
         Ok(None)
     }
@@ -79,12 +85,15 @@ async fn a_target_that_hangs_keeps_nothing_of_the_member() {
     let (began, mut hangs) = mpsc::unbounded_channel();
     let (images, mut opened) = mpsc::unbounded_channel();
     let metrics = Arc::new(Metrics::new(false).unwrap());
-    let target = Arc::new(Hanging { began, answers: Mutex::new(answers) });
+    let disk = Arc::new(SimDisk::new(1));
+    let lineage = LineageFile::new(disk.clone(), &Layout::new(Path::new("data"), None));
+    let objects = Directory::new(disk, Path::new("."), "a");
+    let target = Arc::new(Hanging { objects, began, answers: Mutex::new(answers) });
     let backup = Backup::with(target, "archive", Keys::default(), Duration::from_secs(3600));
     let (recent, observer) = (backup.recent.clone(), backup.observer());
     let entry = |index| Entry { index, term: 1, ..Entry::normal(vec![0; 1000]) };
     observer.applied(&[entry(1)], 1);
-    let running = backup.run(Endless { tokio: Handle::current(), images }, metrics.clone()).unwrap();
+    let running = backup.run(Endless { tokio: Handle::current(), images }, lineage, metrics.clone()).unwrap();
     let image = opened.recv().await.unwrap();
     hangs.recv().await.unwrap();
     image.closed().await;

@@ -62,9 +62,11 @@ families! {
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
         /// Lines that the audit log lost because its target was slow
         audit_lost: counter("stanchion_audit_log_lost_lines_total");
-        /// The backup has all writes before this time, in seconds since 1970. 0 without a backup.
+        /// The state at this time can be restored from the backup, in seconds since 1970. 1 if none is verified, 0 without a backup.
         backup_archived: gauge("stanchion_backup_archived_timestamp_seconds");
-        /// Seconds since this standby last had all writes of its archive. 0 for members.
+        /// 1 while this leader archives nothing for this reason.
+        backup_refused: gauges("stanchion_backup_refused", &["reason"]);
+        /// Seconds since this standby last had all writes of its cluster for sure. 0 for members.
         standby_lag: gauge("stanchion_standby_lag_seconds");
     }
 }

@@ -128,6 +128,11 @@ impl Keys {
         }
     }
 
+    /// Whether there is no key.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.first().is_none()
+    }
+
     /// The key that encrypts new objects.
     pub(super) fn first(&self) -> Option<Key> {
         self.all().first().cloned()

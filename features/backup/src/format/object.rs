@@ -65,6 +65,13 @@ pub enum Damage {
     Content(String),
 }
 
+impl Damage {
+    /// Whether no reader can use the object, whatever its keys and its release.
+    pub(crate) fn is_damage(&self) -> bool {
+        !matches!(self, Damage::MissingKey(_) | Damage::Version(_))
+    }
+}
+
 /// Creates the object called `name` from its content.
 #[must_use]
 pub fn seal(name: &str, content: &[u8], keys: &Keys) -> Bytes {
@@ -130,6 +137,11 @@ pub fn open(name: &str, object: &[u8], keys: &Keys) -> Result<Bytes, Damage> {
         return Err(Damage::Hash);
     }
     Ok(content.into())
+}
+
+/// Whether an object has the key that [`seal`] uses now. Without keys, every object has.
+pub(crate) fn has_first_key(object: &[u8], keys: &Keys) -> bool {
+    keys.first().is_none_or(|key| object.get(12..16) == Some(&key.id()))
 }
 
 /// Data that the encryption authenticates together with the body: header and name.

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 
 use stanchion_backup::archive::{Archive, Plan, Point, Unreachable};
-use stanchion_backup::archiver::{Archiver, Image, Next, Source, Written};
+use stanchion_backup::archiver::{Archiver, Image, KvHash, Next, Source, Written};
 use stanchion_backup::format::{Batch, Keys};
+use stanchion_backup::lineage::LineageFile;
 use stanchion_backup::name::Name;
 use stanchion_backup::recent::Recent;
 use stanchion_backup::replay::{Error, Objects, Replay, restore};
@@ -13,7 +15,7 @@ use stanchion_backup::target::Target as _;
 use stanchion_disk::{Disk, SimDisk};
 use stanchion_raft::Entry;
 
-use crate::cluster::{Cluster, RETENTION_MS, State, state};
+use crate::cluster::{Cluster, RETENTION_MS, State, keys, layout, state};
 use crate::target::Memory;
 
 fn archive(cluster: &Cluster) -> Archive {
@@ -28,11 +30,6 @@ fn restored(cluster: &Cluster, plan: &Plan, point: Point) -> Result<(State, u64)
     let replay = Replay::open(disk, Path::new("db"), at.time_ms, true)?;
     assert_eq!(replay.at().revision, at.revision);
     Ok((state(replay.applier()), at.index))
-}
-
-/// Index of the last entry up to a time.
-fn index_at(log: &[Batch], time_ms: u64) -> u64 {
-    log.iter().rev().find(|batch| batch.time_ms <= time_ms).map_or(0, Batch::last)
 }
 
 /// Runs a cluster with faults, then heals the target.
@@ -70,15 +67,11 @@ fn run(seed: u64, keys: Keys, steps: usize) -> Cluster {
     cluster
 }
 
-fn keys(digits: &str) -> Keys {
-    Keys::parse(&digits.repeat(32)).unwrap()
-}
-
 #[test]
 fn every_restored_state_equals_the_recorded_one() {
     let (mut by_revision, mut by_time) = (0, 0);
     for seed in 0..6 {
-        let keys = if seed % 2 == 0 { Keys::default() } else { keys("0a") };
+        let keys = if seed % 2 == 0 { Keys::default() } else { keys(&["0a"]) };
         let mut cluster = run(seed, keys, 1500);
         let archive = archive(&cluster);
         let last = cluster.log.last().unwrap().clone();
@@ -97,6 +90,7 @@ fn every_restored_state_equals_the_recorded_one() {
                     by_revision += 1;
                 }
                 Err(Unreachable::TooOld { .. }) => {}
+                Err(Unreachable::Gap { cause, .. }) => assert_eq!(cause, "it is between two histories"),
                 Err(Unreachable::TooNew { newest }) => assert!(newest.revision < revision),
                 Err(other) => panic!("seed {seed}: {other}"),
             }
@@ -105,7 +99,7 @@ fn every_restored_state_equals_the_recorded_one() {
             let Ok(plan) = archive.plan(point) else { continue };
             let (state, index) = restored(&cluster, &plan, point).unwrap();
             assert!(cluster.states[&state.revision].contains(&state), "seed {seed}, time {time_ms}");
-            assert!(index <= index_at(&cluster.log, time_ms), "seed {seed}: no later entry");
+            assert!(index <= cluster.index_at(time_ms), "seed {seed}: no later entry");
             by_time += 1;
         }
     }
@@ -120,12 +114,12 @@ fn reported_entries_are_in_the_archive() {
             for _ in 0..20 {
                 cluster.now_ms += cluster.draw(900);
                 cluster.write();
-                cluster.archive();
+                while cluster.archive() == Next::Now {}
             }
             // All members are lost now.
             assert!(cluster.archived_until_ms + 5000 > cluster.now_ms, "seed {seed}: at most 5 s are lost");
             let plan = archive(&cluster).plan(Point::Newest).unwrap();
-            assert!(plan.end().index >= index_at(&cluster.log, cluster.archived_until_ms), "seed {seed}");
+            assert!(plan.end().index >= cluster.index_at(cluster.archived_until_ms), "seed {seed}");
         }
     }
 }
@@ -197,6 +191,9 @@ fn an_upload_without_progress_lets_go_of_the_database() {
             let pieces = std::iter::repeat_with(move || Ok(vec![0; 1000 * Arc::strong_count(&held)].into()));
             Ok(Image { revision: 1, time_ms: 0, size: u64::MAX, pieces: Box::new(pieces) })
         }
+        fn hash(&self) -> Receiver<Result<KvHash, String>> {
+            unreachable!("no base is complete")
+        }
         fn entry(&self, _index: u64) -> Result<Option<Entry>, String> {
             Ok(None)
         }
@@ -207,7 +204,11 @@ fn an_upload_without_progress_lets_go_of_the_database() {
     let (target, recent, member) =
         (Arc::new(Memory::new(1)), Arc::new(Recent::default()), Member(Arc::default()));
     recent.add(0, 1, &[Entry { index: 1, term: 1, ..Entry::default() }]);
-    let mut archiver = Archiver::new(target.clone(), recent.clone(), Keys::default(), RETENTION_MS);
+    let (objects, lineage) = (
+        Objects::new(target.clone(), Keys::default()),
+        LineageFile::new(Arc::new(SimDisk::new(1)), &layout()),
+    );
+    let mut archiver = Archiver::new(objects, recent.clone(), lineage, RETENTION_MS);
     assert_eq!(archiver.step(0, &member).unwrap(), Next::Now);
     assert_eq!(Arc::strong_count(&member.0), 2, "the upload reads the database");
     target.state().failures = 100;
@@ -220,7 +221,8 @@ fn an_upload_without_progress_lets_go_of_the_database() {
 
 #[test]
 fn damaged_and_missing_objects_are_refused() {
-    let cluster = run(3, Keys::default(), 300);
+    let mut cluster = run(3, Keys::default(), 300);
+    cluster.pass(20, true);
     let plan = archive(&cluster).plan(Point::Newest).unwrap();
     let objects = cluster.target.state().objects.clone();
     let of_plan = plan.segments.iter().map(ToString::to_string);
@@ -232,7 +234,7 @@ fn damaged_and_missing_objects_are_refused() {
         let refused = restored(&cluster, &plan, Point::Newest).unwrap_err().to_string();
         assert!(refused.starts_with(&name) && refused.contains("CRC-32"), "{refused}");
         cluster.target.state().objects.remove(&name);
-        assert!(matches!(restored(&cluster, &plan, Point::Newest), Err(Error::Target(_))));
+        assert!(matches!(restored(&cluster, &plan, Point::Newest), Err(Error::Read { .. })));
         cluster.target.state().objects.insert(name.clone(), objects[&name].clone());
     }
     // A segment under another name.

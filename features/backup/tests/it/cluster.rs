@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
 use prost::Message;
@@ -10,13 +11,20 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
-use stanchion_backup::archiver::{Archiver, Image, Next, Source, Written};
+use stanchion_backup::archive::{Archive, Point};
+use stanchion_backup::archiver::{Archiver, Condition, Image, KvHash, Next, Source, Written};
 use stanchion_backup::format::{Batch, Keys};
+use stanchion_backup::lineage::{Lineage, LineageFile};
+use stanchion_backup::name::History;
+use stanchion_backup::objects::Objects;
 use stanchion_backup::recent::Recent;
-use stanchion_disk::SimDisk;
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_backup::replay;
+use stanchion_backup::restore::{Restored, restore_state, revisions_to_skip};
+use stanchion_disk::{Disk, SimDisk};
+use stanchion_mvcc::{Applied, RecordEditor, Store, StoreOptions};
 use stanchion_raft::Entry;
 use stanchion_replica::apply::{Applier, Config};
+use stanchion_replica::boot::Layout;
 
 use crate::target::Memory;
 
@@ -30,6 +38,22 @@ pub(crate) struct State {
     pub(crate) leases: Vec<i64>,
 }
 
+/// Restores a state of the archive. Returns it with its history and its last entry.
+pub(crate) fn restored_state(
+    objects: &Objects,
+    archive: &mut Archive,
+    selected: (Option<History>, Point),
+) -> Result<(State, Restored), replay::Error> {
+    let disk = empty_disk(9);
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let restored = restore_state(objects, archive, selected, &shared, &layout().db, |_| {})?;
+    Ok((state(&open(disk)), restored))
+}
+
+pub(crate) fn keys(digits: &[&str]) -> Keys {
+    Keys::parse(&digits.iter().map(|digits| digits.repeat(32) + "\n").collect::<String>()).unwrap()
+}
+
 pub(crate) fn state(applier: &Applier) -> State {
     let store = applier.store();
     let hash = store.read().hash_kv(0).unwrap().hash;
@@ -38,6 +62,7 @@ pub(crate) fn state(applier: &Applier) -> State {
 
 /// A member with its database and its queue for the archive.
 struct Member {
+    disk: SimDisk,
     applier: Applier,
     recent: Arc<Recent>,
     archiver: Archiver,
@@ -58,7 +83,7 @@ impl Member {
     /// Applies the entries that the leader has applied.
     fn follow(&mut self, log: &[Batch]) {
         let applied = self.applier.applied().index;
-        for batch in log.iter().filter(|batch| batch.last() > applied) {
+        for batch in &log[log.partition_point(|batch| batch.last() <= applied)..] {
             self.apply(batch);
             self.recent.add(batch.time_ms, self.applier.store().revision(), &batch.entries);
         }
@@ -66,12 +91,13 @@ impl Member {
 }
 
 fn open(disk: SimDisk) -> Applier {
-    let (store, recovered) = Store::open(Arc::new(disk), Path::new("db"), &StoreOptions::default()).unwrap();
+    let (store, recovered) = Store::open(Arc::new(disk), &layout().db, &StoreOptions::default()).unwrap();
     let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
     Applier::open(config, Arc::new(store), &recovered).unwrap()
 }
 
 struct View<'a> {
+    cluster_id: u64,
     applier: &'a Applier,
     log: &'a [Batch],
     /// The member's log begins after this index.
@@ -82,7 +108,7 @@ struct View<'a> {
 
 impl Source for View<'_> {
     fn cluster_id(&self) -> u64 {
-        7
+        self.cluster_id
     }
 
     fn leads(&self) -> bool {
@@ -103,8 +129,15 @@ impl Source for View<'_> {
         })
     }
 
+    fn hash(&self) -> Receiver<Result<KvHash, String>> {
+        let (sender, result) = channel();
+        sender.send(Ok(self.applier.store().read().hash_kv(0).unwrap())).unwrap();
+        result
+    }
+
     fn entry(&self, index: u64) -> Result<Option<Entry>, String> {
-        Ok(self.entries(index - 1, 0)?.next().transpose()?.filter(|entry| entry.index == index))
+        let mut entries = self.log.iter().flat_map(|batch| &batch.entries);
+        Ok(entries.find(|entry| entry.index == index && index > self.truncated).cloned())
     }
 
     fn entries(&self, index: u64, _term: u64) -> Result<Written, String> {
@@ -117,7 +150,10 @@ impl Source for View<'_> {
 pub(crate) struct Cluster {
     pub(crate) random: Xoshiro256PlusPlus,
     pub(crate) target: Arc<Memory>,
+    pub(crate) id: u64,
+    /// The keys that a member gets at its next start.
     pub(crate) keys: Keys,
+    pub(crate) retention_ms: u64,
     pub(crate) now_ms: u64,
     /// The committed log, as the leader has applied it.
     pub(crate) log: Vec<Batch>,
@@ -132,23 +168,40 @@ pub(crate) struct Cluster {
     pub(crate) archived_until_ms: u64,
 }
 
+/// Files of a member on its disk.
+pub(crate) fn layout() -> Layout {
+    Layout::new(Path::new("data"), None)
+}
+
+/// The disk of a member that has not started yet.
+pub(crate) fn empty_disk(seed: u64) -> SimDisk {
+    let disk = SimDisk::new(seed);
+    disk.create_dir_all(&layout().snap, 0o700).unwrap();
+    disk
+}
+
 impl Cluster {
+    /// Starts an empty cluster with an archive of its own.
     pub(crate) fn new(seed: u64, keys: Keys) -> Cluster {
-        let target = Arc::new(Memory::new(seed));
-        let member = |n: u64| {
-            let recent = Arc::new(Recent::new(20_000));
-            Member {
-                applier: open(SimDisk::new(seed + n)),
-                archiver: Archiver::new(target.clone(), recent.clone(), keys.clone(), RETENTION_MS),
-                recent,
-            }
-        };
+        Cluster::on(&empty_disk(seed), (seed, 7), Arc::new(Memory::new(seed)), keys, 1_000_000)
+    }
+
+    /// Starts a cluster whose members have copies of a disk.
+    pub(crate) fn on(
+        disk: &SimDisk,
+        (seed, id): (u64, u64),
+        target: Arc<Memory>,
+        keys: Keys,
+        now_ms: u64,
+    ) -> Cluster {
         let mut cluster = Cluster {
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
-            members: (0..3).map(member).collect(),
+            members: Vec::new(),
             target,
+            id,
             keys,
-            now_ms: 1_000_000,
+            retention_ms: RETENTION_MS,
+            now_ms,
             log: Vec::new(),
             truncated: 0,
             leader: 0,
@@ -156,8 +209,76 @@ impl Cluster {
             states: BTreeMap::new(),
             archived_until_ms: 0,
         };
+        for n in 0..3 {
+            let disk = disk.after_power_cut(n);
+            let (recent, archiver) = cluster.archiver(&disk);
+            cluster.members.push(Member { applier: open(disk.clone()), disk, recent, archiver });
+        }
         cluster.elect(0);
         cluster
+    }
+
+    /// Restores a state of the archive on a new disk, as `util restore` does it.
+    pub(crate) fn restored(objects: &Objects, point: Point) -> Result<SimDisk, replay::Error> {
+        let (sim, mut archive) = (empty_disk(1), Archive::read(objects)?);
+        let disk: Arc<dyn Disk> = Arc::new(sim.clone());
+        let at = restore_state(objects, &mut archive, (None, point), &disk, &layout().db, |_| {})?.at;
+        let mut records = RecordEditor::open(disk.clone(), &layout().db, None)?;
+        records.skip_to_revision(at.revision + revisions_to_skip(at.revision, archive.highest_revision()))?;
+        records.set_applied(Applied { index: 1, term: 1 });
+        records.commit()?;
+        disk.sync_dir(&layout().snap)?;
+        LineageFile::new(disk, &layout())
+            .write(Lineage::Restored(archive.descent(archive.head().unwrap())))?;
+        Ok(sim)
+    }
+
+    pub(crate) fn objects(&self) -> Objects {
+        Objects::new(self.target.clone(), self.keys.clone()).with_requests(1)
+    }
+
+    fn archiver(&self, disk: &SimDisk) -> (Arc<Recent>, Archiver) {
+        let recent = Arc::new(Recent::new(20_000));
+        let lineage = LineageFile::new(Arc::new(disk.clone()), &layout());
+        (recent.clone(), Archiver::new(self.objects(), recent, lineage, self.retention_ms))
+    }
+
+    /// What the leader has verified.
+    pub(crate) fn condition(&self) -> Condition {
+        self.members[self.leader].archiver.condition()
+    }
+
+    /// Whether the leader reports a restorable state of the last seconds.
+    pub(crate) fn is_green(&self) -> bool {
+        matches!(self.condition(), Condition::Restorable(time_ms) if time_ms + 10_000 > self.now_ms)
+    }
+
+    /// Lets seconds pass, in which all members and archivers work, with or without a write each second.
+    pub(crate) fn pass(&mut self, seconds: u64, writes: bool) {
+        for _ in 0..seconds {
+            self.now_ms += 1000;
+            if writes {
+                self.write();
+            }
+            (0..3).for_each(|member| self.catch_up(member));
+            while self.archive() == Next::Now {}
+        }
+    }
+
+    /// Index of the last entry up to a time.
+    pub(crate) fn index_at(&self, time_ms: u64) -> u64 {
+        self.log.iter().rev().find(|batch| batch.time_ms <= time_ms).map_or(0, Batch::last)
+    }
+
+    /// The state after the last entry.
+    pub(crate) fn newest(&self) -> State {
+        state(&self.members[self.leader].applier)
+    }
+
+    /// Restarts all members with the present settings.
+    pub(crate) fn restart_all(&mut self) {
+        (0..3).for_each(|member| self.restart(member));
+        self.elect(self.leader);
     }
 
     pub(crate) fn draw(&mut self, end: u64) -> u64 {
@@ -172,7 +293,7 @@ impl Cluster {
     }
 
     fn commit(&mut self, requests: Vec<Bytes>) {
-        let next = self.log.last().map_or(1, |batch| batch.last() + 1);
+        let next = self.log.last().map_or(self.members[0].applier.applied().index, Batch::last) + 1;
         let entry = |(n, data)| Entry { index: next + n, term: self.term, ..Entry::normal(data) };
         let entries: Vec<Entry> = (0..).zip(requests).map(entry).collect();
         let member = &mut self.members[self.leader];
@@ -230,10 +351,9 @@ impl Cluster {
     /// Restarts a member. Its queue is empty then, except for the entries of its log.
     pub(crate) fn restart(&mut self, member: usize) {
         let kept = usize::try_from(self.draw(20)).unwrap();
+        let (recent, archiver) = self.archiver(&self.members[member].disk);
         let member = &mut self.members[member];
-        member.recent = Arc::new(Recent::new(20_000));
-        member.archiver =
-            Archiver::new(self.target.clone(), member.recent.clone(), self.keys.clone(), RETENTION_MS);
+        (member.recent, member.archiver) = (recent, archiver);
         let (applied, revision) = (member.applier.applied().index, member.applier.store().revision());
         let entries = self.log.iter().flat_map(|batch| &batch.entries).filter(|entry| entry.index <= applied);
         let entries: Vec<Entry> = entries.cloned().collect();
@@ -245,6 +365,7 @@ impl Cluster {
         let mut next = Next::Later;
         for (n, member) in self.members.iter_mut().enumerate() {
             let view = View {
+                cluster_id: self.id,
                 applier: &member.applier,
                 log: &self.log,
                 truncated: self.truncated,
@@ -254,8 +375,9 @@ impl Cluster {
             if member.archiver.step(self.now_ms, &view).is_ok_and(|it| it == Next::Now) {
                 next = Next::Now;
             }
-            self.archived_until_ms =
-                self.archived_until_ms.max(member.archiver.archived_until_ms().unwrap_or(0));
+            if let Condition::Restorable(time_ms) = member.archiver.condition() {
+                self.archived_until_ms = self.archived_until_ms.max(time_ms);
+            }
         }
         next
     }

@@ -2,4 +2,8 @@
 
 mod archive;
 mod cluster;
+mod lineage;
+mod size;
 mod target;
+mod times;
+mod upkeep;

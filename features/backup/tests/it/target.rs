@@ -22,6 +22,10 @@ pub(crate) struct State {
     random: Xoshiro256PlusPlus,
     /// Of 100 operations, so many fail.
     pub(crate) failures: u64,
+    /// Number of operations so far.
+    pub(crate) requests: u64,
+    /// So many of the next writes report success and store nothing.
+    pub(crate) lost_writes: u64,
 }
 
 impl fmt::Debug for Memory {
@@ -33,16 +37,39 @@ impl fmt::Debug for Memory {
 impl Memory {
     pub(crate) fn new(seed: u64) -> Memory {
         let random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        Memory { state: Mutex::new(State { objects: BTreeMap::new(), random, failures: 0 }) }
+        Memory {
+            state: Mutex::new(State {
+                objects: BTreeMap::new(),
+                random,
+                failures: 0,
+                requests: 0,
+                lost_writes: 0,
+            }),
+        }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
+    /// The sorted names that contain `part`.
+    pub(crate) fn names(&self, part: &str) -> Vec<String> {
+        self.state().objects.keys().filter(|name| name.contains(part)).cloned().collect()
+    }
+
+    /// Changes one bit of an object.
+    pub(crate) fn damage(&self, name: &str) {
+        let mut state = self.state();
+        let mut object = state.objects[name].to_vec();
+        let middle = object.len() / 2;
+        object[middle] ^= 1;
+        state.objects.insert(name.to_owned(), object.into());
+    }
+
     /// Runs an operation, or fails before or after it.
     fn run<T>(&self, operation: &'static str, name: &str, run: impl FnOnce(&mut State) -> T) -> Result<T> {
         let mut state = self.state();
+        state.requests += 1;
         let fails = state.random.next_u64() % 100 < state.failures;
         let error = || TargetError { operation, place: name.to_owned(), cause: "simulated".to_owned() };
         if fails && state.random.next_u64().is_multiple_of(2) {
@@ -55,7 +82,10 @@ impl Memory {
 
 impl Target for Memory {
     fn put(&self, name: &str, object: Bytes) -> Result<()> {
-        self.run("write", name, |state| _ = state.objects.entry(name.to_owned()).or_insert(object))
+        self.run("write", name, |state| match state.lost_writes.checked_sub(1) {
+            Some(left) => state.lost_writes = left,
+            None => _ = state.objects.entry(name.to_owned()).or_insert(object),
+        })
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {

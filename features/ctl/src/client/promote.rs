@@ -1,5 +1,6 @@
 //! `promote`: makes a standby a cluster.
 
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -47,6 +48,9 @@ struct Promoted {
     revision: Option<i64>,
     /// Time of the last write.
     time: Option<String>,
+    /// Sign that the old cluster still runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
     #[serde(skip_serializing)]
     error: Option<String>,
 }
@@ -64,9 +68,13 @@ impl Promote {
         let body = json!({ "bump_revision": self.bump_revision, "force": self.force }).to_string();
         let answer =
             send(&session, endpoint, token, body).await.map_err(|error| failed(error.to_string()))?;
-        let Promoted { revision: Some(revision), time: Some(time), error: None } = &answer else {
+        let Promoted { revision: Some(revision), time: Some(time), error: None, warning } = &answer else {
             return Err(failed(answer.error.unwrap_or_else(|| "the answer has no revision".to_owned())));
         };
+        if let Some(warning) = warning {
+            // The promotion is done, so a closed stream is no failure.
+            let _ = writeln!(std::io::stderr(), "Warning: {warning}");
+        }
         await_leader(&session).await?;
         super::print(&match session.printer.format() {
             Format::Json => format!("{}\n", json!(answer)),

@@ -3,6 +3,7 @@
 //! Each command has its own module. They share [`pages`] for reading many keys, [`survey`] for querying all
 //! members, and [`metrics`] for reading metrics.
 
+mod backup;
 mod doctor;
 mod du;
 mod export;

@@ -4,6 +4,7 @@ use serde::Serialize;
 use serde_json::json;
 use stanchion_client::Client;
 
+use super::backup::Backup;
 use super::print::print;
 use super::refused;
 use super::survey::{Cluster, Seen, Survey};
@@ -35,6 +36,8 @@ struct Report {
     leader: Option<String>,
     alarms: Vec<String>,
     members: Vec<Line>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Backup>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -94,6 +97,7 @@ impl Report {
             leader,
             alarms,
             members,
+            backup: Backup::of(cluster),
         }
     }
 
@@ -144,10 +148,11 @@ impl Report {
             format!("{:width$}  {:9}  {rest}\n", line.name, line.role)
         });
         format!(
-            "{}\n\nleader  {}\nspace   {space}\nalarms  {}\n\n{}",
+            "{}\n\nleader  {}\nspace   {space}\nalarms  {}\n{}\n{}",
             self.verdict(),
             or_none(self.leader.clone().unwrap_or_default()),
             or_none(self.alarms.join(", ")),
+            self.backup.as_ref().map(Backup::lines).unwrap_or_default(),
             members.collect::<String>()
         )
     }

@@ -21,9 +21,9 @@ use crate::cluster::{Cluster, State, state};
 
 /// Readers that check the order of events and keep the last state.
 #[derive(Debug, Default)]
-struct Seen {
+pub(crate) struct Seen {
     revision: i64,
-    state: Option<State>,
+    pub(crate) state: Option<State>,
     begun: usize,
 }
 
@@ -48,31 +48,31 @@ impl Readers for Seen {
     }
 }
 
-fn places() -> Places {
+pub(crate) fn places() -> Places {
     Places::new(Path::new("data"), None)
 }
 
-fn new_cluster() -> NewCluster {
+pub(crate) fn new_cluster() -> NewCluster {
     let urls = vec!["http://127.0.0.1:1".to_owned()];
     NewCluster { token: "t".to_owned(), members: vec![("a".to_owned(), urls)], name: "a".to_owned() }
 }
 
-fn wal_options() -> Options {
+pub(crate) fn wal_options() -> Options {
     Options::default().segment_size(1 << 16).prepare(Prepare::OnDemand)
 }
 
 /// A standby with its disk.
-struct Standby {
-    disk: SimDisk,
-    follower: Option<Follower>,
-    seen: Seen,
+pub(crate) struct Standby {
+    pub(crate) disk: SimDisk,
+    pub(crate) follower: Option<Follower>,
+    pub(crate) seen: Seen,
     kills: u64,
     /// Number of bases that the standby has read.
     bases: usize,
 }
 
 impl Standby {
-    fn new(seed: u64) -> Standby {
+    pub(crate) fn new(seed: u64) -> Standby {
         Standby { disk: SimDisk::new(seed), follower: None, seen: Seen::default(), kills: 0, bases: 0 }
     }
 
@@ -83,13 +83,12 @@ impl Standby {
         self.disk = self.disk.after_power_cut(self.kills);
     }
 
-    fn step(&mut self, cluster: &Cluster) -> Result<Next, Error> {
+    pub(crate) fn step(&mut self, cluster: &Cluster) -> Result<Next, Error> {
         let mut follower = match self.follower.take() {
             Some(follower) => follower,
             None => {
                 let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-                let (target, keys) = (cluster.target.clone(), cluster.keys.clone());
-                Follower::open(disk, places(), target, keys, &mut self.seen)?
+                Follower::open(disk, places(), cluster.objects(), &mut self.seen)?
             }
         };
         let begun = self.seen.begun;
@@ -100,7 +99,7 @@ impl Standby {
     }
 
     /// Steps until the archive has nothing more.
-    fn catch_up(&mut self, cluster: &Cluster) {
+    pub(crate) fn catch_up(&mut self, cluster: &Cluster) {
         while self.step(cluster).unwrap() == Next::Now {}
     }
 }
@@ -133,7 +132,7 @@ fn run(seed: u64) -> (Cluster, Standby) {
                 Err(_) if standby.disk.is_crashed() => standby.restart(),
                 Err(
                     Error::Target(_)
-                    | Error::Replay(replay::Error::Target(_))
+                    | Error::Replay(replay::Error::Read { .. })
                     | Error::Unreachable(Unreachable::Empty),
                 ) => {}
                 Err(error) => panic!("seed {seed}: {error}"),
@@ -182,7 +181,7 @@ fn a_killed_standby_has_the_states_of_the_cluster() {
         let newest = cluster.states[&last].last().cloned();
         assert_eq!(standby.seen.state, newest, "seed {seed}: the standby has all writes");
         (kills, bases) = (kills + standby.kills, bases + standby.bases);
-        let promotion = standby.follower.take().unwrap().promote(0).unwrap();
+        let promotion = standby.follower.take().unwrap().promote(0, cluster.now_ms).unwrap();
         assert_eq!(promotion.revision, last);
         assert_eq!(Some(finish_with_kills(&mut standby)), newest, "seed {seed}: the same history");
     }
@@ -192,7 +191,7 @@ fn a_killed_standby_has_the_states_of_the_cluster() {
 #[test]
 fn a_promotion_can_skip_revisions() {
     let (cluster, mut standby) = run(20);
-    let promotion = standby.follower.take().unwrap().promote(1000).unwrap();
+    let promotion = standby.follower.take().unwrap().promote(1000, cluster.now_ms).unwrap();
     assert_eq!(finish_with_kills(&mut standby).revision, promotion.revision + 1000);
     // The directory is that of a member then.
     assert!(matches!(standby.step(&cluster), Err(Error::Member(_))));

@@ -4,5 +4,7 @@
 #[allow(dead_code, reason = "the tests of the archive use the rest")]
 mod cluster;
 mod follow;
+mod histories;
 #[path = "../../../backup/tests/it/target.rs"]
 mod target;
+mod world;

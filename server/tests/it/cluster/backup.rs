@@ -4,23 +4,38 @@ use std::collections::BTreeMap;
 use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::*;
+use crate::system::process::http;
 
 /// Runs `stanchion util` and returns its output.
-fn util(dir: &Path, args: &[&str]) -> Output {
+pub(super) fn util(dir: &Path, args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_stanchion")).current_dir(dir).arg("util").args(args).output().unwrap()
 }
 
 /// Runs `stanchion util`, which must succeed, and returns standard output.
-fn done(dir: &Path, args: &[&str]) -> String {
+pub(super) fn done(dir: &Path, args: &[&str]) -> String {
     let Output { status, stdout, stderr } = util(dir, args);
     assert!(status.success(), "{args:?}: {}", String::from_utf8_lossy(&stderr));
     String::from_utf8(stdout).unwrap()
 }
 
+/// The value of a metric with its labels, if the member answers.
+pub(super) fn metric(member: &Member, name: &str) -> Option<f64> {
+    let address = member.client.trim_start_matches("http://");
+    std::net::TcpStream::connect(address).ok()?;
+    let page = String::from_utf8(http(address, "GET", "/metrics", "").2).unwrap();
+    page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+}
+
+/// The time of the newest state that a member reports as restorable.
+pub(super) fn archived_until(member: &Member) -> Option<SystemTime> {
+    Some(UNIX_EPOCH + Duration::from_secs_f64(metric(member, "stanchion_backup_archived_timestamp_seconds")?))
+}
+
 /// Starts a member on a restored directory and reads all keys.
-async fn keys_of(dir: &Path, data_dir: &str) -> BTreeMap<String, String> {
+pub(super) async fn keys_of(dir: &Path, data_dir: &str) -> BTreeMap<String, String> {
     let ports = ports(2);
     let client = format!("http://127.0.0.1:{}", ports[0]);
     let args = vec![
@@ -40,7 +55,7 @@ async fn keys_of(dir: &Path, data_dir: &str) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_loss_of_all_members_loses_at_most_five_seconds() {
+async fn the_loss_of_all_members_loses_no_write_before_the_reported_time() {
     const WRITERS: usize = 4;
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("archive")).unwrap();
@@ -49,7 +64,7 @@ async fn the_loss_of_all_members_loses_at_most_five_seconds() {
     let leader = agreed_leader(&members).await;
 
     // Each writer counts up in its key. The log has the time of each response.
-    let acknowledged: Arc<Mutex<Vec<(Instant, usize, u64)>>> = Arc::default();
+    let acknowledged: Arc<Mutex<Vec<(SystemTime, usize, u64)>>> = Arc::default();
     let is_over = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| {
@@ -63,7 +78,7 @@ async fn the_loss_of_all_members_loses_at_most_five_seconds() {
                         pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() };
                     let client = &mut clients[(writer + number as usize) % 3];
                     if let Ok(Ok(_)) = tokio::time::timeout(ANSWER, client.put(request)).await {
-                        acknowledged.lock().unwrap().push((Instant::now(), writer, number));
+                        acknowledged.lock().unwrap().push((SystemTime::now(), writer, number));
                     }
                     number += 1;
                 }
@@ -71,15 +86,23 @@ async fn the_loss_of_all_members_loses_at_most_five_seconds() {
         })
         .collect();
     members[leader].until_said("the backup has a new base").await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let has_more_than = async |count: usize| {
+        eventually("further writes", async || (acknowledged.lock().unwrap().len() > count).then_some(()))
+            .await;
+    };
+    has_more_than(50).await;
     members[leader].kill();
     members[leader].start();
     let next = agreed_leader(&members).await;
-    if next != leader {
-        members[next].until_said("the backup continues").await;
-    }
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    let lost_at = Instant::now();
+    members[next].until_said("the backup continues").await;
+    let count = acknowledged.lock().unwrap().len();
+    has_more_than(count + 50).await;
+    // The metric has whole seconds.
+    let written = SystemTime::now();
+    let reported = eventually("the archive has these writes", async || {
+        members.iter().filter_map(archived_until).max().filter(|until| *until > written)
+    })
+    .await;
     members.iter_mut().for_each(Member::kill);
     is_over.store(true, Ordering::Relaxed);
     for writer in writers {
@@ -96,11 +119,7 @@ async fn the_loss_of_all_members_loses_at_most_five_seconds() {
     assert!(acknowledged.len() > 100, "{} writes", acknowledged.len());
     for (time, writer, number) in acknowledged.iter() {
         let restored: u64 = keys[&format!("writer{writer}")].parse().unwrap();
-        let age = lost_at.saturating_duration_since(*time);
-        assert!(
-            restored >= *number || age < Duration::from_secs(5),
-            "writer {writer} lost {number}, {age:?} old"
-        );
+        assert!(restored >= *number || *time >= reported, "writer {writer} lost {number}");
     }
 }
 

@@ -3,6 +3,7 @@
 //! This module starts, stops and queries members. The submodules contain the tests by topic.
 
 mod backup;
+mod backup_histories;
 mod basics;
 mod changes;
 mod client;

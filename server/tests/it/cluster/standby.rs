@@ -13,7 +13,7 @@ use crate::system::process::http;
 /// Time within which a write reaches the standby.
 const LAG_MAX: Duration = Duration::from_secs(10);
 
-fn standby(dir: &Path, archive: &str) -> Member {
+pub(super) fn standby(dir: &Path, archive: &str) -> Member {
     let ports = ports(2);
     let client = format!("http://127.0.0.1:{}", ports[0]);
     let args = vec![
@@ -30,13 +30,15 @@ fn standby(dir: &Path, archive: &str) -> Member {
 }
 
 /// Runs `stanchion ctl` with this member as the endpoint.
-async fn ctl(member: &Member, args: &[&str]) -> Output {
+pub(super) async fn ctl(member: &Member, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
-    command.args(["ctl", "--command-timeout=60s", "--endpoints", &member.client]).args(args);
+    command
+        .args(["ctl", "--command-timeout=60s", "--dial-timeout=60s", "--endpoints", &member.client])
+        .args(args);
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
 
-fn text(output: &Output) -> String {
+pub(super) fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
@@ -144,6 +146,7 @@ async fn a_standby_follows_and_replaces_a_lost_cluster() {
     let promoted = done(&standby, &["promote", "-w", "json", root]).await;
     let promoted: serde_json::Value = serde_json::from_str(&promoted).unwrap();
     assert_eq!(promoted["revision"], before.0);
+    assert!(promoted["warning"].is_null(), "the old cluster has said that it stops: {promoted}");
     assert_eq!(history(&standby, root).await, before);
     let lines = std::fs::read_to_string(&audit_log).unwrap();
     for parts in [

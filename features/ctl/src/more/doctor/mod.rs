@@ -4,6 +4,7 @@
 
 mod access;
 mod address;
+mod backup;
 mod connection;
 mod directory;
 mod finding;
@@ -71,6 +72,7 @@ async fn check_cluster(client: &Client) -> Vec<Finding> {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
     let mut findings = membership::check(&cluster);
     findings.extend(measurements::check(&cluster, now));
+    findings.extend(backup::check(&cluster));
     // Without a leader, these requests would time out.
     if cluster.members.iter().any(|seen| seen.answer.as_ref().is_ok_and(|answer| answer.status.leader != 0)) {
         findings.extend(access::check(client, &cluster).await);

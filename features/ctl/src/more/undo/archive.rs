@@ -1,12 +1,14 @@
 //! Reads old states and deletions from the archive of a continuous backup. All calls block.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
 use prost::Message as _;
 use stanchion_backup::archive::{Archive, Period, Plan, Point};
-use stanchion_backup::name::Name;
+use stanchion_backup::name::History;
 use stanchion_backup::replay::{self, Objects, Replay};
+use stanchion_backup::restore::{Restored, restore_state};
 use stanchion_client::prefix_end;
 use stanchion_client::proto::KeyValue;
 use stanchion_disk::{Disk, RealDisk};
@@ -30,48 +32,45 @@ impl Backup {
     /// Opens an archive. Refuses that of another cluster, in which revisions and keys mean something else.
     pub(super) fn open(place: &Place, cluster_id: u64) -> Result<Backup, Failure> {
         let (target, keys) = place.open()?;
-        let names = target.list("", "").map_err(error)?;
-        let archive = Archive::new(names.iter().map(String::as_str));
-        if archive.newest_bases(cluster_id).next().is_none() {
+        let objects = Objects::new(target, keys);
+        let archive = Archive::read(&objects).map_err(error)?;
+        let is_own =
+            |history: History| history.cluster_id == cluster_id && archive.bases(history).next().is_some();
+        if !archive.histories().any(is_own) {
             return Err(error(format_args!(
                 "{} has no state of the cluster {cluster_id:x}; check --from and --endpoints. To copy keys from the \
                  archive of another cluster, use `util restore`, `export` and `import`",
                 place.from
             )));
         }
-        Ok(Backup { from: place.from.clone(), archive, objects: Objects::new(target, keys) })
+        Ok(Backup { from: place.from.clone(), archive, objects })
     }
 
     fn failed(&self, cause: impl std::fmt::Display) -> Failure {
         error(format_args!("{}: {cause}", self.from))
     }
 
-    fn plan(&self, point: Point) -> Result<Plan, Failure> {
-        let remedy = "`util backup list` shows the states that can be restored";
-        self.archive.plan(point).map_err(|cause| self.failed(format_args!("{cause}; {remedy}")))
-    }
-
     /// Returns the objects for all states from `since_ms` on.
-    fn logs(&self, since_ms: u64) -> Result<Vec<Plan>, Failure> {
+    fn logs(&self, since_ms: u64) -> Vec<Plan> {
         let periods = self.archive.periods().into_iter().filter(|period| period.to.time_ms >= since_ms);
         let log = |period: Period| {
-            let base = self.plan(Point::Time(since_ms.max(period.from.time_ms)))?.base;
-            let segments = self.archive.names().into_iter().filter_map(|name| match name {
-                Name::Segment(next) if next.history == base.history && next.last.index > base.at.index => {
-                    Some(next)
-                }
-                _ => None,
-            });
-            Ok(Plan { base, segments: segments.collect() })
+            let base =
+                self.archive.plan_within(&period, Point::Time(since_ms.max(period.from.time_ms)))?.base;
+            Some(Plan { base, segments: self.archive.chain(base.history, base.at.index) })
         };
-        periods.map(log).collect()
+        periods.filter_map(log).collect()
     }
 
     /// Restores a state as a database in the directory `dir`.
-    pub(super) fn state(&self, point: Point, prefix: &[u8], dir: &Path) -> Result<State, Failure> {
+    pub(super) fn state(&mut self, point: Point, prefix: &[u8], dir: &Path) -> Result<State, Failure> {
         let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), dir.join("db"));
-        let restored = replay::restore(&self.objects, &self.plan(point)?, point, &disk, &path, |_| {});
-        let at = restored.map_err(|cause| self.failed(cause))?;
+        let restored = restore_state(&self.objects, &mut self.archive, (None, point), &disk, &path, |_| {});
+        let Restored { at, .. } = restored.map_err(|cause| match cause {
+            replay::Error::Unreachable(_) => {
+                self.failed(format_args!("{cause}; `util backup list` shows the states that can be restored"))
+            }
+            _ => self.failed(cause),
+        })?;
         let (store, _) = Store::open(disk, &path, &StoreOptions::default()).map_err(error)?;
         let revision = if let Point::Revision(revision) = point { revision } else { at.revision };
         Ok(State { store, revision, next: Some(prefix.to_vec()), end: prefix_end(prefix).to_vec() })
@@ -81,7 +80,7 @@ impl Backup {
     pub(super) fn deletions(&self, since_ms: u64, prefix: &[u8], dir: &Path) -> Result<Deletions, Failure> {
         let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), dir.join("db"));
         let (prefix, mut all) = (Prefix::new(prefix), Deletions::after(i64::MAX));
-        for Plan { base, segments } in self.logs(since_ms)? {
+        for Plan { base, segments } in self.logs(since_ms) {
             // Two histories may contain the same revision.
             let mut found = Deletions::after(i64::MAX);
             let mut search = || {
@@ -89,8 +88,8 @@ impl Backup {
                 let mut replay = Replay::begin(disk.clone(), &path, &base, false)?;
                 disk.remove_file(&path)?;
                 let mut next = replay.at().revision + 1;
-                for segment in &segments {
-                    for batch in self.objects.segment(segment)? {
+                self.objects.segments(segments.iter().copied(), |_, batches| {
+                    for batch in batches? {
                         let (time_ms, mut read) = (batch.time_ms, Ok(()));
                         // The next request may be a compaction, which removes the events.
                         replay.apply(vec![batch], Point::Newest, |applier, _| {
@@ -102,8 +101,8 @@ impl Backup {
                         })?;
                         read?;
                     }
-                }
-                Ok::<_, replay::Error>(())
+                    Ok::<_, replay::Error>(ControlFlow::Continue(()))
+                })
             };
             search().map_err(|cause| self.failed(cause))?;
             all.join(found);

@@ -181,7 +181,7 @@ impl<'a> Run<'a> {
     /// Reads the archive, if there is one. `read` gets the prefix and a temporary directory.
     async fn with_backup<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Backup, &[u8], &Path) -> Result<T, Failure> + Send + 'static,
+        read: impl FnOnce(&mut Backup, &[u8], &Path) -> Result<T, Failure> + Send + 'static,
     ) -> Result<Option<T>, Failure> {
         let Undo { from: Some(from), key_file, credentials_file, .. } = self.undo else { return Ok(None) };
         let place = Place {
@@ -197,7 +197,7 @@ impl<'a> Run<'a> {
         })?;
         let (cluster_id, prefix, path) = (self.now.cluster_id, self.prefix().to_vec(), dir.path().to_owned());
         let reading =
-            tokio::task::spawn_blocking(move || read(&Backup::open(&place, cluster_id)?, &prefix, &path));
+            tokio::task::spawn_blocking(move || read(&mut Backup::open(&place, cluster_id)?, &prefix, &path));
         Progress::of(from, reading).await.map_err(error)?.map(Some)
     }
 

@@ -1,50 +1,81 @@
 //! `restore`: creates the data directory of a new member from any state of a continuous backup.
 
+use std::cell::RefCell;
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use stanchion_backup::archive::{Archive, Plan, Point, Unreachable};
-use stanchion_backup::replay::{self, Objects, Progress};
+use stanchion_backup::archive::{Archive, Point};
+use stanchion_backup::lineage::{Lineage, LineageFile};
+use stanchion_backup::name::{History, Position};
+use stanchion_backup::objects::Objects;
+use stanchion_backup::replay::{Error, Progress};
+use stanchion_backup::restore::{Restored, fingerprint, restore_state, revisions_to_skip};
+use stanchion_backup::when::{parse_time, time_text};
 use stanchion_disk::Disk;
+use stanchion_replica::boot::Layout;
 use stanchion_snap::DIR_MODE;
 use stanchion_wal::{Options, Prepare};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{NewMember, Source, check_places, make, plan};
 use crate::failure::Failure;
 use crate::output::go_text;
-use crate::util::backup::{Place, time_text};
+use crate::util::backup::{Place, now_ms};
 use crate::util::{Context, error, log};
 
 /// Time between two log lines about the progress.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
+/// Distance from now within which a number can mean seconds since 1970, in milliseconds.
+const RECENT_MS: u64 = 3 * 365 * 24 * 60 * 60 * 1000;
 
 #[derive(Debug, Args)]
 pub(in crate::util) struct Restore {
     #[command(flatten)]
     place: Place,
-    /// State to restore: a revision, or a time such as 2026-12-22T08:00:00Z. Default: the newest one.
+    /// State to restore: a revision, or a time such as 2026-12-22T08:00:00Z, the local times '2026-12-22 09:00' and
+    /// 2026-12-22, '10m ago' or @1797926400. Default: the newest one.
     #[arg(long, value_name = "TIME|REVISION", value_parser = point)]
     at: Option<Point>,
+    /// With a revision: the index of the last log entry to apply, as an earlier restore has printed it.
+    #[arg(long, value_name = "INDEX", requires = "at")]
+    entry: Option<u64>,
+    /// Take the state from this history of `backup list`. Default: the newest one that has it.
+    #[arg(long, value_name = "HISTORY")]
+    history: Option<History>,
     #[command(flatten)]
     member: NewMember,
     /// Skip this number of revisions and mark all before as compacted, so that clients that know later revisions detect the
-    /// restore.
-    #[arg(long, default_value_t = 1_000_000_000, value_name = "REVISIONS")]
-    bump_revision: u64,
+    /// restore. Default: the multiple of 1000000000 that leads above all revisions in the archive.
+    #[arg(long, value_name = "REVISIONS")]
+    bump_revision: Option<u64>,
 }
 
 fn point(text: &str) -> Result<Point, String> {
-    if let Ok(revision) = text.parse() {
-        return Ok(Point::Revision(revision));
+    match text.parse() {
+        Ok(revision) => Ok(Point::Revision(revision)),
+        Err(_) => parse_time(text, now_ms()).map(Point::Time).map_err(|cause| cause.to_string()),
     }
-    let time = OffsetDateTime::parse(text, &Rfc3339);
-    let time = time.map_err(|_| "neither a revision nor a time such as 2026-12-22T08:00:00Z".to_owned())?;
-    Ok(Point::Time(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)))
+}
+
+impl Restore {
+    /// The selected state. A number is a revision, unless the archive has no such revision and the number is a recent time.
+    fn point(&self, archive: &Archive, now_ms: u64) -> Result<Point, Failure> {
+        match (self.at.unwrap_or(Point::Newest), self.entry) {
+            (Point::Revision(revision), Some(index)) => Ok(Point::Entry { revision, index }),
+            (_, Some(_)) => Err(error("--entry needs a revision as --at")),
+            (point @ Point::Revision(number), None) => {
+                let time_ms = u64::try_from(number).unwrap_or(0).saturating_mul(1000);
+                let is_revision = archive.histories().any(|history| archive.spans(history, point));
+                Ok(if !is_revision && time_ms.abs_diff(now_ms) < RECENT_MS {
+                    Point::Time(time_ms)
+                } else {
+                    point
+                })
+            }
+            (point, None) => Ok(point),
+        }
+    }
 }
 
 /// A state of an archive.
@@ -52,72 +83,133 @@ fn point(text: &str) -> Result<Point, String> {
 pub(super) struct Archived {
     from: String,
     objects: Objects,
-    plan: Plan,
-    point: Point,
+    archive: RefCell<Archive>,
+    selected: (Option<History>, Point),
+    /// Whether the user has set the number of revisions to skip.
+    has_bump: bool,
+}
+
+/// What the members of a restored state have in common.
+#[derive(Debug)]
+pub(super) struct Founding {
+    /// Part of the cluster's token, so that members with other states belong to another cluster.
+    pub(super) fingerprint: String,
+    pub(super) skip_revisions: Option<i64>,
 }
 
 pub(in crate::util) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
-    let point = restore.at.unwrap_or(Point::Newest);
     let (target, keys) = restore.place.open()?;
-    let names = target.list("", "").map_err(error)?;
-    let archive = Archive::new(names.iter().map(String::as_str));
-    let from = &restore.place.from;
-    let objects = archive.plan(point).map_err(|cause| {
-        let remedy = "`util backup list` shows the states that can be restored";
-        match cause {
-            Unreachable::TooOld { oldest } => {
-                error(format_args!("{from}: {cause} and {}; {remedy}", time_text(oldest.time_ms)))
-            }
-            _ => error(format_args!("{from}: {cause}; {remedy}")),
-        }
-    })?;
-    let archived = Archived { from: from.clone(), objects: Objects::new(target, keys), plan: objects, point };
-    let plan = plan(&restore.member, Source::Archive(archived), restore.bump_revision)?;
+    let (from, objects) = (&restore.place.from, Objects::new(target, keys));
+    let archive = Archive::read(&objects).map_err(error)?;
+    let point = restore.point(&archive, now_ms())?;
+    if let Point::Time(time_ms) = point {
+        log::info("selected time", &[("at", time_text(time_ms).into())]);
+    }
+    archive.plan_in(restore.history, point).map_err(|cause| refused(from, &cause.into()))?;
+    for problem in archive.problems() {
+        log::warn("an object is unusable", &[("error", problem.into())]);
+    }
+    if let Some((history, end)) = archive.unfinished().filter(|_| point == Point::Newest) {
+        let fields = [("history", history.to_string().into()), ("revision", end.revision.into())];
+        log::warn("later writes cannot be restored, because their history has no complete base", &fields);
+    }
+    let archived = Archived {
+        from: from.clone(),
+        objects,
+        archive: RefCell::new(archive),
+        selected: (restore.history, point),
+        has_bump: restore.bump_revision.is_some(),
+    };
+    let plan =
+        plan(&restore.member, Source::Archive(Box::new(archived)), restore.bump_revision.unwrap_or(0))?;
     check_places(&*context.disk, &plan)?;
     make(&context.disk, &plan, Options::default().prepare(Prepare::OnDemand))?;
     log::info("restored member", &[("data-dir", plan.data_dir.display().to_string().into())]);
     Ok(())
 }
 
+fn refused(from: &str, cause: &Error) -> Failure {
+    match cause {
+        Error::Unreachable(_) => {
+            error(format_args!("{from}: {cause}; `util backup list` shows the states that can be restored"))
+        }
+        _ => error(format_args!("{from}: {cause}")),
+    }
+}
+
 impl Archived {
-    /// Writes the database. Every object is verified before its content is used.
-    pub(super) fn write(&self, disk: &Arc<dyn Disk>, to: &Path) -> Result<(), Failure> {
-        let dir = to.parent().unwrap_or(Path::new("."));
-        disk.create_dir_all(dir, DIR_MODE)
-            .map_err(|cause| error(format_args!("create {}: {}", dir.display(), go_text(&cause))))?;
-        let Plan { base, segments } = &self.plan;
-        log::info(
-            "restoring backup",
-            &[
-                ("from", self.from.as_str().into()),
-                ("base-revision", base.at.revision.into()),
-                ("base-time", time_text(base.at.time_ms).into()),
-                ("segments", segments.len().into()),
-            ],
-        );
+    /// Writes the database and the member's lineage. Every object is verified before its content is used.
+    pub(super) fn write(
+        &self,
+        disk: &Arc<dyn Disk>,
+        layout: &Layout,
+        skip_revisions: Option<i64>,
+    ) -> Result<Founding, Failure> {
+        let failed = |cause| error(format_args!("write {}: {}", layout.snap.display(), go_text(&cause)));
+        disk.create_dir_all(&layout.snap, DIR_MODE).map_err(failed)?;
+        let archive = &mut *self.archive.borrow_mut();
         let mut reported = Instant::now();
-        let report = |progress: Progress| {
-            if reported.elapsed() < REPORT_EVERY {
-                return;
-            }
-            reported = Instant::now();
-            match progress {
-                Progress::Base { written, size } => {
-                    log::info("writing the base", &[("bytes", written.into()), ("of", size.into())]);
-                }
-                Progress::Entries(at) => log::info(
-                    "applying entries",
-                    &[("revision", at.revision.into()), ("time", time_text(at.time_ms).into())],
-                ),
-            }
-        };
-        let at = replay::restore(&self.objects, &self.plan, self.point, disk, to, report)
-            .map_err(|cause| error(format_args!("{}: {cause}", self.from)))?;
+        let report = |progress| self.report(progress, &mut reported);
+        let restored = restore_state(&self.objects, archive, self.selected, disk, &layout.db, report);
+        let Restored { history, at } = restored.map_err(|cause| refused(&self.from, &cause))?;
+        let skipped = self.skipped(at, archive.highest_revision(), skip_revisions);
+        let fingerprint = fingerprint(disk, &layout.db, archive.descent(history).line, at.revision, skipped);
+        let fingerprint = fingerprint.map_err(error)?;
+        let replaced = archive.descent(archive.head().unwrap_or(history));
+        LineageFile::new(disk.clone(), layout).write(Lineage::Restored(replaced)).map_err(failed)?;
+        let flags = format!(
+            "--history {history} --at {} --entry {} --bump-revision {skipped}",
+            at.revision, at.index
+        );
         log::info(
             "restored state",
-            &[("revision", at.revision.into()), ("last-write", time_text(at.time_ms).into())],
+            &[
+                ("revision", at.revision.into()),
+                ("last-write", time_text(at.time_ms).into()),
+                ("history", history.to_string().into()),
+                ("flags-for-other-members", flags.into()),
+            ],
         );
-        Ok(())
+        Ok(Founding { fingerprint, skip_revisions: (skipped > 0).then_some(skipped) })
+    }
+
+    /// Number of revisions to skip after the state `at`. Clients may have seen those up to `highest`.
+    fn skipped(&self, at: Position, highest: i64, requested: Option<i64>) -> i64 {
+        if !self.has_bump {
+            return revisions_to_skip(at.revision, highest);
+        }
+        let skipped = requested.unwrap_or(0);
+        if at.revision.saturating_add(skipped) < highest {
+            let fields = [("highest-archived-revision", highest.into()), ("bump-revision", skipped.into())];
+            log::warn("the new cluster will repeat revisions that the archive has", &fields);
+        }
+        skipped
+    }
+
+    fn report(&self, progress: Progress, reported: &mut Instant) {
+        match progress {
+            Progress::Planned { base, segments } => log::info(
+                "restoring backup",
+                &[
+                    ("from", self.from.as_str().into()),
+                    ("base-revision", base.at.revision.into()),
+                    ("base-time", time_text(base.at.time_ms).into()),
+                    ("segments", segments.into()),
+                ],
+            ),
+            Progress::Unusable(cause) => {
+                log::warn("an object is unusable; looking for others", &[("error", cause.into())])
+            }
+            _ if reported.elapsed() < REPORT_EVERY => return,
+            Progress::Base { written, size } => {
+                log::info("writing the base", &[("bytes", written.into()), ("of", size.into())]);
+            }
+            Progress::Entries(at) => log::info(
+                "applying entries",
+                &[("revision", at.revision.into()), ("time", time_text(at.time_ms).into())],
+            ),
+        }
+        *reported = Instant::now();
     }
 }
 
@@ -136,7 +228,7 @@ mod tests {
         assert_eq!(point("42"), Ok(Point::Revision(42)));
         assert_eq!(point("2026-12-22T08:00:00Z"), Ok(Point::Time(1_797_926_400_000)));
         assert_eq!(point("2026-12-22T09:00:00.250+01:00"), Ok(Point::Time(1_797_926_400_250)));
-        assert!(point("yesterday").is_err() && point("2026-12-22").is_err());
-        assert_eq!(time_text(1_797_926_400_250), "2026-12-22T08:00:00Z");
+        assert_eq!(point("@1797926400"), Ok(Point::Time(1_797_926_400_000)));
+        assert!(matches!(point("2026-12-22"), Ok(Point::Time(_))) && point("yesterday").is_err());
     }
 }

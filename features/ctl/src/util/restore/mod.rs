@@ -26,7 +26,7 @@ use super::file::{check_is_store, stat};
 use super::{Context, error, log};
 use crate::failure::{Failure, exit_code};
 use crate::output::go_text;
-use archived::Archived;
+use archived::{Archived, Founding};
 use image::Check;
 
 #[derive(Debug, Args)]
@@ -79,17 +79,7 @@ enum Source {
     /// A snapshot file.
     Snapshot { file: PathBuf, check_hash: bool },
     /// A continuous backup.
-    Archive(Archived),
-}
-
-impl Source {
-    /// Writes the database to `to`, whose directory may be missing.
-    fn write(&self, disk: &Arc<dyn Disk>, to: &Path) -> Result<Check, Failure> {
-        match self {
-            Source::Snapshot { file, check_hash } => image::copy(disk, file, to, *check_hash),
-            Source::Archive(archived) => archived.write(disk, to).map(|()| Check::none()),
-        }
-    }
+    Archive(Box<Archived>),
 }
 
 impl fmt::Display for Source {
@@ -233,18 +223,28 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
     let wal = inner.or_else(|| outer.as_ref().map(|(draft, _)| draft.path("wal")));
     let layout = Layout::new(&data_dir, wal.as_deref());
 
-    let check = plan.source.write(disk, &layout.db)?;
-    let made = restore_member(disk.clone(), &layout, &plan.cluster, plan.skip_revisions, wal_options);
+    let (check, cluster, skip_revisions) = match &plan.source {
+        Source::Snapshot { file, check_hash } => {
+            (image::copy(disk, file, &layout.db, *check_hash)?, plan.cluster.clone(), plan.skip_revisions)
+        }
+        Source::Archive(archived) => {
+            let Founding { fingerprint, skip_revisions } =
+                archived.write(disk, &layout, plan.skip_revisions)?;
+            let token = format!("{}-{fingerprint}", plan.cluster.token);
+            (Check::none(), NewCluster { token, ..plan.cluster.clone() }, skip_revisions)
+        }
+    };
+    let made = restore_member(disk.clone(), &layout, &cluster, skip_revisions, wal_options);
     // A wrong checksum is also the cause of any error above.
     check.finish()?;
     let identity = made.map_err(|cause: BootError| error(format_args!("{}: {cause}", plan.source)))?;
-    for (_, urls) in &plan.cluster.members {
+    for (_, urls) in &cluster.members {
         log::info(
             "added member",
             &[
                 ("cluster-id", format!("{:x}", identity.cluster_id).into()),
                 ("local-member-id", format!("{:x}", identity.member_id).into()),
-                ("added-peer-id", format!("{:x}", bootstrap_member_id(urls, &plan.cluster.token)).into()),
+                ("added-peer-id", format!("{:x}", bootstrap_member_id(urls, &cluster.token)).into()),
                 ("added-peer-peer-urls", urls.as_slice().into()),
                 ("added-peer-is-learner", false.into()),
             ],

@@ -1,0 +1,414 @@
+//! The writer of the archive: decides what the leader writes next, and writes it.
+//!
+//! [`Archiver::step`] does limited pieces of work: a segment, a part of a base, and a piece of the upkeep. Segments therefore do
+//! not wait for a long upload or listing.
+//!
+//! | file | topic |
+//! |---|---|
+//! | `admission` | whether the cluster may write to the archive |
+//! | `segments`, `logged` | entries and signs of life |
+//! | `upload` | bases |
+//! | `hashes` | hashes for trial restores |
+//! | `upkeep`, `merge` | checks, deletions and merges |
+
+mod admission;
+mod hashes;
+mod logged;
+mod merge;
+mod segments;
+mod source;
+mod upkeep;
+mod upload;
+
+use std::io;
+use std::sync::Arc;
+
+pub use admission::Refusal;
+use admission::{AHEAD_MS, Admission, Beginning, Comparison, Decision};
+use hashes::Hashes;
+pub use logged::Written;
+use segments::Segments;
+pub use source::{Image, Source};
+pub use stanchion_mvcc::KvHash;
+use upkeep::{Expected, Upkeep, Verdict};
+use upload::Upload;
+
+use crate::lineage::{Lineage, LineageFile};
+use crate::name::{History, Position};
+use crate::note::{Cause, Descent, Kind, Note};
+use crate::objects::Objects;
+use crate::recent::Recent;
+use crate::replay;
+use crate::target::TargetError;
+
+/// Maximum time between two bases, in milliseconds. A restore applies at most the entries of this time.
+const BASE_EVERY_MS: u64 = 24 * 60 * 60 * 1000;
+/// Minimum time between two bases that repair the archive, in milliseconds.
+const REPAIR_EVERY_MS: u64 = 10_000;
+/// Time without progress after which an upload of a base starts again, in milliseconds. The database cannot reuse pages while
+/// an upload reads them.
+pub const STALLED_MS: u64 = 60 * 1000;
+/// Time after which a refused leader looks at the archive again, in milliseconds.
+const REFUSED_MS: u64 = 10_000;
+/// Shortest and longest time between two looks of a follower at the archive, in milliseconds.
+const LEARN_MS: (u64, u64) = (5000, 600_000);
+
+/// Reason why a step failed. The next step tries again.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// The target did not work.
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    /// An object cannot be written, read or deleted.
+    #[error(transparent)]
+    Object(#[from] replay::Error),
+    /// A listing lacks an object that can be read.
+    #[error("the target does not list the object {0}, which it has stored")]
+    Unlisted(String),
+    /// The database cannot be read.
+    #[error("the database cannot be read: {0}")]
+    Image(String),
+    /// The member no longer has the next entries.
+    #[error("the log lacks the next entries: {0}")]
+    Missed(String),
+    /// The member's file about the archive cannot be read or written.
+    #[error("member/lineage in the data directory: {0}")]
+    Lineage(io::Error),
+}
+
+/// When to call [`Archiver::step`] again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// At once.
+    Now,
+    /// After a pause.
+    Later,
+}
+
+/// What a member has verified about the archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// The member does not lead, or has not checked the archive yet.
+    Unknown,
+    /// The state at this time can be restored, in milliseconds since 1970.
+    Restorable(u64),
+    /// The newest state cannot be restored until a base is complete.
+    Incomplete,
+    /// The leader archives nothing.
+    Refused(Refusal),
+}
+
+/// Work on one history while the member leads.
+#[derive(Debug)]
+struct Writing {
+    history: History,
+    descent: Descent,
+    cause: Cause,
+    /// The head of the archive when the history began.
+    after: Option<History>,
+    /// The note about the origin, until the target lists it.
+    origin: Option<Note>,
+    segments: Segments,
+    /// Time of the newest complete base in milliseconds since 1970.
+    base_ms: Option<u64>,
+    upload: Option<Upload>,
+    hashes: Hashes,
+    upkeep: Upkeep,
+}
+
+/// Writer of one archive.
+#[derive(Debug)]
+pub struct Archiver {
+    objects: Objects,
+    recent: Arc<Recent>,
+    admission: Admission,
+    retention_ms: u64,
+    writing: Option<Writing>,
+    /// The last refusal, with the time of the next attempt.
+    refused: Option<(Refusal, u64)>,
+    /// Whether the leader has lost its history and has not found another one yet.
+    is_displaced: bool,
+    /// Time of a follower's last look at the archive, and the pause after it.
+    learned: Option<(u64, u64)>,
+}
+
+impl Archiver {
+    /// Creates the writer of an archive. States of the last `retention_ms` milliseconds stay restorable.
+    #[must_use]
+    pub fn new(objects: Objects, recent: Arc<Recent>, lineage: LineageFile, retention_ms: u64) -> Archiver {
+        let admission = Admission::new(lineage);
+        Archiver {
+            objects,
+            recent,
+            admission,
+            retention_ms,
+            writing: None,
+            refused: None,
+            is_displaced: false,
+            learned: None,
+        }
+    }
+
+    /// What the member has verified.
+    #[must_use]
+    pub fn condition(&self) -> Condition {
+        match (&self.writing, self.refused) {
+            (None, Some((refusal, _))) => Condition::Refused(refusal),
+            (None, None) if self.is_displaced => Condition::Incomplete,
+            (None, None) => Condition::Unknown,
+            (Some(writing), _) => match writing.upkeep.verdict {
+                Some(Verdict::Sound { until_ms, .. }) => {
+                    Condition::Restorable(writing.segments.at.time_ms.min(until_ms))
+                }
+                None if writing.base_ms.is_some() => Condition::Unknown,
+                _ => Condition::Incomplete,
+            },
+        }
+    }
+
+    /// Does the next pieces of work.
+    ///
+    /// # Errors
+    /// [`Failure`]. Nothing is lost, unless the member truncates its log before a step succeeds.
+    pub fn step(&mut self, now_ms: u64, source: &dyn Source) -> Result<Next, Failure> {
+        self.recent.expire(now_ms);
+        // A new leader has applied at least the first entry of its term.
+        let Some(newest) = self.recent.last() else { return Ok(Next::Later) };
+        if !source.leads() {
+            (self.writing, self.refused, self.is_displaced) = (None, None, false);
+            self.learn(newest, now_ms, source);
+            return Ok(Next::Later);
+        }
+        if let Some(writing) = &mut self.writing {
+            writing.upload.take_if(|upload| upload.active_ms + STALLED_MS < now_ms);
+        }
+        let logging = self.write_log(now_ms, source)?;
+        let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
+        let base_every_ms = BASE_EVERY_MS.min(self.retention_ms / 2);
+        let uploading = writing.write_base(&self.objects, newest, base_every_ms, now_ms, source);
+        // An upload that fails must not hide what a round finds.
+        let expected =
+            Expected { history: writing.history, after: writing.after, index: writing.segments.at.index };
+        let keeping =
+            writing.upkeep.step(&self.objects, expected, now_ms.saturating_sub(self.retention_ms), now_ms);
+        if writing.upkeep.verdict == Some(Verdict::Displaced) {
+            tracing::warn!("the archive has lost the history of the backup, or another one has followed it");
+            (self.writing, self.is_displaced) = (None, true);
+            return Ok(Next::Later);
+        }
+        if writing.base_ms.is_some() {
+            self.admission.remember(Lineage::Member(writing.descent))?;
+            writing.hashes.step(&self.objects, (writing.history, writing.segments.at), now_ms, source)?;
+        }
+        Ok(if [logging, uploading?, keeping?].contains(&Next::Now) { Next::Now } else { Next::Later })
+    }
+
+    /// Writes the remaining entries before the member stops.
+    ///
+    /// # Errors
+    /// [`Failure`]. The member can continue the archive after its next start.
+    pub fn finish(&mut self, now_ms: u64, source: &dyn Source) -> Result<(), Failure> {
+        if !source.leads() {
+            return Ok(());
+        }
+        loop {
+            self.writing.iter_mut().for_each(|writing| writing.segments.due_ms = 0);
+            if self.write_log(now_ms, source)? == Next::Later {
+                break;
+            }
+        }
+        match &mut self.writing {
+            Some(Writing { segments, .. }) if segments.is_complete(&self.recent) => {
+                segments.sign(&self.objects, Kind::Stopped, now_ms)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets a follower compare its log with the archive from time to time. As a leader, it may no longer have these entries.
+    fn learn(&mut self, newest: Position, now_ms: u64, source: &dyn Source) {
+        let (last_ms, pause_ms) = *self.learned.get_or_insert((now_ms, LEARN_MS.0));
+        if now_ms.abs_diff(last_ms) < pause_ms {
+            return;
+        }
+        let member = Comparison { objects: &self.objects, recent: &self.recent, source, newest };
+        let learned = self.admission.learn(&member);
+        let learned =
+            learned.inspect_err(|error| tracing::info!(%error, "this follower cannot read the backup"));
+        let pause_ms =
+            if learned.unwrap_or(false) { LEARN_MS.1 } else { (pause_ms + LEARN_MS.0).min(LEARN_MS.1) };
+        self.learned = Some((now_ms, pause_ms));
+    }
+
+    /// Finds the history to write to, and writes the next segment if it is due.
+    fn write_log(&mut self, now_ms: u64, source: &dyn Source) -> Result<Next, Failure> {
+        // The times of a history cannot follow a clock that was set back.
+        self.writing.take_if(|writing| writing.segments.at.time_ms > now_ms + AHEAD_MS);
+        if self.writing.is_none() {
+            self.admit(now_ms, source)?;
+        }
+        let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
+        if let Some(origin) = writing.origin {
+            let name = origin.to_string();
+            self.objects.write(&name, &[])?;
+            if !self.objects.target().list(&Note::folder(writing.history), "")?.contains(&name) {
+                return Err(Failure::Unlisted(name));
+            }
+            writing.origin = None;
+        }
+        if !writing.segments.is_due(now_ms) {
+            return Ok(Next::Later);
+        }
+        match writing.segments.write(&self.objects, &self.recent, now_ms, source) {
+            Err(Failure::Missed(error)) => {
+                tracing::warn!(
+                    error,
+                    "the backup has missed writes that the log no longer has; it begins with a new base"
+                );
+                let Writing { history, descent, cause, after, base_ms, .. } = *writing;
+                let (cause, after) =
+                    if base_ms.is_some() { (Cause::Gap, Some(history)) } else { (cause, after) };
+                let beginning =
+                    Beginning { cause, family: Some(descent.family), line: Some(descent.line), after };
+                self.begin(beginning, now_ms.max(history.began_ms + 1), source);
+                self.write_log(now_ms, source)
+            }
+            written => written,
+        }
+    }
+
+    fn admit(&mut self, now_ms: u64, source: &dyn Source) -> Result<(), Failure> {
+        let is_waiting = |(_, next_ms): (Refusal, u64)| now_ms < next_ms && next_ms <= now_ms + REFUSED_MS;
+        let Some(newest) = self.recent.last().filter(|_| !self.refused.is_some_and(is_waiting)) else {
+            return Ok(());
+        };
+        let member = Comparison { objects: &self.objects, recent: &self.recent, source, newest };
+        let decision = self.admission.decide(&member, now_ms)?;
+        let refused = self.refused.take().map(|(refusal, _)| refusal);
+        self.is_displaced = false;
+        match decision {
+            Decision::Refuse(refusal) => {
+                if refused != Some(refusal) {
+                    tracing::error!(
+                        reason = refusal.fact(),
+                        remedy = refusal.remedy(),
+                        "the backup archives nothing"
+                    );
+                }
+                let pause_ms = if refusal == Refusal::Busy { REFUSED_MS / 10 } else { REFUSED_MS };
+                self.refused = Some((refusal, now_ms + pause_ms));
+            }
+            Decision::Continue { history, descent, at, base, has_origin } => {
+                tracing::info!(%history, index = at.index, revision = at.revision, "the backup continues");
+                let mut writing = Writing::new(history, (Cause::Upgrade, descent), None, at);
+                writing.origin.take_if(|_| has_origin);
+                self.writing = Some(Writing { base_ms: Some(base.time_ms), ..writing });
+            }
+            Decision::Begin(beginning) => {
+                if beginning.after.is_some() && beginning.cause != Cause::Restore {
+                    tracing::warn!(
+                        "the backup begins with a new base, because this log does not continue the archived one"
+                    );
+                } else {
+                    tracing::info!("the backup begins with a base");
+                }
+                self.begin(beginning, now_ms, source);
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins a history with the entries that the queue has.
+    fn begin(
+        &mut self,
+        Beginning { cause, family, line, after }: Beginning,
+        now_ms: u64,
+        source: &dyn Source,
+    ) {
+        // The names of histories have their order, also if clocks differ.
+        let began_ms = after.map_or(now_ms, |after| now_ms.max(after.began_ms.saturating_add(1)));
+        let history = History { began_ms, cluster_id: source.cluster_id() };
+        let descent = Descent { family: family.unwrap_or(history), line: line.unwrap_or(history) };
+        // A segment with entries before the base connects the archive with the log of the next leader.
+        let index = self.recent.first().map_or(0, |first| first - 1);
+        let at = Position { index, term: 0, revision: 0, time_ms: 0 };
+        let mut writing = Writing::new(history, (cause, descent), after, at);
+        writing.origin.iter_mut().for_each(|origin| origin.at.time_ms = now_ms);
+        self.writing = Some(writing);
+    }
+}
+
+impl Writing {
+    fn new(
+        history: History,
+        (cause, descent): (Cause, Descent),
+        after: Option<History>,
+        at: Position,
+    ) -> Writing {
+        Writing {
+            history,
+            descent,
+            cause,
+            after,
+            origin: Some(Note { history, at, kind: Kind::Origin(cause, descent) }),
+            segments: Segments::new(history, at),
+            base_ms: None,
+            upload: None,
+            hashes: Hashes::default(),
+            upkeep: Upkeep::default(),
+        }
+    }
+
+    /// Writes the next object of a base if one is due. The database contains the entry `newest`.
+    fn write_base(
+        &mut self,
+        objects: &Objects,
+        newest: Position,
+        every_ms: u64,
+        now_ms: u64,
+        source: &dyn Source,
+    ) -> Result<Next, Failure> {
+        let needs_repair = matches!(
+            self.upkeep.verdict,
+            Some(Verdict::Broken | Verdict::Sound { has_first_key: false, .. })
+        );
+        let pause_ms = if needs_repair { REPAIR_EVERY_MS } else { every_ms };
+        let archived = self.segments.at;
+        if self.upload.is_none() && self.base_ms.is_none_or(|base_ms| base_ms + pause_ms <= now_ms) {
+            let newest = newest.max(archived);
+            let earliest_ms = archived.time_ms + u64::from(newest.index > archived.index);
+            self.upload = Some(Upload::begin(
+                self.history,
+                Position { time_ms: earliest_ms, ..newest },
+                source,
+                now_ms,
+            )?);
+        }
+        let Some(upload) = &mut self.upload else { return Ok(Next::Later) };
+        let has_written = match upload.write_part(objects) {
+            // An image that failed cannot go on, but a part can be written again.
+            Err(failure @ Failure::Image(_)) => {
+                self.upload = None;
+                return Err(failure);
+            }
+            written => written?,
+        };
+        upload.active_ms = now_ms;
+        if has_written {
+            return Ok(Next::Now);
+        }
+        // The database can be older than the name of the base. The segments then have the difference.
+        let at = upload.base.at;
+        if archived.index < at.index || archived.revision < at.revision {
+            self.segments.due_ms = 0;
+            return Ok(Next::Later);
+        }
+        upload.complete(objects)?;
+        tracing::info!(history = %self.history, revision = at.revision, "the backup has a new base");
+        self.segments.at.time_ms = archived.time_ms.max(at.time_ms);
+        (self.base_ms, self.upload, self.hashes) = (Some(at.time_ms), None, Hashes::default());
+        self.upkeep.verdict = None;
+        self.upkeep.look_again();
+        Ok(Next::Now)
+    }
+}

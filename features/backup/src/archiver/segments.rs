@@ -1,0 +1,159 @@
+//! Writes the log of a history: segments while there are entries, and signs of life in between.
+//!
+//! Times in the archive never decrease, and each object's are later than those before it. A time up to the end of the archive
+//! therefore selects the same state, whatever is written afterwards.
+
+use bytes::Bytes;
+
+use super::logged::Logged;
+use super::{Failure, Next, Source};
+use crate::format::{Batch, encode};
+use crate::name::{History, Position, Segment};
+use crate::note::{Kind, Note};
+use crate::objects::Objects;
+use crate::recent::{Following, Recent};
+
+/// Time between two segments while there are writes, in milliseconds.
+const SEGMENT_EVERY_MS: u64 = 2000;
+/// Time without an entry after which a sign of life is due, in milliseconds. It is written in place of the next segment.
+const SIGN_AFTER_MS: u64 = 3000;
+/// Size of entries that ends a segment, in bytes.
+pub(super) const SEGMENT_BYTES: usize = 8 << 20;
+/// Time in which the member's log gets an applied entry, in milliseconds. A leader can apply it before its own disk has it.
+const LOGGED_MS: u64 = 5000;
+
+/// The next segment, until it is written. Repetitions do not compress it again.
+#[derive(Debug)]
+struct Draft {
+    segment: Segment,
+    object: Bytes,
+    /// Says that the times of its first entries are unknown.
+    untimed: Option<Note>,
+}
+
+/// Writer of the segments of one history.
+#[derive(Debug)]
+pub(super) struct Segments {
+    history: History,
+    /// The last archived entry, with the last time at which it was the last one. The term is 0 if nothing is archived.
+    pub(super) at: Position,
+    /// Reads entries that the queue has forgotten.
+    logged: Option<Logged>,
+    draft: Option<Draft>,
+    /// Time of the next segment or sign of life, in milliseconds since 1970.
+    pub(super) due_ms: u64,
+}
+
+impl Segments {
+    pub(super) fn new(history: History, at: Position) -> Segments {
+        Segments { history, at, logged: None, draft: None, due_ms: 0 }
+    }
+
+    /// Writes the entries that the archive lacks, or a sign of life.
+    ///
+    /// # Errors
+    /// [`Failure::Missed`] if the member no longer has the next entries, and those of the target.
+    pub(super) fn write(
+        &mut self,
+        objects: &Objects,
+        recent: &Recent,
+        now_ms: u64,
+        source: &dyn Source,
+    ) -> Result<Next, Failure> {
+        if self.draft.is_none() {
+            let batches = self.following(recent, now_ms, source).map_err(Failure::Missed)?;
+            self.draft = self.draft(objects, recent, batches);
+        }
+        let has_written = self.draft.is_some();
+        if let Some(Draft { segment, object, untimed }) = &self.draft {
+            if let Some(note) = untimed {
+                objects.write(note, &[])?;
+            }
+            objects.write_sealed(&segment.to_string(), object)?;
+            self.at = Position { time_ms: segment.last.time_ms.max(self.at.time_ms), ..segment.last };
+            self.draft = None;
+            recent.release(self.at.index);
+        }
+        let is_complete = self.is_complete(recent);
+        if is_complete && self.at.time_ms + SIGN_AFTER_MS <= now_ms {
+            self.sign(objects, Kind::Alive, now_ms)?;
+        }
+        // More than one segment may be waiting after a pause of the target.
+        let is_behind = has_written && !is_complete && self.at.time_ms + SEGMENT_EVERY_MS < now_ms;
+        self.due_ms = if is_behind { now_ms } else { now_ms + SEGMENT_EVERY_MS };
+        Ok(if is_behind { Next::Now } else { Next::Later })
+    }
+
+    /// Whether the time for the next call has come. A clock that was set back delays nothing.
+    pub(super) fn is_due(&self, now_ms: u64) -> bool {
+        now_ms >= self.due_ms || now_ms + SEGMENT_EVERY_MS < self.due_ms
+    }
+
+    /// Whether the archive has all applied entries.
+    pub(super) fn is_complete(&self, recent: &Recent) -> bool {
+        recent.last().is_none_or(|newest| newest.index <= self.at.index)
+    }
+
+    /// Writes that the last archived entry is still the last one.
+    pub(super) fn sign(&mut self, objects: &Objects, kind: Kind, now_ms: u64) -> Result<(), Failure> {
+        let at = Position { time_ms: now_ms.max(self.at.time_ms), ..self.at };
+        objects.write(Note { history: self.history, at, kind }, &[])?;
+        self.at = at;
+        Ok(())
+    }
+
+    /// Creates the segment with these entries, if there are any.
+    fn draft(&self, objects: &Objects, recent: &Recent, mut batches: Vec<Batch>) -> Option<Draft> {
+        let (history, known) = (self.history, self.at);
+        let mut earliest_ms = known.time_ms + 1;
+        for batch in &mut batches {
+            batch.time_ms = batch.time_ms.max(earliest_ms);
+            earliest_ms = batch.time_ms;
+        }
+        let segment = Segment { history, first: batches.first()?.first(), last: batches.last()?.end() };
+        let untimed =
+            recent.untimed(known.time_ms).filter(|last| known.term > 0 && last.revision > known.revision);
+        let untimed = untimed.map(|last| {
+            let at =
+                batches.iter().map(Batch::end).find(|end| end.index >= last.index).unwrap_or(segment.last);
+            Note { history, at, kind: Kind::Untimed(known.time_ms) }
+        });
+        Some(Draft { segment, object: objects.seal(&segment.to_string(), &encode(&batches)), untimed })
+    }
+
+    /// Returns the next entries after the archived ones.
+    ///
+    /// # Errors
+    /// The reason why the member no longer has them.
+    fn following(&mut self, recent: &Recent, now_ms: u64, source: &dyn Source) -> Result<Vec<Batch>, String> {
+        let Position { index, term, .. } = self.at;
+        let ends = match recent.after(index, SEGMENT_BYTES) {
+            Following::Batches(batches) => {
+                self.logged = None;
+                return Ok(batches);
+            }
+            Following::Forgotten(ends) => ends,
+        };
+        let logged = self.logged.take().filter(|logged| logged.index() == index);
+        let mut logged = match logged {
+            Some(logged) => logged,
+            None => Logged::new(source.entries(index, term)?, index),
+        };
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        for end in ends {
+            let batch = match logged.batch(&end) {
+                Ok(batch) => batch,
+                // The next call reads the log again.
+                Err(_) if !batches.is_empty() || now_ms < end.time_ms + LOGGED_MS => return Ok(batches),
+                Err(error) => return Err(error),
+            };
+            bytes += batch.bytes();
+            batches.push(batch);
+            if bytes >= SEGMENT_BYTES {
+                break;
+            }
+        }
+        self.logged = Some(logged);
+        Ok(batches)
+    }
+}

@@ -1,0 +1,150 @@
+//! Notes: small objects with facts about a history. Their names tell these facts, so that a listing shows them.
+//!
+//! A note is called `notes/<history>/<kind>_<index>-<term>-<revision>-<time>`.
+
+use std::fmt;
+
+use crate::name::{History, Position, position};
+
+/// Folder of all notes.
+pub const NOTES: &str = "notes/";
+
+/// The relatives of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Descent {
+    /// The first history of the data. Restores keep it.
+    pub family: History,
+    /// The first history of the log. Within a line, a revision names one state of the keys.
+    pub line: History,
+}
+
+impl Descent {
+    /// Descent of a history without ancestors.
+    #[must_use]
+    pub fn of_first(history: History) -> Descent {
+        Descent { family: history, line: history }
+    }
+}
+
+/// Reason why a history began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The cluster had no archive.
+    First,
+    /// The cluster could not continue the last history of its log.
+    Gap,
+    /// The cluster was restored from the archive, or was its standby.
+    Restore,
+    /// The cluster continues an earlier state of the archived log, for example after `--force-new-cluster`.
+    Fork,
+    /// The history began in format 1, which records no ancestors.
+    Upgrade,
+}
+
+impl Cause {
+    const ALL: [Cause; 5] = [Cause::First, Cause::Gap, Cause::Restore, Cause::Fork, Cause::Upgrade];
+
+    /// The word in names and lists.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Cause::First => "first",
+            Cause::Gap => "gap",
+            Cause::Restore => "restore",
+            Cause::Fork => "fork",
+            Cause::Upgrade => "upgrade",
+        }
+    }
+}
+
+/// What a note says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// The history has this cause and these relatives.
+    Origin(Cause, Descent),
+    /// At the time of the position, its entry was still the last one.
+    Alive,
+    /// The same, and the leader stopped then.
+    Stopped,
+    /// The content is the hash of the cluster's keys at the revision.
+    Hash,
+    /// The entries after this time, in milliseconds since 1970, and up to the position were applied at unknown times.
+    Untimed(u64),
+}
+
+/// Name of a note.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Note {
+    /// Its history.
+    pub history: History,
+    /// Its place in the log.
+    pub at: Position,
+    /// What it says.
+    pub kind: Kind,
+}
+
+impl Note {
+    /// Prefix of the names of a history's notes.
+    #[must_use]
+    pub fn folder(history: History) -> String {
+        format!("{NOTES}{history}/")
+    }
+
+    /// Whether the note is a sign of life.
+    #[must_use]
+    pub fn is_sign(&self) -> bool {
+        matches!(self.kind, Kind::Alive | Kind::Stopped)
+    }
+
+    /// Parses a name without the folder of all notes.
+    pub(crate) fn read(text: &str) -> Option<Note> {
+        let (history, rest) = text.split_once('/')?;
+        let (kind, at) = rest.rsplit_once('_')?;
+        let kind = match kind.split('_').collect::<Vec<_>>()[..] {
+            ["alive"] => Kind::Alive,
+            ["stopped"] => Kind::Stopped,
+            ["hash"] => Kind::Hash,
+            ["untimed", from_ms] => Kind::Untimed(from_ms.parse().ok()?),
+            ["origin", cause, family, line] => Kind::Origin(
+                Cause::ALL.into_iter().find(|known| known.word() == cause)?,
+                Descent { family: family.parse().ok()?, line: line.parse().ok()? },
+            ),
+            _ => return None,
+        };
+        Some(Note { history: history.parse().ok()?, at: position(at)?, kind })
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Note::folder(self.history))?;
+        match self.kind {
+            Kind::Origin(cause, Descent { family, line }) => {
+                write!(f, "origin_{}_{family}_{line}", cause.word())
+            }
+            Kind::Alive => f.write_str("alive"),
+            Kind::Stopped => f.write_str("stopped"),
+            Kind::Hash => f.write_str("hash"),
+            Kind::Untimed(from_ms) => write!(f, "untimed_{from_ms:013}"),
+        }?;
+        write!(f, "_{}", self.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::name::Name;
+
+    #[test]
+    fn names_of_notes_come_back() {
+        let history = History { began_ms: 1_766_387_400_123, cluster_id: 0x8e9e };
+        let at = Position { index: 9, term: 2, revision: 90, time_ms: 1_766_387_400_999 };
+        let origins = Cause::ALL.map(|cause| Kind::Origin(cause, Descent::of_first(history)));
+        for kind in origins.into_iter().chain([Kind::Alive, Kind::Stopped, Kind::Hash, Kind::Untimed(5)]) {
+            let name = Name::Note(Note { history, at, kind });
+            assert_eq!(Name::parse(&name.to_string()), Some(name), "{name}");
+        }
+        assert_eq!(Name::parse(&format!("notes/{history}/later_{at}")), None);
+    }
+}

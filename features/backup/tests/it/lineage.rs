@@ -1,0 +1,110 @@
+//! Only a cluster that descends from an archive writes to it.
+
+use stanchion_backup::archive::{Archive, Point};
+use stanchion_backup::archiver::{Condition, Refusal};
+use stanchion_backup::format::{Batch, Keys};
+use stanchion_backup::note::Cause;
+
+use crate::cluster::{Cluster, empty_disk, keys, restored_state};
+
+fn archived(keys: Keys) -> Cluster {
+    let mut cluster = Cluster::new(1, keys);
+    cluster.pass(12, true);
+    cluster.pass(3, false);
+    assert!(cluster.is_green());
+    cluster
+}
+
+/// Checks that a cluster is refused and changes nothing, however far its log grows.
+fn assert_refused(cluster: &mut Cluster, refusal: Refusal) {
+    let before = cluster.target.state().objects.clone();
+    for _ in 0..2 {
+        cluster.pass(25, true);
+        assert_eq!(cluster.condition(), Condition::Refused(refusal));
+        cluster.truncated = cluster.log.last().map_or(0, Batch::first);
+        cluster.restart_all();
+    }
+    assert!(before == cluster.target.state().objects);
+}
+
+fn causes(cluster: &Cluster) -> Vec<Cause> {
+    let archive = Archive::read(&cluster.objects()).unwrap();
+    archive.periods().iter().map(|period| archive.origin(period.history).unwrap().0).collect()
+}
+
+fn successor(old: &Cluster, id: u64) -> Cluster {
+    let disk = Cluster::restored(&old.objects(), Point::Newest).unwrap();
+    Cluster::on(&disk, (id, id), old.target.clone(), old.keys.clone(), old.now_ms)
+}
+
+#[test]
+fn an_empty_start_and_another_cluster_archive_nothing() {
+    for (id, is_format_1) in [(7, false), (8, false), (7, true), (8, true)] {
+        let old = archived(Keys::default());
+        old.target.state().objects.retain(|name, _| !(is_format_1 && name.starts_with("notes/")));
+        let later_ms = old.now_ms + 10 * old.retention_ms;
+        let mut other = Cluster::on(&empty_disk(2), (2, id), old.target.clone(), Keys::default(), later_ms);
+        assert_refused(&mut other, Refusal::Foreign);
+    }
+}
+
+#[test]
+fn a_member_without_the_key_archives_nothing() {
+    for other in [Keys::default(), keys(&["0b"])] {
+        let mut cluster = archived(keys(&["0a"]));
+        cluster.keys = other;
+        cluster.restart_all();
+        assert_refused(&mut cluster, Refusal::Key);
+        cluster.keys = keys(&["0b", "0a"]);
+        cluster.restart_all();
+        cluster.pass(15, false);
+        // The new key has a base of its own.
+        cluster.keys = keys(&["0b"]);
+        let (objects, point) = (cluster.objects(), (None, Point::Newest));
+        let (state, _) = restored_state(&objects, &mut Archive::read(&objects).unwrap(), point).unwrap();
+        assert_eq!(state, cluster.newest());
+    }
+}
+
+#[test]
+fn a_former_follower_goes_on_after_its_log_has_lost_the_last_archived_entry() {
+    let mut cluster = archived(Keys::default());
+    cluster.target.state().failures = 100;
+    cluster.pass(80, true);
+    cluster.truncated = cluster.log.last().map_or(0, Batch::first);
+    cluster.elect(1);
+    cluster.target.state().failures = 0;
+    cluster.pass(5, true);
+    assert!(cluster.is_green());
+    assert_eq!(causes(&cluster), [Cause::First, Cause::Gap]);
+}
+
+#[test]
+fn a_restored_cluster_waits_for_the_end_of_the_old_one_and_replaces_it() {
+    let mut old = archived(Keys::default());
+    let (mut new, mut second) = (successor(&old, 8), successor(&old, 9));
+    for _ in 0..30 {
+        old.pass(1, false);
+        new.pass(1, true);
+        assert_eq!(new.condition(), Condition::Refused(Refusal::Busy));
+    }
+    new.pass(12, true);
+    assert!(new.is_green());
+    assert_eq!(causes(&new), [Cause::First, Cause::Restore]);
+    (old.now_ms, second.now_ms) = (new.now_ms, new.now_ms);
+    old.restart_all();
+    assert_refused(&mut old, Refusal::Replaced);
+    assert_refused(&mut second, Refusal::Replaced);
+}
+
+#[test]
+fn a_running_leader_notices_its_successor() {
+    let mut old = archived(Keys::default());
+    let mut new = successor(&old, 8);
+    new.pass(15, true);
+    old.now_ms = new.now_ms;
+    old.pass(3, true);
+    assert_eq!(old.condition(), Condition::Refused(Refusal::Replaced));
+    new.pass(15, true);
+    assert!(new.is_green());
+}

@@ -1,0 +1,123 @@
+//! Condition of the continuous backup, from the metrics of the members. `status` and `doctor` show it.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::Serialize;
+use stanchion_backup::archiver::Refusal;
+
+use super::survey::{Cluster, Seen};
+
+/// Age of the newest restorable state from which the backup is late, in seconds. The alert has the same limit.
+const LATE_SECONDS: u64 = 60;
+const ARCHIVED: &str = "stanchion_backup_archived_timestamp_seconds";
+const REFUSED: &str = "stanchion_backup_refused";
+
+/// Condition of a cluster's backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Backup {
+    /// Age of the newest state that a leader has verified as restorable. `None` if there is no such state.
+    pub(crate) age_seconds: Option<u64>,
+    /// Why the backup lacks writes.
+    pub(crate) problem: Option<String>,
+    pub(crate) remedy: Option<&'static str>,
+    /// Members that archive nothing while they lead.
+    pub(crate) members_without: Vec<String>,
+}
+
+impl Backup {
+    /// Returns `None` if no member that answers has a backup.
+    pub(crate) fn of(cluster: &Cluster) -> Option<Backup> {
+        Backup::at(cluster, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64())
+    }
+
+    /// `now` is the Unix time in seconds.
+    fn at(cluster: &Cluster, now: f64) -> Option<Backup> {
+        let archived = |seen: &Seen| Some(seen.metrics()?.value(ARCHIVED).unwrap_or(0.0));
+        let has_backup = |seen: &&Seen| archived(seen).is_some_and(|time| time > 0.0);
+        let with: Vec<&Seen> = cluster.members.iter().filter(has_backup).collect();
+        // A former leader knows nothing about later damage.
+        let leader = with.iter().find(|seen| seen.role() == "leader");
+        let witness =
+            leader.or_else(|| with.iter().max_by_key(|seen| archived(seen).map(|time| time as u64)))?;
+        let metrics = witness.metrics()?;
+        let verified = archived(witness).filter(|time| *time > 1.0);
+        let age_seconds = verified.map(|time| (now + metrics.clock_ahead.unwrap_or(0.0) - time) as u64);
+        let is_set = |refusal: &Refusal| metrics.sum(REFUSED, ("reason", refusal.word())) > Some(0.0);
+        let without: Vec<&Seen> = cluster.members.iter().filter(|seen| archived(seen) == Some(0.0)).collect();
+        let trouble = if let Some(refusal) = Refusal::ALL.into_iter().find(is_set) {
+            Some((format!("nothing is archived: {}", refusal.fact()), refusal.remedy()))
+        } else if let Some(leader) = without.iter().find(|seen| seen.role() == "leader") {
+            let remedy = "set --backup-to on all members, or move the leadership: stanchion ctl move-leader";
+            Some((format!("nothing is archived: the leader {} has no --backup-to", leader.name()), remedy))
+        } else {
+            let remedy = "check the target of --backup-to: space, permissions and network; the leader's log has the error";
+            match age_seconds {
+                None => {
+                    Some(("the archive has no verified state; a base may be on its way".to_owned(), remedy))
+                }
+                Some(age) => (age > LATE_SECONDS).then(|| ("the backup is late".to_owned(), remedy)),
+            }
+        };
+        let (problem, remedy) = trouble.unzip();
+        Some(Backup {
+            age_seconds,
+            problem,
+            remedy,
+            members_without: without.into_iter().map(Seen::name).collect(),
+        })
+    }
+
+    /// Problem and age as one sentence.
+    pub(crate) fn fact(&self) -> String {
+        let age = self.age_seconds.map(|age| format!("the newest restorable state is {age} s old"));
+        self.problem.iter().cloned().chain(age).collect::<Vec<_>>().join("; ")
+    }
+
+    /// The lines of `status`.
+    pub(crate) fn lines(&self) -> String {
+        let remedy = self.remedy.map(|remedy| format!("        fix: {remedy}\n"));
+        format!("backup  {}\n{}", self.fact(), remedy.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use stanchion_client::proto::{Member, StatusResponse};
+
+    use super::*;
+    use crate::more::metrics::Metrics;
+    use crate::more::survey::Answer;
+
+    /// The lines at the time 1000 for members with these metrics. The first one leads.
+    fn lines(pages: &[&str]) -> Option<String> {
+        let member = |(id, page): (u64, &&str)| {
+            let status = StatusResponse { leader: 1, ..Default::default() };
+            let metrics = Ok(Metrics::parse(&format!("{ARCHIVED} {page}")));
+            let member = Member { id, name: format!("m{id}"), ..Default::default() };
+            Seen { member, answer: Ok(Answer { endpoint: String::new(), status, metrics }) }
+        };
+        let members = (1..).zip(pages).map(member).collect();
+        Backup::at(&Cluster { members, unusable: Vec::new(), at: Instant::now() }, 1000.0)
+            .map(|it| it.lines())
+    }
+
+    #[test]
+    fn the_leader_tells_the_condition() {
+        assert_eq!(lines(&["0", "0"]), None);
+        assert_eq!(lines(&["997", "1"]).unwrap(), "backup  the newest restorable state is 3 s old\n");
+        for (pages, words) in [
+            (["900", "1"], "late; the newest restorable state is 100 s old\n        fix: check the target"),
+            (["1", "999"], "no verified state"),
+            (["0", "990"], "the leader m1 has no --backup-to; the newest restorable state is 10 s old"),
+            (
+                ["1\nstanchion_backup_refused{reason=\"key\"} 1", "1"],
+                "fix: give all members a --backup-key-file",
+            ),
+        ] {
+            let lines = lines(&pages).unwrap();
+            assert!(lines.contains(words), "{lines}");
+        }
+    }
+}
