@@ -84,6 +84,13 @@ impl Watch<'_> {
         self
     }
 
+    /// Lets the server send large responses whole, so the limit of [`Options::message_bytes_max`](crate::Options::message_bytes_max)
+    /// applies to them. etcd needs minutes to split a response with 100,000 small events.
+    pub fn no_fragments(mut self) -> Self {
+        self.request.fragment = false;
+        self
+    }
+
     /// Watches the same keys in a store in which all keys begin with `prefix`.
     pub fn below(mut self, prefix: &Prefix) -> Self {
         self.hidden = prefix.add(b"");

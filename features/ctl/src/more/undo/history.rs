@@ -23,7 +23,8 @@ pub(super) async fn deletions(
     if first > last {
         return Ok(());
     }
-    let mut watcher = client.watch(prefix).prefix().no_put().from_revision(first).open().await?;
+    let mut watcher =
+        client.watch(prefix).prefix().no_put().no_fragments().from_revision(first).open().await?;
     let mut heard = Instant::now();
     while watcher.next_revision() <= last {
         watcher.request_progress();
