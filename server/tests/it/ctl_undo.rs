@@ -1,7 +1,10 @@
 //! `stanchion ctl undo` against a real member.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::ctl_more::{ctl, done};
@@ -110,6 +113,31 @@ fn later_changes_and_ended_leases_are_named_and_left_alone() {
     // Without the revision of a preview, existing keys stay.
     run(&server, &format!("undo /app/ --to {to} --yes"));
     assert_eq!(run(&server, "get --prefix /app/ --print-value-only"), "0\n1\ngood\ngood\n4\n5\n1\n");
+}
+
+#[test]
+fn a_key_that_is_written_during_the_undo_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    fill(&server, 1500);
+    let to = revision(&server).to_string();
+    run(&server, "del --prefix /app/");
+    let mut undo = Command::new(env!("CARGO_BIN_EXE_stanchion"))
+        .args(["ctl", "--endpoints", &server.address, "--command-timeout=120s"])
+        .args(["undo", "/app/", "--to", &to, "--yes"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // After its first line, the command compares with a revision at which the key is missing.
+    let mut out = BufReader::new(undo.stdout.take().unwrap());
+    out.read_line(&mut String::new()).unwrap();
+    kill_process(Pid::from_child(&undo), Signal::STOP).unwrap();
+    let put = ctl(&server, &["put", "/app/1499", "new"], "");
+    kill_process(Pid::from_child(&undo), Signal::CONT).unwrap();
+    assert!(undo.wait().unwrap().success());
+    assert_eq!(put.0, 0);
+    let values: String = (0..1499).map(|number| format!("{number}\n")).collect();
+    assert_eq!(run(&server, "get --prefix /app/ --print-value-only"), values + "new\n");
 }
 
 #[test]
