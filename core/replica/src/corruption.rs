@@ -1,10 +1,13 @@
 //! Detects members with different data by comparing hashes of their stores.
 //!
-//! The rules are etcd's. Requesting hashes and scheduling the checks is done elsewhere.
+//! The hash of a majority of the voters is the right one, whichever member leads. Requesting hashes and scheduling the
+//! checks is done elsewhere.
 
 use std::collections::BTreeMap;
 
 use stanchion_mvcc::KvHash;
+
+use crate::membership::Cluster;
 
 /// A member's response to a request for its hash at a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,17 +22,62 @@ pub struct PeerHash {
     pub compact_revision: i64,
 }
 
-impl PeerHash {
-    fn differs_from(&self, own: KvHash) -> bool {
-        self.compact_revision == own.compact_revision && self.hash != own.hash
-    }
+/// Result of comparing hashes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Compared {
+    /// All members agree.
+    Same,
+    /// All comparable members agree. Others did not respond, or have compacted another revision.
+    Incomplete,
+    /// Ids of the members that differ from the majority.
+    Minority(Vec<u64>),
+    /// Members differ, and no hash has a majority.
+    NoMajority,
 }
 
-/// Members with a different store than this one, for the check before a member serves. All hashes are of
-/// `own`'s revision.
+/// Compares hashes of the same revision and compact revision, by member id.
+///
+/// Learners do not count for the majority, because a new learner has a copy of the leader's data. One member alone is no
+/// majority either.
 #[must_use]
-pub fn differing(own: KvHash, peers: &[PeerHash]) -> Vec<u64> {
-    peers.iter().filter(|peer| peer.differs_from(own)).map(|peer| peer.member_id).collect()
+pub fn compare(cluster: &Cluster, hashes: &BTreeMap<u64, u32>) -> Compared {
+    let mut by_hash: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+    for member in cluster.members() {
+        if let Some(hash) = hashes.get(&member.id) {
+            by_hash.entry(*hash).or_default().push(member.id);
+        }
+    }
+    if by_hash.len() <= 1 {
+        let is_complete = cluster.members().all(|member| hashes.contains_key(&member.id));
+        return if is_complete { Compared::Same } else { Compared::Incomplete };
+    }
+    let (right, wrong): (Vec<_>, Vec<_>) = by_hash.into_values().partition(|ids| is_majority(cluster, ids));
+    if right.is_empty() { Compared::NoMajority } else { Compared::Minority(wrong.concat()) }
+}
+
+fn is_majority(cluster: &Cluster, ids: &[u64]) -> bool {
+    let votes = cluster.voters().filter(|voter| ids.contains(&voter.id)).count();
+    ids.len() > 1 && votes > cluster.voters().count() / 2
+}
+
+/// Compares the hash of the member `member_id` with the responses of the others for the same revision.
+#[must_use]
+pub fn compare_with_peers(cluster: &Cluster, member_id: u64, own: KvHash, peers: &[PeerHash]) -> Compared {
+    let comparable = peers.iter().filter(|peer| peer.compact_revision == own.compact_revision);
+    let hashes = comparable.map(|peer| (peer.member_id, peer.hash)).chain([(member_id, own.hash)]);
+    compare(cluster, &hashes.collect())
+}
+
+/// Members whose different store keeps the member `member_id` from serving. None does if the majority agrees with it.
+#[must_use]
+pub fn differing(cluster: &Cluster, member_id: u64, own: KvHash, peers: &[PeerHash]) -> Vec<u64> {
+    if let Compared::Minority(wrong) = compare_with_peers(cluster, member_id, own, peers)
+        && !wrong.contains(&member_id)
+    {
+        return Vec::new();
+    }
+    let differs = |peer: &&PeerHash| peer.compact_revision == own.compact_revision && peer.hash != own.hash;
+    peers.iter().filter(differs).map(|peer| peer.member_id).collect()
 }
 
 /// Hashes of a leader before and after it asks the other members.
@@ -43,61 +91,50 @@ pub struct LeadersLook {
     pub second: KvHash,
 }
 
-/// The corrupt member for the leader's periodic check. At most one is reported.
+/// Evaluates the leader's periodic check.
 #[must_use]
-pub fn find_corrupt(own: &LeadersLook, peers: &[PeerHash]) -> Option<u64> {
-    let LeadersLook { first, second, .. } = *own;
+pub fn find_corrupt(cluster: &Cluster, own: &LeadersLook, peers: &[PeerHash]) -> Compared {
+    let LeadersLook { member_id, first, second } = *own;
     let same_place = first.revision == second.revision && first.compact_revision == second.compact_revision;
     if same_place && first.hash != second.hash {
-        return Some(own.member_id);
+        return Compared::Minority(vec![member_id]);
     }
-    // No member can be ahead of a leader that has just confirmed its leadership.
-    let corrupt = |peer: &&PeerHash| {
-        peer.current_revision > second.revision
-            || peer.compact_revision > second.compact_revision
-            || peer.differs_from(first)
-    };
-    peers.iter().find(corrupt).map(|peer| peer.member_id)
+    let compared = compare_with_peers(cluster, member_id, first, peers);
+    // No member can be ahead of a leader that has just confirmed its leadership, unless one of the two is damaged.
+    let (ahead, others): (Vec<&PeerHash>, Vec<&PeerHash>) = peers.iter().partition(|peer| {
+        peer.current_revision > second.revision || peer.compact_revision > second.compact_revision
+    });
+    if ahead.is_empty() || matches!(compared, Compared::Minority(_) | Compared::NoMajority) {
+        return compared;
+    }
+    let ahead: Vec<u64> = ahead.iter().map(|peer| peer.member_id).collect();
+    let others: Vec<u64> = others.iter().map(|peer| peer.member_id).chain([member_id]).collect();
+    if is_majority(cluster, &ahead) {
+        Compared::Minority(vec![member_id])
+    } else if is_majority(cluster, &others) {
+        Compared::Minority(ahead)
+    } else {
+        Compared::NoMajority
+    }
 }
 
-/// Result of comparing the hashes of one compaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Compared {
-    /// All members agree. Older compactions need no check.
-    Same,
-    /// All comparable members agree. Others did not respond, or have compacted another revision.
-    Incomplete,
-    /// Ids of the members that differ from the majority.
-    Minority(Vec<u64>),
-    /// Members differ, and no hash has a majority.
-    NoMajority,
-}
-
-/// Compares the hashes of one compaction. `others` is the number of members besides the leader.
-#[must_use]
-pub fn compare_compaction(leader: u64, own: KvHash, peers: &[PeerHash], others: usize) -> Compared {
-    let mut by_hash: BTreeMap<u32, Vec<u64>> = BTreeMap::from([(own.hash, vec![leader])]);
-    let comparable = peers.iter().filter(|peer| peer.compact_revision == own.compact_revision);
-    let mut compared = 0;
-    for peer in comparable {
-        compared += 1;
-        by_hash.entry(peer.hash).or_default().push(peer.member_id);
+impl Compared {
+    /// Member ids of the `CORRUPT` alarms to raise. The id 0 stops writes without naming a member.
+    #[must_use]
+    pub fn alarms(&self) -> &[u64] {
+        match self {
+            Compared::Same | Compared::Incomplete => &[],
+            Compared::Minority(members) => members,
+            Compared::NoMajority => &[0],
+        }
     }
-    if by_hash.len() == 1 {
-        return if compared == others { Compared::Same } else { Compared::Incomplete };
-    }
-    let quorum = others.div_ceil(2) + 1;
-    let Some(right) = by_hash.iter().find(|(_, members)| members.len() >= quorum).map(|(hash, _)| *hash)
-    else {
-        return Compared::NoMajority;
-    };
-    by_hash.remove(&right);
-    Compared::Minority(by_hash.into_values().flatten().collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Compared::{Incomplete, Minority, NoMajority, Same};
     use super::*;
+    use crate::membership::Member;
 
     const fn own(hash: u32, compact_revision: i64, revision: i64) -> KvHash {
         KvHash { hash, compact_revision, revision }
@@ -107,52 +144,73 @@ mod tests {
         PeerHash { member_id, current_revision, hash, compact_revision }
     }
 
+    /// Members with ids from 1 on, voters first.
+    fn cluster(voters: u64, learners: u64) -> Cluster {
+        let member = |id| Member { id, is_learner: id > voters, ..Member::default() };
+        Cluster::new((1..=voters + learners).map(member), [])
+    }
+
+    #[test]
+    fn the_majority_of_the_voters_is_right() {
+        for (voters, learners, hashes, expected) in [
+            (3, 0, &[7, 7, 7][..], Same),
+            (3, 0, &[7, 7], Incomplete),
+            (3, 0, &[7, 8, 7], Minority(vec![2])),
+            (3, 0, &[7, 8, 8], Minority(vec![1])),
+            (3, 0, &[7, 8], NoMajority),
+            (3, 0, &[7, 8, 9], NoMajority),
+            (2, 0, &[7, 8], NoMajority),
+            (4, 0, &[7, 7, 8, 8], NoMajority),
+            (5, 0, &[7, 8, 8, 8, 9], Minority(vec![1, 5])),
+            (5, 0, &[7, 8, 8], NoMajority),
+            // Learners with copies of a damaged leader.
+            (3, 2, &[7, 8, 8, 7, 7], Minority(vec![1, 4, 5])),
+            (1, 1, &[7, 8], NoMajority),
+            (1, 2, &[7, 7, 8], Minority(vec![3])),
+        ] {
+            let by_id = (1..).zip(hashes.iter().copied()).collect();
+            assert_eq!(compare(&cluster(voters, learners), &by_id), expected, "{voters} voters, {hashes:?}");
+        }
+    }
+
     #[test]
     fn only_hashes_of_the_same_compact_revision_are_compared() {
-        let own = own(7, 3, 10);
-        assert_eq!(differing(own, &[peer(2, 7, 3, 10), peer(3, 8, 4, 12)]), [0; 0]);
-        assert_eq!(differing(own, &[peer(2, 7, 3, 10), peer(3, 8, 3, 12)]), [3]);
+        let peers = [peer(2, 7, 3, 10), peer(3, 8, 4, 12)];
+        assert_eq!(compare_with_peers(&cluster(3, 0), 1, own(7, 3, 10), &peers), Incomplete);
+        assert_eq!(differing(&cluster(3, 0), 1, own(7, 3, 10), &peers), [0; 0]);
+    }
+
+    #[test]
+    fn a_member_of_the_majority_may_start() {
+        let differing = |peers: &[PeerHash]| differing(&cluster(3, 0), 1, own(7, 3, 10), peers);
+        assert_eq!(differing(&[peer(2, 7, 3, 10), peer(3, 8, 3, 12)]), [0; 0]);
+        assert_eq!(differing(&[peer(2, 8, 3, 10), peer(3, 8, 3, 12)]), [2, 3]);
+        assert_eq!(differing(&[peer(3, 8, 3, 12)]), [3]);
     }
 
     #[test]
     fn a_leader_that_contradicts_itself_is_alarmed() {
         let look = LeadersLook { member_id: 1, first: own(7, 3, 10), second: own(8, 3, 10) };
-        assert_eq!(find_corrupt(&look, &[peer(2, 9, 3, 10)]), Some(1));
+        assert_eq!(find_corrupt(&cluster(3, 0), &look, &[peer(2, 9, 3, 10)]), Minority(vec![1]));
         let written_to = LeadersLook { member_id: 1, first: own(7, 3, 10), second: own(8, 3, 11) };
-        assert_eq!(find_corrupt(&written_to, &[]), None);
+        assert_eq!(find_corrupt(&cluster(3, 0), &written_to, &[]), Incomplete);
     }
 
     #[test]
-    fn a_follower_that_is_ahead_or_differs_is_alarmed_once() {
+    fn the_periodic_check_names_the_minority() {
         let look = LeadersLook { member_id: 1, first: own(7, 3, 10), second: own(9, 4, 12) };
-        for (answer, corrupt) in [
+        let find = |peers: &[PeerHash]| find_corrupt(&cluster(3, 0), &look, peers).alarms().to_vec();
+        for (answer, differs) in [
             (peer(2, 7, 3, 12), false),
             (peer(2, 8, 3, 10), true),
             (peer(2, 8, 4, 12), false),
             (peer(2, 7, 3, 13), true),
             (peer(2, 7, 5, 12), true),
         ] {
-            assert_eq!(find_corrupt(&look, &[answer]), corrupt.then_some(2), "{answer:?}");
+            let alarm = |id| if differs { vec![id] } else { vec![] };
+            assert_eq!(find(&[answer, peer(3, 7, 3, 12)]), alarm(2), "{answer:?}");
+            assert_eq!(find(&[answer, PeerHash { member_id: 3, ..answer }]), alarm(1), "{answer:?}");
+            assert_eq!(find(&[answer]), alarm(0), "{answer:?}");
         }
-        assert_eq!(find_corrupt(&look, &[peer(2, 8, 3, 10), peer(3, 8, 3, 10)]), Some(2));
-    }
-
-    #[test]
-    fn a_compaction_is_compared_once_all_members_have_answered() {
-        let (own, same, elsewhere) = (own(7, 3, 10), peer(2, 7, 3, 10), peer(3, 9, 2, 10));
-        assert_eq!(compare_compaction(1, own, &[same, peer(3, 7, 3, 10)], 2), Compared::Same);
-        assert_eq!(compare_compaction(1, own, &[same], 2), Compared::Incomplete);
-        assert_eq!(compare_compaction(1, own, &[same, elsewhere], 2), Compared::Incomplete);
-    }
-
-    #[test]
-    fn the_minority_is_wrong_even_with_the_leader() {
-        let own = own(7, 3, 10);
-        let answers = [peer(2, 8, 3, 10), peer(3, 7, 3, 10)];
-        assert_eq!(compare_compaction(1, own, &answers, 2), Compared::Minority(vec![2]));
-        let answers = [peer(2, 8, 3, 10), peer(3, 8, 3, 10)];
-        assert_eq!(compare_compaction(1, own, &answers, 2), Compared::Minority(vec![1]));
-        assert_eq!(compare_compaction(1, own, &answers[..1], 2), Compared::NoMajority);
-        assert_eq!(compare_compaction(1, own, &answers[..1], 1), Compared::NoMajority, "two of two");
     }
 }

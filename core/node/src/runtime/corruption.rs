@@ -4,16 +4,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use prost::Message as _;
-use stanchion_api::etcdserverpb as pb;
-use stanchion_api::raft_request::RequestKind;
 use stanchion_mvcc::KvHash;
 use stanchion_peer::Asker;
-use stanchion_replica::apply::Applier;
+use stanchion_replica::apply::{Applier, CORRUPT};
 use stanchion_replica::boot::Identity;
 use stanchion_replica::corruption::{
-    Compared, LeadersLook, PeerHash, compare_compaction, differing, find_corrupt,
+    Compared, LeadersLook, PeerHash, compare_with_peers, differing, find_corrupt,
 };
+use stanchion_replica::member::OwnRequest;
 
 use super::StartError;
 use super::handle::Handle;
@@ -35,7 +33,7 @@ pub struct CorruptionChecks {
 /// Compares this member's recovered store with the stores of the members that respond.
 ///
 /// # Errors
-/// [`StartError::Inconsistent`] if a store differs. Members that do not respond are ignored.
+/// [`StartError::Inconsistent`] if a store differs, unless the majority agrees with this member.
 pub(super) async fn check_before_serving(
     identity: Identity,
     applier: &Applier,
@@ -48,7 +46,7 @@ pub(super) async fn check_before_serving(
     let others = applier.cluster().members().filter(|member| member.id != identity.member_id);
     let others: Vec<_> = others.map(|member| (member.id, member.peer_urls.clone())).collect();
     let peers = ask_hashes(asker, others, identity.cluster_id, own.revision).await;
-    let differing = differing(own, &peers);
+    let differing = differing(applier.cluster(), identity.member_id, own, &peers);
     if !differing.is_empty() {
         let members: Vec<String> = differing.iter().map(|id| format!("{id:x}")).collect();
         return Err(StartError::Inconsistent { local: identity.member_id, members: members.join(", ") });
@@ -83,14 +81,12 @@ async fn compare(handle: &Arc<Handle>) -> Result<(), RpcError> {
     handle.read_barrier().await?;
     let second = own_hash(handle).await?;
     let look = LeadersLook { member_id: handle.shared.identity.member_id, first, second };
-    match find_corrupt(&look, &peers) {
-        Some(member_id) => alarm(handle, member_id).await,
-        None => {
-            let revision = first.revision;
-            tracing::info!(revision, compared = peers.len(), "finished peer corruption check");
-            Ok(())
-        }
+    let compared = find_corrupt(&handle.shared.view.read().cluster, &look, &peers);
+    for member_id in compared.alarms() {
+        alarm(handle, *member_id).await?;
     }
+    tracing::info!(revision = first.revision, compared = peers.len(), "finished peer corruption check");
+    Ok(())
 }
 
 /// Compares the hashes taken at compactions every `period` while this member is the leader. Ends when the
@@ -117,24 +113,17 @@ async fn compare_compactions(handle: &Arc<Handle>, settled: &mut i64) -> Result<
     hashes.sort_by_key(|hash| std::cmp::Reverse(hash.revision));
     let leader = handle.shared.identity.member_id;
     for own in hashes {
-        let others = others(handle).len();
         let peers = ask(handle, own.revision).await;
-        match compare_compaction(leader, own, &peers, others) {
+        let compared = compare_with_peers(&handle.shared.view.read().cluster, leader, own, &peers);
+        match compared {
             Compared::Incomplete => continue,
             Compared::Same => *settled = own.revision,
-            Compared::Minority(members) => {
+            Compared::Minority(_) | Compared::NoMajority => {
                 tracing::error!(revision = own.revision, "Detected compaction hash mismatch");
-                for member_id in members {
-                    alarm(handle, member_id).await?;
-                }
             }
-            Compared::NoMajority => {
-                tracing::error!(
-                    revision = own.revision,
-                    "Detected compaction hash mismatch without a majority"
-                );
-                alarm(handle, 0).await?;
-            }
+        }
+        for member_id in compared.alarms() {
+            alarm(handle, *member_id).await?;
         }
         break;
     }
@@ -165,17 +154,13 @@ async fn own_hash(handle: &Handle) -> Result<KvHash, RpcError> {
     })
 }
 
-/// Raises the `CORRUPT` alarm in the cluster. It blocks writes until an operator disarms it.
+/// Raises the `CORRUPT` alarm in the cluster. It blocks writes until an operator disarms it. The id is 0 if no
+/// majority tells which member is wrong.
 async fn alarm(handle: &Arc<Handle>, member_id: u64) -> Result<(), RpcError> {
     tracing::error!(
         corrupt_member = %format_args!("{member_id:x}"),
         "found data inconsistency with peers; raising the CORRUPT alarm"
     );
-    let request = pb::AlarmRequest {
-        action: pb::alarm_request::AlarmAction::Activate as i32,
-        member_id,
-        alarm: pb::AlarmType::Corrupt as i32,
-    };
-    let request = request.encode_to_vec().into();
-    handle.propose(Caller::Server, RequestKind::Alarm, request).await.map(drop)
+    let OwnRequest { kind, body } = OwnRequest::raise(CORRUPT, member_id);
+    handle.propose(Caller::Server, kind, body).await.map(drop)
 }
