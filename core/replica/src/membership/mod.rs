@@ -6,6 +6,7 @@ mod cluster;
 mod id;
 pub mod initial;
 mod member;
+pub mod replacement;
 mod v2;
 
 pub use cluster::{Change, ChangeError, Cluster};

@@ -1,0 +1,265 @@
+//! Decides what the replacement of a member does, from the member list and evidence about the members.
+//!
+//! The plan depends only on the current state, so the same request continues after an interruption.
+
+use std::collections::BTreeSet;
+
+use thiserror::Error;
+
+use super::Member;
+use crate::corruption::Compared;
+
+/// A request to replace a member.
+#[derive(Clone, Copy, Debug)]
+pub struct Replacement<'a> {
+    /// Name or hexadecimal id of the old member.
+    pub old: &'a str,
+    /// Name of the new member.
+    pub name: &'a str,
+    /// Peer URLs of the new member.
+    pub peer_urls: &'a [String],
+}
+
+/// Observations about the members.
+#[derive(Clone, Debug)]
+pub struct Evidence {
+    /// Members that answer, or are connected to one that answers.
+    pub running: Vec<u64>,
+    /// Members with the alarm `CORRUPT`.
+    pub alarmed: Vec<u64>,
+    /// Comparison of the members' data.
+    pub data: Compared,
+}
+
+/// The remaining steps of a replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// Remove `old`, then add the new member. It needs the same peer URL, or must not copy the data of `old`.
+    RemoveFirst {
+        /// Id of the old member.
+        old: u64,
+    },
+    /// Add the new member, and remove `old` when the new one votes.
+    AddFirst {
+        /// Id of the old member.
+        old: u64,
+        /// Whether it runs. Otherwise it may be removed first, if the cluster accepts no member while it is missing.
+        runs: bool,
+    },
+    /// Wait for the new member, which is already added. Then remove `old`.
+    Continue {
+        /// Id of the new member.
+        new: u64,
+        /// Id of the old member, unless it is removed.
+        old: Option<u64>,
+    },
+}
+
+/// Reason why a replacement does not begin.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ReplacementError {
+    /// The old member does not exist, and neither does the new one.
+    #[error("no member has the name or id {0}; see 'member list'")]
+    Unknown(String),
+    /// Several members have the name of the old one.
+    #[error("several members have the name {0}; give the id of the old one")]
+    Ambiguous(String),
+    /// A third member has the new name.
+    #[error("the member {id:x} has the name {name}; give the new member another one")]
+    NameTaken {
+        /// The name.
+        name: String,
+        /// Id of the third member.
+        id: u64,
+    },
+    /// A third member has one of the new URLs.
+    #[error("the member {0} has one of these peer URLs; give those of the new member")]
+    UrlTaken(String),
+    /// The new member votes, but so would any third member whose name and URLs were given by mistake.
+    #[error(
+        "{name} is already a voting member. If an interrupted replacement has added it, finish with: member remove {old:x}"
+    )]
+    AlreadyVotes {
+        /// Name of the new member.
+        name: String,
+        /// Id of the old member.
+        old: u64,
+    },
+    /// The old member works at the new URLs.
+    #[error("{0} runs at these peer URLs; stop it first, or give the URLs of another machine")]
+    StillRuns(String),
+    /// The new member could copy wrong data.
+    #[error("the data of {0} differs from that of the majority; replace this member first")]
+    OtherIsDamaged(String),
+    /// The old member could have the only correct data.
+    #[error("the data of the members differs, and no majority agrees; see 'doctor'")]
+    NoMajority,
+}
+
+impl Replacement<'_> {
+    /// Returns the remaining steps.
+    ///
+    /// # Errors
+    /// The request could remove another member than the intended one, or spread wrong data.
+    pub fn plan(&self, members: &[Member], evidence: &Evidence) -> Result<Plan, ReplacementError> {
+        let shares_url = |member: &&Member| !normal(&member.peer_urls).is_disjoint(&normal(self.peer_urls));
+        let new = members.iter().find(|member| self.is_new(member, members));
+        let others = || members.iter().filter(|member| new.is_none_or(|new| new.id != member.id));
+        let mut named = others().filter(|member| self.is_old(member));
+        let old = named.next();
+        if named.next().is_some() {
+            return Err(ReplacementError::Ambiguous(self.old.to_owned()));
+        }
+        let third = || others().filter(|member| old.is_none_or(|old| old.id != member.id));
+        if let Some(member) = third().find(shares_url) {
+            return Err(ReplacementError::UrlTaken(called(member)));
+        }
+        if let Some(member) = third().find(|member| member.name == self.name) {
+            return Err(ReplacementError::NameTaken { name: self.name.to_owned(), id: member.id });
+        }
+        let is_damaged = is_damaged(old, members, evidence)?;
+        match (old, new) {
+            (None, None) => Err(ReplacementError::Unknown(self.old.to_owned())),
+            (Some(old), Some(new)) if !new.is_learner => {
+                Err(ReplacementError::AlreadyVotes { name: called(new), old: old.id })
+            }
+            // A learner that has lost its disk looks like the new member, but cannot start again.
+            (None, Some(new)) if self.is_old(new) && !evidence.running.contains(&new.id) => {
+                Ok(Plan::RemoveFirst { old: new.id })
+            }
+            (_, Some(new)) => Ok(Plan::Continue { new: new.id, old: old.map(|old| old.id) }),
+            (Some(old), None) if is_damaged => Ok(Plan::RemoveFirst { old: old.id }),
+            (Some(old), None) => match (shares_url(&old), evidence.running.contains(&old.id)) {
+                (true, true) => Err(ReplacementError::StillRuns(called(old))),
+                (true, false) => Ok(Plan::RemoveFirst { old: old.id }),
+                (false, runs) => Ok(Plan::AddFirst { old: old.id, runs }),
+            },
+        }
+    }
+
+    fn is_old(&self, member: &Member) -> bool {
+        !self.old.is_empty() && member.name == self.old || self.has_old_id(member)
+    }
+
+    fn has_old_id(&self, member: &Member) -> bool {
+        u64::from_str_radix(self.old, 16) == Ok(member.id)
+    }
+
+    /// Whether an earlier attempt may have added this member. It has no name until it starts.
+    fn is_new(&self, member: &Member, members: &[Member]) -> bool {
+        let fits = normal(&member.peer_urls) == normal(self.peer_urls)
+            && (member.name.is_empty() || member.name == self.name);
+        // With one name for both members, a voter is the old one, unless another member has this name too.
+        let is_only_old =
+            self.is_old(member) && members.iter().filter(|other| self.is_old(other)).count() == 1;
+        fits && !self.has_old_id(member) && (member.is_learner || !is_only_old)
+    }
+}
+
+/// Whether the old member has wrong data. An alarm counts only if the hashes do not contradict it.
+fn is_damaged(
+    old: Option<&Member>,
+    members: &[Member],
+    evidence: &Evidence,
+) -> Result<bool, ReplacementError> {
+    let is_among = |ids: &[u64]| old.is_some_and(|old| ids.contains(&old.id));
+    match &evidence.data {
+        Compared::Same | Compared::Incomplete => Ok(is_among(&evidence.alarmed)),
+        Compared::Minority(damaged) if is_among(damaged) => Ok(true),
+        Compared::Minority(damaged) => {
+            let names = members.iter().filter(|member| damaged.contains(&member.id)).map(called);
+            Err(ReplacementError::OtherIsDamaged(names.collect::<Vec<_>>().join(" and ")))
+        }
+        Compared::NoMajority => Err(ReplacementError::NoMajority),
+    }
+}
+
+fn called(member: &Member) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+fn normal(urls: &[String]) -> BTreeSet<String> {
+    urls.iter().map(|url| url.trim_end_matches('/').to_lowercase()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Plan::{AddFirst, Continue, RemoveFirst};
+    use super::ReplacementError as Refused;
+    use super::*;
+
+    fn member(id: u64, name: &str, is_learner: bool) -> Member {
+        let peer_urls = vec![format!("http://h{id}:2380")];
+        Member { id, name: name.to_owned(), peer_urls, is_learner, ..Member::default() }
+    }
+
+    fn running(running: &[u64]) -> Evidence {
+        Evidence { running: running.to_vec(), alarmed: Vec::new(), data: Compared::Incomplete }
+    }
+
+    /// Plans in a cluster of the voters x, y and z with the ids 1 to 3, and of `fourth`.
+    fn plan(
+        (old, name, host): (&str, &str, u64),
+        fourth: Option<Member>,
+        evidence: &Evidence,
+    ) -> Result<Plan, Refused> {
+        let voters = [member(1, "x", false), member(2, "y", false), member(3, "z", false)];
+        let members: Vec<Member> = voters.into_iter().chain(fourth).collect();
+        Replacement { old, name, peer_urls: &[format!("http://H{host}:2380/")] }.plan(&members, evidence)
+    }
+
+    #[test]
+    fn the_old_member_stays_as_long_as_it_can_help() {
+        let (all, lost) = (running(&[1, 2, 3]), running(&[1, 2]));
+        assert_eq!(plan(("z", "w", 4), None, &all), Ok(AddFirst { old: 3, runs: true }));
+        assert_eq!(plan(("03", "z", 4), None, &lost), Ok(AddFirst { old: 3, runs: false }));
+        for request in [("z", "z", 3), ("3", "z", 3), ("z", "w", 3)] {
+            assert_eq!(plan(request, None, &lost), Ok(RemoveFirst { old: 3 }), "{request:?}");
+            assert_eq!(plan(request, None, &all), Err(Refused::StillRuns("z".to_owned())), "{request:?}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_replacement_never_takes_the_new_member_for_the_old_one() {
+        let all = running(&[1, 2, 3, 4]);
+        for name in ["", "z"] {
+            let learner = Some(member(4, name, true));
+            assert_eq!(plan(("z", "z", 4), learner, &all), Ok(Continue { new: 4, old: Some(3) }));
+        }
+        let learner = || Some(member(4, "w", true));
+        assert_eq!(plan(("w", "w", 4), learner(), &all), Ok(Continue { new: 4, old: None }));
+        assert_eq!(plan(("w", "w", 4), learner(), &running(&[1, 2, 3])), Ok(RemoveFirst { old: 4 }));
+        let voter = |name| Some(member(4, name, false));
+        assert_eq!(plan(("gone", "w", 4), voter("w"), &all), Ok(Continue { new: 4, old: None }));
+        let finish = Refused::AlreadyVotes { name: "z".to_owned(), old: 3 };
+        assert_eq!(plan(("z", "z", 4), voter("z"), &all), Err(finish));
+    }
+
+    #[test]
+    fn mistaken_names_and_addresses_remove_nobody() {
+        let all = running(&[1, 2, 3, 4]);
+        for (request, fourth, refusal) in [
+            (("z", "w", 2), None, Refused::UrlTaken("y".to_owned())),
+            (("z", "y", 2), None, Refused::AlreadyVotes { name: "y".to_owned(), old: 3 }),
+            (("z", "y", 4), None, Refused::NameTaken { name: "y".to_owned(), id: 2 }),
+            (("z", "w", 4), Some(member(4, "v", true)), Refused::UrlTaken("v".to_owned())),
+            (("z", "w", 5), Some(member(4, "z", false)), Refused::Ambiguous("z".to_owned())),
+            (("", "w", 5), Some(member(4, "", true)), Refused::Unknown(String::new())),
+        ] {
+            assert_eq!(plan(request, fourth, &all), Err(refusal), "{request:?}");
+        }
+    }
+
+    #[test]
+    fn hashes_count_more_than_alarms() {
+        let with = |data| Evidence { alarmed: vec![3], data, ..running(&[1, 2, 3]) };
+        assert_eq!(plan(("z", "z", 3), None, &with(Compared::Incomplete)), Ok(RemoveFirst { old: 3 }));
+        let first_is_damaged = with(Compared::Minority(vec![1]));
+        assert_eq!(plan(("x", "w", 4), None, &first_is_damaged), Ok(RemoveFirst { old: 1 }));
+        assert_eq!(
+            plan(("z", "w", 4), None, &first_is_damaged),
+            Err(Refused::OtherIsDamaged("x".to_owned()))
+        );
+        assert_eq!(plan(("z", "w", 4), None, &with(Compared::NoMajority)), Err(Refused::NoMajority));
+    }
+}
