@@ -52,9 +52,9 @@ macro_rules! grpc_methods {
                     Status: Unary StatusRequest => StatusResponse, maintenance::status, ["/v3/maintenance/status"], AnyMember, Identity, Nothing, Always;
                     // The handler requires the role `root` for raising and clearing alarms.
                     Alarm: Unary AlarmRequest => AlarmResponse, maintenance::alarm, ["/v3/maintenance/alarm"], Voter, Identity, Administration, Always;
-                    Defragment: Unary DefragmentRequest => DefragmentResponse, maintenance::defragment, ["/v3/maintenance/defragment"], Voter, Root, Nothing, Unsent;
+                    Defragment: Unary DefragmentRequest => DefragmentResponse, maintenance::defragment, ["/v3/maintenance/defragment"], AnyMember, Root, Nothing, Unsent;
                     Hash: Unary HashRequest => HashResponse, maintenance::hash, ["/v3/maintenance/hash"], Voter, Root, Nothing, Always;
-                    HashKV: Unary HashKvRequest => HashKvResponse, maintenance::hash_kv, ["/v3/maintenance/hashkv"], Voter, Root, Nothing, Always;
+                    HashKV: Unary HashKvRequest => HashKvResponse, maintenance::hash_kv, ["/v3/maintenance/hashkv"], AnyMember, Root, Nothing, Always;
                     Snapshot: ServerStream SnapshotRequest => SnapshotResponse, maintenance::snapshot, ["/v3/maintenance/snapshot"], AnyMember, Root, Nothing, Always;
                     MoveLeader: Unary MoveLeaderRequest => MoveLeaderResponse, maintenance::move_leader, ["/v3/maintenance/transfer-leadership"], Voter, Root, Nothing, Always;
                     Downgrade: Unary DowngradeRequest => DowngradeResponse, downgrade::downgrade, ["/v3/maintenance/downgrade"], Voter, Root, Nothing, Unsent;
