@@ -155,7 +155,7 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
     let mut upkeep = JoinSet::new();
     upkeep.spawn(auto_compaction::run(config.auto_compaction, member.clone()));
     if config.auto_free_space {
-        upkeep.spawn(free_space::run(config.auto_compaction, member.clone()));
+        upkeep.spawn(free_space::run(config.auto_compaction, config.max_request_bytes, member.clone()));
     }
     tracing::info!("ready to serve client requests");
     let addresses: Vec<String> = for_clients.iter().map(|bound| bound.address.clone()).collect();

@@ -240,6 +240,8 @@ pub struct Space {
     pub allocated: u64,
     /// Maximum size of the file. `None` if the quota is disabled.
     pub quota: Option<u64>,
+    /// Whether the member's disk is full.
+    pub disk_is_full: bool,
 }
 
 /// Parameters of a new watcher.

@@ -274,6 +274,9 @@ catalogue! {
     NOT_PRIMARY_LESSOR = Unknown "not a primary lessor", "Repeat the request: the leader has just changed.";
     /// raft refused the proposal, as during a leader transfer.
     PROPOSAL_DROPPED = Unknown "raft proposal dropped", "Repeat the request: leadership was being handed over.";
+    /// The next segment of the log does not fit on the member's disk. etcd has no such refusal.
+    DISK_RESERVE = ResourceExhausted "etcdserver: the disk is full, only reads and deletes are served",
+        "Free some disk space, or delete keys, compact and defragment. Writes then continue.";
     /// The disk of the only voting member is full. etcd has no such refusal.
     DISK_FULL = ResourceExhausted "etcdserver: the disk is full, only reads are served",
         "Free some disk space. The member then stops; start it again unless a service manager does.";

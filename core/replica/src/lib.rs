@@ -14,4 +14,5 @@ pub mod membership;
 pub mod mutant;
 pub mod older;
 pub mod snapshot;
+pub mod space;
 pub mod version;

@@ -1,4 +1,4 @@
-//! `/health`, `/livez` and `/readyz`: check alarms and the leader, and run test reads.
+//! `/health`, `/livez` and `/readyz`: check alarms, the disk and the leader, and run test reads.
 
 use http::{HeaderValue, StatusCode};
 use stanchion_api::etcdserverpb as pb;
@@ -64,15 +64,20 @@ pub(crate) async fn health(front: &Front, query: &Query) -> HttpResponse {
 }
 
 async fn unhealthy(front: &Front, query: &Query) -> Option<String> {
+    let is_excluded = |name| query.exclude.iter().any(|excluded| excluded == name);
     for alarm in front.member.alarms() {
         let name = match alarm.alarm() {
             pb::AlarmType::Nospace => "NOSPACE",
             pb::AlarmType::Corrupt => "CORRUPT",
             pb::AlarmType::None => "UNKNOWN",
         };
-        if !query.exclude.iter().any(|excluded| excluded == name) {
+        if !is_excluded(name) {
             return Some(format!("ALARM {name}"));
         }
+    }
+    // Liveness probes exclude NOSPACE, because a restart frees no space.
+    if front.member.space().disk_is_full && !is_excluded("NOSPACE") {
+        return Some("DISK FULL".into());
     }
     if !query.serializable && front.member.standing().leader == 0 {
         return Some("RAFT NO LEADER".into());

@@ -236,7 +236,7 @@ impl Member for Fake {
         }
     }
     fn space(&self) -> Space {
-        self.0.lock().unwrap().space.unwrap_or(Space { allocated: 0, quota: None })
+        self.0.lock().unwrap().space.unwrap_or(Space { allocated: 0, quota: None, disk_is_full: false })
     }
     fn refresh(&self, _: &Metrics) {}
     fn alarms(&self) -> Vec<pb::AlarmMember> {

@@ -11,7 +11,7 @@ use stanchion_mvcc::{CheckpointExtent, Error, Store};
 use stanchion_sync::Queue;
 
 use super::committer::{CommitterInbox, ToCommitter};
-use super::disk_space;
+use super::disk_space::{self, DiskSpace};
 use super::shared::StoreCell;
 
 /// Interval at which the thread checks whether a checkpoint is due.
@@ -29,6 +29,8 @@ const KEY_BYTES: u64 = 64;
 
 pub(super) struct Checkpoints {
     pub(super) store: Arc<StoreCell>,
+    /// This thread measures it while the committer sleeps.
+    pub(super) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
     pub(super) stop: Arc<Queue<()>>,
     pub(super) to_committer: Arc<CommitterInbox>,
@@ -37,6 +39,7 @@ pub(super) struct Checkpoints {
 impl Checkpoints {
     pub(super) fn run(self) {
         while self.stop.is_empty() {
+            self.disk.measure(self.store.now().size());
             if let Err(error) = self.keep(&self.store.now()) {
                 // The store refuses further commits. The committer decides whether the member can serve reads.
                 return self.to_committer.push(ToCommitter::Failed(error));

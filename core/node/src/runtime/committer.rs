@@ -10,6 +10,7 @@ use stanchion_replica::consensus::Truncation;
 use stanchion_sync::Queue;
 use tokio::sync::oneshot;
 
+use super::disk_space::DiskSpace;
 use super::log_writer::ToWriter;
 use super::shared::Shared;
 use super::{RuntimeConfig, disk_space, fatal};
@@ -87,6 +88,7 @@ struct Defragmentation {
 
 pub(super) struct Committer {
     shared: Arc<Shared>,
+    disk: Arc<DiskSpace>,
     inbox: Arc<CommitterInbox>,
     to_writer: Arc<Queue<ToWriter>>,
     schedule: CommitSchedule,
@@ -102,6 +104,7 @@ pub(super) struct Committer {
 impl Committer {
     pub(super) fn new(
         shared: Arc<Shared>,
+        disk: Arc<DiskSpace>,
         inbox: Arc<CommitterInbox>,
         to_writer: Arc<Queue<ToWriter>>,
         config: Arc<RuntimeConfig>,
@@ -110,6 +113,7 @@ impl Committer {
         Committer {
             schedule: CommitSchedule::new(config.commit_interval, config.commit_changes),
             shared,
+            disk,
             inbox,
             to_writer,
             config,
@@ -144,6 +148,8 @@ impl Committer {
     fn work(&mut self) -> stanchion_mvcc::Result<()> {
         loop {
             self.sleep();
+            // A failed commit cannot be repeated, so a full disk must get the reserve before.
+            self.disk.measure(self.shared.store.now().size());
             match self.inbox.queue.try_pop() {
                 Some(ToCommitter::Truncate(keep_from)) => {
                     let began = Instant::now();

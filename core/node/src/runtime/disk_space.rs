@@ -1,12 +1,94 @@
-//! Free space of the disk: detection of a full one, and a warning at start that names the files that the member no
-//! longer needs.
+//! Free space of the disk: its measurement, the reserve for a full disk, and a warning at start that names the files that
+//! the member no longer needs. `stanchion_replica::space::disk` has the limits.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use stanchion_disk::Disk;
+use stanchion_disk::{Disk, File, OpenOptions, RealDisk};
+use stanchion_observe::metrics::Metrics;
 use stanchion_replica::boot::Layout;
+use stanchion_replica::space::disk::{RESERVE, ROOM_FROM, Room};
+use stanchion_sync::Mutex;
 use stanchion_wal::{SEGMENT_SIZE, SegmentName};
+use tokio::sync::Notify;
+
+/// The room on the file systems of the log and the database.
+pub(super) struct DiskSpace {
+    layout: Layout,
+    metrics: Arc<Metrics>,
+    state: Mutex<State>,
+    is_full: AtomicBool,
+    /// Notified when the disk becomes full, and when the member ends.
+    pub(super) filled: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct State {
+    room: Room,
+    /// The result of the allocation since the disk was last full. A failed one is not repeated.
+    reserve: Option<io::Result<Arc<dyn File>>>,
+}
+
+impl DiskSpace {
+    pub(super) fn new(layout: &Layout, metrics: Arc<Metrics>) -> DiskSpace {
+        let (state, is_full, filled) = Default::default();
+        DiskSpace { layout: layout.clone(), metrics, state, is_full, filled }
+    }
+
+    /// Whether the last measurement has found a full disk.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    /// Measures the free space, and allocates or releases the reserve. `database` is the size of the database in bytes.
+    pub(super) fn measure(&self, database: u64) {
+        let mut state = self.state.lock();
+        let dirs = [&self.layout.wal, &self.layout.snap].into_iter();
+        let Some((free, dir)) =
+            dirs.filter_map(|dir| Some((free(dir)?, dir.display()))).min_by_key(|one| one.0)
+        else {
+            return;
+        };
+        self.metrics.server.disk_free.set(i64::try_from(free).unwrap_or(i64::MAX));
+        let room = state.room.after(free, database);
+        if room == Room::Full {
+            state.reserve = None;
+        } else if state.reserve.is_none() && free >= ROOM_FROM {
+            let reserve = self.reserve();
+            state.reserve =
+                Some(reserve.inspect_err(|error| tracing::warn!(%error, "failed to reserve disk space")));
+        }
+        self.is_full.store(room == Room::Full, Ordering::Relaxed);
+        match (std::mem::replace(&mut state.room, room), room) {
+            (Room::Enough | Room::Low, Room::Full) => {
+                tracing::error!(%dir, free, "the disk is full: free some space");
+                self.filled.notify_one();
+            }
+            (Room::Enough, Room::Low) => tracing::warn!(%dir, free, "the disk has little space left"),
+            (Room::Full, Room::Enough | Room::Low) => tracing::info!(%dir, free, "the disk has space again"),
+            _ => {}
+        }
+    }
+
+    /// Allocates the reserve as a file without a name, which ends with the process.
+    fn reserve(&self) -> io::Result<Arc<dyn File>> {
+        // A start removes files with this prefix.
+        let path = self.layout.snap.join("tmp-reserve");
+        let options = OpenOptions { write: true, create: true, ..OpenOptions::default() };
+        let file = RealDisk.open(&path, options)?;
+        RealDisk.remove_file(&path)?;
+        file.allocate(0, RESERVE)?;
+        Ok(file)
+    }
+}
+
+impl Drop for DiskSpace {
+    fn drop(&mut self) {
+        self.filled.notify_one();
+    }
+}
 
 /// Logs a warning if the disk has no space for another log segment. `base` is the index after which a start reads
 /// the log.
@@ -61,8 +143,6 @@ mod tests {
     use stanchion_disk::{Faults, SimDisk};
     use stanchion_member::refusal::{DISK_FULL, RpcError};
     use stanchion_member::{Caller, Member as _};
-    use stanchion_observe::metrics::Metrics;
-    use std::sync::Arc;
 
     use super::super::Runtime;
     use super::super::versions::tests::config;
@@ -96,6 +176,12 @@ mod tests {
         let found = pb::RangeResponse::decode(found).unwrap();
         assert_eq!(found.kvs[0].mod_revision, revision, "acknowledged writes are visible");
         assert_eq!(member.status().await.unwrap().errors, [DISK_FULL.message]);
+        let mut image = member.image().await.unwrap();
+        let mut sent = 0;
+        while let Some(piece) = image.pieces.recv().await {
+            sent += piece.unwrap().len() as u64;
+        }
+        assert_eq!(sent, image.size, "the last commit can be saved");
         runtime.stop();
     }
 

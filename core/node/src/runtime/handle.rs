@@ -14,6 +14,7 @@ use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
 use stanchion_lease::{RenewError, Renewal};
 use stanchion_raft::Role;
+use stanchion_replica::apply::lacks_space;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::membership::RequestIds;
 use stanchion_sync::Mutex;
@@ -22,6 +23,7 @@ use tokio::time::timeout;
 
 use super::applier::{ApplierInbox, ToApplier};
 use super::committer::{CommitterInbox, ToCommitter};
+use super::disk_space::DiskSpace;
 use super::proposals::{Proposer, encode};
 use super::raft_loop::ToRaft;
 use super::shared::Shared;
@@ -60,6 +62,7 @@ pub(super) struct Handle {
     pub(super) applier: ApplierInbox,
     pub(super) to_committer: Arc<CommitterInbox>,
     pub(super) peers: Arc<Peers>,
+    pub(super) disk: Arc<DiskSpace>,
     pub(super) ids: Mutex<RequestIds>,
     pub(super) config: Arc<RuntimeConfig>,
 }
@@ -82,6 +85,27 @@ impl Handle {
         let identity = self.shared.access.identify(&Caller::Server).ok().flatten();
         let data = wrap(&self.header(identity), request.kind, &request.body);
         self.proposer.send(ToRaft::Propose(data));
+    }
+
+    /// Proposes a write only if the alarm `NOSPACE` has ended meanwhile. A refused write would take space in the log.
+    fn propose_despite_alarm(
+        &self,
+        id: u64,
+        data: Bytes,
+        kind: RequestKind,
+        request: Bytes,
+    ) -> Answer<Bytes> {
+        let (barrier, proposer, shared) =
+            (self.proposer.barrier(), self.proposer.clone(), self.shared.clone());
+        let refusal = if self.disk.is_full() { refusal::DISK_RESERVE } else { refusal::NO_SPACE };
+        Box::pin(async move {
+            barrier.await?;
+            if lacks_space(&shared.view.read().alarms, kind, &request) {
+                return Err(refusal);
+            }
+            let reply = proposer.submit(id, ToRaft::Propose(data)).await?;
+            Ok(encode(reply, shared.header(shared.store.now().revision())))
+        })
     }
 
     /// Writes an audit record if a proposal of this member raises a new alarm.
@@ -136,7 +160,8 @@ impl Member for Handle {
     }
 
     fn space(&self) -> Space {
-        Space { allocated: self.shared.store.now().size(), quota: self.config.quota_bytes }
+        let disk_is_full = self.disk.is_full() || self.shared.disk_is_full.load(Ordering::Relaxed);
+        Space { allocated: self.shared.store.now().size(), quota: self.config.quota_bytes, disk_is_full }
     }
 
     fn refresh(&self, metrics: &Metrics) {
@@ -231,6 +256,9 @@ impl Member for Handle {
         let data = wrap(&header, kind, &request);
         if data.len() > self.config.max_request_bytes {
             return refused(refusal::REQUEST_TOO_LARGE);
+        }
+        if lacks_space(&self.shared.view.read().alarms, kind, &request) {
+            return self.propose_despite_alarm(id, data, kind, request);
         }
         let physical = kind == RequestKind::Compaction
             && pb::CompactionRequest::decode(request).is_ok_and(|r| r.physical);

@@ -41,6 +41,8 @@ impl Handle {
         }
         if self.shared.disk_is_full.load(Ordering::Relaxed) {
             errors.push(refusal::DISK_FULL.message.into_owned());
+        } else if self.disk.is_full() {
+            errors.push(refusal::DISK_RESERVE.message.into_owned());
         }
         for alarm in self.alarms() {
             let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
@@ -100,7 +102,13 @@ pub(super) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
         let metrics = shared.metrics.clone();
         let image = on_disk(move || {
             let store = shared.store.now();
-            commit_now(&store, &shared.metrics).map_err(RpcError::unknown)?;
+            if shared.disk_is_full.load(Ordering::Relaxed) {
+                tracing::warn!(
+                    "the disk is full: the snapshot lacks the last writes, which only the log has"
+                );
+            } else {
+                commit_now(&store, &shared.metrics).map_err(RpcError::unknown)?;
+            }
             Ok(store.read())
         });
         let image = image.await?;

@@ -17,6 +17,7 @@ mod applier;
 mod checkpoints;
 mod committer;
 mod corruption;
+mod disk_alarm;
 mod disk_space;
 mod handle;
 mod log_writer;
@@ -304,6 +305,8 @@ impl Runtime {
             observer.applied(&entries, booted.applier.store().revision());
         }
 
+        let disk_space = Arc::new(disk_space::DiskSpace::new(&layout, metrics.clone()));
+        disk_space.measure(booted.applier.store().size());
         let access = Access::new(
             booted.applier.auth().clone(),
             config.token_provider.clone(),
@@ -378,6 +381,7 @@ impl Runtime {
             applier: applier::ApplierInbox { applier: applier.clone(), queue: to_applier },
             to_committer: to_committer.clone(),
             peers: peers.clone(),
+            disk: disk_space.clone(),
             ids: Mutex::new(RequestIds::new(identity.member_id, start_ms)),
             config: config.clone(),
         });
@@ -388,10 +392,12 @@ impl Runtime {
         let stop_checkpoints = Arc::new(Queue::new());
         let checkpoints = checkpoints::Checkpoints {
             store: shared.store.clone(),
+            disk: disk_space.clone(),
             stop: stop_checkpoints.clone(),
             to_committer: to_committer.clone(),
         };
-        let committer = Committer::new(shared, to_committer, to_writer.clone(), config.clone(), clock);
+        let committer =
+            Committer::new(shared, disk_space, to_committer, to_writer.clone(), config.clone(), clock);
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             Builder::new().name(name.to_owned()).spawn(move || {
                 let _guard = EndsWithIt;
@@ -411,6 +417,7 @@ impl Runtime {
             tokio::spawn(shorten_first_election(Arc::downgrade(&handle), start_term, ticks, tick));
         }
         tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&handle.shared.store)));
+        tokio::spawn(disk_alarm::keep(Arc::downgrade(&handle)));
         tokio::spawn(quorum::report(Arc::downgrade(&handle), config.peers.election));
         Ok(Runtime { handle, peers, raft, others, stop: watch, stop_checkpoints })
     }

@@ -198,7 +198,7 @@ impl Member for ReadReplica {
     }
 
     fn space(&self) -> Space {
-        Space { allocated: self.shared.store.now().size(), quota: None }
+        Space { allocated: self.shared.store.now().size(), quota: None, disk_is_full: false }
     }
 
     fn refresh(&self, metrics: &Metrics) {

@@ -58,6 +58,8 @@ families! {
         client_requests: counters("etcd_server_client_requests_total", &["type", "client_api_version"]);
         /// The end of a TLS certificate's validity in seconds since 1970.
         certificate_expiry: gauges("stanchion_certificate_expiry_timestamp_seconds", &["file"]);
+        /// Free bytes on the file systems of the log and the database, whichever has fewer
+        disk_free: gauge("stanchion_disk_free_bytes");
         /// Log entries that this leader has committed and a member has not acknowledged
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
         /// Lines that the audit log lost because its target was slow

@@ -164,6 +164,15 @@ impl Request {
     }
 }
 
+/// Whether these alarms make every member refuse a request with [`ApplyError::NoSpace`].
+#[must_use]
+pub fn lacks_space(alarms: &[pb::AlarmMember], kind: RequestKind, request: &Bytes) -> bool {
+    let has = |alarm| alarms.iter().any(|active| active.alarm == alarm);
+    has(NO_SPACE)
+        && !has(CORRUPT)
+        && Request::decode(kind, request.clone()).is_ok_and(|request| request.needs_space())
+}
+
 impl Applier {
     /// Applies a committed entry that is not a membership change. An entry at or below
     /// [`applied`](Self::applied) has no effect and no response.

@@ -26,6 +26,13 @@ impl OwnRequest {
         OwnRequest::new(RequestKind::Alarm, &pb::AlarmRequest { action, member_id, alarm })
     }
 
+    /// Ends an alarm of a member.
+    #[must_use]
+    pub fn disarm(alarm: i32, member_id: u64) -> OwnRequest {
+        let action = pb::alarm_request::AlarmAction::Deactivate as i32;
+        OwnRequest::new(RequestKind::Alarm, &pb::AlarmRequest { action, member_id, alarm })
+    }
+
     /// Revokes an expired lease.
     #[must_use]
     pub fn revoke(lease: i64) -> OwnRequest {

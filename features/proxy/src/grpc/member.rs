@@ -160,7 +160,7 @@ impl Member for Proxy {
         Versions { server: ETCD_VERSION.to_owned(), cluster: None, storage: None, downgrade }
     }
     fn space(&self) -> Space {
-        Space { allocated: 0, quota: None }
+        Space { allocated: 0, quota: None, disk_is_full: false }
     }
     fn refresh(&self, _: &Metrics) {}
     fn alarms(&self) -> Vec<pb::AlarmMember> {

@@ -1,0 +1,123 @@
+//! Decides when a disk counts as full, and when the cluster refuses writes for this reason.
+//!
+//! A member with a full disk stops at its next failed write. The cluster continues if a majority of the voters has
+//! room. Otherwise the member raises the alarm `NOSPACE` before, so that deletes and compactions still work.
+
+use stanchion_wal::SEGMENT_SIZE;
+
+/// Bytes that a member allocates while it has room, and releases when its disk is full. They remain for deletes and
+/// compactions, even if another program has taken the last free byte.
+pub const RESERVE: u64 = 16_000_000;
+/// Free bytes below which the next segment of the log does not fit.
+const FULL_BELOW: u64 = SEGMENT_SIZE;
+/// Free bytes at which a full disk has room again. The allocation of the reserve must not fill it.
+pub const ROOM_FROM: u64 = FULL_BELOW + RESERVE + RESERVE / 2;
+/// Free bytes below which the log alone can fill the disk: five kept segments, and the next one.
+const LOW_BELOW: u64 = 6 * SEGMENT_SIZE;
+
+/// Classification of the free space on a member's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Room {
+    /// No action is needed.
+    #[default]
+    Enough,
+    /// The log, or a database that the leader sends, can fill the disk.
+    Low,
+    /// The next segment of the log does not fit.
+    Full,
+}
+
+impl Room {
+    /// Returns the state after a measurement of `free` bytes, for a database of `database` bytes.
+    #[must_use]
+    pub fn after(self, free: u64, database: u64) -> Room {
+        if free < FULL_BELOW || self == Room::Full && free < ROOM_FROM {
+            Room::Full
+        } else if free < LOW_BELOW.max(database) {
+            Room::Low
+        } else {
+            Room::Enough
+        }
+    }
+}
+
+/// Whether the voters that run and have room can commit writes without the others.
+#[must_use]
+pub fn majority_has_room(with_room: usize, voters: usize) -> bool {
+    with_room > voters / 2
+}
+
+/// A change of this member's alarm `NOSPACE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AlarmStep {
+    /// Propose the alarm.
+    Raise,
+    /// Propose its end.
+    Disarm,
+}
+
+/// The alarm that a member raises for its disk. It never ends an alarm that has another cause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskAlarm {
+    /// The disk is the cause of this member's alarm. The value must survive a restart.
+    pub is_raised: bool,
+}
+
+impl DiskAlarm {
+    /// Returns the next step. `is_needed`: this voter's disk is full, and no majority has room. `is_active`: the log
+    /// has this member's alarm.
+    pub fn step(&mut self, is_needed: bool, is_active: bool) -> Option<AlarmStep> {
+        self.is_raised = is_needed || self.is_raised && is_active;
+        match (is_needed, is_active) {
+            (true, false) => Some(AlarmStep::Raise),
+            (false, true) if self.is_raised => Some(AlarmStep::Disarm),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+
+    #[test]
+    fn a_disk_is_low_before_it_is_full_and_recovers_with_a_margin() {
+        let mut room = Room::default();
+        for (free, database, expected) in [
+            (1000, 1, Room::Enough),
+            (1000, 2000, Room::Low),
+            (383, 1, Room::Low),
+            (64, 1, Room::Low),
+            (63, 1, Room::Full),
+            // The reserve is released.
+            (79, 1, Room::Full),
+            (88, 1, Room::Low),
+            // It is allocated again.
+            (72, 1, Room::Low),
+        ] {
+            room = room.after(free * MB, database * MB);
+            assert_eq!(room, expected, "{free} MB");
+        }
+    }
+
+    #[test]
+    fn the_alarm_ends_only_if_the_disk_has_caused_it() {
+        let mut alarm = DiskAlarm::default();
+        for (is_needed, is_active, expected) in [
+            // The alarm of the quota.
+            (false, true, None),
+            (true, false, Some(AlarmStep::Raise)),
+            (true, true, None),
+            // An operator has disarmed it too early.
+            (true, false, Some(AlarmStep::Raise)),
+            (false, true, Some(AlarmStep::Disarm)),
+            (false, true, Some(AlarmStep::Disarm)),
+            (false, false, None),
+            (false, true, None),
+        ] {
+            assert_eq!(alarm.step(is_needed, is_active), expected, "{is_needed} {is_active}");
+        }
+    }
+}
