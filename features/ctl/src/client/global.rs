@@ -14,7 +14,7 @@ use crate::client::settings::{self, Sources};
 use crate::client::terminal::ask_password;
 use crate::client::{complain, numbers};
 use crate::failure::{Failure, error, exit_code};
-use crate::output::Format;
+use crate::output::{Format, shell_word};
 
 /// Global flags. `None` means that the flag is not given; the environment variable or the default applies.
 #[derive(Args, Clone, Debug, Default)]
@@ -128,6 +128,30 @@ impl Global {
     pub(crate) fn has_command_timeout(&self) -> bool {
         let variable = std::env::var_os("ETCDCTL_COMMAND_TIMEOUT");
         self.command_timeout.is_some() || variable.is_some_and(|value| !value.is_empty())
+    }
+
+    /// Returns the given flags of the connection as shell assignments for another command, each followed by a space.
+    /// Passwords and tokens are left out.
+    pub(crate) fn variables(&self) -> String {
+        let path = |path: &Option<OsString>| path.as_ref().map(|path| path.to_string_lossy().into_owned());
+        let switch = |switch: Option<bool>| switch.map(|switch| switch.to_string());
+        let user = self.user.as_ref().and_then(|user| user.split(':').next()).map(str::to_owned);
+        let given = [
+            ("ENDPOINTS", (!self.endpoints.is_empty()).then(|| self.endpoints.join(","))),
+            ("DISCOVERY_SRV", self.discovery_srv.clone()),
+            ("DISCOVERY_SRV_NAME", self.discovery_srv_name.clone()),
+            ("INSECURE_DISCOVERY", switch(self.insecure_discovery)),
+            ("INSECURE_TRANSPORT", switch(self.insecure_transport)),
+            ("INSECURE_SKIP_TLS_VERIFY", switch(self.insecure_skip_tls_verify)),
+            ("CACERT", path(&self.cacert)),
+            ("CERT", path(&self.cert)),
+            ("KEY", path(&self.key)),
+            ("USER", user),
+            ("AUTH_JWT_TOKEN", self.auth_jwt_token.as_ref().map(|_| "TOKEN".to_owned())),
+        ];
+        let assignment =
+            |(name, value): (&str, Option<String>)| Some(format!("ETCDCTL_{name}={} ", shell_word(&value?)));
+        given.into_iter().filter_map(assignment).collect()
     }
 
     /// Opens a session for commands that have no time limit in `etcdctl` either, unless the user sets one. The default

@@ -218,7 +218,7 @@ impl Commands {
             Commands::Promote(command) => command.run(global).await,
             Commands::More(command) => {
                 let session = global.open().await?;
-                more::run(command, &session.client, session.printer.format()).await
+                more::run(command, &session.client, session.printer.format(), &global.variables()).await
             }
             Commands::Version | Commands::Options | Commands::Completion(_) => Ok(()),
         }

@@ -12,7 +12,8 @@ use clap::Subcommand;
 use ring::digest::{Context, SHA256};
 use serde_json::Value;
 use stanchion_client::grpc::Method;
-use stanchion_client::proto::{SnapshotRequest, SnapshotResponse};
+use stanchion_client::proto::{SnapshotRequest, SnapshotResponse, StatusRequest};
+use stanchion_member::refusal::DISK_FULL;
 
 use crate::client::arguments::bad_arguments;
 use crate::client::complain;
@@ -112,6 +113,17 @@ fn info(logger: &str, caller: &str, message: &str, fields: &[(&str, Value)]) {
     }
 }
 
+/// Warns if the member at `endpoint` cannot write its database, which then lacks writes.
+async fn warn_if_incomplete(session: &Session, endpoint: &str) {
+    let Ok(client) = session.client.at(endpoint) else { return };
+    let errors = client.call(&StatusRequest {}).await.map(|status| status.errors).unwrap_or_default();
+    if errors.iter().any(|error| *error == DISK_FULL.message) {
+        complain(
+            "the member's disk is full, so the snapshot lacks its last writes; a copy of its data directory has them",
+        );
+    }
+}
+
 /// Saves the snapshot and returns the server's version.
 async fn save(session: &Session, target: &Path) -> Result<String, String> {
     let start = Instant::now();
@@ -127,6 +139,7 @@ async fn save(session: &Session, target: &Path) -> Result<String, String> {
     if session.endpoints.len() > 1 {
         complain(&format!("the snapshot is taken from {}", stream.endpoint()));
     }
+    warn_if_incomplete(session, stream.endpoint()).await;
     let endpoint = Value::from(stream.endpoint());
     info("client", "v3@v3.7.4/maintenance.go:236", "opened snapshot stream; downloading", &[]);
     info("", "snapshot/v3_snapshot.go:96", "fetching snapshot", &[("endpoint", endpoint.clone())]);

@@ -3,7 +3,9 @@
 //! Each command has its own module. They share [`pages`] for reading many keys, [`survey`] for querying all
 //! members, and [`metrics`] for reading metrics.
 
+pub(crate) mod address;
 mod backup;
+pub(crate) mod data;
 mod doctor;
 mod du;
 mod export;
@@ -14,7 +16,7 @@ pub(crate) mod metrics;
 pub(crate) mod pages;
 mod print;
 mod status;
-mod survey;
+pub(crate) mod survey;
 mod top;
 mod undo;
 
@@ -38,8 +40,13 @@ pub(crate) enum Command {
 }
 
 /// Runs a command. `status`, `top`, `du`, `undo` and `doctor` print text or JSON. The other commands have one format and ignore
-/// `format`.
-pub(crate) async fn run(command: Command, client: &Client, format: Format) -> Result<(), Failure> {
+/// `format`. `variables` are the assignments with which a printed command reaches the same cluster.
+pub(crate) async fn run(
+    command: Command,
+    client: &Client,
+    format: Format,
+    variables: &str,
+) -> Result<(), Failure> {
     let is_json = wants_json(format)?;
     match command {
         Command::Status(_) => status::run(client, is_json).await,
@@ -48,7 +55,7 @@ pub(crate) async fn run(command: Command, client: &Client, format: Format) -> Re
         Command::Import(import) => import::run(import, client).await,
         Command::Export(export) => export::run(export, client).await,
         Command::Undo(undo) => undo::run(undo, client, is_json).await,
-        Command::Doctor(doctor) => doctor::run(doctor, client, is_json).await,
+        Command::Doctor(doctor) => doctor::run(doctor, client, is_json, variables).await,
     }
 }
 

@@ -3,6 +3,8 @@
 use serde::Serialize;
 use serde_json::json;
 use stanchion_client::Client;
+use stanchion_client::proto::MemberListRequest;
+use stanchion_replica::space::disk::Room;
 
 use super::backup::Backup;
 use super::print::print;
@@ -19,20 +21,38 @@ use crate::output::size;
 pub(crate) struct Status {}
 
 pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
-    let report = Report::new(&Survey::new(client).ask().await.map_err(refused)?);
+    let cluster = Survey::new(client).ask().await.map_err(refused)?;
+    let report = Report::new(&cluster, has_quorum(client, &cluster).await);
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
 }
 
+/// Tells whether a majority of the voters works. If too few of them answer here, a linearizable read proves it.
+async fn has_quorum(client: &Client, cluster: &Cluster) -> bool {
+    let led = cluster.answers().filter(|(seen, answer)| !seen.member.is_learner && answer.status.leader != 0);
+    let endpoints: Vec<&str> = led.map(|(_, answer)| answer.endpoint.as_str()).collect();
+    if endpoints.len() > cluster.membership().voters().count() / 2 {
+        return true;
+    }
+    let Some(Ok(client)) = endpoints.first().map(|endpoint| client.at(endpoint)) else { return false };
+    client.call(&MemberListRequest { linearizable: true }).await.is_ok()
+}
+
 #[derive(Debug, Serialize)]
 struct Report {
-    /// A leader is known, a majority answers, and no alarm prevents writes.
+    /// A majority works and has room on its disks, and no alarm prevents writes.
     accepts_writes: bool,
     /// Number of voting members that may fail before the cluster loses its majority.
     may_fail: usize,
     voters: usize,
-    /// Voting members that do not answer, or do not know the leader.
+    /// Voting members that are down, or do not know the leader.
     failed: Vec<String>,
+    /// Voting members that do not answer here, but are connected to the others or needed for the proven majority.
+    not_reached: Vec<String>,
+    /// Voting members with a full disk.
+    full_disks: Vec<String>,
+    #[serde(skip)]
+    has_quorum: bool,
     leader: Option<String>,
     alarms: Vec<String>,
     members: Vec<Line>,
@@ -43,29 +63,35 @@ struct Report {
 #[derive(Debug, Default, Serialize)]
 struct Line {
     name: String,
-    /// `leader`, `follower`, `learner`, `no leader` or `down`.
+    /// `leader`, `follower`, `learner`, `no leader` or `down`. Without an answer here also `connected` or `unknown`.
     role: &'static str,
     version: String,
     db_bytes: i64,
     quota_bytes: i64,
+    disk_free_bytes: Option<u64>,
+    #[serde(skip)]
+    room: Room,
     /// Reason why the member does not answer.
     error: Option<String>,
 }
 
 impl Line {
-    fn new(seen: &Seen) -> Line {
+    fn new(cluster: &Cluster, seen: &Seen) -> Line {
         let line = Line { name: seen.name(), role: seen.role(), ..Line::default() };
-        let status = match &seen.answer {
-            Ok(answer) => &answer.status,
-            Err(reason) => return Line { error: Some(reason.clone()), ..line },
-        };
-        // etcd 3.5 reports the quota only in its metrics.
-        let measured = seen.metrics().and_then(|metrics| metrics.value("etcd_server_quota_backend_bytes"));
-        let quota_bytes = match status.db_size_quota {
-            0 => measured.unwrap_or_default() as i64,
-            quota => quota,
-        };
-        Line { version: status.version.clone(), db_bytes: status.db_size, quota_bytes, ..line }
+        match &seen.answer {
+            Ok(answer) => Line {
+                version: answer.status.version.clone(),
+                db_bytes: answer.status.db_size,
+                quota_bytes: answer.quota().unwrap_or_default(),
+                disk_free_bytes: answer.disk_free(),
+                room: answer.room(),
+                ..line
+            },
+            Err(reason) => {
+                let role = if cluster.runs(seen) { "connected" } else { line.role };
+                Line { error: Some(reason.clone()), role, ..line }
+            }
+        }
     }
 
     /// Returns the used share of the quota in percent.
@@ -75,45 +101,71 @@ impl Line {
 }
 
 impl Report {
-    fn new(cluster: &Cluster) -> Report {
-        let members: Vec<Line> = cluster.members.iter().map(Line::new).collect();
-        let votes = cluster.members.iter().zip(&members).filter(|(seen, _)| !seen.member.is_learner);
-        let voters = votes.clone().count();
-        let has_leader = members.iter().any(|line| !matches!(line.role, "down" | "no leader"));
-        let fails = |line: &Line| line.role == "down" || line.role == "no leader" && has_leader;
-        let failed: Vec<String> =
-            votes.filter(|(_, line)| fails(line)).map(|(_, line)| line.name.clone()).collect();
+    fn new(cluster: &Cluster, has_quorum: bool) -> Report {
+        let mut members: Vec<Line> = cluster.members.iter().map(|seen| Line::new(cluster, seen)).collect();
+        let voters = cluster.membership().voters().count();
         let majority = voters / 2 + 1;
-        let answers = cluster.members.iter().filter_map(|seen| seen.answer.as_ref().ok());
+        let running = cluster.members.iter().filter(|seen| !seen.member.is_learner && cluster.runs(seen));
+        if has_quorum && running.count() < majority {
+            // Some of these members work, but no metrics tell which.
+            members.iter_mut().filter(|line| line.role == "down").for_each(|line| line.role = "unknown");
+        }
+        let names = |is_meant: &dyn Fn(&Line) -> bool| -> Vec<String> {
+            let votes = cluster.members.iter().zip(&members).filter(|(seen, _)| !seen.member.is_learner);
+            votes.filter(|(_, line)| is_meant(line)).map(|(_, line)| line.name.clone()).collect()
+        };
+        let leader = cluster.answers().map(|(_, answer)| answer.status.leader).find(|id| *id != 0);
+        let fails = |line: &Line| line.role == "down" || line.role == "no leader" && leader.is_some();
+        let with_room = names(&|line| !fails(line) && line.room != Room::Full).len();
+        let unknown = names(&|line| line.role == "unknown").len();
         let alarms = cluster.alarms();
-        let leader =
-            answers.map(|answer| answer.status.leader).find(|id| *id != 0).map(|id| cluster.name(id));
-        let working = voters - failed.len();
         Report {
-            accepts_writes: working >= majority && leader.is_some() && alarms.is_empty(),
-            may_fail: working.saturating_sub(majority),
+            accepts_writes: has_quorum && with_room >= majority && alarms.is_empty(),
+            may_fail: if has_quorum { with_room.saturating_sub(unknown + majority) } else { 0 },
             voters,
-            failed,
-            leader,
+            failed: names(&fails),
+            not_reached: names(&|line| matches!(line.role, "connected" | "unknown")),
+            full_disks: names(&|line| line.room == Room::Full),
+            has_quorum,
+            leader: leader.map(|id| cluster.name(id)),
             alarms,
             members,
             backup: Backup::of(cluster),
         }
     }
 
+    /// Returns what is known about the members, as the end of the verdict.
+    fn details(&self) -> String {
+        let counted = |names: &[String], what: &str| {
+            let (count, list) = (names.len(), names.join(", "));
+            (count > 0).then(|| format!("{count} of {} voting members {what} ({list})", self.voters))
+        };
+        let missing =
+            [counted(&self.failed, "failed"), counted(&self.not_reached, "cannot be reached from here")];
+        let mut details: Vec<String> = missing.into_iter().flatten().collect();
+        if details.is_empty() {
+            details.push(format!("all {} voting members answer", self.voters));
+        }
+        details.extend(self.disks());
+        details.join("; ")
+    }
+
+    /// Returns a warning for each disk that is full or nearly so.
+    fn disks(&self) -> impl Iterator<Item = String> {
+        self.members.iter().filter_map(|line| match line.room {
+            Room::Enough => None,
+            Room::Low => Some(format!("the disk of {} has little space left", line.name)),
+            Room::Full => Some(format!("the disk of {} is full", line.name)),
+        })
+    }
+
     /// Returns the answer to "is the cluster safe?" as a sentence.
     fn verdict(&self) -> String {
-        let failed = match self.failed.as_slice() {
-            [] => format!("all {} voting members answer", self.voters),
-            names => {
-                format!("{} of {} voting members failed ({})", names.len(), self.voters, names.join(", "))
-            }
-        };
-        if self.voters - self.failed.len() <= self.voters / 2 {
-            return format!("DOWN: the cluster has no majority and refuses writes; {failed}");
-        }
-        if self.leader.is_none() {
-            return format!("DOWN: the cluster has no leader and refuses writes; {failed}");
+        let failed = self.details();
+        if !self.has_quorum {
+            let may_elect = self.leader.is_none() && self.voters - self.failed.len() > self.voters / 2;
+            let lack = if may_elect { "leader" } else { "majority" };
+            return format!("DOWN: the cluster has no {lack} and refuses writes; {failed}");
         }
         if self.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
             return format!("DOWN: the cluster refuses writes because the data of members differs; {failed}");
@@ -121,9 +173,18 @@ impl Report {
         if !self.alarms.is_empty() {
             return format!("READ-ONLY: the cluster refuses writes because of an alarm; {failed}");
         }
+        if !self.accepts_writes {
+            return format!(
+                "READ-ONLY: the cluster refuses writes because no majority has disk space; {failed}"
+            );
+        }
         match self.may_fail {
             0 if self.voters == 1 => {
-                "AT RISK: the only member works, and no other one can replace it".to_owned()
+                let disks: String = self.disks().map(|warning| format!("; {warning}")).collect();
+                format!("AT RISK: the only member works, and no other one can replace it{disks}")
+            }
+            0 if self.members.iter().any(|line| line.role == "unknown") => {
+                format!("UNKNOWN: the cluster works, but it is not known whether a member may fail; {failed}")
             }
             0 => format!("AT RISK: the cluster works, but no other member may fail; {failed}"),
             1 => format!("SAFE: one more member may fail; {failed}"),
@@ -139,6 +200,9 @@ impl Report {
             let [used, quota] = [line.db_bytes, line.quota_bytes].map(|bytes| size(bytes.unsigned_abs()));
             format!("{used} of {quota} used ({share:.0} %) on {}", line.name)
         });
+        let tightest = self.members.iter().filter_map(|line| Some((line.disk_free_bytes?, &line.name))).min();
+        let disk =
+            tightest.map_or("unknown".to_owned(), |(free, name)| format!("{} free on {name}", size(free)));
         let width = self.members.iter().map(|line| line.name.chars().count()).max().unwrap_or_default();
         let members = self.members.iter().map(|line| {
             let rest = match &line.error {
@@ -148,7 +212,7 @@ impl Report {
             format!("{:width$}  {:9}  {rest}\n", line.name, line.role)
         });
         format!(
-            "{}\n\nleader  {}\nspace   {space}\nalarms  {}\n{}\n{}",
+            "{}\n\nleader  {}\nspace   {space}\ndisk    {disk}\nalarms  {}\n{}\n{}",
             self.verdict(),
             or_none(self.leader.clone().unwrap_or_default()),
             or_none(self.alarms.join(", ")),
@@ -163,12 +227,20 @@ mod tests {
     use std::time::Instant;
 
     use stanchion_client::proto::{Member, StatusResponse};
+    use stanchion_member::refusal::DISK_RESERVE;
 
     use super::*;
+    use crate::more::metrics::Metrics;
     use crate::more::survey::Answer;
 
     /// Returns the verdict for members with these leaders; `None` for a member that does not answer.
     fn verdict(leaders: &[Option<u64>], alarm: &str) -> (String, bool) {
+        let has_quorum = leaders.iter().filter(|leader| **leader == Some(1)).count() > leaders.len() / 2;
+        let report = Report::new(&cluster(leaders, alarm), has_quorum);
+        (report.verdict(), report.accepts_writes)
+    }
+
+    fn cluster(leaders: &[Option<u64>], alarm: &str) -> Cluster {
         let member = |(id, leader): (u64, &Option<u64>)| {
             let errors = if alarm.is_empty() { vec![] } else { vec![format!("memberID:1 alarm:{alarm}")] };
             let status = leader.map(|leader| StatusResponse { leader, errors, ..Default::default() });
@@ -178,8 +250,46 @@ mod tests {
             Seen { member, answer: answer.ok_or_else(|| "refused".to_owned()) }
         };
         let members = (1..).zip(leaders).map(member).collect();
-        let report = Report::new(&Cluster { members, unusable: Vec::new(), at: Instant::now() });
-        (report.verdict(), report.accepts_writes)
+        Cluster { members, unusable: Vec::new(), at: Instant::now() }
+    }
+
+    #[test]
+    fn members_out_of_reach_are_not_called_down() {
+        for (connected, has_quorum, words) in [
+            (&[2, 3][..], true, "SAFE: one more member may fail; 2 of 3 voting members cannot be reached"),
+            (
+                &[2],
+                true,
+                "AT RISK: the cluster works, but no other member may fail; 1 of 3 voting members failed (m3)",
+            ),
+            (&[], true, "UNKNOWN: the cluster works"),
+            (&[2, 3], false, "DOWN: the cluster has no majority"),
+        ] {
+            let mut cluster = cluster(&[Some(1), None, None], "");
+            let peers =
+                connected.iter().map(|id| format!("etcd_network_active_peers{{Remote=\"{id}\"}} 1\n"));
+            cluster.members[0].answer.as_mut().unwrap().metrics =
+                Ok(Metrics::parse(&peers.collect::<String>()));
+            let report = Report::new(&cluster, has_quorum);
+            assert!(report.verdict().starts_with(words), "{}", report.verdict());
+            assert_eq!(report.accepts_writes, has_quorum);
+        }
+    }
+
+    #[test]
+    fn a_member_with_a_full_disk_counts_as_about_to_fail() {
+        let mut cluster = cluster(&[Some(1); 3], "");
+        for (at, words) in [(0, "AT RISK: "), (1, "READ-ONLY: ")] {
+            cluster.members[at]
+                .answer
+                .as_mut()
+                .unwrap()
+                .status
+                .errors
+                .push(DISK_RESERVE.message.into_owned());
+            let verdict = Report::new(&cluster, true).verdict();
+            assert!(verdict.starts_with(words) && verdict.contains("the disk of m1 is full"), "{verdict}");
+        }
     }
 
     #[test]

@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Error};
+use stanchion_member::refusal::{DISK_FULL, DISK_RESERVE};
+use stanchion_replica::membership;
+use stanchion_replica::space::disk::Room;
 use tokio::task::JoinSet;
 
 use super::metrics::Metrics;
@@ -51,6 +54,34 @@ impl Answer {
         self.status.header.as_ref().map_or(0, |header| header.cluster_id)
     }
 
+    /// Returns the quota of the database in bytes. etcd 3.5 reports it only in its metrics.
+    pub(crate) fn quota(&self) -> Option<i64> {
+        let measured = || Some(self.metrics.as_ref().ok()?.value("etcd_server_quota_backend_bytes")? as i64);
+        Some(self.status.db_size_quota)
+            .filter(|quota| *quota != 0)
+            .or_else(measured)
+            .filter(|quota| *quota > 0)
+    }
+
+    /// Returns the free bytes on the member's disk. etcd and standbys do not report them.
+    pub(crate) fn disk_free(&self) -> Option<u64> {
+        let free = self.metrics.as_ref().ok()?.value("stanchion_disk_free_bytes")? as u64;
+        (free > 0 || self.says_disk_is_full()).then_some(free)
+    }
+
+    /// Returns the state of the member's disk, as far as it is known.
+    pub(crate) fn room(&self) -> Room {
+        match self.disk_free() {
+            _ if self.says_disk_is_full() => Room::Full,
+            Some(free) => Room::Enough.after(free, self.status.db_size.unsigned_abs()),
+            None => Room::Enough,
+        }
+    }
+
+    fn says_disk_is_full(&self) -> bool {
+        self.status.errors.iter().any(|error| *error == DISK_FULL.message || *error == DISK_RESERVE.message)
+    }
+
     /// Returns the alarms that this member reports, such as `NOSPACE` or `CORRUPT`, with the ids of the
     /// members that raised them. The id is 0 if the cluster does not know which member is wrong.
     pub(crate) fn alarms(&self) -> impl Iterator<Item = (u64, &str)> {
@@ -63,6 +94,37 @@ impl Answer {
 }
 
 impl Cluster {
+    /// Returns the members that have answered.
+    pub(crate) fn answers(&self) -> impl Iterator<Item = (&Seen, &Answer)> {
+        self.members.iter().filter_map(|seen| Some((seen, seen.answer.as_ref().ok()?)))
+    }
+
+    /// Tells whether a member answers, or is connected to one that answers. Its client URL may be out of reach, for
+    /// example behind a forwarded port.
+    pub(crate) fn runs(&self, seen: &Seen) -> bool {
+        let id = format!("{:x}", seen.member.id);
+        let connections = |metrics: &Metrics| metrics.sum("etcd_network_active_peers", ("Remote", &id));
+        seen.answer.is_ok()
+            || self.members.iter().filter_map(Seen::metrics).filter_map(connections).any(|count| count > 0.0)
+    }
+
+    /// Returns the members in the form that the rules of `stanchion_replica` take.
+    pub(crate) fn membership(&self) -> membership::Cluster {
+        let record = |Seen { member, .. }: &Seen| membership::Member {
+            id: member.id,
+            name: member.name.clone(),
+            peer_urls: member.peer_ur_ls.clone(),
+            client_urls: member.client_ur_ls.clone(),
+            is_learner: member.is_learner,
+        };
+        membership::Cluster::new(self.members.iter().map(record), [])
+    }
+
+    /// Returns the names of members as a phrase, such as `a and b`.
+    pub(crate) fn names(&self, ids: &[u64]) -> String {
+        ids.iter().map(|id| self.name(*id)).collect::<Vec<_>>().join(" and ")
+    }
+
     /// Returns the name of a member, or its id if it is not in the list.
     pub(crate) fn name(&self, id: u64) -> String {
         self.members.iter().find(|seen| seen.member.id == id).map_or(format!("{id:x}"), Seen::name)
@@ -70,12 +132,12 @@ impl Cluster {
 
     /// Returns a text for each active alarm, such as `NOSPACE of m1`.
     pub(crate) fn alarms(&self) -> Vec<String> {
-        let answers = self.members.iter().filter_map(|seen| seen.answer.as_ref().ok());
         let text = |(id, alarm): (u64, &str)| match id {
             0 => alarm.to_owned(),
             _ => format!("{alarm} of {}", self.name(id)),
         };
-        let alarms: BTreeSet<String> = answers.flat_map(Answer::alarms).map(text).collect();
+        let alarms: BTreeSet<String> =
+            self.answers().flat_map(|(_, answer)| answer.alarms()).map(text).collect();
         alarms.into_iter().collect()
     }
 }
@@ -98,6 +160,10 @@ impl Seen {
             "" => format!("{:x}", self.member.id),
             name => name.to_owned(),
         }
+    }
+
+    pub(crate) fn has_full_disk(&self) -> bool {
+        self.answer.as_ref().is_ok_and(|answer| answer.room() == Room::Full)
     }
 
     pub(crate) fn metrics(&self) -> Option<&Metrics> {

@@ -4,7 +4,7 @@ mod table;
 mod text;
 
 pub(crate) use table::table;
-pub(crate) use text::{go_text, hex, is_printable, quoted, size};
+pub(crate) use text::{go_text, hex, is_printable, quoted, shell_word, size};
 
 /// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -74,6 +74,16 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{rounded:.decimals$} {}", UNITS[unit])
 }
 
+/// Returns `text` as one word of a shell command, in quotes if necessary.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/=@+%".contains(letter);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{quoted, size};

@@ -3,8 +3,8 @@
 use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest};
 use stanchion_client::{Client, Error};
 
-use super::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
 use super::finding::{Finding, Severity};
+use crate::more::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
 use crate::more::survey::Cluster;
 
 /// Maximum number of leases to check, because each one needs a request.
@@ -25,20 +25,29 @@ pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Tells whether the cluster has access control and accepts the request only from another user.
-pub(super) fn wants_user(error: &Error) -> bool {
-    let error = error.to_string();
+pub(super) fn wants_user(error: &str) -> bool {
     ["permission denied", "user name is empty", "invalid auth token"]
         .iter()
         .any(|words| error.contains(words))
 }
 
 pub(super) fn unchecked(what: &str, error: &Error) -> Finding {
-    let remedy = if wants_user(error) {
+    Finding::new(
+        Severity::Note,
+        "not-checked",
+        "cluster",
+        format!("{what}: {error}"),
+        retry(&error.to_string()),
+    )
+}
+
+/// Returns the remedy for a check that has ended with `error`.
+pub(super) fn retry(error: &str) -> &'static str {
+    if wants_user(error) {
         "run the command as root of the cluster: --user root"
     } else {
         "fix the other findings, then run the command again"
-    };
-    Finding::new(Severity::Note, "not-checked", "cluster", format!("{what}: {error}"), remedy)
+    }
 }
 
 /// Returns the addresses at which other machines can reach a member without TLS.

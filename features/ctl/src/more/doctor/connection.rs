@@ -1,7 +1,9 @@
 //! Remedies for endpoints that cannot be reached.
 
 /// Words in the error of an endpoint, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 7] = [
+const REMEDIES: [(&str, &str); 9] = [
+    ("not supported for learner", "a learner does not list the members: add a voting member to --endpoints"),
+    ("belongs to another cluster", "remove it from --endpoints"),
     ("tls: certificate required", "the member requires a client certificate: add --cert FILE and --key FILE"),
     (
         "remote error: tls:",
@@ -29,15 +31,28 @@ const REMEDIES: [(&str, &str); 7] = [
 
 const MEMBER_IS_DOWN: &str = "check --endpoints, and on the machine of a member: systemctl start stanchion";
 
-/// Errors of connections that the server has accepted and closed. Servers with TLS close those without.
-const CLOSED: [&str; 3] = ["broken pipe", "reset by peer", "the server ended the connection"];
+/// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is no HTTP/2 frame.
+const ACCEPTED: [&str; 6] = [
+    "broken pipe",
+    "reset by peer",
+    "the server ended the connection",
+    "connection closed",
+    "frame",
+    "connection error",
+];
 
 /// Returns the remedy for the error of an endpoint.
 pub(super) fn remedy(error: &str) -> &'static str {
-    if error.contains("http://") && CLOSED.iter().any(|words| error.contains(words)) {
-        return "if the member uses TLS, write https:// in --endpoints, and add --cacert FILE";
-    }
-    REMEDIES.iter().find(|(words, _)| error.contains(words)).map_or(MEMBER_IS_DOWN, |(_, remedy)| remedy)
+    specific_remedy(error).unwrap_or(MEMBER_IS_DOWN)
+}
+
+/// Returns the remedy for an error that shows that a server runs at the endpoint.
+pub(super) fn specific_remedy(error: &str) -> Option<&'static str> {
+    let error = error.to_lowercase();
+    let known = REMEDIES.iter().find(|(words, _)| error.contains(&words.to_lowercase()));
+    let lacks_tls = !error.contains("https://") && ACCEPTED.iter().any(|words| error.contains(words));
+    let use_tls = "if the member uses TLS, write https:// in --endpoints, and add --cacert FILE";
+    known.map(|(_, remedy)| *remedy).or(lacks_tls.then_some(use_tls))
 }
 
 #[cfg(test)]
@@ -58,6 +73,8 @@ mod tests {
             ("https://a:1: x509: certificate is valid for b, not a", "one of these names"),
             ("https://a:1: tls: first record does not look like a TLS handshake", "http://"),
             ("http://a:1: broken pipe", "https://"),
+            ("a:1: Broken pipe (os error 32)", "https://"),
+            ("etcdserver: rpc not supported for learner", "a voting member"),
             ("https://a:1: broken pipe", "systemctl start"),
             ("http://a:1: Connection refused (os error 111)", "systemctl start"),
         ] {

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::finding::{Finding, Severity};
-use crate::output::size;
+use crate::output::{shell_word, size};
 
 /// Minimum free space in bytes: two segments of the write-ahead log.
 const FREE_BYTES_MIN: u64 = 128 << 20;
@@ -75,9 +75,9 @@ impl Directory {
     }
 
     pub(super) fn check(&self) -> Vec<Finding> {
-        let path = self.path.display();
+        let path = shell_word(&self.path.to_string_lossy());
         let finding = |severity, check, fact: String, remedy: String| {
-            Finding::new(severity, check, path.to_string(), fact, remedy)
+            Finding::new(severity, check, self.path.to_string_lossy(), fact, remedy)
         };
         let mut findings = Vec::new();
         if self.mode & 0o077 != 0 {
@@ -128,11 +128,11 @@ impl Directory {
         } else {
             return None;
         };
-        let path = self.path.display();
+        let path = shell_word(&self.path.to_string_lossy());
         let remedy = format!(
-            "see what takes the space: du -xh $(df --output=target {path} | tail -1) | sort -h | tail"
+            "see what takes the space: du -xh \"$(df --output=target {path} | tail -1)\" | sort -h | tail"
         );
-        Some(Finding::new(severity, "disk-space", path.to_string(), fact, remedy))
+        Some(Finding::new(severity, "disk-space", self.path.to_string_lossy(), fact, remedy))
     }
 }
 

@@ -1,9 +1,11 @@
 //! Checks of the members' metrics: database, disk, network, clocks and certificates.
 
+use stanchion_replica::space::disk::Room;
+
 use super::finding::{Finding, Severity};
 use crate::more::metrics::{Histogram, Metrics};
 use crate::more::survey::{Answer, Cluster, Seen};
-use crate::output::size;
+use crate::output::{shell_word, size};
 
 /// Free space in a database file, in bytes, below which fragmentation is not reported.
 const FREE_BYTES_MAX: i64 = 100 << 20;
@@ -23,6 +25,7 @@ pub(super) fn check(cluster: &Cluster, now: f64) -> Vec<Finding> {
     for seen in &cluster.members {
         let Ok(answer) = &seen.answer else { continue };
         findings.extend(quota(seen, answer));
+        findings.extend(disk_space(seen, answer));
         findings.extend(fragmentation(seen, answer));
         match &answer.metrics {
             Ok(metrics) => {
@@ -45,11 +48,7 @@ pub(super) fn check(cluster: &Cluster, now: f64) -> Vec<Finding> {
 }
 
 fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
-    let measured = seen.metrics().and_then(|metrics| metrics.value("etcd_server_quota_backend_bytes"));
-    let quota = match answer.status.db_size_quota {
-        0 => measured?,
-        known => known as f64,
-    };
+    let quota = answer.quota()? as f64;
     let share = 100.0 * answer.status.db_size as f64 / quota;
     let severity = match share {
         95.0.. => Severity::Error,
@@ -69,6 +68,17 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
     ))
 }
 
+fn disk_space(seen: &Seen, answer: &Answer) -> Option<Finding> {
+    let free = answer.disk_free().map(|free| format!(" ({} are free)", size(free))).unwrap_or_default();
+    let (severity, fact) = match answer.room() {
+        Room::Enough => return None,
+        Room::Low => (Severity::Warning, format!("the disk has little space left{free}")),
+        Room::Full => (Severity::Error, format!("the disk is full{free}")),
+    };
+    let remedy = "on its machine, free space on the file system of the data directory; see \"Full disk\" in docs/operations.md";
+    Some(Finding::new(severity, "disk-space", seen.name(), fact, remedy))
+}
+
 fn fragmentation(seen: &Seen, answer: &Answer) -> Option<Finding> {
     let (total, used) = (answer.status.db_size, answer.status.db_size_in_use);
     let free = total - used;
@@ -82,7 +92,7 @@ fn fragmentation(seen: &Seen, answer: &Answer) -> Option<Finding> {
                 size(free.unsigned_abs()),
                 size(total.unsigned_abs())
             ),
-            format!("stanchion ctl defrag --endpoints={}", answer.endpoint),
+            format!("stanchion ctl defrag --endpoints={}", shell_word(&answer.endpoint)),
         )
     })
 }
@@ -129,7 +139,8 @@ fn certificates(seen: &Seen, metrics: &Metrics, now: f64) -> Vec<Finding> {
             ..30.0 => (Severity::Warning, format!("the certificate {file} expires in {days:.0} days")),
             _ => return None,
         };
-        let remedy = format!("replace the file, then check it: openssl x509 -noout -enddate -in {file}");
+        let remedy =
+            format!("replace the file, then check it: openssl x509 -noout -enddate -in {}", shell_word(file));
         Some(Finding::new(severity, "certificate", seen.name(), fact, remedy))
     };
     expiring.filter_map(finding).collect()

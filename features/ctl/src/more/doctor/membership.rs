@@ -1,16 +1,21 @@
 //! Checks of the membership: reachability, voters, leader, replication lag and client URLs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::address::{host_and_port, is_local, is_unspecified};
+use stanchion_replica::corruption::Compared;
+
+use super::connection;
 use super::finding::{Finding, Severity};
+use crate::more::address::{host_and_port, is_local, is_unspecified};
+use crate::more::data::Data;
 use crate::more::survey::{Answer, Cluster, Seen};
 
 /// Maximum replication lag in log entries. Servers reject writes when 5000 entries are committed but not
 /// applied.
 const LAG_MAX: u64 = 1000;
 
-pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
+/// `data` is `None` if the members were not compared.
+pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
     let mut findings = Vec::new();
     // Members that do not answer are reported separately.
     let silent = cluster.members.iter().filter(|seen| seen.answer.is_err());
@@ -20,20 +25,21 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         if silent.contains(&host_and_port(endpoint)) {
             continue;
         }
-        let remedy = "remove it from --endpoints, or start its server: systemctl start stanchion";
+        let remedy = connection::specific_remedy(reason)
+            .unwrap_or("remove it from --endpoints, or start its server: systemctl start stanchion");
         findings.push(Finding::new(Severity::Error, "endpoint", endpoint, reason, remedy));
     }
     findings.extend(voters(cluster));
     findings.extend(versions(cluster));
-    findings.extend(alarms(cluster));
     let spans_machines =
         cluster.members.iter().flat_map(|seen| &seen.member.peer_ur_ls).any(|url| !is_local(url));
-    let leader = answers(cluster).find(|(_, answer)| answer.status.leader == answer.member_id());
-    let committed = leader.map(|(_, answer)| answer.status.raft_index);
-    // Only a cluster with a quorum can remove a member.
-    let has_quorum = answers(cluster).any(|(_, answer)| answer.status.leader != 0);
+    let led = cluster.answers().filter(|(seen, answer)| answer.status.leader != 0 && !seen.member.is_learner);
+    // The leader itself may be out of reach.
+    let committed = led.map(|(_, answer)| answer.status.raft_index).max();
+    // Only a cluster with a quorum can remove a member. If the data differs, the missing member may decide which is right.
+    let may_remove = committed.is_some() && data.is_none_or(|data| data.compared != Compared::NoMajority);
     let removal =
-        |seen: &Seen| has_quorum.then(|| format!("stanchion ctl member remove {:x}", seen.member.id));
+        |seen: &Seen| may_remove.then(|| format!("stanchion ctl member remove {:x}", seen.member.id));
     for seen in &cluster.members {
         // Members publish their client URLs when they join.
         let has_joined = seen.answer.is_ok() || !seen.member.client_ur_ls.is_empty();
@@ -41,7 +47,18 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
             findings.extend(urls(seen, spans_machines));
         }
         match &seen.answer {
+            // A member with wrong data must not be promoted.
+            Ok(_) if data.is_some_and(|data| data.damaged().contains(&seen.member.id)) => {}
             Ok(answer) => findings.extend(progress(seen, answer, committed)),
+            Err(reason) if cluster.runs(seen) => findings.push(Finding::new(
+                Severity::Warning,
+                "not-reached",
+                seen.name(),
+                format!("the member is connected to the others, but was not checked, because it does not answer here: {reason}"),
+                connection::specific_remedy(reason).unwrap_or(
+                    "add an address that reaches it to --endpoints; otherwise check its --advertise-client-urls and the firewall",
+                ),
+            )),
             Err(reason) if seen.member.name.is_empty() => findings.push(Finding::new(
                 Severity::Warning,
                 "not-started",
@@ -65,27 +82,29 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
                 "unreachable",
                 seen.name(),
                 format!("the member does not answer: {reason}"),
-                format!(
+                connection::specific_remedy(reason).map_or_else(|| format!(
                     "on its machine: systemctl start stanchion; journalctl -u stanchion. \
                      If its machine or data is lost for good: {}",
                     removal(seen).unwrap_or_else(|| {
                         "restore a backup, see \"No quorum\" in docs/troubleshooting.md".to_owned()
                     })
-                ),
+                ), str::to_owned),
             )),
         }
     }
     findings
 }
 
-fn answers(cluster: &Cluster) -> impl Iterator<Item = (&Seen, &Answer)> {
-    cluster.members.iter().filter_map(|seen| Some((seen, seen.answer.as_ref().ok()?)))
-}
-
 fn voters(cluster: &Cluster) -> Option<Finding> {
     let voters = cluster.members.iter().filter(|seen| !seen.member.is_learner).count();
     // A learner is the next voter, and has a finding of its own.
     let has_learner = cluster.members.iter().any(|seen| seen.member.is_learner);
+    let scheme = scheme(cluster.members.iter().flat_map(|seen| &seen.member.peer_ur_ls));
+    let remedy = if cluster.members.iter().all(|seen| cluster.runs(seen)) {
+        format!("stanchion ctl member add NAME --learner --peer-urls={scheme}://HOST:2380")
+    } else {
+        "start or remove the missing members first: until then, the cluster may refuse a new one".to_owned()
+    };
     (voters > 0 && voters % 2 == 0 && !has_learner).then(|| {
         Finding::new(
             Severity::Warning,
@@ -96,14 +115,14 @@ fn voters(cluster: &Cluster) -> Option<Finding> {
                 (voters - 1) / 2,
                 voters - 1
             ),
-            "stanchion ctl member add NAME --learner --peer-urls=http://HOST:2380",
+            remedy,
         )
     })
 }
 
 fn versions(cluster: &Cluster) -> Option<Finding> {
     let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (seen, answer) in answers(cluster) {
+    for (seen, answer) in cluster.answers() {
         versions.entry(&answer.status.version).or_default().push(seen.name());
     }
     (versions.len() > 1).then(|| {
@@ -118,48 +137,17 @@ fn versions(cluster: &Cluster) -> Option<Finding> {
     })
 }
 
-fn alarms(cluster: &Cluster) -> Vec<Finding> {
-    let revision = answers(cluster)
-        .filter_map(|(_, answer)| answer.status.header.as_ref())
-        .map(|header| header.revision);
-    let revision = revision.max().unwrap_or_default();
-    let raised: BTreeSet<(u64, &str)> = answers(cluster).flat_map(|(_, answer)| answer.alarms()).collect();
-    let finding = |(id, alarm): (u64, &str)| {
-        let (fact, remedy) = match alarm {
-            "NOSPACE" => (
-                "alarm NOSPACE: the database has reached its quota, and the cluster refuses writes"
-                    .to_owned(),
-                // The first command fails if an earlier repair was interrupted after it.
-                format!(
-                    "stanchion ctl compact {revision}; stanchion ctl defrag --cluster && stanchion ctl alarm disarm"
-                ),
-            ),
-            "CORRUPT" if id == 0 => (
-                "alarm CORRUPT: the data of members differs, and the cluster refuses writes".to_owned(),
-                "find the member whose hash differs from the others, and replace it; then: stanchion ctl alarm disarm. \
-                 The hashes: stanchion ctl endpoint hashkv --cluster"
-                    .to_owned(),
-            ),
-            "CORRUPT" => (
-                "alarm CORRUPT: the data of this member differs from that of the others, and the cluster refuses writes"
-                    .to_owned(),
-                format!(
-                    "add the member again with an empty directory, after: \
-                     stanchion ctl member remove {id:x} && stanchion ctl alarm disarm"
-                ),
-            ),
-            other => (format!("alarm {other}"), "stanchion ctl alarm list".to_owned()),
-        };
-        let subject = if id == 0 { "cluster".to_owned() } else { cluster.name(id) };
-        Finding::new(Severity::Error, "alarm", subject, fact, remedy)
-    };
-    raised.into_iter().map(finding).collect()
+/// Returns the scheme of the first URL, which a new URL of the same kind needs too.
+fn scheme<'a>(mut urls: impl Iterator<Item = &'a String>) -> &'static str {
+    if urls.next().is_some_and(|url| url.starts_with("https")) { "https" } else { "http" }
 }
 
 fn urls(seen: &Seen, spans_machines: bool) -> Vec<Finding> {
-    let advertise = "restart the member with --advertise-client-urls=http://HOST:2379";
     let member = &seen.member;
-    let warning = |fact: String| Finding::new(Severity::Warning, "client-urls", seen.name(), fact, advertise);
+    let scheme = scheme(member.client_ur_ls.iter());
+    let advertise = format!("restart the member with --advertise-client-urls={scheme}://HOST:2379");
+    let warning =
+        |fact: String| Finding::new(Severity::Warning, "client-urls", seen.name(), fact, &advertise);
     if member.client_ur_ls.is_empty() && !member.name.is_empty() {
         return vec![warning("the member advertises no client URL, so clients cannot find it".to_owned())];
     }
@@ -191,7 +179,8 @@ fn progress(seen: &Seen, answer: &Answer, committed: Option<u64>) -> Vec<Finding
     let behind = committed.unwrap_or_default().saturating_sub(status.raft_index);
     let waiting = status.raft_index.saturating_sub(status.raft_applied_index);
     let watch = "stanchion ctl endpoint status --cluster -w table";
-    if status.is_learner {
+    // Without a leader, the progress of a learner is unknown.
+    if status.is_learner && committed.is_some() {
         let promote = format!("stanchion ctl member promote {:x}", seen.member.id);
         // Servers accept the promotion of a learner that has 90 % of the log.
         let is_ready = committed.is_some_and(|committed| status.raft_index >= committed / 10 * 9);

@@ -3,7 +3,7 @@
 //! Each check is a function from collected data to findings. `docs/troubleshooting.md` lists all checks.
 
 mod access;
-mod address;
+mod alarms;
 mod backup;
 mod connection;
 mod directory;
@@ -22,13 +22,14 @@ use stanchion_client::Client;
 use self::directory::Directory;
 pub use self::finding::{Finding, Severity};
 pub use self::standpoint::Standpoint;
+use super::data::Data;
 use super::print::print;
 use super::survey::Survey;
 use crate::failure::{Failure, exit_code};
 
 /// Checks a cluster for common mistakes and suggests a fix for each
 ///
-/// The command reads the status and metrics of all members, but no keys. The exit code is 1 if there is an
+/// The command reads the status and metrics of all members, and compares hashes of their data. The exit code is 1 if there is an
 /// error; warnings and notes do not change it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  stanchion ctl doctor --data-dir /var/lib/stanchion")]
@@ -36,9 +37,17 @@ pub(crate) struct Doctor {
     /// Check this data directory too
     #[arg(long)]
     data_dir: Option<PathBuf>,
+    /// Do not compare the data, for which each member reads its whole database
+    #[arg(long)]
+    skip_data: bool,
 }
 
-pub(crate) async fn run(doctor: Doctor, client: &Client, is_json: bool) -> Result<(), Failure> {
+pub(crate) async fn run(
+    doctor: Doctor,
+    client: &Client,
+    is_json: bool,
+    variables: &str,
+) -> Result<(), Failure> {
     let mut findings = match &doctor.data_dir {
         None => Vec::new(),
         Some(path) => {
@@ -47,7 +56,10 @@ pub(crate) async fn run(doctor: Doctor, client: &Client, is_json: bool) -> Resul
             read.map_err(failure)?.check()
         }
     };
-    findings.extend(check_cluster(client).await);
+    findings.extend(check_cluster(client, doctor.skip_data).await);
+    for finding in &mut findings {
+        finding.remedy = finding.remedy.replace("stanchion ctl ", &format!("{variables}stanchion ctl "));
+    }
     finding::sort(&mut findings);
     print(if is_json { finding::json(&findings) } else { finding::text(&findings) })?;
     match findings.first() {
@@ -56,10 +68,10 @@ pub(crate) async fn run(doctor: Doctor, client: &Client, is_json: bool) -> Resul
     }
 }
 
-async fn check_cluster(client: &Client) -> Vec<Finding> {
+async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     let cluster = match Survey::new(client).ask().await {
         Ok(cluster) => cluster,
-        Err(error) if access::wants_user(&error) => {
+        Err(error) if access::wants_user(&error.to_string()) => {
             return vec![Finding { severity: Severity::Error, ..access::unchecked("members", &error) }];
         }
         Err(error) => {
@@ -70,7 +82,9 @@ async fn check_cluster(client: &Client) -> Vec<Finding> {
     };
     let now =
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
-    let mut findings = membership::check(&cluster);
+    let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
+    let mut findings = membership::check(&cluster, data.as_ref());
+    findings.extend(alarms::check(&cluster, data.as_ref()));
     findings.extend(measurements::check(&cluster, now));
     findings.extend(backup::check(&cluster));
     // Without a leader, these requests would time out.

@@ -5,7 +5,7 @@ use std::time::Instant;
 use stanchion_api::etcdserverpb as pb;
 
 use super::finding::{self, Finding};
-use super::{access, measurements, membership};
+use super::{access, alarms, measurements, membership};
 use crate::more::metrics::Metrics;
 use crate::more::survey::{Answer, Cluster, Seen};
 
@@ -43,9 +43,13 @@ impl Standpoint {
         let connected: Vec<String> =
             members.iter().filter(|seen| self.connected.contains(&seen.member.id)).map(Seen::name).collect();
         let cluster = Cluster { members, unusable: Vec::new(), at: Instant::now() };
-        let mut findings = membership::check(&cluster);
+        let mut findings = membership::check(&cluster, None);
         // A connected member works, although its status is unknown here.
-        findings.retain(|finding| finding.check != "unreachable" || !connected.contains(&finding.subject));
+        findings.retain(|finding| match finding.check {
+            "unreachable" => !connected.contains(&finding.subject),
+            check => check != "not-reached",
+        });
+        findings.extend(alarms::check(&cluster, None));
         findings.extend(measurements::check(&cluster, now));
         if !self.has_access_control {
             findings.extend(access::exposure(&access::open_addresses(&cluster)));

@@ -1,11 +1,15 @@
 //! Tests of the findings for clusters with known mistakes.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use stanchion_client::proto::{Member, ResponseHeader, StatusResponse};
+use stanchion_member::refusal::DISK_RESERVE;
+use stanchion_replica::corruption::compare;
 
 use super::finding::{Finding, Severity};
-use super::{measurements, membership};
+use super::{alarms, measurements, membership};
+use crate::more::data::Data;
 use crate::more::metrics::Metrics;
 use crate::more::survey::{Answer, Cluster, Seen};
 
@@ -51,7 +55,20 @@ fn measure(cluster: &mut Cluster, index: usize, text: &str) {
 }
 
 fn check(cluster: &Cluster) -> Vec<Finding> {
-    [membership::check(cluster), measurements::check(cluster, NOW)].concat()
+    [membership::check(cluster, None), alarms::check(cluster, None), measurements::check(cluster, NOW)]
+        .concat()
+}
+
+/// Returns the remedies for a cluster whose first members have these hashes, while an alarm blames the member 2.
+fn remedies(mut cluster: Cluster, hashes: &[u32]) -> Vec<String> {
+    status(&mut cluster, 0).errors = vec!["memberID:2 alarm:CORRUPT".to_owned()];
+    cluster.members[hashes.len()..].iter_mut().for_each(|seen| seen.answer = Err("refused".to_owned()));
+    let hashes = (1..).zip(hashes.iter().copied()).collect();
+    let compared = compare(&cluster.membership(), &hashes);
+    let data = Data { compared, revision: 500, hashes, skipped: BTreeMap::new() };
+    let findings = [alarms::check(&cluster, Some(&data)), membership::check(&cluster, Some(&data))].concat();
+    assert!(findings.iter().all(|finding| MANUAL.contains(&format!("| `{}` |", finding.check))));
+    findings.into_iter().map(|finding| finding.remedy).collect()
 }
 
 /// Changes a healthy cluster of three members and expects exactly one finding, which contains `words` in its
@@ -134,6 +151,68 @@ fn no_member_is_removed_without_a_quorum() {
     let checks: Vec<&str> = findings.iter().map(|finding| finding.check).collect();
     assert_eq!(checks, ["no-leader", "unreachable", "not-started"]);
     assert!(findings.iter().all(|finding| !finding.remedy.contains("member remove")), "{findings:#?}");
+}
+
+#[test]
+fn only_a_majority_of_hashes_leads_to_a_removal() {
+    let sound = "--endpoints=http://10.0.0.2:2379,http://10.0.0.3:2379";
+    let first = format!(
+        "add m1 again with an empty directory, after: stanchion ctl member remove 1 {sound} && stanchion ctl alarm disarm {sound}"
+    );
+    assert_eq!(remedies(cluster(3), &[8, 7, 7]), [first.as_str(); 2]);
+    let two = remedies(cluster(5), &[8, 9, 7, 7, 7]).remove(0);
+    let commands: Vec<_> =
+        two.split("stanchion ctl ").skip(1).filter_map(|one| one.split(" --").next()).collect();
+    assert_eq!(commands, ["member remove 1", "member remove 2", "alarm disarm"]);
+    assert_eq!(remedies(cluster(3), &[7, 7, 7]), ["stanchion ctl alarm disarm"]);
+    for hashes in [&[7, 8][..], &[7, 8, 9]] {
+        let remedies = remedies(cluster(3), hashes);
+        assert!(remedies[0].starts_with("remove no member"), "{remedies:?}");
+        assert!(remedies.iter().all(|remedy| !remedy.contains("stanchion ctl")), "{remedies:?}");
+    }
+    assert!(remedies(cluster(3), &[7, 7])[0].starts_with("not all members were compared"));
+}
+
+#[test]
+fn a_member_that_runs_is_neither_started_nor_removed() {
+    expect(Severity::Warning, "not-reached", "add an address that reaches it", |cluster| {
+        cluster.members[1].answer = Err("refused".to_owned());
+        measure(cluster, 0, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1\n");
+    });
+    expect(Severity::Error, "unreachable", "/ add --cacert FILE", |cluster| {
+        cluster.members[1].answer = Err("x509: certificate signed by unknown authority".to_owned());
+    });
+    expect(Severity::Error, "endpoint", "write https://", |cluster| {
+        cluster.unusable.push(("10.9.9.9:2379".to_owned(), "http://10.9.9.9:2379: broken pipe".to_owned()));
+    });
+}
+
+#[test]
+fn the_fix_for_space_depends_on_the_cause() {
+    let remedy = |db_size, errors: &[&str]| {
+        let mut cluster = cluster(3);
+        cluster.members[2].answer = Err("refused".to_owned());
+        let errors = errors.iter().chain(&["memberID:1 alarm:NOSPACE"]).map(ToString::to_string).collect();
+        (status(&mut cluster, 0).db_size, status(&mut cluster, 0).errors) = (db_size, errors);
+        let findings = alarms::check(&cluster, None);
+        findings.into_iter().find(|finding| finding.fact.contains("NOSPACE")).unwrap().remedy
+    };
+    assert_eq!(
+        remedy(2 << 30, &[]),
+        "stanchion ctl compact 500; stanchion ctl defrag --endpoints=http://10.0.0.1:2379,http://10.0.0.2:2379; \
+         stanchion ctl alarm disarm"
+    );
+    assert!(remedy(1 << 20, &[]).starts_with("stanchion ctl alarm disarm #"));
+    assert!(remedy(1 << 20, &[&DISK_RESERVE.message]).starts_with("free space on the disk"));
+    assert!(remedy(2 << 30, &["alarm:CORRUPT"]).starts_with("repair the alarm CORRUPT first"));
+    expect(
+        Severity::Warning,
+        "disk-space",
+        "m1: the disk has little space left (200 MB are free)",
+        |cluster| {
+            measure(cluster, 0, "stanchion_disk_free_bytes 200000000\n");
+        },
+    );
 }
 
 #[test]

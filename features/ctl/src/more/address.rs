@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use stanchion_api::url::split_host_port;
 
 /// Returns host and port of `http://HOST:PORT`, or `None` for a Unix socket.
-pub(super) fn host_and_port(url: &str) -> Option<(&str, u16)> {
+pub(crate) fn host_and_port(url: &str) -> Option<(&str, u16)> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let authority = rest.split('/').next()?;
     let (host, port) = split_host_port(authority).ok()?;
@@ -16,21 +16,21 @@ pub(super) fn host_and_port(url: &str) -> Option<(&str, u16)> {
 }
 
 /// Tells whether only this machine can reach the URL.
-pub(super) fn is_local(url: &str) -> bool {
+pub(crate) fn is_local(url: &str) -> bool {
     let Some((host, _)) = host_and_port(url) else { return true };
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 /// Tells whether the host is `0.0.0.0` or `::`. A server can listen on these addresses, but clients cannot
 /// connect to them.
-pub(super) fn is_unspecified(url: &str) -> bool {
+pub(crate) fn is_unspecified(url: &str) -> bool {
     let host = host_and_port(url).map_or("", |(host, _)| host);
     host.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 
 /// Tells whether a process on this machine listens on `port` of all addresses. `sockets` is the text of
 /// `/proc/net/tcp` or `/proc/net/tcp6`.
-pub(super) fn listens_everywhere(sockets: &str, port: u16) -> bool {
+pub(crate) fn listens_everywhere(sockets: &str, port: u16) -> bool {
     const LISTEN: &str = "0A";
     sockets.lines().skip(1).any(|line| {
         let mut fields = line.split_whitespace().skip(1);

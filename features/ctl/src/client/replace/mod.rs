@@ -1,0 +1,209 @@
+//! The `member replace` command: adds a new member, waits until it has all data, and removes the old one.
+//!
+//! `stanchion_replica::membership::replacement` decides the steps. All later requests use member ids, because the old and
+//! the new member may have the same name.
+
+mod command_line;
+
+use std::time::Duration;
+
+use stanchion_client::Client;
+use stanchion_client::grpc::Call;
+use stanchion_client::proto::{
+    MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberRemoveRequest,
+};
+use stanchion_replica::membership::replacement::{Evidence, Plan, Replacement, ReplacementError};
+
+use self::command_line::command_line;
+use crate::client::complain;
+use crate::client::global::Session;
+use crate::client::print::Members;
+use crate::client::remote::{self, Refusal};
+use crate::client::terminal::Progress;
+use crate::failure::{Failure, error};
+use crate::more::data::Data;
+use crate::more::survey::{Cluster, Survey};
+use crate::output::Format;
+
+/// Time between two attempts to change the members.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Number of attempts to add or remove a member. Members count as connected after 5 s.
+const ATTEMPTS: usize = 15;
+
+/// The refusal of a change while a member is missing, or its connection is new.
+const UNHEALTHY: &str = "unhealthy cluster";
+const TOO_MANY_LEARNERS: &str = "too many learner members";
+/// Errors of a promotion that pass: the learner has not started, is behind, or its connection is new.
+const PASSING: [&str; 4] =
+    ["in sync with leader", "not enough started members", UNHEALTHY, "request timed out"];
+
+/// Replaces the member `old`, a name or an id, by one with the name `name` and the peer URLs `urls`.
+pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<String>) -> Result<(), Failure> {
+    let request = Replacement { old, name, peer_urls: &urls };
+    let before = survey(&session.client).await?;
+    let plan = plan(&session.client, &before, request).await?;
+    let old_id = match plan {
+        Plan::RemoveFirst { old } | Plan::AddFirst { old, .. } => Some(old),
+        Plan::Continue { old, .. } => old,
+    };
+    let client = avoiding(&session.client, &before, old_id);
+    let new = match plan {
+        Plan::RemoveFirst { old } => remove_and_add(&client, old, request).await?,
+        Plan::AddFirst { old, runs: false } => match add(&client, request, true).await {
+            Err(refusal) if refusal.says(UNHEALTHY) || refusal.says(TOO_MANY_LEARNERS) => {
+                remove_and_add(&client, old, request).await?
+            }
+            added => added?,
+        },
+        Plan::AddFirst { runs: true, .. } => {
+            patiently(|| add(&client, request, true)).await.map_err(explained)?
+        }
+        Plan::Continue { new, .. } => new,
+    };
+    let members = list(&client).await?.members;
+    if members.iter().any(|member| member.id == new && member.name.is_empty()) {
+        let former = before.members.iter().map(|seen| &seen.member).find(|member| Some(member.id) == old_id);
+        let text = format!(
+            "Start the new member with an empty data directory, and with the TLS flags of the other members:\n\n{}\n\n\
+             This command waits for it. If you interrupt it, run it again to continue.",
+            command_line(&members, former, new, request)
+        );
+        // The other formats print only the final list on standard output.
+        match session.printer.format() {
+            Format::Simple => session.printer.say(&text)?,
+            _ => complain(&text),
+        }
+    }
+    Progress::of(&format!("{name} to start and to receive all data"), promoted(&client, new)).await?;
+    let mut listed = list(&client).await?;
+    if let Some(old) = old_id.filter(|old| listed.members.iter().any(|member| member.id == *old)) {
+        let client = avoiding(&client, &survey(&client).await?, Some(old));
+        listed = remove(&client, old).await?;
+    }
+    let MemberListResponse { header, members } = listed;
+    let was_done = before.members.iter().any(|seen| seen.member.id == new && !seen.member.is_learner);
+    let change = Some(if was_done {
+        format!("{name} is a voting member, and no other member has the name or id {old}")
+    } else {
+        format!("{old} was replaced by {name}")
+    });
+    session.printer.print(&Members { header, members, added: None, change })
+}
+
+/// Asks all members. Fails without a quorum.
+async fn survey(client: &Client) -> Result<Cluster, Refusal> {
+    list(client).await?;
+    Survey::new(client).ask().await.map_err(Refusal::new)
+}
+
+async fn plan(client: &Client, cluster: &Cluster, request: Replacement<'_>) -> Result<Plan, Failure> {
+    let running = cluster.members.iter().filter(|seen| cluster.runs(seen)).map(|seen| seen.member.id);
+    let alarms = cluster.answers().flat_map(|(_, answer)| answer.alarms());
+    let evidence = Evidence {
+        running: running.collect(),
+        alarmed: alarms.filter(|(_, alarm)| *alarm == "CORRUPT").map(|(id, _)| id).collect(),
+        data: Progress::of("the hashes of the members", Data::compare(client, cluster)).await.compared,
+    };
+    let members: Vec<_> = cluster.membership().members().cloned().collect();
+    request.plan(&members, &evidence).map_err(|refused| match refused {
+        ReplacementError::Unknown(_) => error(format_args!(
+            "{refused}\nIf an interrupted replacement has removed it: {}",
+            resumption(request)
+        )),
+        _ => error(refused),
+    })
+}
+
+/// Returns how to continue when the old member is removed and the new one is not added.
+fn resumption(request: Replacement<'_>) -> String {
+    let urls = request.peer_urls.join(",");
+    format!("member add {} --learner --peer-urls={urls}, then repeat this command.", request.name)
+}
+
+/// Returns a client that does not depend on the member `old`, if another voter answers. A removed member stops.
+fn avoiding(client: &Client, cluster: &Cluster, old: Option<u64>) -> Client {
+    let old_answers = cluster.answers().any(|(seen, _)| Some(seen.member.id) == old);
+    let other = cluster.answers().find(|(seen, answer)| {
+        old_answers && Some(seen.member.id) != old && !seen.member.is_learner && answer.status.leader != 0
+    });
+    other.and_then(|(_, answer)| client.at(&answer.endpoint).ok()).unwrap_or_else(|| client.clone())
+}
+
+/// Removes the old member, adds the new one, and returns its id.
+async fn remove_and_add(client: &Client, old: u64, request: Replacement<'_>) -> Result<u64, Failure> {
+    let voters = remove(client, old).await?.members.iter().filter(|member| !member.is_learner).count();
+    let added = match patiently(|| add(client, request, true)).await {
+        // Two voters keep their majority while a third one starts.
+        Err(refusal) if refusal.says(TOO_MANY_LEARNERS) && voters >= 2 => {
+            patiently(|| add(client, request, false)).await
+        }
+        added => added,
+    };
+    added.map_err(|refusal| {
+        error(format_args!("{refusal}\nThe old member is removed. Continue with: {}", resumption(request)))
+    })
+}
+
+async fn add(client: &Client, request: Replacement<'_>, is_learner: bool) -> Result<u64, Refusal> {
+    let addition = MemberAddRequest { peer_ur_ls: request.peer_urls.to_vec(), is_learner };
+    Ok(quietly(client, addition).await?.member.unwrap_or_default().id)
+}
+
+/// Removes a member and returns the remaining ones.
+async fn remove(client: &Client, id: u64) -> Result<MemberListResponse, Failure> {
+    let removed = patiently(|| quietly(client, MemberRemoveRequest { id })).await.map_err(|refusal| {
+        error(format_args!(
+            "{refusal}\nThe old member is not removed. See 'doctor', then: member remove {id:x}"
+        ))
+    })?;
+    Ok(MemberListResponse { header: removed.header, members: removed.members })
+}
+
+/// Sends a request whose refusal is expected, and therefore not logged.
+async fn quietly<C: Call + Sync>(client: &Client, request: C) -> Result<C::Answer, Refusal> {
+    client.call(&request).await.map_err(Refusal::new)
+}
+
+/// Repeats a change while the cluster calls itself unhealthy.
+async fn patiently<T, F: Future<Output = Result<T, Refusal>>>(change: impl Fn() -> F) -> Result<T, Refusal> {
+    for _ in 1..ATTEMPTS {
+        match change().await {
+            Err(refusal) if refusal.says(UNHEALTHY) => tokio::time::sleep(PAUSE).await,
+            changed => return changed,
+        }
+    }
+    change().await
+}
+
+/// Adds the remedy to the refusal of a new member.
+fn explained(refusal: Refusal) -> Failure {
+    if refusal.says(UNHEALTHY) {
+        error("the cluster accepts no new member while another one has failed; see 'doctor'")
+    } else if refusal.says(TOO_MANY_LEARNERS) {
+        error("the cluster accepts no further learner: promote or remove one, or raise --max-learners")
+    } else {
+        refusal.into()
+    }
+}
+
+async fn list(client: &Client) -> Result<MemberListResponse, Refusal> {
+    remote::call(client, &MemberListRequest { linearizable: true }).await
+}
+
+/// Waits until a member has started and votes. Promotes a learner as soon as the cluster accepts it.
+async fn promoted(client: &Client, id: u64) -> Result<(), Failure> {
+    loop {
+        match list(client).await?.members.iter().find(|member| member.id == id) {
+            None => return Err(error("the new member was removed meanwhile")),
+            Some(member) if member.is_learner => match quietly(client, MemberPromoteRequest { id }).await {
+                Ok(_) => continue,
+                Err(refusal) if PASSING.iter().any(|text| refusal.says(text)) => {}
+                Err(refusal) => return Err(refusal.into()),
+            },
+            // A member publishes its name when it starts.
+            Some(member) if member.name.is_empty() => {}
+            Some(_) => return Ok(()),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

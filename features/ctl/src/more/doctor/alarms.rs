@@ -1,0 +1,132 @@
+//! Checks of the alarms and of the members' data.
+//!
+//! An alarm may name a sound member: a leader that runs etcd blames whoever differs from itself. So only the comparison
+//! of hashes leads to the advice to remove a member.
+
+use std::collections::BTreeSet;
+
+use stanchion_replica::corruption::Compared;
+
+use super::finding::{Finding, Severity};
+use crate::more::data::Data;
+use crate::more::survey::{Cluster, Seen};
+use crate::output::shell_word;
+
+const DISARM: &str = "stanchion ctl alarm disarm";
+
+/// `data` is `None` if the members were not compared.
+pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
+    let raised: BTreeSet<(u64, &str)> = cluster.answers().flat_map(|(_, answer)| answer.alarms()).collect();
+    let is_corrupt = raised.iter().any(|(_, alarm)| *alarm == "CORRUPT");
+    let finding = |(id, alarm): (u64, &str)| {
+        let (fact, remedy) = match alarm {
+            "NOSPACE" => no_space(cluster, id, is_corrupt),
+            "CORRUPT" => corrupt(cluster, id, data),
+            other => (format!("alarm {other}"), "stanchion ctl alarm list".to_owned()),
+        };
+        let subject = if id == 0 { "cluster".to_owned() } else { cluster.name(id) };
+        Finding::new(Severity::Error, "alarm", subject, fact, remedy)
+    };
+    let alarms = raised.into_iter().map(finding);
+    alarms.chain(data.into_iter().flat_map(|data| differences(cluster, data))).collect()
+}
+
+fn no_space(cluster: &Cluster, id: u64, is_corrupt: bool) -> (String, String) {
+    let fact = |cause: &str| format!("alarm NOSPACE: {cause}, and the cluster refuses writes");
+    if cluster.members.iter().any(|seen| seen.member.id == id && seen.has_full_disk()) {
+        return (
+            fact("the disk is full"),
+            "free space on the disk; the alarm then ends by itself".to_owned(),
+        );
+    }
+    let quota = fact("the database has reached its quota");
+    if is_corrupt {
+        return (quota, "repair the alarm CORRUPT first, which refuses compactions".to_owned());
+    }
+    let headers = cluster.answers().filter_map(|(_, answer)| answer.status.header);
+    let revision = headers.map(|header| header.revision).max().unwrap_or_default();
+    // Each command runs even if the one before fails: after an interrupted repair, or at a learner that runs etcd.
+    let freeing =
+        format!("stanchion ctl compact {revision}; stanchion ctl defrag {}; {DISARM}", at(cluster, |_| true));
+    let has_room = cluster
+        .answers()
+        .all(|(_, answer)| answer.quota().is_some_and(|quota| answer.status.db_size < quota / 2));
+    if has_room {
+        (
+            fact("the database has room now, but the alarm is active"),
+            format!("{DISARM} # only if it returns: {freeing}"),
+        )
+    } else {
+        (quota, freeing)
+    }
+}
+
+fn corrupt(cluster: &Cluster, id: u64, data: Option<&Data>) -> (String, String) {
+    let fact = |cause: &str| format!("alarm CORRUPT: {cause}, and the cluster refuses writes");
+    let unknown = fact("the data of members differs");
+    let Some(data) = data else {
+        return (
+            unknown,
+            "compare the data of the members before you remove one: stanchion ctl doctor".to_owned(),
+        );
+    };
+    let is_compared = |seen: &Seen| data.hashes.contains_key(&seen.member.id);
+    let is_needed = |seen: &&Seen| !seen.member.is_learner || seen.member.id == id;
+    match &data.compared {
+        Compared::Minority(ids) if ids.contains(&id) => {
+            (fact("the data of this member differs from that of the majority"), removal(cluster, ids))
+        }
+        Compared::Minority(ids) => {
+            let cause = format!("the wrong data is that of {}", cluster.names(ids));
+            (fact(&cause), removal(cluster, ids))
+        }
+        Compared::NoMajority => (unknown, NO_MAJORITY.to_owned()),
+        Compared::Incomplete if !cluster.members.iter().filter(is_needed).all(is_compared) => (
+            unknown,
+            "not all members were compared: fix the other findings, then run this command again".to_owned(),
+        ),
+        Compared::Same | Compared::Incomplete => {
+            (fact("the data of the members is equal now, but the alarm is active"), DISARM.to_owned())
+        }
+    }
+}
+
+const NO_MAJORITY: &str = "remove no member, because it may have the right data. Start the missing members and run this \
+                           command again; if none is missing, see \"Members with different data\" in docs/operations.md";
+
+fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
+    let revision = data.revision;
+    let mut findings = Vec::new();
+    for id in data.damaged() {
+        let fact =
+            format!("the data of this member differs from that of the majority at revision {revision}");
+        let remedy = removal(cluster, data.damaged());
+        findings.push(Finding::new(Severity::Error, "data", cluster.name(*id), fact, remedy));
+    }
+    if data.compared == Compared::NoMajority {
+        let hashes = data.hashes.iter().map(|(id, hash)| format!("{} has {hash}", cluster.name(*id)));
+        let hashes = hashes.collect::<Vec<_>>().join(", ");
+        let fact = format!("the data differs at revision {revision}, and no hash has a majority: {hashes}");
+        findings.push(Finding::new(Severity::Error, "data", "cluster", fact, NO_MAJORITY));
+    }
+    for (id, reason) in &data.skipped {
+        let (fact, remedy) = (format!("its data was not compared: {reason}"), super::access::retry(reason));
+        findings.push(Finding::new(Severity::Note, "not-checked", cluster.name(*id), fact, remedy));
+    }
+    findings
+}
+
+/// Returns the repair of damaged members. A removed member stops, so the commands go to the others.
+fn removal(cluster: &Cluster, damaged: &[u64]) -> String {
+    let sound = at(cluster, |seen| !seen.member.is_learner && !damaged.contains(&seen.member.id));
+    let removals: String =
+        damaged.iter().map(|id| format!("stanchion ctl member remove {id:x} {sound} && ")).collect();
+    format!("add {} again with an empty directory, after: {removals}{DISARM} {sound}", cluster.names(damaged))
+}
+
+/// Returns the flag for the endpoints at which the selected members have answered.
+fn at(cluster: &Cluster, is_selected: impl Fn(&Seen) -> bool) -> String {
+    let selected = cluster.answers().filter(|(seen, _)| is_selected(seen));
+    let endpoints: Vec<&str> = selected.map(|(_, answer)| answer.endpoint.as_str()).collect();
+    format!("--endpoints={}", shell_word(&endpoints.join(",")))
+}
