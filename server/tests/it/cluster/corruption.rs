@@ -4,7 +4,7 @@ use stanchion_disk::RealDisk;
 use stanchion_mvcc::{Store, StoreOptions};
 use std::sync::Arc;
 
-use super::repairs::repaired;
+use super::repairs::{ctl, repaired};
 use super::*;
 
 /// Starts a cluster, writes keys and stops the member that is to be corrupted. A regular stop commits
@@ -91,6 +91,41 @@ async fn the_periodic_check_reveals_a_changed_follower() {
     let other = &members[(victim + 1) % 3];
     repaired(other, "alarm", "stanchion ctl member remove", &[]).await;
     put(other, "k", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_leader_is_named_and_no_sound_member_is_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, victim) = written(dir.path(), &[]).await;
+    corrupt(&members[victim]);
+    members[victim].set("corrupt-check-time", "300ms");
+    members[victim].start();
+    let (id, sound) = (id_of(&members[victim]).await, &members[(victim + 1) % 3]);
+    let named = format!("error    m{victim}: the data of this member differs");
+    eventually("the finding without an alarm", async || {
+        ctl(sound, "doctor").1.contains(&named).then_some(())
+    })
+    .await;
+    let (is_done, text) =
+        ctl(sound, &format!("member replace {} --name=new --peer-urls=http://127.0.0.1:1", sound.name));
+    assert!(!is_done && text.contains(&format!("the data of m{victim} differs")), "{text}");
+
+    eventually("the changed leader", async || {
+        let leader = agreed_leader(&members).await;
+        (leader == victim || ctl(&members[leader], &format!("move-leader {id:x}")).0).then_some(())
+    })
+    .await;
+    alarmed(&members, id).await;
+    let found = ctl(&members[victim], "doctor").1;
+    assert_eq!(
+        found.matches("member remove").count(),
+        found.matches(&format!("member remove {id:x}")).count()
+    );
+    // The commands must not depend on the member that they remove.
+    let line = found.lines().find_map(|line| line.split_once("after: stanchion ctl ")).unwrap().1;
+    eventually("the repair", async || ctl(&members[victim], line).0.then_some(())).await;
+    put(sound, "k", "").await;
+    assert_eq!(get(sound, "k3").await.as_deref(), Some("true"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,6 +15,8 @@ mod proxy;
 mod quorum;
 mod refusals;
 mod repairs;
+mod replacement;
+mod space;
 mod standby;
 mod v2;
 mod waits;

@@ -5,16 +5,27 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use serde_json::Value;
 use stanchion_client::proto::LeaseGrantRequest;
 use stanchion_client::{Client, Kv as _};
+use stanchion_tls::Authority;
 use tokio::task::JoinSet;
 
 use super::*;
+use crate::system::process::Server;
 
 /// Runs a line in a shell in which `stanchion` is the tested program.
 fn shell(member: &Member, line: &str) -> (bool, String) {
+    shell_with(&member.client, line)
+}
+
+/// Runs `stanchion ctl`. Returns whether it succeeds, and its output and errors.
+pub(super) fn ctl(member: &Member, arguments: &str) -> (bool, String) {
+    shell(member, &format!("stanchion ctl --command-timeout=60s {arguments} 2>&1"))
+}
+
+fn shell_with(endpoints: &str, line: &str) -> (bool, String) {
     let program = Path::new(env!("CARGO_BIN_EXE_stanchion"));
     let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut command = Command::new("sh");
-    command.args(["-c", line]).env("PATH", path).env("ETCDCTL_ENDPOINTS", &member.client);
+    command.args(["-c", line]).env("PATH", path).env("ETCDCTL_ENDPOINTS", endpoints);
     let output = command.output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
@@ -108,6 +119,86 @@ async fn the_commands_of_doctor_replace_a_dead_member() {
     repaired(&members[0], "learner", "stanchion ctl member promote", &[]).await;
     let left = findings(&members[0]);
     assert!(left.iter().all(|(check, _)| check == "file-system" || check == "disk-space"), "{left:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_fix_for_the_quota_works_with_a_learner_and_a_dead_member() {
+    const QUOTA: (&str, &str) = ("quota-backend-bytes", "4000000");
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three_with(dir.path(), &[QUOTA]);
+    let mut learner = joining(dir.path(), &members);
+    added(&members[0], &flag(&learner, "initial-advertise-peer-urls"), true).await;
+    learner.set(QUOTA.0, QUOTA.1);
+    learner.start();
+    members[2].stop().await;
+    agreed_leader(&members).await;
+    let request = pb::PutRequest { key: "k".into(), value: vec![0; 200_000].into(), ..Default::default() };
+    let write = async || answered(async || members[0].kv().put(request.clone()).await).await;
+    while write().await.is_ok() {}
+    let full = members[0].status().await.unwrap().raft_index;
+    eventually("the learner", async || {
+        learner.status().await.filter(|status| status.raft_applied_index >= full)
+    })
+    .await;
+
+    repaired(&members[0], "alarm", "stanchion ctl compact", &[]).await;
+    write().await.unwrap();
+    // A learner that stays full would raise the alarm again.
+    assert!(learner.status().await.unwrap().db_size < 2_000_000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_reachable_member_tells_the_state_of_the_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three_with(dir.path(), &[("advertise-client-urls", "http://127.0.0.1:1")]);
+    let verdict = async |member: &Member, words: &str| {
+        let status =
+            async || Some(shell(member, "stanchion ctl status")).filter(|(_, text)| text.starts_with(words));
+        eventually(words, status).await.0
+    };
+    assert!(
+        verdict(&members[0], "SAFE: one more member may fail; 2 of 3 voting members cannot be reached").await
+    );
+    let found = ctl(&members[0], "doctor").1;
+    assert!(found.contains("[not-reached]") && !found.contains("member remove"), "{found}");
+    members[2].kill();
+    assert!(verdict(&members[0], "AT RISK").await);
+    members[1].kill();
+    assert!(!verdict(&members[0], "DOWN").await);
+}
+
+#[test]
+fn a_fix_needs_no_further_flags_with_tls_and_access_control() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(&dir.path().join("the certificates")).unwrap();
+    let pair = authority.issue("member", &["127.0.0.1".to_owned()]).unwrap();
+    let [ca, cert, key] =
+        [authority.certificate(), pair.cert_file, pair.key_file].map(|path| path.display().to_string());
+    let flags = [
+        "--listen-client-urls=https://127.0.0.1:0".to_owned(),
+        "--bcrypt-cost=4".to_owned(),
+        format!("--cert-file={cert}"),
+        format!("--key-file={key}"),
+        format!("--trusted-ca-file={ca}"),
+    ];
+    let server = Server::start(dir.path(), &flags.each_ref().map(String::as_str));
+    let address = &server.address;
+    // The variable names no server, so each command needs its own endpoint.
+    let run = |line: &str| shell_with("127.0.0.1:1", line);
+    let plain = run(&format!("stanchion ctl --endpoints=http://{address} doctor")).1;
+    assert!(plain.contains("write https://") && !plain.contains("systemctl"), "{plain}");
+
+    let ctl =
+        format!("stanchion ctl --endpoints=https://{address} --cacert='{ca}' --cert='{cert}' --key='{key}'");
+    assert!(run(&format!("{ctl} lease grant 6000 && {ctl} user add root:secret && {ctl} auth enable")).0);
+    let idle = || {
+        let found = listed_in(&run(&format!("{ctl} --user=root:secret doctor -w json")).1);
+        found.into_iter().find(|(check, _)| check == "idle-leases").map(|(_, remedy)| remedy)
+    };
+    let remedy = idle().unwrap();
+    assert!(!remedy.contains("secret"), "{remedy}");
+    assert!(run(&format!("echo secret | {}", remedy.split_once("with: ").unwrap().1)).0, "{remedy}");
+    assert_eq!(idle(), None);
 }
 
 /// The member listens on all addresses of a network namespace, which contains only the processes of this test.

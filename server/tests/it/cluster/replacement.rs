@@ -1,0 +1,86 @@
+//! Tests of `ctl member replace` with equal names, equal addresses, and mistakes.
+
+use super::repairs::ctl;
+use super::*;
+
+/// Replaces `old` through `asked`, and starts the new member with the printed command.
+async fn replace(asked: &Member, dir: &Path, old: &str, name: &str, url: &str) -> Member {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+    command.args(["ctl", "--endpoints", &asked.client, "--command-timeout=60s", "member", "replace", old]);
+    command.args(["--name", name, "--peer-urls", url]);
+    let mut command = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(command.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let printed: Vec<String> = lines.by_ref().take_while(|line| !line.starts_with("This command")).collect();
+    let flags = printed.iter().flat_map(|line| line.split(' ')).filter(|word| word.starts_with("--"));
+    let mut new = Member::new(name, flags.map(str::to_owned).collect(), String::new());
+    new.client = flag(&new, "advertise-client-urls");
+    new.set("data-dir", &dir.join("new").display().to_string());
+    new.set("election-timeout", ELECTION);
+    new.start();
+    // The command would wait forever for a member that does not start.
+    new.until_said("serving client traffic").await;
+    assert_eq!(lines.last(), Some(format!("{old} was replaced by {name}")));
+    assert!(command.wait().unwrap().success());
+    new
+}
+
+/// Returns the names and peer URLs of the voters.
+async fn voters(asked: &Member) -> Vec<(String, String)> {
+    let voters = listed(asked).await.into_iter().filter(|member| !member.is_learner);
+    let mut voters: Vec<_> = voters.map(|member| (member.name, member.peer_ur_ls.concat())).collect();
+    voters.sort();
+    voters
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_disk_is_replaced_on_the_same_machine_of_a_cluster_with_a_learner() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    let mut learner = joining(dir.path(), &members);
+    added(&members[0], &flag(&learner, "initial-advertise-peer-urls"), true).await;
+    learner.start();
+    put(&members[0], "k", "v").await;
+    let before = eventually("all names", async || {
+        let is_complete = listed(&members[0]).await.iter().all(|member| !member.name.is_empty());
+        is_complete.then_some(voters(&members[0]).await)
+    })
+    .await;
+    let url = |at: usize| before[at].1.as_str();
+    for (name, url, words) in [
+        ("new", url(1), "the member m1 has one of these peer URLs"),
+        ("m1", url(1), "m1 is already a voting member"),
+        ("m2", url(2), "m2 runs at these peer URLs"),
+    ] {
+        let (is_done, text) = ctl(&members[0], &format!("member replace m2 --name={name} --peer-urls={url}"));
+        assert!(!is_done && text.contains(words), "{text}");
+    }
+    assert_eq!(voters(&members[0]).await, before);
+
+    members[2].kill();
+    agreed_leader(&members).await;
+    let new = replace(&members[0], dir.path(), "m2", "m2", url(2)).await;
+    assert_eq!(new.client, members[2].client);
+    assert_eq!(voters(&members[0]).await, before);
+    assert_eq!(get(&new, "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_endpoint_is_replaced_under_its_own_name() {
+    let dir = tempfile::tempdir().unwrap();
+    // The new member takes the port after the client port of the old one.
+    let ports = ports(20);
+    let port = ports.windows(2).find(|pair| pair[0] + 1 == pair[1]).expect("two adjacent ports")[0];
+    let mut old = alone(dir.path());
+    old.kill();
+    old.client = format!("http://127.0.0.1:{port}");
+    for name in ["listen-client-urls", "advertise-client-urls"] {
+        old.set(name, &old.client.clone());
+    }
+    old.start();
+    put(&old, "k", "v").await;
+    let url = format!("http://127.0.0.1:{}", ports[19]);
+    let new = replace(&old, dir.path(), "m0", "m0", &url).await;
+    old.ended().await;
+    assert_eq!(voters(&new).await, [("m0".to_owned(), url)]);
+    assert_eq!(get(&new, "k").await.as_deref(), Some("v"));
+}

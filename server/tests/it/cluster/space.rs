@@ -1,0 +1,146 @@
+//! Tests of full disks, and of `--auto-free-space` in a cluster.
+
+use std::path::PathBuf;
+
+use super::repairs::ctl;
+use super::*;
+use crate::system::process::http;
+
+/// Small file systems for the members m0 to m2. They exist in the mount namespace of a process that waits.
+struct Disks {
+    holder: Child,
+    /// The parent of the file systems, as other processes reach it.
+    path: PathBuf,
+}
+
+impl Disks {
+    fn new(dir: &Path) -> Disks {
+        const SCRIPT: &str = "for name in m0 m1 m2; do
+                mkdir $name && mount -t tmpfs -o size=180m,mode=700 tmpfs $name || exit
+            done; echo mounted; read end";
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c", SCRIPT]).current_dir(dir);
+        let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let said = BufReader::new(holder.stdout.take().unwrap()).lines().next();
+        assert_eq!(said.expect("a test may mount file systems").unwrap(), "mounted");
+        Disks { path: format!("/proc/{}/cwd", holder.id()).into(), holder }
+    }
+
+    fn ballast(&self, member: &Member) -> PathBuf {
+        self.path.join(&member.name).join("ballast")
+    }
+
+    /// Takes all free bytes at once.
+    fn fill(&self, member: &Member) {
+        let file = std::fs::File::create(self.ballast(member)).unwrap();
+        let space = rustix::fs::fstatvfs(&file).unwrap();
+        let free = space.f_bavail * space.f_frsize;
+        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, free).unwrap();
+    }
+}
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        // The process ends with its input.
+        self.holder.wait().unwrap();
+    }
+}
+
+/// Waits until `ctl status` has this text in its first line. Returns whether it succeeds.
+async fn verdict(member: &Member, words: &str) -> bool {
+    eventually(words, async || {
+        let (is_good, text) = ctl(member, "status");
+        text.lines().next()?.contains(words).then_some(is_good)
+    })
+    .await
+}
+
+async fn refusal(member: &Member, value: Vec<u8>) -> Option<String> {
+    let request = pb::PutRequest { key: "large".into(), value: value.into(), ..Default::default() };
+    let put = answered(async || member.kv().put(request.clone()).await).await;
+    put.err().map(|refusal| refusal.message().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disks_stop_writes_only_if_no_majority_has_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let disks = Disks::new(dir.path());
+    let mut members = three(&disks.path);
+    agreed_leader(&members).await;
+    let health = |member: &Member, query: &str| {
+        let body = http(member.client.trim_start_matches("http://"), "GET", &format!("/health{query}"), "").2;
+        String::from_utf8(body).unwrap()
+    };
+    assert!(verdict(&members[2], "the disk of m0 has little space left").await);
+
+    disks.fill(&members[0]);
+    assert!(
+        verdict(&members[2], "no other member may fail; all 3 voting members answer; the disk of m0 is full")
+            .await
+    );
+    assert!(health(&members[0], "").contains("DISK FULL"));
+    assert!(health(&members[0], "?exclude=NOSPACE").contains("true"));
+    assert_eq!(refusal(&members[0], vec![0; 1 << 20]).await, None);
+
+    disks.fill(&members[1]);
+    assert!(!verdict(&members[2], "READ-ONLY: the cluster refuses writes because of an alarm").await);
+    let (is_good, found) = ctl(&members[2], "doctor");
+    assert!(!is_good && found.contains("error    m1: the disk is full"), "{found}");
+    assert!(!found.contains("stanchion ctl compact"), "{found}");
+    let revision = put_refusals_take_no_space(&members).await;
+    let snapshot = dir.path().join("snapshot.db");
+    for command in [
+        "del large".to_owned(),
+        format!("compact {}", revision + 1),
+        "defrag --cluster".to_owned(),
+        format!("snapshot save {}", snapshot.display()),
+    ] {
+        let (is_done, text) = ctl(&members[0], &command);
+        assert!(is_done && !text.contains("lacks"), "{command}: {text}");
+    }
+
+    // The members remember the cause of their alarms.
+    for member in &mut members[..2] {
+        member.stop().await;
+        std::fs::remove_file(disks.ballast(member)).unwrap();
+    }
+    members[..2].iter_mut().for_each(Member::start);
+    assert!(verdict(&members[2], "SAFE").await);
+    assert_eq!(refusal(&members[0], Vec::new()).await, None);
+}
+
+/// Checks the errors of a member with a full disk and of one with room. Returns the revision.
+async fn put_refusals_take_no_space(members: &[Member]) -> i64 {
+    get(&members[0], "large").await;
+    let before = members[0].status().await.unwrap();
+    for (at, words) in [(0, "the disk is full, only reads and deletes"), (2, "database space exceeded")] {
+        get(&members[at], "other").await;
+        for _ in 0..20 {
+            assert!(refusal(&members[at], vec![0; 100]).await.unwrap().contains(words));
+        }
+    }
+    let after = members[0].status().await.unwrap();
+    assert!(after.raft_index < before.raft_index + 20, "refused writes are not in the log");
+    after.header.unwrap().revision
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn free_space_ends_the_alarms_of_absent_members_and_keeps_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members =
+        three_with(dir.path(), &[("auto-free-space", "true"), ("quota-backend-bytes", "1000000")]);
+    let first = put(&members[0], "k", "1").await;
+    put(&members[0], "k", "2").await;
+    assert!(refusal(&members[0], vec![0; 1 << 20]).await.unwrap().contains("database space exceeded"));
+    let stopped = id_of(&members[2]).await;
+    members[2].stop().await;
+    // The second id is that of no member, as after a removal.
+    for member_id in [stopped, 7] {
+        let action = pb::alarm_request::AlarmAction::Activate as i32;
+        let alarm = pb::AlarmRequest { action, member_id, alarm: pb::AlarmType::Nospace as i32 };
+        answered(async || MaintenanceClient::new(members[0].channel()).alarm(alarm).await).await.unwrap();
+    }
+    eventually("a write", async || refusal(&members[0], Vec::new()).await.is_none().then_some(())).await;
+    let (is_kept, text) = ctl(&members[0], &format!("get k --rev={first}"));
+    assert!(is_kept, "{text}");
+}
