@@ -67,6 +67,15 @@ impl Refusal {
         matches!(&self.0, Error::Refused { message, .. } if message.contains(text))
     }
 
+    /// Tells whether the request has ended without a decision of the cluster.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        use Error::{Lost, Refused, TimedOut, Unreachable};
+        matches!(
+            self.0,
+            Unreachable { .. } | Lost { .. } | TimedOut { .. } | Refused { code: Code::Unavailable, .. }
+        )
+    }
+
     /// Converts the error to a command failure with the exit code `code`.
     pub(crate) fn with_code(&self, code: u8) -> Failure {
         self.within(code, &self.to_string())

@@ -192,18 +192,30 @@ async fn list(client: &Client) -> Result<MemberListResponse, Refusal> {
 
 /// Waits until a member has started and votes. Promotes a learner as soon as the cluster accepts it.
 async fn promoted(client: &Client, id: u64) -> Result<(), Failure> {
+    let mut unanswered = 0;
     loop {
-        match list(client).await?.members.iter().find(|member| member.id == id) {
-            None => return Err(error("the new member was removed meanwhile")),
-            Some(member) if member.is_learner => match quietly(client, MemberPromoteRequest { id }).await {
-                Ok(_) => continue,
-                Err(refusal) if PASSING.iter().any(|text| refusal.says(text)) => {}
-                Err(refusal) => return Err(refusal.into()),
-            },
-            // A member publishes its name when it starts.
-            Some(member) if member.name.is_empty() => {}
-            Some(_) => return Ok(()),
+        match promotion_step(client, id).await {
+            Ok(Some(true)) => return Ok(()),
+            Ok(Some(false)) => unanswered = 0,
+            Ok(None) => return Err(error("the new member was removed meanwhile")),
+            // A long copy may outlast a leader or a connection.
+            Err(refusal) if refusal.is_unanswered() && unanswered < ATTEMPTS => unanswered += 1,
+            Err(refusal) => return Err(refusal.into()),
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Tries the promotion once. Returns whether the member has started and votes, or `None` if it does not exist.
+async fn promotion_step(client: &Client, id: u64) -> Result<Option<bool>, Refusal> {
+    let members = quietly(client, MemberListRequest { linearizable: true }).await?.members;
+    let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(None) };
+    if member.is_learner {
+        match quietly(client, MemberPromoteRequest { id }).await {
+            Err(refusal) if PASSING.iter().any(|text| refusal.says(text)) => return Ok(Some(false)),
+            promoted => drop(promoted?),
+        }
+    }
+    // A member publishes its name when it starts.
+    Ok(Some(!member.name.is_empty()))
 }
