@@ -73,7 +73,10 @@ impl Channel {
         };
         let connection = self.first_to_answer(order).await?;
         let mut state = self.state.lock();
-        if let Some(place) = state.endpoints.iter().position(|one| one.to_string() == connection.endpoint()) {
+        // An endpoint may be given twice. A return to its first place would never reach the later endpoints.
+        let mut places = (state.first..state.endpoints.len()).chain(0..state.endpoints.len());
+        if let Some(place) = places.find(|place| state.endpoints[*place].to_string() == connection.endpoint())
+        {
             state.first = place;
         }
         state.connection = Some(connection.clone());
