@@ -328,8 +328,12 @@ async fn a_stopping_proxy_ends_its_watches_and_shows_the_signal() {
 
 #[test]
 fn wrong_calls_end_with_a_remedy() {
+    // The proxy begins to connect before it binds the address for metrics.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoints = format!("--endpoints={}", silent.local_addr().unwrap());
     for (args, expected) in [
         (&["start", "--endpoints=a"][..], "endpoint \"a\" has no port; write HOST:PORT"),
+        (&["start", "--endpoints=localhost:0"], "the endpoint localhost:0 is this proxy"),
         (&["start", "--resolver-prefix=p"], "invalid resolver-ttl 0"),
         (&["start", "--resolver-ttl=5"], "invalid resolver-prefix \"\""),
         (
@@ -338,7 +342,7 @@ fn wrong_calls_end_with_a_remedy() {
         ),
         (&["start", "--experimental-leasing-prefix=l"], "--experimental-leasing-prefix is not supported"),
         (&["start", "--cacert=/nonexistent"], "TLS for members cannot be used"),
-        (&["start", "--metrics-addr=a:1"], "write http://HOST:PORT"),
+        (&["start", "--metrics-addr=a:1", &endpoints], "write http://HOST:PORT"),
         (&["start", "--endpoint=a:1"], "'--endpoints'"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));

@@ -15,12 +15,13 @@ mod registration;
 mod renewals;
 mod watch;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use stanchion_client::wrap::Prefix;
-use stanchion_client::{Client, Options};
+use stanchion_client::{Client, Endpoint, Options};
 use stanchion_front::{HttpService, Limits};
 use stanchion_member::MemberHandle;
 use stanchion_observe::metrics::Metrics;
@@ -71,6 +72,11 @@ pub enum StartError {
     /// An endpoint is invalid.
     #[error("--endpoints: {0}")]
     Endpoints(#[source] stanchion_client::Error),
+    /// The proxy would forward each call to itself.
+    #[error(
+        "the endpoint {0} is this proxy (--listen-addr); give the client URLs of the members with --endpoints"
+    )]
+    OwnEndpoint(String),
     /// A certificate, key or option of TLS cannot be used.
     #[error("TLS for {side} cannot be used")]
     Tls {
@@ -277,6 +283,9 @@ impl Start {
     async fn client(&self, connector: Option<Connector>) -> Result<Client, StartError> {
         let endpoints =
             if self.discovery_srv.is_empty() { self.endpoints.clone() } else { self.discovered().await? };
+        if let Some(own) = endpoints.iter().find(|endpoint| reaches(endpoint, &self.listen_addr)) {
+            return Err(StartError::OwnEndpoint(own.clone()));
+        }
         let mut options = Options::new(endpoints)
             .map_err(StartError::Endpoints)?
             .request_timeout(REACH_TIMEOUT)
@@ -304,6 +313,22 @@ impl Start {
             Ok(endpoints)
         }
     }
+}
+
+/// Tells whether an endpoint leads to the listener with this address. Names other than `localhost` are not resolved.
+fn reaches(endpoint: &str, listen_addr: &str) -> bool {
+    let split = |address: &str| {
+        let endpoint: Endpoint = address.parse().ok()?;
+        let (host, port) = endpoint.host_and_port()?;
+        Some((if host == "localhost" { "127.0.0.1" } else { host }.to_owned(), port))
+    };
+    let any_host = listen_addr.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
+    let (Some(to), Some(own)) = (split(endpoint), split(any_host.as_deref().unwrap_or(listen_addr))) else {
+        return false;
+    };
+    let is_local = to.0.parse().is_ok_and(|host: IpAddr| host.is_ipv4() && host.is_loopback());
+    let is_any = own.0.parse().is_ok_and(|host: IpAddr| host.is_unspecified());
+    to == own || to.1 == own.1 && is_local && is_any
 }
 
 /// Removes unused responses from the cache until the task is aborted.
@@ -336,6 +361,20 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
+
+    #[test]
+    fn the_own_listener_is_recognized() {
+        for own in ["127.0.0.1:7", "localhost:7", "0.0.0.0:7", "[::]:7", ":7"] {
+            for endpoint in ["127.0.0.1:7", "https://localhost:7"] {
+                assert!(reaches(endpoint, own), "{endpoint} {own}");
+            }
+            for endpoint in ["127.0.0.1:8", "member:7", "[::1]:8"] {
+                assert!(!reaches(endpoint, own), "{endpoint} {own}");
+            }
+        }
+        assert!(reaches("http://[::1]:7", "[::1]:7"));
+        assert!(!reaches("127.0.0.2:7", "127.0.0.1:7"));
+    }
 
     #[test]
     fn a_certificate_with_a_common_name_is_never_used() {
