@@ -25,6 +25,9 @@ const QUEUES_BYTES_MAX: usize = 256 << 20;
 const SHARE_BYTES: (usize, usize) = (64 << 10, 4 << 20);
 /// Time for a progress report if the known revision suffices. etcd sends none until a new watch has reached its first revision.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
+/// Time without a response after which a feed requests progress. After the loss of its member, it thus continues at a recent
+/// revision, which is not compacted yet.
+const QUIET_TIME: Duration = Duration::from_secs(15);
 
 /// A shared watch.
 #[derive(Debug)]
@@ -236,7 +239,7 @@ impl Feed {
             let next = source.next_revision();
             let changes = tokio::select! {
                 changes = source.next() => Some(changes?),
-                () = self.asked.notified() => None,
+                _ = timeout(QUIET_TIME, self.asked.notified()) => None,
             };
             changes.iter().for_each(|changes| cluster.saw(&changes.header));
             if self.history != cluster.history() {
