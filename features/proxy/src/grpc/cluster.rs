@@ -3,6 +3,8 @@
 //! A restore from a backup replaces the history of the cluster. The proxy recognizes it by another cluster id, or by a
 //! linearizable response with a lower revision than an earlier response.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
 use stanchion_client::grpc::Method;
@@ -25,6 +27,8 @@ pub(super) struct Cluster {
     /// Prefix of all keys that clients can access.
     pub(super) prefix: Prefix,
     standing: Mutex<Standing>,
+    /// The reason why no member confirms a leader.
+    outage: Mutex<Option<Error>>,
     /// Number of the current history. It changes only while `standing` is locked.
     history: watch::Sender<u64>,
 }
@@ -33,7 +37,8 @@ impl Cluster {
     pub(super) fn new(client: Client, prefix: Prefix) -> Cluster {
         // A leader is assumed until a member denies it. Otherwise early clients would be refused.
         let standing = Standing { leader: 1, revision: 1, ..Standing::default() };
-        Cluster { client, prefix, standing: Mutex::new(standing), history: watch::Sender::new(0) }
+        let (standing, outage) = (Mutex::new(standing), Mutex::default());
+        Cluster { client, prefix, standing, outage, history: watch::Sender::new(0) }
     }
 
     /// Returns the status as of the newest response.
@@ -73,9 +78,25 @@ impl Cluster {
         standing.revision = standing.revision.max(header.revision);
     }
 
-    /// Records whether the cluster has a leader.
-    pub(super) fn set_leader(&self, is_known: bool) {
-        self.standing.lock().leader = u64::from(is_known);
+    /// Records why no member confirms a leader, or that one does. Logs each change.
+    pub(super) fn set_outage(&self, outage: Option<Error>) {
+        self.standing.lock().leader = u64::from(outage.is_none());
+        let before = std::mem::replace(&mut *self.outage.lock(), outage.clone());
+        match outage {
+            Some(error) if before.as_ref().is_some_and(|before| before.code() == error.code()) => {}
+            Some(error) if error.code().is_some() => tracing::warn!(%error, "no member knows a leader"),
+            Some(error) => tracing::warn!(
+                %error,
+                "no member answers; check the members, --endpoints, --cacert, --cert and --key"
+            ),
+            None if before.is_some() => tracing::info!("the cluster is available again"),
+            None => {}
+        }
+    }
+
+    /// Returns the reason why no member confirms a leader.
+    pub(super) fn outage(&self) -> Option<Error> {
+        self.outage.lock().clone()
     }
 
     /// Returns a client with the credentials of a caller.
@@ -89,9 +110,17 @@ impl Cluster {
         }
     }
 
+    /// Returns the client for a call. While the members deny a leader, a call that requires one gets a single attempt,
+    /// because its client expects the refusal at once.
+    fn client_for(&self, call: &ForwardedCall) -> Result<Client, RpcError> {
+        let client = self.client_of(&call.caller)?;
+        let is_hopeless = call.needs_leader && matches!(*self.outage.lock(), Some(Error::Refused { .. }));
+        Ok(if is_hopeless { client.with_timeout(Duration::ZERO) } else { client })
+    }
+
     /// Forwards a call and returns the response.
     pub(super) async fn send(&self, method: Method, call: &ForwardedCall) -> Result<Bytes, RpcError> {
-        let client = self.client_of(&call.caller)?;
+        let client = self.client_for(call)?;
         let request = namespace::enter(&self.prefix, method, &call.request)?;
         let (history, known) = (self.history(), self.standing().revision);
         let answer = client.forward(method, &request, call.needs_leader).await.map_err(refusal)?;

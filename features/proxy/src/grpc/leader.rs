@@ -16,19 +16,24 @@ use super::cluster::Cluster;
 
 /// Key without a value, as in etcd's proxy.
 const KEY: &str = "__lostleader";
-/// Pause after a watch that had worked, and after a failed attempt to open one.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// Pause before the next member is asked, and the same during an outage.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
 
 /// Observes the leader until the task is aborted.
 pub(super) async fn observe(cluster: Arc<Cluster>) {
+    let mut failures = 0;
     loop {
         let (has_worked, error) = watch(&cluster).await;
         tracing::debug!(%error, "the watch for the leader has ended");
         // A member ends the watch when it loses its leader or stops. Another member may still know the leader.
-        if !has_worked {
-            cluster.set_leader(false);
+        failures = if has_worked { 0 } else { failures + 1 };
+        // An attempt to connect has tried all endpoints.
+        let is_unreachable = !has_worked && matches!(error, Error::Unreachable { .. });
+        let is_outage = is_unreachable || failures >= cluster.client.endpoints().len();
+        if is_outage {
+            cluster.set_outage(Some(error));
         }
-        sleep(if has_worked { PAUSES.0 } else { PAUSES.1 }).await;
+        sleep(if is_outage { PAUSES.1 } else { PAUSES.0 }).await;
     }
 }
 
@@ -48,7 +53,8 @@ async fn watch(cluster: &Cluster) -> (bool, Error) {
 
 async fn receive(cluster: &Cluster, stream: &mut Stream, has_worked: &mut bool) -> Result<Infallible, Error> {
     let create = WatchCreateRequest { key: KEY.into(), start_revision: i64::MAX / 2, ..Default::default() };
-    stream.send(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, false)?;
+    // If the member has refused the stream already, its receiving side has the reason.
+    let _ = stream.send(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, false);
     while let Some(response) = stream.next::<WatchResponse>().await? {
         let header = response.header.unwrap_or_default();
         cluster.saw(&header);
@@ -57,7 +63,7 @@ async fn receive(cluster: &Cluster, stream: &mut Stream, has_worked: &mut bool) 
         }
         // The first response shows that there is a leader, even if it refuses the key.
         *has_worked = true;
-        cluster.set_leader(true);
+        cluster.set_outage(None);
         if response.created && header.revision < cluster.standing().revision {
             // With access control, this read is refused, and the next call of a user reveals a restore.
             let _ = cluster.confirm(Caller::Anonymous, KEY.into(), Bytes::new()).await;

@@ -84,7 +84,10 @@ impl Shared {
                 None
             }
             Ok(Err(error)) => Some(format!("GET ERROR:{error}")),
-            Err(_) => Some("GET ERROR:context deadline exceeded".to_owned()),
+            Err(_) => {
+                let cause = self.cluster.outage().map(|error| format!(": {error}")).unwrap_or_default();
+                Some(format!("GET ERROR:context deadline exceeded{cause}"))
+            }
         }
     }
 

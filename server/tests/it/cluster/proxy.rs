@@ -1,5 +1,6 @@
 //! Tests that the gRPC proxy keeps the promises of a member during failures, restores and compactions.
 
+use prost::Message as _;
 use stanchion_client::grpc::{Method, Stream};
 use stanchion_client::proto::watch_request::RequestUnion;
 use stanchion_client::{Client, Kv as _};
@@ -293,4 +294,86 @@ async fn the_version_is_that_of_a_member() {
             .filter(|through| expected(through) && *through == page(address(&members[0])))
     })
     .await;
+}
+
+/// Waits until `/health` fails with this cause.
+async fn unhealthy(proxy: &Proxy, cause: &str) {
+    eventually(cause, async || {
+        let (status, _, body) = http(&proxy.address, "GET", "/health", "");
+        (status == 503 && String::from_utf8(body).unwrap().contains(cause)).then_some(())
+    })
+    .await;
+}
+
+/// Sums the series of a member's metric that have this label.
+fn total(member: &Member, name: &str, label: &str) -> u64 {
+    let page = String::from_utf8(http(address(member), "GET", "/metrics", "").2).unwrap();
+    let series = page.lines().filter(|line| line.starts_with(name) && line.contains(label));
+    series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_needs_all_members_and_has_a_cause() {
+    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut members = three(dir.path());
+    let proxy = proxy_of(&members).await;
+    members[1..].iter_mut().for_each(Member::kill);
+    unhealthy(&proxy, "etcdserver: no leader").await;
+
+    // The proxy does not repeat a call that requires a leader.
+    let once = proxy.client().with_timeout(Duration::ZERO).awaiting_answers();
+    let request = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
+    let calls = || total(&members[0], "etcd_server_client_requests_total", "unary");
+    eventually("a single attempt", async || {
+        let before = calls();
+        let error = once.forward(Method::Put, &request, true).await.unwrap_err();
+        assert_eq!(error.to_string(), "etcdserver: no leader");
+        (calls() == before + 1).then_some(())
+    })
+    .await;
+
+    // The proxy admits streams while it looks for the one endpoint with a leader.
+    let sound = [alone(other_dir.path())];
+    agreed_leader(&sound).await;
+    let mut endpoints = vec![address(&members[0]); 15];
+    endpoints.push(address(&sound[0]));
+    let searching = Proxy::of(&endpoints.join(","), &[]);
+    let client = searching.client();
+    eventually("the proxy's watch", async || {
+        let mut watches = Watches::open(&client).await;
+        // The proxy itself refuses this revision.
+        watches.create("k", -1);
+        assert!(watches.next().await.created);
+        (metric(address(&sound[0]), "/metrics", "etcd_debugging_mvcc_watcher_total") > 0).then_some(())
+    })
+    .await;
+
+    members[0].kill();
+    unhealthy(&proxy, "Connection refused").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_watch_survives_a_compaction_and_the_loss_of_its_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = [alone(dir.path())];
+    let proxy = proxy_of(&members).await;
+    let ([member], client) = (&mut members, proxy.client());
+    let mut watches = Watches::open(&client).await;
+    watches.created("quiet", 0).await;
+    let reports = |member: &Member| total(member, "grpc_server_msg_sent_total", "etcdserverpb.Watch");
+    // One confirmation is for the watch that observes the leader.
+    eventually("two confirmations", async || (reports(member) >= 2).then_some(())).await;
+    put(member, "other", "").await;
+    let revision = put(member, "other", "").await;
+    client.call(&pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let before = reports(member);
+    eventually("a progress report", async || (reports(member) > before).then_some(())).await;
+    // The response follows the report on the proxy's connection.
+    client.get("other").await.unwrap();
+
+    member.kill();
+    member.start();
+    agreed_leader(&members).await;
+    let revision = put(&members[0], "quiet", "").await;
+    assert_eq!(revisions(&watches.next().await), [revision]);
 }
