@@ -108,6 +108,7 @@ mod tests {
     fn only_expired_nodes_and_old_records_are_removed() {
         let path = Path::of_key("/a".into()).unwrap();
         let seen = |dir, expires, key_revision, record_revision| Seen {
+            lead: 0,
             revision: 9,
             node: Some(Node::new(path.clone(), &Record { dir, expires, ..Record::default() }, 5, None)),
             key_revision,

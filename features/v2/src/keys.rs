@@ -33,7 +33,7 @@ use crate::node::{Event, field, now, write_text};
 use crate::path::Path;
 use crate::request::Parameters;
 use crate::service::Service;
-use crate::write::{Write, decide, missing};
+use crate::write::{Operation, Write, decide, missing};
 
 /// Maximum size of a form, as in etcd.
 const FORM_MAX: usize = 10 << 20;
@@ -185,7 +185,7 @@ impl Service {
         let (mut is_guess, mut is_current) = (true, false);
         let mut missing_lease = None;
         while began.elapsed() < self.settings.request_timeout {
-            let seen = match is_guess {
+            let mut seen = match is_guess {
                 true => self.store.guess(&write.path).await?,
                 false => self.store.see(&write.path, is_current).await?,
             };
@@ -193,6 +193,9 @@ impl Service {
             let identity = client.pass.identity()?;
             let permitted =
                 Rights::to_write(identity.as_ref(), &write.path).check_write(write, seen.node.as_ref());
+            if permitted.is_ok() && write.operation == Operation::CreateInOrder {
+                seen.lead = self.store.lead(&write.path, index).await?;
+            }
             let decided = permitted
                 .map_err(Failure::from)
                 .and_then(|()| decide(write, &seen).map_err(|error| Failure { error, index }));

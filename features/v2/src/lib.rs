@@ -19,6 +19,7 @@ mod keys;
 mod leases;
 mod listing;
 mod node;
+mod order;
 mod path;
 mod patterns;
 mod peers;

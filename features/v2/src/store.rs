@@ -107,7 +107,7 @@ impl Store {
     }
 
     /// Reads ranges at one revision.
-    async fn ranges(
+    pub(crate) async fn ranges(
         &self,
         ranges: Vec<pb::RangeRequest>,
     ) -> Result<(i64, impl Iterator<Item = Vec<KeyValue>>), RpcError> {
@@ -279,6 +279,7 @@ impl Directories {
         let modified = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.mod_revision);
         Some(Seen {
             revision,
+            lead: 0,
             node: probe.node(path),
             key_revision: modified(&probe.key),
             record_revision: modified(&probe.record),

@@ -12,6 +12,7 @@ use stanchion_api::etcdserverpb::request_op::Request;
 
 use crate::error::{Code, Error};
 use crate::node::{Event, Node};
+use crate::order;
 use crate::path::Path;
 use crate::record::{self, Action, MARK, Mark, Record};
 use crate::request::Parameters;
@@ -103,6 +104,8 @@ impl Write {
 pub(crate) struct Seen {
     /// The revision.
     pub(crate) revision: i64,
+    /// Distance of the names in a directory from the revision. It is read only for [`Operation::CreateInOrder`].
+    pub(crate) lead: u64,
     /// The node.
     pub(crate) node: Option<Node>,
     /// Revision of the key with the node's path; 0 = missing.
@@ -219,9 +222,8 @@ fn create_in_order(write: &Write, seen: &Seen) -> Result<Change, Error> {
         return Err(Error::at(Code::NotDirectory, directory));
     }
     // Every such write replaces the record of the directory, so only one of several concurrent ones succeeds. Names
-    // therefore rise in the order of creation: each is above the revision that was read, and at most the revision of
-    // its own write.
-    let path = directory.join(format!("{:020}", seen.revision.saturating_add(1)).as_bytes());
+    // therefore rise in the order of creation.
+    let path = directory.join(order::name(seen.revision, seen.lead).as_bytes());
     let mut transaction = Transaction::default();
     transaction.compare(record::key(directory), Bytes::new(), seen.record_revision);
     transaction.compare(path.key(), Bytes::new(), 0);
@@ -469,6 +471,7 @@ mod tests {
         let kv = KeyValue { key: "/a".into(), create_revision: 5, mod_revision: 5, ..Default::default() };
         let file = Seen {
             revision: 5,
+            lead: 0,
             node: Some(Node::file(path.clone(), &kv, None)),
             key_revision: 5,
             record_revision: 0,
