@@ -167,7 +167,10 @@ impl Front {
             event_loops,
             log,
             reserved: calls::reserved::Reserved(
-                services.iter().filter_map(|service| service.reserved()).collect(),
+                services
+                    .iter()
+                    .filter_map(|service| Some((service.reserved()?, service.described_end())))
+                    .collect(),
             ),
             services,
             stopping: tokio::sync::watch::Sender::new(false),

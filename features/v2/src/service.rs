@@ -108,6 +108,11 @@ impl HttpService for V2 {
         Some(RESERVED)
     }
 
+    fn described_end(&self) -> &'static [u8] {
+        // All paths begin with `/`, and `0` follows it.
+        b"0"
+    }
+
     fn end_streams(&self) {
         self.service.follower.end();
     }

@@ -8,9 +8,9 @@ use stanchion_api::raft_request::RequestKind;
 use stanchion_member::refusal::RpcError;
 use tonic::Code;
 
-/// Prefixes of reserved keys.
+/// Prefixes of reserved keys, each with the [end of the keys that they describe](crate::HttpService::described_end).
 #[derive(Debug)]
-pub(crate) struct Reserved(pub(crate) Vec<&'static [u8]>);
+pub(crate) struct Reserved(pub(crate) Vec<(&'static [u8], &'static [u8])>);
 
 impl Reserved {
     /// Checks an encoded request before it is proposed. Without reserved keys, it is not decoded.
@@ -38,12 +38,15 @@ impl Reserved {
         writes_of(txn, &|key, range_end| self.check_range(key, range_end))
     }
 
-    /// Refuses a range that begins or ends among reserved keys. One that includes all of them leaves a valid state.
+    /// Refuses a range that has reserved keys, unless it has all of them and all keys that they describe.
     pub(crate) fn check_range(&self, key: &[u8], range_end: &[u8]) -> Result<(), RpcError> {
-        let divides = |prefix: &[u8]| {
-            key.starts_with(prefix) || key < prefix && range_end > prefix && range_end.starts_with(prefix)
+        let divides = |prefix: &[u8], described_end: &[u8]| {
+            let ends_early = range_end.starts_with(prefix) || range_end < described_end;
+            key.starts_with(prefix) || key < prefix && range_end > prefix && ends_early
         };
-        let Some(prefix) = self.0.iter().find(|prefix| divides(prefix)) else { return Ok(()) };
+        let Some((prefix, _)) = self.0.iter().find(|(prefix, end)| divides(prefix, end)) else {
+            return Ok(());
+        };
         let message = format!("etcdserver: keys with the prefix \"{}\" are reserved", prefix.escape_ascii());
         Err(RpcError { code: Code::InvalidArgument, message: message.into() })
     }
@@ -73,7 +76,7 @@ mod tests {
 
     #[test]
     fn reserved_keys_cannot_be_written() {
-        let reserved = Reserved(vec![b".a/"]);
+        let reserved = Reserved(vec![(b".a/", b"0")]);
         let txn = |request| pb::TxnRequest {
             failure: vec![pb::RequestOp { request: Some(request) }],
             ..Default::default()
@@ -93,6 +96,9 @@ mod tests {
         assert!(refused(delete(".a/b", "z")));
         assert!(refused(delete(".", ".a/b")), "it would remove only some records");
         assert!(refused(Request::RequestTxn(txn(put(".a/")))));
+        assert!(refused(delete(".a", ".b")), "the described keys would lose their records");
+        assert!(refused(delete("\0", "/m")), "some of them would");
+        assert!(!refused(delete("\0", "0")) && !refused(delete("\0", "\0")));
         assert!(!refused(put(".a")));
         assert!(!refused(delete(".", ".a/")), "the end is exclusive");
         assert!(!refused(delete(".a", "z")), "the range includes all records");

@@ -36,6 +36,12 @@ pub trait HttpService: Send + Sync + 'static {
         None
     }
 
+    /// Exclusive end of the keys that follow the [reserved](Self::reserved) ones and depend on them. A deletion of the
+    /// reserved keys must reach it. Empty if there are no such keys.
+    fn described_end(&self) -> &'static [u8] {
+        b""
+    }
+
     /// Ends responses that wait for events, because the member stops.
     fn end_streams(&self);
 }
