@@ -49,8 +49,9 @@ impl Access {
             _ => self.identify(&head.headers, entrance).await,
         };
         let effect = if is_read(head) { Effect::Nothing } else { Effect::Administration };
+        let is_refused = caller.is_err();
         let facts = || {
-            let mut facts = facts(call, head);
+            let mut facts = facts(call, head, is_refused);
             facts.add("path", head.uri.path());
             facts
         };
@@ -67,8 +68,9 @@ impl Access {
     ) -> Result<Pass, RpcError> {
         let caller = self.identify(&head.headers, entrance).await;
         let effect = if is_read(head) { Effect::Nothing } else { Effect::Data };
+        let is_refused = caller.is_err();
         let facts = || {
-            let mut facts = facts("/v2/keys", head);
+            let mut facts = facts("/v2/keys", head, is_refused);
             facts.add_range(path.as_bytes(), b"");
             if parameters.recursive || parameters.dir || head.method == Method::POST {
                 let (start, end) = path.inside(b"");
@@ -133,9 +135,14 @@ pub(crate) fn is_read(head: &Parts) -> bool {
     matches!(head.method, Method::GET | Method::HEAD)
 }
 
-fn facts(call: &'static str, head: &Parts) -> Facts {
+/// Describes a request for the audit log. `is_refused` tells that its credentials were not accepted.
+fn facts(call: &'static str, head: &Parts, is_refused: bool) -> Facts {
     let mut facts = Facts::new(call);
     facts.add("method", head.method.as_str());
+    let header = head.headers.get(AUTHORIZATION).filter(|_| is_refused);
+    if let Some((name, _)) = header.and_then(|header| credentials(header.to_str().ok()?)) {
+        facts.add("claimed_user", &name);
+    }
     facts
 }
 

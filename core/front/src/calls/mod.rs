@@ -28,7 +28,7 @@ use crate::calls::admission::CallInfo;
 use crate::calls::request::{Request, Serve};
 use crate::calls::routes::Route;
 use crate::{Front, Inbound, Outbound, Raw};
-use stanchion_member::refusal::{DEADLINE, RpcError, STOPPED};
+use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
 use stanchion_observe::audit::{AuditLog, Pending};
 use stanchion_observe::metrics::Method;
@@ -40,6 +40,8 @@ struct Counted {
     method: Arc<Method>,
     began: Instant,
     code: Code,
+    /// Whether it lacked a permission. Locks and elections report this to the client with the code `Unknown`.
+    is_denied: bool,
     /// Its audit record.
     line: Option<(AuditLog, Pending)>,
     /// Revision in the response header, or 0 if there is none.
@@ -55,9 +57,15 @@ impl Counted {
             method,
             began: Instant::now(),
             code: Code::Cancelled,
+            is_denied: false,
             line: None,
             revision: 0,
         }
+    }
+
+    fn fail(&mut self, code: Code, message: &str) {
+        self.code = code;
+        self.is_denied = message == PERMISSION_DENIED.message;
     }
 
     fn received(&self, bytes: usize) {
@@ -74,7 +82,8 @@ impl Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         self.method.handled(self.code as i32, self.began.elapsed().as_secs_f64());
-        self.front.end_line(self.line.take(), self.code, self.revision);
+        let code = if self.is_denied { Code::PermissionDenied } else { self.code };
+        self.front.end_line(self.line.take(), code, self.revision);
     }
 }
 
@@ -112,7 +121,7 @@ pub(crate) async fn unary(
             answer.encoded_len()
         }
         Err(refusal) => {
-            counted.code = refusal.code;
+            counted.fail(refusal.code, &refusal.message);
             0
         }
     };
@@ -226,7 +235,7 @@ fn answers(
             Ok(Box::pin(Answers { counted, answers, stopped, waker: Waker::noop().clone() }))
         }
         Err(refusal) => {
-            counted.code = refusal.code;
+            counted.fail(refusal.code, &refusal.message);
             Err(refusal.into())
         }
     }
@@ -291,7 +300,7 @@ impl Stream for Answers {
         }
         match &next {
             Poll::Ready(Some(Ok(answer))) => self.counted.sent(answer.encoded_len()),
-            Poll::Ready(Some(Err(status))) => self.counted.code = status.code(),
+            Poll::Ready(Some(Err(status))) => self.counted.fail(status.code(), status.message()),
             // An earlier error remains the result of the call.
             Poll::Ready(None) if self.counted.code == Code::Cancelled => self.counted.code = Code::Ok,
             Poll::Ready(None) | Poll::Pending => {}

@@ -284,9 +284,7 @@ async fn each_change_needs_its_permission_and_is_recorded_at_each_entrance() {
             assert_eq!(member.state().await, before, "{way:?}");
             let (call, user, result) = member.line().await;
             assert!(call.ends_with(change.call) || call.starts_with("/v2/"), "{way:?}: {call}");
-            // As in etcd, locks and elections hide the code of their inner calls.
-            let denied = if call.starts_with("/v3") { "Unknown" } else { "PermissionDenied" };
-            assert_eq!((user.as_str(), result.as_str()), ("nobody", denied), "{way:?}");
+            assert_eq!((user.as_str(), result.as_str()), ("nobody", "PermissionDenied"), "{way:?}");
 
             let done = member.send("admin", way).await;
             assert_eq!(done.is_ok(), change.result == "OK", "{way:?}: {done:?}");
@@ -316,6 +314,21 @@ async fn no_entrance_writes_reserved_keys() {
         assert_ne!(member.line().await.2, "OK", "{way:?}");
     }
     assert_eq!(member.state().await, before);
+}
+
+#[tokio::test]
+async fn a_wrong_password_of_v2_is_recorded_with_its_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Entrances::start(dir.path()).await;
+    let head = format!("Authorization: Basic {}\r\n\r\n", STANDARD.encode("admin:guessed"));
+    for path in ["/v2/keys/a", "/v2/auth/users/root"] {
+        assert_eq!(member.guarded.server.http("DELETE", path, &head).0, 401);
+    }
+    member.send("admin", &Way::V2("GET", "/v2/keys/".into(), String::new())).await.unwrap();
+    assert_eq!(member.line().await.2, "OK");
+    let text = std::fs::read_to_string(&member.log).unwrap();
+    assert_eq!(text.matches(r#""claimed_user":"admin""#).count(), 2, "{text}");
+    assert!(!text.contains("guessed"), "{text}");
 }
 
 /// A websocket carries streams, and a renewal is the only change among them.
