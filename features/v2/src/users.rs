@@ -187,6 +187,10 @@ impl Service {
         }
         // The user root always has the role root.
         if name == ROOT_USER {
+            if revoke.iter().any(|role| role == ROOT_ROLE) {
+                let text = "auth: Cannot revoke role root from user root.";
+                return Err(Refused::Answer(StatusCode::FORBIDDEN, text.to_owned()));
+            }
             roles.insert(ROOT_ROLE.to_owned());
         }
         if let Some(role) =
