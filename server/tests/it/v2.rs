@@ -226,6 +226,11 @@ fn changes_of_roles_take_effect_completely_or_not_at_all() {
     ] {
         assert_eq!([root("PUT", path, change).0, root("GET", path, json!({})).0], [status, 404], "{path}");
     }
+    assert_eq!(
+        root("PUT", "users/root", json!({"user": "root", "password": "s", "revoke": ["root"]})).0,
+        403
+    );
+    assert_eq!(root("GET", "users/root", json!({})).0, 200, "the password has stayed");
 }
 
 #[test]
@@ -286,6 +291,53 @@ fn a_wait_sees_the_write_before_it() {
     }
     let leases: Value = serde_json::from_str(&server.send("POST", "/v3/lease/leases", "{}").1).unwrap();
     assert!(leases["leases"].as_array().unwrap().len() <= 2, "all TTLs share them: {leases}");
+}
+
+/// A copy from another cluster brings names that the revision has not reached.
+#[test]
+fn new_names_in_a_queue_follow_all_that_it_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--enable-v2"]);
+    let write = |method, path: &str| {
+        let (status, answer) = call(&server, method, &format!("/v2/keys{path}"), "");
+        assert!(status < 300, "{method} {path}: {answer}");
+        answer["node"].clone()
+    };
+    for (queue, form, ahead) in [
+        ("/next", "?value=1", 2),
+        ("/file", "?value=1", 900),
+        ("/empty", "?dir=true", 900),
+        ("/deep", "/a", 900),
+    ] {
+        write("PUT", &format!("{queue}/0a"));
+        let index = write("PUT", &format!("{queue}/0b"))["modifiedIndex"].as_i64().unwrap();
+        let mut last = format!("{queue}/{:020}", index + ahead);
+        write("PUT", &format!("{last}{form}"));
+        for round in 0..4 {
+            let name = write("POST", queue)["key"].as_str().unwrap().to_owned();
+            assert!(name > last && name.len() == last.len(), "{name} after {last}");
+            if round == 1 {
+                write("DELETE", &format!("{name}?recursive=true"));
+            }
+            last = name;
+        }
+    }
+    let plain = write("POST", "/plain");
+    assert_eq!(plain["key"], format!("/plain/{:020}", plain["createdIndex"].as_i64().unwrap()));
+}
+
+#[test]
+fn a_deletion_removes_the_records_only_with_all_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--enable-v2"]);
+    assert_eq!(call(&server, "PUT", "/v2/keys/lock", "value=a&ttl=3600").0, 201);
+    for prefix in [".etcd-v2", "."] {
+        let (code, _, errors) = ctl(&server, &["del", prefix, "--prefix"], "");
+        assert!(code != 0 && errors.contains("are reserved"), "{prefix}: {errors}");
+    }
+    assert_eq!(tree(&server), ["/lock=a for 1 h"]);
+    done(&server, &["del", "", "--prefix"], "");
+    assert!(tree(&server).is_empty());
 }
 
 /// The nodes of a member: a path, its value, and whether it expires.
