@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -18,6 +18,9 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
     match read {
         Ok(length) if length as u64 > BYTES_MAX => Err("it is longer than 1 MiB".to_owned()),
         Ok(_) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+        Err(cause) if cause.kind() == ErrorKind::InvalidData => {
+            Err("it is not text in UTF-8; save it in this encoding".to_owned())
+        }
         Err(cause) => Err(cause.to_string()),
     }
 }

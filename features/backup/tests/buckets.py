@@ -168,7 +168,24 @@ def test_identities_are_used_only_on_request() -> None:
         ("s3.test", True),
     }
     services.rule = lambda request: (200, "two\nroles") if request.path.endswith("credentials/") else None
-    assert "the credentials do not fit into a request" in program.util("backup", "list")[1]
+    _, text = program.util("backup", "list")
+    assert "the credentials do not fit into a request" in text and "panicked" not in text, text
+
+
+def test_a_wrong_service_or_file_gets_one_line_with_a_remedy() -> None:
+    answers: list[Answer] = []
+    program = on(Services(lambda _: answers[-1]))
+    for answer, remedy in [
+        ((200, "<!DOCTYPE html>\n<html><body>Console</body></html>"), "not its console"),
+        (refusal(403, "SignatureDoesNotMatch"), "check AWS_SECRET_ACCESS_KEY"),
+        ((404, "<Code>NoSuchBucket</Code>" + "\nmore" * 10000), "create the bucket"),
+    ]:
+        answers.append(answer)
+        is_done, text = program.util("backup", "list")
+        assert not is_done and remedy in text and text.count("\n") == 1 and len(text) < 1200, text
+    program.files = ["credentials-file=credentials"]
+    (program.folder / "credentials").write_text("AWS_ACCESS_KEY_ID=id", encoding="utf-16")
+    assert "not text in UTF-8" in program.util("backup", "list")[1]
 
 
 def main() -> None:

@@ -39,8 +39,8 @@ pub enum InvalidAddress {
     Form(String),
     /// A credential is missing.
     #[error(
-        "{address} needs credentials: set {variable} in the credentials file or, without one, in the environment; \
-         STANCHION_IDENTITY=pod or =machine selects an identity in place of keys"
+        "{address} needs credentials: set {variable}=VALUE in the credentials file or, without one, in the \
+         environment; STANCHION_IDENTITY=pod or =machine selects an identity in place of keys"
     )]
     Credentials {
         /// The address.
@@ -71,7 +71,11 @@ pub enum InvalidAddress {
 
 impl Address {
     pub(super) fn parse(address: &str) -> Result<Address, InvalidAddress> {
-        let invalid = || InvalidAddress::Form(address.to_owned());
+        // A user and a password must not reach the log.
+        let invalid = || match (address.split_once("://"), address.rsplit_once('@')) {
+            (Some((scheme, _)), Some((_, place))) => InvalidAddress::Form(format!("{scheme}://...@{place}")),
+            _ => InvalidAddress::Form(address.to_owned()),
+        };
         let (service, rest) = match address.split_once("://") {
             None if !address.is_empty() => return Ok(Address::Directory(address.into())),
             Some(("file", path)) if path.starts_with('/') => return Ok(Address::Directory(path.into())),
@@ -103,6 +107,10 @@ mod tests {
         for address in ["", "file://host/a", "ftp://a/b", "s3://", "s3:///a", "s3://a b/c", "s3://../a"] {
             assert_eq!(Address::parse(address), Err(InvalidAddress::Form(address.to_owned())));
         }
+        assert_eq!(
+            Address::parse("s3://id:secret@b/f"),
+            Err(InvalidAddress::Form("s3://...@b/f".to_owned()))
+        );
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl Variables {
         Variables { environment: std::env::vars_os().filter_map(text).collect(), ..Variables::default() }
     }
 
-    /// Parses lines `NAME=value`, which may have `export` and quotes as in a shell. Other lines are ignored.
+    /// Parses lines `NAME=value`, which may have `export`, quotes and a comment as in a shell. Other lines are ignored.
     #[must_use]
     pub fn parse(text: &str) -> Variables {
         Variables { environment: lines(text), ..Variables::default() }
@@ -79,16 +79,49 @@ impl Variables {
 fn lines(text: &str) -> BTreeMap<String, String> {
     let variable = |line: &str| {
         let (name, value) = line.split_once('=')?;
-        let (name, value) = (name.trim(), value.trim());
-        let unquoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-        Some((name.trim_start_matches("export ").trim().to_owned(), unquoted.unwrap_or(value).to_owned()))
+        let (["export", name] | [name]) = name.split_whitespace().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        Some((name.to_owned(), bare(value).to_owned()))
     };
     text.lines().filter_map(variable).collect()
+}
+
+/// Returns a value without its quotes and its comment. Quotes inside it stay, because JSON text has them.
+fn bare(text: &str) -> &str {
+    let is_comment = |rest: &str| rest.starts_with([' ', '\t']) && rest.trim_start().starts_with('#');
+    let is_end = |rest: &str| rest.trim().is_empty() || is_comment(rest);
+    let quoted = ['"', '\''].into_iter().find_map(|quote| {
+        let inner = text.trim_start().strip_prefix(quote)?;
+        let (end, _) =
+            inner.match_indices(quote).find(|(at, _)| is_end(inner[at + 1..].trim_start_matches(';')))?;
+        Some(&inner[..end])
+    });
+    quoted.unwrap_or_else(|| {
+        let comment = text.match_indices([' ', '\t']).find(|(at, _)| is_comment(&text[*at..]));
+        text[..comment.map_or(text.len(), |(at, _)| at)].trim()
+    })
 }
 
 #[cfg(all(test, feature = "cloud"))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_have_no_quotes_and_comments() {
+        for (line, value) in [
+            ("export\tA=b", "b"),
+            ("A=b # old", "b"),
+            ("A= # none", ""),
+            ("A=#b#c;", "#b#c;"),
+            ("A=\"b #c\"\t# \"old\"", "b #c"),
+            ("export A='b';", "b"),
+            (r#"A="{"b": "c"}""#, r#"{"b": "c"}"#),
+            ("A=\"b", "\"b"),
+        ] {
+            assert_eq!(lines(&format!("{line}\n# A=hidden\n#A=hidden"))["A"], value, "{line}");
+        }
+    }
 
     #[test]
     fn a_file_hides_only_secrets_and_its_own_variables() {

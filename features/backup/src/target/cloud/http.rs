@@ -112,6 +112,15 @@ fn authorize(request: &mut HttpRequest, proxy: &Proxy) {
     }
 }
 
+fn is_listing(uri: &Uri) -> bool {
+    uri.query().unwrap_or_default().split('&').any(|pair| matches!(pair, "list-type=2" | "comp=list"))
+}
+
+fn is_web_page(body: &[u8]) -> bool {
+    let start = String::from_utf8_lossy(&body[..body.len().min(1000)]).to_lowercase();
+    start.contains("<html") || start.contains("<!doctype html")
+}
+
 fn failed<E: Into<Cause>>(kind: HttpErrorKind) -> impl Fn(E) -> HttpError {
     move |cause| HttpError::new(kind, io::Error::other(cause))
 }
@@ -150,6 +159,11 @@ impl HttpService for Http {
         if head.status == StatusCode::NOT_IMPLEMENTED {
             let text = String::from_utf8_lossy(&body[..body.len().min(1000)]);
             return Err(failed(HttpErrorKind::Unknown)(format!("{}: {text}", head.status)));
+        }
+        // `object_store` would take the page for an empty listing.
+        if head.status.is_success() && is_listing(&uri) && is_web_page(&body) {
+            let text = "the answer is a web page; the endpoint must be the service's API, not its console";
+            return Err(failed(HttpErrorKind::Unknown)(text));
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }

@@ -1,5 +1,6 @@
 //! Buckets of S3, Google Cloud Storage and Azure as targets, through `object_store`.
 
+mod failure;
 mod http;
 mod proxy;
 mod settings;
@@ -7,12 +8,11 @@ mod store;
 
 use std::fmt;
 use std::future::ready;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Runtime};
@@ -114,14 +114,9 @@ impl Bucket {
             }
         };
         let store = self.store();
-        // `object_store` panics if a service for identities answers with text that no URL or header can contain.
-        let work = AssertUnwindSafe(async { run(&store, &self.root(&store).await?).await }).catch_unwind();
+        let work = failure::explained(async { run(&store, &self.root(&store).await?).await });
         let done = runtime.block_on(async { tokio::time::timeout(LIMIT, work).await });
-        let done = done.map_err(|_| failed(format!("no response within {LIMIT:?}")))?;
-        let done = done.map_err(|_| {
-            failed("the credentials do not fit into a request; check their source".to_owned())
-        })?;
-        done.map_err(|cause| failed(cause.to_string()))
+        done.map_err(|_| failed(format!("no response within {LIMIT:?}")))?.map_err(failed)
     }
 }
 

@@ -151,6 +151,15 @@ impl Reader<'_> {
     fn s3_credentials(&mut self, identity: Identity) -> Result<()> {
         match identity {
             Identity::Keys => {
+                if let Some((variable @ "aws_access_key_id", _)) =
+                    self.variables.get(&["AWS_ACCESS_KEY_ID", "aws_access_key_id"])
+                {
+                    return invalid(
+                        variable,
+                        "is the name in a profile of AWS; write the keys of one profile as AWS_ACCESS_KEY_ID=VALUE and \
+                         AWS_SECRET_ACCESS_KEY=VALUE",
+                    );
+                }
                 self.take_key("aws_access_key_id", "AWS_ACCESS_KEY_ID", Form::Word)?;
                 self.take_key("aws_secret_access_key", "AWS_SECRET_ACCESS_KEY", Form::Any)?;
                 self.take("aws_session_token", &["AWS_SESSION_TOKEN"], Form::Word).map(drop)
@@ -189,6 +198,14 @@ impl Reader<'_> {
             Form::OneOf(&["AES256", "aws:kms", "aws:kms:dsse"], "must be AES256, aws:kms or aws:kms:dsse");
         const VIRTUAL: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
         let has_endpoint = self.take("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], Form::Url)?;
+        if let Some((variable, _)) =
+            self.variables.get(&["AWS_ENDPOINT", "AWS_S3_ENDPOINT"]).filter(|_| !has_endpoint)
+        {
+            return invalid(
+                variable,
+                "has no effect, so the requests would go to Amazon; set AWS_ENDPOINT_URL",
+            );
+        }
         // Other services have regions with any names, which only appear in the signature.
         let form = if has_endpoint { Form::Word } else { Form::Name };
         self.take("aws_region", &["AWS_REGION", "AWS_DEFAULT_REGION"], form)?;
@@ -325,6 +342,8 @@ mod tests {
         for lines in endpoints.iter().map(String::as_str).chain([
             "AWS_ENDPOINT_URL=http://a?b",
             "AWS_ENDPOINT_URL=http://{host}",
+            "AWS_ENDPOINT=http://a",
+            "AWS_S3_ENDPOINT=http://a",
             "AWS_REGION=eu west",
             "AWS_REGION=a:b",
             "AWS_SESSION_TOKEN=a\u{7f}",
@@ -338,6 +357,15 @@ mod tests {
             let refused = settings("s3://b", &format!("{KEYS}{lines}")).err().expect(lines).to_string();
             assert!(refused.starts_with(lines.split('=').next().unwrap()), "{lines}: {refused}");
         }
+    }
+
+    #[test]
+    fn names_of_other_programs_matter_only_without_the_right_ones() {
+        let profile = "[default]\naws_access_key_id = a\naws_secret_access_key = b\n";
+        assert!(settings("s3://b", profile).err().unwrap().to_string().contains("profile of AWS"));
+        assert!(
+            settings("s3://b", &format!("{profile}{KEYS}AWS_ENDPOINT=a\nAWS_ENDPOINT_URL=http://a")).is_ok()
+        );
     }
 
     #[test]

@@ -1,0 +1,56 @@
+//! Turns the errors and panics of `object_store` into one line with a remedy.
+
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+
+use futures_util::FutureExt as _;
+
+/// Number of characters that a message takes from an error, which contains the whole answer of the service.
+const CHARACTERS_MAX: usize = 1000;
+
+/// Parts of errors, and their remedies.
+const REMEDIES: [(&str, &str); 8] = [
+    ("NoSuchBucket", "create the bucket, or correct its name; the endpoint must not contain it"),
+    ("InvalidAccessKeyId", "check AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL"),
+    ("SignatureDoesNotMatch", "check AWS_SECRET_ACCESS_KEY"),
+    ("ExpiredToken", "renew the credentials"),
+    ("RequestTimeTooSkewed", "set the clock of this machine"),
+    ("incorrectly configured region", "set AWS_REGION to the region of the bucket"),
+    ("does not look like a TLS handshake", "check the port, or use http:// in the endpoint"),
+    ("407 Proxy Authentication", "check the user and the password in the proxy's URL"),
+];
+
+tokio::task_local! {
+    /// Set while [`explained`] catches panics.
+    static IS_CAUGHT: ();
+}
+
+/// Runs requests. `object_store` panics if a service for identities or a token file has text that no URL or header can
+/// contain. Such a panic becomes an error and prints nothing.
+pub(super) async fn explained<T>(work: impl Future<Output = object_store::Result<T>>) -> Result<T, String> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            let is_of_library = panic.location().is_some_and(|place| place.file().contains("object_store"));
+            if !is_of_library || IS_CAUGHT.try_get().is_err() {
+                print(panic);
+            }
+        }));
+    });
+    match AssertUnwindSafe(IS_CAUGHT.scope((), work)).catch_unwind().await {
+        Ok(done) => done.map_err(|error| line(&error.to_string())),
+        Err(_) => Err("the credentials do not fit into a request; check the service or the token file that they come from"
+            .to_owned()),
+    }
+}
+
+fn line(error: &str) -> String {
+    let words = error.split_whitespace().collect::<Vec<_>>().join(" ");
+    let text: String =
+        words.chars().filter(|character| !character.is_control()).take(CHARACTERS_MAX).collect();
+    match REMEDIES.iter().find(|(part, _)| error.contains(part)) {
+        Some((_, remedy)) => format!("{text}; {remedy}"),
+        None => text,
+    }
+}
