@@ -61,6 +61,14 @@ fn a_deleted_prefix_is_listed_previewed_and_restored() {
     let deletion =
         json!({"revision": to + 1, "time": null, "keys": 1501, "first_key": "/app/0000", "to": to});
     assert_eq!(undo(&server, "")["deletions"], json!([deletion]));
+    for flags in ["", " --yes"] {
+        let late = run(&server, &format!("undo --prefix /app/ --to {}{flags}", to + 1));
+        assert!(late.contains("--to must be before the deletion"), "{late}");
+    }
+    assert!(
+        fails(&server, &format!("undo /app/ --to {to} --seen {to} --yes")).contains("must be later than")
+    );
+    assert!(fails(&server, "undo /app/ --from a --since 2999-01-01").contains("is in the future"));
     let preview = run(&server, &format!("undo /app/ --to {to}"));
     assert!(preview.contains("1501 keys would be restored\n  /app/0000\n"), "{preview}");
     assert_eq!(revision(&server), to + 1, "a preview writes nothing");
@@ -207,4 +215,30 @@ fn compacted_keys_come_back_from_the_archive() {
 
     let stranger = Server::start(&other, &["--initial-cluster-token=other"]);
     assert!(fails(&stranger, &format!("undo /app/ {from}")).contains("has no state of the cluster"));
+}
+
+#[test]
+fn a_list_says_what_it_cannot_search() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let [right, wrong] = ["0a", "0b"].map(|key| {
+        std::fs::write(dir.path().join(key), key.repeat(32)).unwrap();
+        format!("--from {} --key-file {}", archive.display(), dir.path().join(key).display())
+    });
+    let server = Server::start(dir.path(), &["--backup-to=archive", "--backup-key-file=0a"]);
+    server.line("the backup has a new base");
+    assert_eq!(undo(&server, &right)["not_searched"], json!([]));
+    assert!(fails(&server, &format!("undo /app/ {wrong}")).contains("which the key file lacks"));
+    drop(server);
+
+    // The backup stands still.
+    let server = Server::start(dir.path(), &[]);
+    for command in ["put /app/a 1", "del /app/a", "put /other 1", "compaction 4"] {
+        run(&server, command);
+    }
+    for flags in [right.clone(), format!("{right} --since 0s-ago")] {
+        let text = run(&server, &format!("undo /app/ {flags}"));
+        assert!(text.contains("Revisions 2 to 4 are not searched") && !text.contains("No key"), "{text}");
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use stanchion_backup::archive::{Archive, Period, Plan, Point};
 use stanchion_backup::name::History;
+use stanchion_backup::note::Cause;
 use stanchion_backup::replay::{self, Objects, Replay};
 use stanchion_backup::restore::{Restored, restore_state};
 use stanchion_client::prefix_end;
@@ -42,6 +43,9 @@ impl Backup {
                  archive of another cluster, use `util restore`, `export` and `import`",
                 place.from
             )));
+        }
+        if let Some(problem) = archive.problems().next().filter(|_| archive.periods().is_empty()) {
+            return Err(error(format_args!("{}: {problem}", place.from)));
         }
         Ok(Backup { from: place.from.clone(), archive, objects })
     }
@@ -80,7 +84,10 @@ impl Backup {
     pub(super) fn deletions(&self, since_ms: u64, prefix: &[u8], dir: &Path) -> Result<Deletions, Failure> {
         let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), dir.join("db"));
         let (prefix, mut all) = (Prefix::new(prefix), Deletions::after(i64::MAX));
-        for Plan { base, segments } in self.logs(since_ms) {
+        let mut previous = None;
+        for plan in self.logs(since_ms) {
+            let end = plan.end().revision;
+            let Plan { base, segments } = plan;
             // Two histories may contain the same revision.
             let mut found = Deletions::after(i64::MAX);
             let mut search = || {
@@ -105,8 +112,22 @@ impl Backup {
                 })
             };
             search().map_err(|cause| self.failed(cause))?;
+            // A restore skips revisions, which then have never existed.
+            let is_restored = matches!(self.archive.origin(base.history), Some((Cause::Restore, _)));
+            let after = match previous.replace((base.history, end)) {
+                Some((history, last)) if is_restored && history != base.history => last.min(found.after),
+                Some(_) => base.at.revision,
+                None => found.after,
+            };
+            found.spans.push((after.min(end), end));
             all.join(found);
         }
+        if previous.is_none() {
+            // The backup has stopped before `since_ms`.
+            all.spans
+                .extend(self.archive.periods().last().map(|period| (period.to.revision, period.to.revision)));
+        }
+        all.problems.extend(self.archive.problems().map(str::to_owned));
         Ok(all)
     }
 }

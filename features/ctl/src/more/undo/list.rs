@@ -31,6 +31,10 @@ pub(super) struct Deletions {
     by_revision: BTreeMap<i64, Deletion>,
     /// The revision after which the search began.
     pub(super) after: i64,
+    /// The searched revisions: those after the first number, up to the second one.
+    pub(super) spans: Vec<(i64, i64)>,
+    /// Reasons why objects of the archive are not searched.
+    pub(super) problems: Vec<String>,
     /// Number of deletions that the list leaves out.
     omitted: usize,
 }
@@ -44,7 +48,7 @@ impl Deletions {
     pub(super) async fn of_cluster(client: &Client, prefix: &[u8], last: i64) -> Result<Deletions, Error> {
         let mut compacted = 1;
         loop {
-            let mut all = Deletions::after(compacted);
+            let mut all = Deletions { spans: vec![(compacted, last)], ..Deletions::after(compacted) };
             let add = |revision, key: &Bytes| all.add(revision, key, None);
             match history::deletions(client, prefix, (compacted, last), add).await {
                 Err(Error::Compacted { first_revision }) if first_revision > compacted => {
@@ -78,6 +82,20 @@ impl Deletions {
     pub(super) fn join(&mut self, archived: Deletions) {
         self.after = self.after.min(archived.after);
         self.by_revision.extend(archived.by_revision);
+        self.spans.extend(archived.spans);
+        self.problems.extend(archived.problems);
+    }
+
+    /// Returns the first and the last revision of each gap between the searched ones.
+    fn gaps(&self) -> Vec<(i64, i64)> {
+        let mut spans = self.spans.clone();
+        spans.sort_unstable();
+        let (mut gaps, mut end) = (Vec::new(), None);
+        for (after, last) in spans {
+            gaps.extend(end.filter(|end| *end < after).map(|end: i64| (end + 1, after)));
+            end = end.max(Some(last));
+        }
+        gaps
     }
 
     pub(super) fn json(&self) -> Value {
@@ -91,7 +109,13 @@ impl Deletions {
             })
         };
         let deletions: Vec<Value> = self.by_revision.iter().map(deletion).collect();
-        json!({"deletions": deletions, "omitted": self.omitted, "after_revision": self.after})
+        json!({
+            "deletions": deletions,
+            "omitted": self.omitted,
+            "after_revision": self.after,
+            "not_searched": self.gaps(),
+            "problems": self.problems,
+        })
     }
 
     pub(super) fn text(&self, prefix: &[u8], has_archive: bool) -> String {
@@ -105,13 +129,29 @@ impl Deletions {
             ]
         };
         let rows: Vec<_> = self.by_revision.iter().map(row).collect();
-        let mut text = if rows.is_empty() {
+        let gaps = self.gaps();
+        let mut text = if rows.is_empty() && !gaps.is_empty() {
+            format!("The searched revisions have no deletion below {}.\n", readable(prefix))
+        } else if rows.is_empty() {
             format!("No key below {} was deleted after revision {}.\n", readable(prefix), self.after)
         } else {
             table(&["revision", "time", "deleted keys", "first key", "undo with"], &rows)
         };
         if self.omitted > 0 {
             let _ = writeln!(text, "--all also shows {} older and smaller deletions.", self.omitted);
+        }
+        for (first, last) in gaps {
+            let _ = writeln!(
+                text,
+                "Revisions {first} to {last} are not searched: they are compacted, and the archive lacks them. A write \
+                 reaches the archive within 5 s, unless `ctl status` shows a late backup."
+            );
+        }
+        if let Some(problem) = self.problems.first() {
+            let _ = writeln!(
+                text,
+                "A part of the archive is not searched: {problem}. `util backup verify` shows all problems."
+            );
         }
         if self.after > 1 && has_archive {
             let _ = writeln!(text, "The search began at revision {}; --since sets its start.", self.after);
@@ -129,6 +169,17 @@ impl Deletions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn revisions_that_no_source_has_are_named() {
+        let mut all = Deletions { spans: vec![(20, 30)], ..Deletions::after(20) };
+        all.join(Deletions { spans: vec![(1, 8), (3, 5), (8, 9), (12, 19)], ..Deletions::after(1) });
+        assert_eq!(all.gaps(), [(10, 12), (20, 20)]);
+        let text = all.text(b"/", true);
+        assert!(text.contains("Revisions 10 to 12 are not searched") && !text.contains("No key"), "{text}");
+        all.join(Deletions { spans: vec![(9, 25)], ..Deletions::after(9) });
+        assert_eq!(all.text(b"/", true), "No key below / was deleted after revision 1.\n");
+    }
 
     #[test]
     fn many_small_deletions_do_not_hide_a_large_one() {

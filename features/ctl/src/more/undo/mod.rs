@@ -39,6 +39,8 @@ use crate::v2_records::RecordFilter;
 
 /// Number of transactions that run at the same time.
 const WRITES_AT_ONCE: usize = 8;
+/// Time by which the leader's clock may be ahead of this machine's.
+const CLOCK_DIFFERENCE_MS: u64 = 5 * 60 * 1000;
 
 /// Brings deleted keys back
 ///
@@ -50,6 +52,9 @@ const WRITES_AT_ONCE: usize = 8;
 pub(crate) struct Undo {
     /// Only keys that begin with this prefix
     prefix: OsString,
+    /// Has no effect; `del` has this flag
+    #[arg(long = "prefix", hide = true)]
+    _is_prefix: bool,
     /// The old state: a revision or, with --from, a time such as 10m-ago
     #[arg(long, value_name = "REVISION|TIME", value_parser = point)]
     to: Option<Point>,
@@ -69,7 +74,7 @@ pub(crate) struct Undo {
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// List the deletions in the archive from this time on. Default: 24h-ago
-    #[arg(long, requires = "from", conflicts_with = "to", value_name = "TIME", value_parser = time)]
+    #[arg(long, requires = "from", conflicts_with = "to", value_name = "TIME", value_parser = past_time)]
     since: Option<u64>,
     /// File with the keys of an encrypted archive
     #[arg(long, requires = "from", value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
@@ -79,16 +84,21 @@ pub(crate) struct Undo {
     credentials_file: Option<PathBuf>,
 }
 
-fn time(text: &str) -> Result<u64, String> {
+fn past_time(text: &str) -> Result<u64, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    parse_time(text, u64::try_from(now.as_millis()).unwrap_or(u64::MAX)).map_err(|cause| cause.to_string())
+    let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    let time_ms = parse_time(text, now_ms).map_err(|cause| cause.to_string())?;
+    if time_ms > now_ms.saturating_add(CLOCK_DIFFERENCE_MS) {
+        return Err(format!("{} is in the future; add the date or the time zone", time_text(time_ms)));
+    }
+    Ok(time_ms)
 }
 
 fn point(text: &str) -> Result<Point, String> {
     match text.parse() {
         Ok(revision @ 1..) => Ok(Point::Revision(revision)),
         Ok(_) => Err("a revision is at least 1".to_owned()),
-        Err(_) => time(text).map(Point::Time),
+        Err(_) => past_time(text).map(Point::Time),
     }
 }
 
@@ -204,7 +214,7 @@ impl<'a> Run<'a> {
     async fn list(&self) -> Result<(), Failure> {
         let mut all =
             Deletions::of_cluster(self.client, self.prefix(), self.now.revision).await.map_err(refused)?;
-        let since_ms = self.undo.since.map_or_else(|| time("24h ago"), Ok).map_err(error)?;
+        let since_ms = self.undo.since.map_or_else(|| past_time("24h ago"), Ok).map_err(error)?;
         if let Some(archived) =
             self.with_backup(move |backup, prefix, dir| backup.deletions(since_ms, prefix, dir)).await?
         {
@@ -275,6 +285,14 @@ impl<'a> Run<'a> {
         }
         let rule = self.rule().await?;
         let ((revision, source), seen) = (past.origin(), rule.seen);
+        // Revisions in the archive may belong to another history.
+        if matches!(past, Past::Cluster(_)) && seen <= revision && seen < self.now.revision {
+            let text = format!(
+                "--seen {seen} must be later than --to {revision}: it is the revision of the preview; the command \
+                 without --seen and --yes prints it"
+            );
+            return Err(Failure::new(exit_code::BAD_ARGUMENTS, text));
+        }
         let time = if let Point::Time(time_ms) = point { Some(time_text(time_ms)) } else { None };
         let to = time.clone().unwrap_or_else(|| revision.to_string());
         let flags = format!("--to {to}{} --seen {seen} --yes", if overwrite { " --overwrite" } else { "" });
@@ -300,6 +318,12 @@ impl<'a> Run<'a> {
             print(format!("{}\n", Value::Object(fields)))?;
         } else if !yes && report.writes() > 0 {
             print(format!("{}Nothing is written yet. To do it, use: {flags}\n", report.text(true)))?;
+        } else if report.has_no_loss() && (!yes || report.count(Outcome::Unchanged) == 0) {
+            print(format!(
+                "{}No key of that state is missing. --to must be before the deletion; the command without --to lists \
+                 the values.\n",
+                report.text(!yes)
+            ))?;
         } else {
             print(report.text(!yes))?;
         }

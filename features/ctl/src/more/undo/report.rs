@@ -94,6 +94,12 @@ impl Report {
         self.count(Outcome::Restored) + self.count(Outcome::Overwritten)
     }
 
+    /// Tells whether all keys of the old state are as they were.
+    pub(super) fn has_no_loss(&self) -> bool {
+        let is_lost = |outcome: &Outcome| !matches!(outcome, Outcome::Created | Outcome::Unchanged);
+        self.groups.iter().all(|(outcome, group)| group.count == 0 || !is_lost(outcome))
+    }
+
     pub(super) fn json(&self) -> Map<String, Value> {
         let field = |(outcome, group): (&Outcome, &Group)| {
             (outcome.field().to_owned(), json!({"count": group.count, "keys": group.names}))
