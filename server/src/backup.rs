@@ -49,7 +49,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 const STEADY: Duration = Duration::from_secs(60);
 /// Time without progress after which an image of the database is closed.
 const STALLED: Duration = Duration::from_millis(STALLED_MS);
-/// Value of the metric while no state is known to be restorable. 0 means that there is no backup.
+/// Value of the metric while no state is known to be restorable. A member without a backup has 0.
 const UNVERIFIED: i64 = 1;
 
 /// Opens the archive at `address`, the value of `flag`. Returns its keys, too. Both follow changes of their files.

@@ -5,10 +5,10 @@
 //! | [`mod@format`] | contents of the objects: compression, checksums, encryption |
 //! | [`name`], [`note`] | names of the objects |
 //! | [`target`], [`objects`] | places that keep objects, and verified access to them |
-//! | [`archive`] | what a listing contains: histories, restorable states, obsolete objects |
-//! | [`lineage`] | what a member remembers about its archive |
+//! | [`archive`] | contents of a listing: histories, restorable states, obsolete objects |
+//! | [`lineage`] | a member's relation to its archive |
 //! | [`recent`] | entries of a running member that wait for the archive |
-//! | [`archiver`] | what the leader writes, checks and deletes next |
+//! | [`archiver`] | the leader's writes, checks and deletions |
 //! | [`replay`], [`restore`], [`verify`] | restore of a state, and checks that read the archive |
 //! | [`when`] | times on a command line |
 //!

@@ -57,7 +57,7 @@ impl Cause {
     }
 }
 
-/// What a note says.
+/// Meaning of a note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// The history has this cause and these relatives.
@@ -79,7 +79,7 @@ pub struct Note {
     pub history: History,
     /// Its place in the log.
     pub at: Position,
-    /// What it says.
+    /// Its meaning.
     pub kind: Kind,
 }
 

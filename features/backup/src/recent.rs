@@ -127,7 +127,7 @@ impl Recent {
         batch.entries.iter().find(|entry| entry.index == index).cloned()
     }
 
-    /// The last entry whose time is unknown, for an archive that knows all times up to `known_ms`.
+    /// The last entry without a known time, for an archive that knows all times up to `known_ms`.
     ///
     /// A member that started later has applied the entries of earlier terms only then.
     pub fn untimed(&self, known_ms: u64) -> Option<Position> {

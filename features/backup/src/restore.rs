@@ -1,4 +1,4 @@
-//! Restore of any state of an archive, also around damaged objects, and what a new cluster needs to know about it.
+//! Restore of any state of an archive, also around damaged objects, and the revisions and identity of the new cluster.
 
 use std::path::Path;
 use std::sync::Arc;

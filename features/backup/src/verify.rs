@@ -36,7 +36,7 @@ pub fn read_all(objects: &Objects, archive: &mut Archive, only: Option<History>)
         });
     }
     if failed.iter().any(|(_, error)| matches!(error, Error::Read { .. })) {
-        // An object that the leader has merged or pruned meanwhile is no error.
+        // The leader may have merged or pruned the object meanwhile.
         *archive = Archive::read(objects)?;
         let listed: std::collections::BTreeSet<Name> = archive.names().collect();
         failed.retain(|(name, _)| listed.contains(name));

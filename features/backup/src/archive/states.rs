@@ -65,7 +65,7 @@ impl Plan {
 /// Reason why a state cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreachable {
-    /// There is no complete base.
+    /// The archive lacks a complete base.
     #[error("the archive has no complete base yet")]
     Empty,
     /// The selected history has no complete base.

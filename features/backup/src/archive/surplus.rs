@@ -7,7 +7,7 @@ use super::Archive;
 use crate::name::{Base, History, Name, Segment};
 use crate::note::{Kind, Note};
 
-/// Time whose segments become one, in milliseconds.
+/// Length of the period that one merged segment covers, in milliseconds.
 const WINDOW_MS: u64 = 10 * 60 * 1000;
 /// Age of a window from which it is merged, in milliseconds.
 const SETTLED_MS: u64 = 2 * 60 * 1000;

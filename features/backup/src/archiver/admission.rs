@@ -52,7 +52,7 @@ impl Refusal {
         }
     }
 
-    /// What is wrong.
+    /// Description of the problem.
     #[must_use]
     pub fn fact(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ impl Refusal {
         }
     }
 
-    /// What the operator can do.
+    /// Advice for the operator.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
@@ -82,7 +82,7 @@ impl Refusal {
     }
 }
 
-/// What a leader does with an archive.
+/// A leader's decision about an archive.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Decision {
     /// It continues a history after an entry.
@@ -110,7 +110,7 @@ pub(super) struct Beginning {
     pub(super) after: Option<History>,
 }
 
-/// What the member's log says about the head of the archive.
+/// Result of comparing the member's log with the head of the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evidence {
     /// It has the entries of the last segment, which ends here.
@@ -227,7 +227,7 @@ impl Admission {
     }
 }
 
-/// A member whose log is compared with an archive.
+/// Comparison of a member's log with an archive.
 pub(super) struct Comparison<'a> {
     pub(super) objects: &'a Objects,
     pub(super) recent: &'a Recent,

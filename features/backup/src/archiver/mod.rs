@@ -1,4 +1,4 @@
-//! The writer of the archive: decides what the leader writes next, and writes it.
+//! The writer of the archive: selects the leader's next object, and writes it.
 //!
 //! [`Archiver::step`] does limited pieces of work: a segment, a part of a base, and a piece of the upkeep. Segments therefore do
 //! not wait for a long upload or listing.
@@ -85,7 +85,7 @@ pub enum Next {
     Later,
 }
 
-/// What a member has verified about the archive.
+/// State of the archive, as far as a member has verified it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// The member does not lead, or has not checked the archive yet.
@@ -149,7 +149,7 @@ impl Archiver {
         }
     }
 
-    /// What the member has verified.
+    /// The verified state of the archive.
     #[must_use]
     pub fn condition(&self) -> Condition {
         match (&self.writing, self.refused) {
@@ -186,7 +186,7 @@ impl Archiver {
         let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
         let base_every_ms = BASE_EVERY_MS.min(self.retention_ms / 2);
         let uploading = writing.write_base(&self.objects, newest, base_every_ms, now_ms, source);
-        // An upload that fails must not hide what a round finds.
+        // An upload that fails must not hide the result of a round.
         let expected =
             Expected { history: writing.history, after: writing.after, index: writing.segments.at.index };
         let keeping =

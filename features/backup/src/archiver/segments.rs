@@ -1,7 +1,7 @@
 //! Writes the log of a history: segments while there are entries, and signs of life in between.
 //!
 //! Times in the archive never decrease, and each object's are later than those before it. A time up to the end of the archive
-//! therefore selects the same state, whatever is written afterwards.
+//! therefore selects the same state after later writes.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! What the archiver needs from its member.
+//! The archiver's access to its member.
 
 use std::fmt;
 use std::sync::mpsc::Receiver;

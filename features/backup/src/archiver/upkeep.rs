@@ -35,7 +35,7 @@ const READS: usize = 4;
 /// Number of objects that one step deletes.
 const DELETIONS: usize = 32;
 
-/// What the leader has written.
+/// The leader's own record of its writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     pub(super) history: History,
@@ -312,7 +312,7 @@ impl Upkeep {
         failures
     }
 
-    /// Stops using an object whose content is unusable, and tells all readers if it is damaged.
+    /// Stops using an object with unusable content, and tells all readers if it is damaged.
     fn condemn(&mut self, objects: &Objects, error: &Error, now_ms: u64) -> Result<(), Failure> {
         let Some(name) = error.object() else { return Ok(()) };
         self.readings

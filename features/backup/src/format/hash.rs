@@ -1,4 +1,4 @@
-//! Content of a note with a hash: what `HashKV` of the leader has returned.
+//! Content of a note with a hash: the leader's result of `HashKV`.
 
 use bytes::Bytes;
 use prost::Message as _;

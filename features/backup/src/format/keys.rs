@@ -128,7 +128,7 @@ impl Keys {
         }
     }
 
-    /// Whether there is no key.
+    /// Whether the list of keys is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.first().is_none()
     }

@@ -66,7 +66,7 @@ pub enum Damage {
 }
 
 impl Damage {
-    /// Whether no reader can use the object, whatever its keys and its release.
+    /// Whether the object is unusable with all keys and releases.
     pub(crate) fn is_damage(&self) -> bool {
         !matches!(self, Damage::MissingKey(_) | Damage::Version(_))
     }

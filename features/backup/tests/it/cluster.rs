@@ -186,7 +186,7 @@ impl Cluster {
         Cluster::on(&empty_disk(seed), (seed, 7), Arc::new(Memory::new(seed)), keys, 1_000_000)
     }
 
-    /// Starts a cluster whose members have copies of a disk.
+    /// Starts a cluster with a copy of a disk for each member.
     pub(crate) fn on(
         disk: &SimDisk,
         (seed, id): (u64, u64),
@@ -243,7 +243,7 @@ impl Cluster {
         (recent.clone(), Archiver::new(self.objects(), recent, lineage, self.retention_ms))
     }
 
-    /// What the leader has verified.
+    /// The leader's verified state of the archive.
     pub(crate) fn condition(&self) -> Condition {
         self.members[self.leader].archiver.condition()
     }

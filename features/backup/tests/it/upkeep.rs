@@ -1,4 +1,4 @@
-//! The leader notices what happens to its archive, and damage costs only the states that need the object.
+//! The leader notices changes of its archive, and damage costs only the states that need the object.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn archived() -> Cluster {
     cluster
 }
 
-/// A cluster whose archive has two bases, with writes before and after the second one.
+/// A cluster with two archived bases, and writes before and after the second one.
 fn with_two_bases() -> Cluster {
     let mut cluster = archived();
     cluster.now_ms += cluster.retention_ms / 2;

@@ -72,7 +72,7 @@ impl Promote {
             return Err(failed(answer.error.unwrap_or_else(|| "the answer has no revision".to_owned())));
         };
         if let Some(warning) = warning {
-            // The promotion is done, so a closed stream is no failure.
+            // The promotion is done, so the command succeeds also with a closed stream.
             let _ = writeln!(std::io::stderr(), "Warning: {warning}");
         }
         await_leader(&session).await?;

@@ -15,7 +15,7 @@ const REFUSED: &str = "stanchion_backup_refused";
 /// Condition of a cluster's backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Backup {
-    /// Age of the newest state that a leader has verified as restorable. `None` if there is no such state.
+    /// Age of the newest state that a leader has verified as restorable. `None` without such a state.
     pub(crate) age_seconds: Option<u64>,
     /// Why the backup lacks writes.
     pub(crate) problem: Option<String>,

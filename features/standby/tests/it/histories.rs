@@ -15,7 +15,7 @@ fn followed() -> (Cluster, Standby) {
     (cluster, standby)
 }
 
-/// Applies the rest of the archive, as before a promotion.
+/// Applies the rest of the archive, as a promotion does.
 fn rest(standby: &mut Standby, cluster: &Cluster) -> Result<(), Error> {
     standby.follower.as_mut().unwrap().catch_up(cluster.now_ms, &mut standby.seen)
 }

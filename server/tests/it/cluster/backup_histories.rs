@@ -1,4 +1,4 @@
-//! Tests of the histories in an archive: who may continue them, what a restore selects, and archives of format 1.
+//! Tests of the histories in an archive: their writers, their selection by a restore, and archives of format 1.
 
 use std::time::SystemTime;
 

@@ -89,7 +89,7 @@ pub(super) struct Archived {
     has_bump: bool,
 }
 
-/// What the members of a restored state have in common.
+/// Settings that all members of a restored state share.
 #[derive(Debug)]
 pub(super) struct Founding {
     /// Part of the cluster's token, so that members with other states belong to another cluster.
