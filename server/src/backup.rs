@@ -233,10 +233,11 @@ fn run(mut archiver: Archiver, source: &dyn Source, metrics: &Metrics, stopped: 
 fn publish(metrics: &Metrics, condition: Condition) {
     match condition {
         // The last verified time stays true, and the alert takes the newest one of all members.
-        Condition::Unknown => {}
+        Condition::Unknown | Condition::Elsewhere => {}
         Condition::Restorable(time_ms) => metrics.server.backup_archived.set((time_ms / 1000).cast_signed()),
         Condition::Incomplete | Condition::Refused(_) => metrics.server.backup_archived.set(UNVERIFIED),
     }
+    metrics.server.backup_elsewhere.set(i64::from(condition == Condition::Elsewhere));
     for refusal in Refusal::ALL {
         let gauge = metrics.server.backup_refused.with_label_values(&[refusal.word()]);
         gauge.set(i64::from(condition == Condition::Refused(refusal)));
@@ -254,6 +255,10 @@ struct Leader {
 impl Source for Leader {
     fn cluster_id(&self) -> u64 {
         self.member.standing().cluster_id
+    }
+
+    fn has_leader(&self) -> bool {
+        self.member.standing().leader != 0
     }
 
     fn leads(&self) -> bool {

@@ -48,7 +48,9 @@ pub enum Error {
     #[error("entry {} has revision {}", .0.index, .0.revision)]
     OtherRevision(Position),
     /// A trial restore has nothing to compare with.
-    #[error("the cluster has not recorded a hash in this history yet; its leader does so after each base")]
+    #[error(
+        "the cluster has not recorded a hash in this history yet; its leader does so after each base, unless it writes format 1"
+    )]
     NoHash,
     /// A trial restore differs from the cluster.
     #[error(

@@ -53,6 +53,10 @@ impl Source for Endless {
         7
     }
 
+    fn has_leader(&self) -> bool {
+        true
+    }
+
     fn leads(&self) -> bool {
         true
     }

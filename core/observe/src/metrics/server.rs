@@ -66,6 +66,8 @@ families! {
         audit_lost: counter("stanchion_audit_log_lost_lines_total");
         /// The state at this time can be restored from the backup, in seconds since 1970. 1 if none is verified, 0 without a backup.
         backup_archived: gauge("stanchion_backup_archived_timestamp_seconds");
+        /// 1 while this follower does not find the writes of the leader in its own backup target.
+        backup_elsewhere: gauge("stanchion_backup_elsewhere");
         /// 1 while this leader archives nothing for this reason.
         backup_refused: gauges("stanchion_backup_refused", &["reason"]);
         /// Seconds since this standby last had all writes of its cluster for sure. 0 for members.

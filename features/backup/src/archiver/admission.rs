@@ -3,6 +3,7 @@
 //! | evidence | decision |
 //! |---|---|
 //! | the archive has no base | the first history begins |
+//! | the member has just started, and the last writer is neither stopped nor silent | it waits: it may be a copy of that writer |
 //! | the log has the last archived entries | the history continues |
 //! | the log no longer has them, and the member remembers the history's line | a history of the same line begins |
 //! | the member was restored from the archive, or its log left the remembered line | a new line begins when the old one is silent |
@@ -24,12 +25,15 @@ const COMPARED_SEGMENTS: usize = 8;
 /// Time by which the archive may be ahead of the leader's clock, in milliseconds. Its times cannot decrease within a history.
 pub(super) const AHEAD_MS: u64 = 60_000;
 
+/// Time after which a leader that waits for the silence of the last writer reports a refusal, in milliseconds.
+const PATIENCE_MS: u64 = 2 * QUIET_MS;
+
 /// Reason why a leader archives nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The cluster does not descend from the archive.
     Foreign,
-    /// A restored cluster has continued the archive.
+    /// A restored cluster or a copy has continued the archive.
     Replaced,
     /// The cluster descends from the archive, but its predecessor still writes.
     Busy,
@@ -59,7 +63,7 @@ impl Refusal {
             Refusal::Foreign => {
                 "the archive has the data of another cluster, or of this one before it started empty"
             }
-            Refusal::Replaced => "a restored cluster has continued the archive in place of this one",
+            Refusal::Replaced => "a restored cluster or a copy of this one has continued the archive",
             Refusal::Busy => "the cluster that this one replaces still writes to the archive",
             Refusal::Key => "the archive is encrypted with a key that the leader lacks",
         }
@@ -73,7 +77,9 @@ impl Refusal {
                 "to get the archived data back, run `stanchion util restore`; to keep the present data, set --backup-to to an \
                  empty folder"
             }
-            Refusal::Replaced => "stop this cluster, or set its --backup-to to an empty folder",
+            Refusal::Replaced => {
+                "stop the cluster with the wrong data; if this one stays, set its --backup-to to an empty folder"
+            }
             Refusal::Busy => {
                 "stop the old cluster; if this one is a copy for tests, set its --backup-to to an empty folder"
             }
@@ -95,6 +101,8 @@ pub(super) enum Decision {
     },
     /// It begins a history.
     Begin(Beginning),
+    /// It looks again soon, because the last writer may still run.
+    Wait,
     Refuse(Refusal),
 }
 
@@ -131,11 +139,16 @@ pub(super) struct Admission {
     known: Option<Option<Lineage>>,
     /// End of the archive while a predecessor may write, and the time at which it was first seen.
     watched: Option<(Position, u64)>,
+    /// Whether this process has written the archive, or has followed the leader that did. Otherwise it may run on a copy of the
+    /// data directory: the log of a copy has the last archived entries, too.
+    is_insider: bool,
+    /// Time of the first [`Decision::Wait`] in a row, in milliseconds since 1970.
+    waits_since_ms: Option<u64>,
 }
 
 impl Admission {
     pub(super) fn new(file: LineageFile) -> Admission {
-        Admission { file, known: None, watched: None }
+        Admission { file, known: None, watched: None, is_insider: false, waits_since_ms: None }
     }
 
     fn known(&mut self) -> Result<Option<Lineage>, Failure> {
@@ -153,7 +166,7 @@ impl Admission {
         Ok(())
     }
 
-    /// Lets a follower remember that the archive has its log. Returns whether it has.
+    /// Lets a follower remember that the archive has its log. Returns whether it has, up to the term of the present leader.
     pub(super) fn learn(&mut self, member: &Comparison<'_>) -> Result<bool, Failure> {
         let archive = Archive::outline(member.objects.target(), member.newest.index)?;
         let Some(head) = archive.head() else { return Ok(false) };
@@ -161,11 +174,32 @@ impl Admission {
         if self.known()? != Some(lineage) && matches!(member.compare(&archive, head)?, Evidence::Same(_)) {
             self.remember(lineage)?;
         }
-        Ok(self.known()? == Some(lineage))
+        let is_current = self.known()? == Some(lineage)
+            && archive.end(head).is_some_and(|end| end.term == member.newest.term);
+        // Until their first election, the members of a copy have the archived term, too.
+        let is_current = is_current && member.source.has_leader();
+        self.is_insider |= is_current;
+        Ok(is_current)
     }
 
     /// Decides for a leader.
     pub(super) fn decide(&mut self, member: &Comparison<'_>, now_ms: u64) -> Result<Decision, Failure> {
+        let decision = self.weigh(member, now_ms)?;
+        self.is_insider |= matches!(decision, Decision::Continue { .. } | Decision::Begin(_));
+        if !matches!(decision, Decision::Wait) {
+            self.waits_since_ms = None;
+        } else if *self.waits_since_ms.get_or_insert(now_ms) + PATIENCE_MS <= now_ms {
+            return Ok(Decision::Refuse(Refusal::Busy));
+        }
+        Ok(decision)
+    }
+
+    /// Whether the last decision was to wait.
+    pub(super) fn waits(&self) -> bool {
+        self.waits_since_ms.is_some()
+    }
+
+    fn weigh(&mut self, member: &Comparison<'_>, now_ms: u64) -> Result<Decision, Failure> {
         let known = self.known()?;
         let archive = Archive::outline(member.objects.target(), member.newest.index)?;
         let after = archive.head();
@@ -185,7 +219,10 @@ impl Admission {
         let is_candidate = is_restored || history.cluster_id == member.source.cluster_id();
         let evidence = if is_candidate { member.compare(&archive, history)? } else { Evidence::Differs };
         let is_later = member.newest.term >= end.term && member.newest.revision >= end.revision;
+        let has_ended = archive.is_stopped(history) || self.is_quiet(end, now_ms);
+        let goes_on = matches!(evidence, Evidence::Same(_)) || evidence == Evidence::Unknown && is_member;
         Ok(match evidence {
+            _ if goes_on && !has_ended && !self.is_insider => Decision::Wait,
             Evidence::Locked => Decision::Refuse(Refusal::Key),
             Evidence::Same(_) if end.time_ms > now_ms + AHEAD_MS => after_gap,
             Evidence::Same(last) => {
@@ -196,7 +233,7 @@ impl Admission {
             }
             Evidence::Unknown if is_member => after_gap,
             _ if is_member || is_restored => {
-                if archive.is_stopped(history) || self.is_quiet(end, now_ms) {
+                if has_ended {
                     begin(if is_member { Cause::Fork } else { Cause::Restore }, Some(descent.family), None)
                 } else {
                     Decision::Refuse(Refusal::Busy)

@@ -50,8 +50,12 @@ const REPAIR_EVERY_MS: u64 = 10_000;
 pub const STALLED_MS: u64 = 60 * 1000;
 /// Time after which a refused leader looks at the archive again, in milliseconds.
 const REFUSED_MS: u64 = 10_000;
-/// Shortest and longest time between two looks of a follower at the archive, in milliseconds.
-const LEARN_MS: (u64, u64) = (5000, 600_000);
+/// Time between two looks of a follower at an archive that has its log, in milliseconds.
+const LEARNED_MS: u64 = 600_000;
+/// Shortest and longest time between its looks otherwise, in milliseconds.
+const LEARN_MS: (u64, u64) = (5000, 60_000);
+/// Number of looks in a row without success after which a follower reports [`Condition::Elsewhere`].
+const MISSES: u64 = 3;
 
 /// Reason why a step failed. The next step tries again.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +75,9 @@ pub enum Failure {
     /// The member no longer has the next entries.
     #[error("the log lacks the next entries: {0}")]
     Missed(String),
+    /// The member stops before it has seen the end of the last writer.
+    #[error("the last writer of the archive may still run")]
+    Waiting,
     /// The member's file about the archive cannot be read or written.
     #[error("member/lineage in the data directory: {0}")]
     Lineage(io::Error),
@@ -96,6 +103,8 @@ pub enum Condition {
     Incomplete,
     /// The leader archives nothing.
     Refused(Refusal),
+    /// This follower does not find the leader's writes in its own target.
+    Elsewhere,
 }
 
 /// Work on one history while the member leads.
@@ -130,6 +139,8 @@ pub struct Archiver {
     is_displaced: bool,
     /// Time of a follower's last look at the archive, and the pause after it.
     learned: Option<(u64, u64)>,
+    /// Number of these looks in a row that have not found the leader's writes.
+    misses: u64,
 }
 
 impl Archiver {
@@ -146,6 +157,7 @@ impl Archiver {
             refused: None,
             is_displaced: false,
             learned: None,
+            misses: 0,
         }
     }
 
@@ -155,6 +167,7 @@ impl Archiver {
         match (&self.writing, self.refused) {
             (None, Some((refusal, _))) => Condition::Refused(refusal),
             (None, None) if self.is_displaced => Condition::Incomplete,
+            (None, None) if self.misses >= MISSES => Condition::Elsewhere,
             (None, None) => Condition::Unknown,
             (Some(writing), _) => match writing.upkeep.verdict {
                 Some(Verdict::Sound { until_ms, .. }) => {
@@ -179,6 +192,7 @@ impl Archiver {
             self.learn(newest, now_ms, source);
             return Ok(Next::Later);
         }
+        self.misses = 0;
         if let Some(writing) = &mut self.writing {
             writing.upload.take_if(|upload| upload.active_ms + STALLED_MS < now_ms);
         }
@@ -187,14 +201,26 @@ impl Archiver {
         let base_every_ms = BASE_EVERY_MS.min(self.retention_ms / 2);
         let uploading = writing.write_base(&self.objects, newest, base_every_ms, now_ms, source);
         // An upload that fails must not hide the result of a round.
-        let expected =
-            Expected { history: writing.history, after: writing.after, index: writing.segments.at.index };
+        let expected = Expected {
+            history: writing.history,
+            after: writing.after,
+            index: writing.segments.at.index,
+            term: newest.term,
+        };
         let keeping =
             writing.upkeep.step(&self.objects, expected, now_ms.saturating_sub(self.retention_ms), now_ms);
         if writing.upkeep.verdict == Some(Verdict::Displaced) {
             tracing::warn!("the archive has lost the history of the backup, or another one has followed it");
             (self.writing, self.is_displaced) = (None, true);
             return Ok(Next::Later);
+        }
+        if writing.upkeep.verdict == Some(Verdict::Contested { is_confirmed: true }) {
+            tracing::error!(
+                "a copy of this cluster writes to the same history of the backup; stop the copy. The backup begins with a new base"
+            );
+            let (family, after) = (Some(writing.descent.family), Some(writing.history));
+            self.begin(Beginning { cause: Cause::Fork, family, line: None, after }, now_ms, source);
+            return Ok(Next::Now);
         }
         if writing.base_ms.is_some() {
             self.admission.remember(Lineage::Member(writing.descent))?;
@@ -221,6 +247,7 @@ impl Archiver {
             Some(Writing { segments, .. }) if segments.is_complete(&self.recent) => {
                 segments.sign(&self.objects, Kind::Stopped, now_ms)
             }
+            None if self.admission.waits() => Err(Failure::Waiting),
             _ => Ok(()),
         }
     }
@@ -235,8 +262,11 @@ impl Archiver {
         let learned = self.admission.learn(&member);
         let learned =
             learned.inspect_err(|error| tracing::info!(%error, "this follower cannot read the backup"));
-        let pause_ms =
-            if learned.unwrap_or(false) { LEARN_MS.1 } else { (pause_ms + LEARN_MS.0).min(LEARN_MS.1) };
+        self.misses = if learned.unwrap_or(false) { 0 } else { self.misses + 1 };
+        let pause_ms = match self.misses {
+            0 => LEARNED_MS,
+            misses => ((misses + 1) * LEARN_MS.0).min(LEARN_MS.1),
+        };
         self.learned = Some((now_ms, pause_ms));
     }
 
@@ -287,6 +317,7 @@ impl Archiver {
         let refused = self.refused.take().map(|(refusal, _)| refusal);
         self.is_displaced = false;
         match decision {
+            Decision::Wait => {}
             Decision::Refuse(refusal) => {
                 if refused != Some(refusal) {
                     tracing::error!(

@@ -15,6 +15,8 @@ pub trait Source {
     fn cluster_id(&self) -> u64;
     /// Whether the member is the leader and has applied the first entry of its term. It then has all archived entries.
     fn leads(&self) -> bool;
+    /// Whether the member knows a leader.
+    fn has_leader(&self) -> bool;
     /// Opens the database as of now. It contains all entries that were applied before the call.
     ///
     /// # Errors

@@ -22,6 +22,9 @@ const ROUND_MS: u64 = 60_000;
 const READ_EVERY_MS: (u64, u64) = (60_000, 24 * 60 * 60 * 1000);
 /// Between these limits, each byte of an object delays its next reading by this time, in milliseconds.
 const BYTE_MS: u64 = 20;
+/// For the newest base, each byte of the whole base counts instead, with this number of bytes for a millisecond. Reading it
+/// again therefore costs at most 10 kB/s, or one reading a day.
+const BASE_BYTES_PER_MS: u64 = 10;
 /// Time after which an object that could not be used is read again, in milliseconds.
 const RETRY_MS: u64 = 30_000;
 /// Number of failed reads in a row after which an object counts as lost.
@@ -43,6 +46,8 @@ pub(super) struct Expected {
     pub(super) after: Option<History>,
     /// Index of the last archived entry.
     pub(super) index: u64,
+    /// The leader's term.
+    pub(super) term: u64,
 }
 
 /// Result of a round.
@@ -59,6 +64,11 @@ pub(super) enum Verdict {
     Broken,
     /// The history is gone, or another one has followed it.
     Displaced,
+    /// The history has entries of a later term. Either this leader is deposed, or a copy of its cluster writes them.
+    Contested {
+        /// Whether the previous round has found the same. A deposed leader does not last that long.
+        is_confirmed: bool,
+    },
 }
 
 /// The last attempt to read an object.
@@ -102,6 +112,8 @@ pub(super) struct Upkeep {
     readings: BTreeMap<Name, Reading>,
     /// The bases that the next pruning relies on, and the time since which it does. Only later readings count for them.
     relied_on: (Vec<Base>, u64),
+    /// The base of the newest state, and the number of its parts.
+    newest: Option<(Base, u64)>,
 }
 
 impl Upkeep {
@@ -198,10 +210,15 @@ impl Upkeep {
         expected: Expected,
         until_ms: u64,
     ) -> Result<Verdict, Failure> {
-        let Expected { history, after, index } = expected;
+        let Expected { history, after, index, term } = expected;
         let (head, has_base) = (archive.head(), archive.bases(history).next().is_some());
         if archive.origin(history).is_none() || head != if has_base { Some(history) } else { after } {
             return Ok(Verdict::Displaced);
+        }
+        if has_base && archive.segments(history).any(|segment| segment.last.term > term) {
+            return Ok(Verdict::Contested {
+                is_confirmed: matches!(self.verdict, Some(Verdict::Contested { .. })),
+            });
         }
         let reason = match archive.plan_in(Some(history), Point::Newest) {
             Ok(plan) if plan.end().index >= index => {
@@ -225,6 +242,9 @@ impl Upkeep {
         if self.relied_on.0 != pruning.relies_on {
             self.relied_on = (pruning.relies_on.clone(), now_ms);
         }
+        let parts =
+            |base| archive.objects_of(base).filter(|name| matches!(name, Name::Part(..))).count() as u64;
+        self.newest = archive.plan_last(own).map(|plan| (plan.base, parts(plan.base)));
         let is_due = |name: &Name| self.readings.get(name).is_none_or(|reading| reading.due_ms <= now_ms);
         let intact_ms = |name: Name| self.readings.get(&name)?.intact_ms;
         let (mut reads, mut deletions) = (BTreeSet::new(), Vec::new());
@@ -259,12 +279,13 @@ impl Upkeep {
         }
         deletions.push(surplus);
 
-        // Objects that were never read come first, and of those the newest ones.
+        // The newest base comes first. Objects that were never read follow, the newest ones first.
         let staying =
             archive.names().filter(|name| related.contains(&name.history()) && !leaving.contains(name));
         let mut sample: Vec<Name> = staying.filter(is_due).collect();
         sample.sort_by_cached_key(|name| {
-            (self.readings.get(name).map(|reading| reading.due_ms), std::cmp::Reverse(name.at().time_ms))
+            let due_ms = self.readings.get(name).map(|reading| reading.due_ms);
+            (self.newest_parts(*name).is_none(), due_ms, std::cmp::Reverse(name.at().time_ms))
         });
         reads.extend(sample.into_iter().take(SAMPLE));
 
@@ -275,6 +296,12 @@ impl Upkeep {
         self.chores.extend(deletions.map(|names| Chore::Delete(names.to_vec())));
         // A restore is most likely to need the newest segments.
         self.chores.extend(merges.into_iter().rev().map(Chore::Merge));
+    }
+
+    /// The number of parts of the newest base, if this object is one of them.
+    fn newest_parts(&self, name: Name) -> Option<u64> {
+        let (newest, parts) = self.newest?;
+        matches!(name, Name::Part(base, _) if base == newest).then_some(parts)
     }
 
     fn read(&mut self, objects: &Objects, names: Vec<(Name, bool)>, now_ms: u64) -> Result<(), Failure> {
@@ -290,7 +317,11 @@ impl Upkeep {
                     if is_reported {
                         objects.delete([report(&name)])?;
                     }
-                    let due_ms = now_ms + (bytes as u64 * BYTE_MS).clamp(READ_EVERY_MS.0, READ_EVERY_MS.1);
+                    let pause_ms = match self.newest_parts(name) {
+                        Some(parts) => bytes as u64 * parts / BASE_BYTES_PER_MS,
+                        None => bytes as u64 * BYTE_MS,
+                    };
+                    let due_ms = now_ms + pause_ms.clamp(READ_EVERY_MS.0, READ_EVERY_MS.1);
                     let before = self.readings.get(&name).and_then(|reading| reading.intact_ms);
                     let intact_ms = Some((before.map_or(now_ms, |(first_ms, _)| first_ms), now_ms));
                     self.readings.insert(name, Reading { due_ms, failures: 0, intact_ms });

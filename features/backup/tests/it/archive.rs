@@ -183,6 +183,10 @@ fn an_upload_without_progress_lets_go_of_the_database() {
         fn cluster_id(&self) -> u64 {
             7
         }
+        fn has_leader(&self) -> bool {
+            true
+        }
+
         fn leads(&self) -> bool {
             true
         }

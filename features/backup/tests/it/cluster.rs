@@ -111,6 +111,10 @@ impl Source for View<'_> {
         self.cluster_id
     }
 
+    fn has_leader(&self) -> bool {
+        true
+    }
+
     fn leads(&self) -> bool {
         self.leads
     }
@@ -218,6 +222,27 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a second cluster on a copy of the leader's data directory.
+    pub(crate) fn copy(&self, seed: u64) -> Cluster {
+        let leader = &self.members[self.leader];
+        leader.applier.store().commit().unwrap();
+        leader.disk.sync_dir(&layout().snap).unwrap();
+        let mut copy =
+            Cluster::on(&leader.disk, (seed, self.id), self.target.clone(), self.keys.clone(), self.now_ms);
+        // The first entry of the copy follows the copied log, in a later term.
+        (copy.log, copy.term) = (self.log.clone(), self.term);
+        for (member, disk) in copy.members.iter_mut().zip((0..).map(|n| leader.disk.after_power_cut(n))) {
+            (member.applier, member.disk) = (open(disk.clone()), disk);
+        }
+        copy.restart_all();
+        copy
+    }
+
+    /// The condition that a member reports.
+    pub(crate) fn condition_of(&self, member: usize) -> Condition {
+        self.members[member].archiver.condition()
+    }
+
     /// Restores a state of the archive on a new disk, as `util restore` does it.
     pub(crate) fn restored(objects: &Objects, point: Point) -> Result<SimDisk, replay::Error> {
         let (sim, mut archive) = (empty_disk(1), Archive::read(objects)?);
@@ -245,7 +270,7 @@ impl Cluster {
 
     /// The leader's verified state of the archive.
     pub(crate) fn condition(&self) -> Condition {
-        self.members[self.leader].archiver.condition()
+        self.condition_of(self.leader)
     }
 
     /// Whether the leader reports a restorable state of the last seconds.

@@ -1,11 +1,14 @@
 //! Only a cluster that descends from an archive writes to it.
 
+use std::sync::Arc;
+
 use stanchion_backup::archive::{Archive, Point};
 use stanchion_backup::archiver::{Condition, Refusal};
 use stanchion_backup::format::{Batch, Keys};
 use stanchion_backup::note::Cause;
 
-use crate::cluster::{Cluster, empty_disk, keys, restored_state};
+use crate::cluster::{Cluster, State, empty_disk, keys, restored_state};
+use crate::target::Memory;
 
 fn archived(keys: Keys) -> Cluster {
     let mut cluster = Cluster::new(1, keys);
@@ -107,4 +110,70 @@ fn a_running_leader_notices_its_successor() {
     assert_eq!(old.condition(), Condition::Refused(Refusal::Replaced));
     new.pass(15, true);
     assert!(new.is_green());
+}
+
+fn newest_archived(cluster: &Cluster) -> State {
+    let objects = cluster.objects();
+    restored_state(&objects, &mut Archive::read(&objects).unwrap(), (None, Point::Newest)).unwrap().0
+}
+
+#[test]
+fn a_copy_of_a_running_cluster_archives_nothing() {
+    let mut original = archived(Keys::default());
+    let mut copy = original.copy(2);
+    // While the original is idle, the log of the copy has the last archived entry.
+    for second in 0..40 {
+        copy.pass(1, true);
+        original.pass(1, (25..35).contains(&second));
+        assert!(!copy.is_green() && original.is_green(), "{second}");
+        assert!(second < 20 || copy.condition() == Condition::Refused(Refusal::Busy), "{second}");
+    }
+    assert_eq!(newest_archived(&original), original.newest());
+}
+
+#[test]
+fn an_older_copy_of_a_lost_cluster_begins_a_fork() {
+    let mut original = archived(Keys::default());
+    let mut copy = original.copy(2);
+    original.pass(5, true);
+    original.pass(3, false);
+    copy.now_ms = original.now_ms;
+    copy.pass(12, true);
+    copy.pass(3, false);
+    assert_eq!(causes(&copy), [Cause::First, Cause::Fork]);
+    assert_eq!(newest_archived(&copy), copy.newest());
+    let objects = original.objects();
+    let mut archive = Archive::read(&objects).unwrap();
+    let first = (Some(archive.periods()[0].history), Point::Newest);
+    assert_eq!(restored_state(&objects, &mut archive, first).unwrap().0, original.newest());
+    original.now_ms = copy.now_ms;
+    original.restart_all();
+    assert_refused(&mut original, Refusal::Replaced);
+}
+
+#[test]
+fn a_leader_leaves_a_history_that_a_copy_has_continued_during_its_pause() {
+    let mut original = archived(Keys::default());
+    let mut copy = original.copy(2);
+    copy.pass(12, true);
+    assert!(copy.is_green());
+    original.now_ms = copy.now_ms;
+    for second in 0..40 {
+        original.pass(1, second < 35);
+        copy.pass(1, true);
+    }
+    assert_eq!(copy.condition(), Condition::Refused(Refusal::Replaced));
+    assert!(original.is_green());
+    assert_eq!(newest_archived(&original), original.newest());
+}
+
+#[test]
+fn a_follower_with_another_target_reports_it() {
+    let mut cluster = archived(Keys::default());
+    let shared = std::mem::replace(&mut cluster.target, Arc::new(Memory::new(2)));
+    cluster.restart(1);
+    cluster.target = shared;
+    cluster.pass(40, true);
+    assert!(cluster.is_green());
+    assert_eq!([1, 2].map(|member| cluster.condition_of(member)), [Condition::Elsewhere, Condition::Unknown]);
 }

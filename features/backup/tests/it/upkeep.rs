@@ -144,3 +144,12 @@ fn a_trial_restore_has_the_hash_of_the_cluster() {
     cluster.target.state().objects.insert(name, other);
     assert!(matches!(run(&cluster), Err(Error::Hash { .. })));
 }
+
+#[test]
+fn the_leader_reads_a_small_newest_base_each_minute() {
+    let mut cluster = archived();
+    cluster.target.damage(&cluster.target.names("/complete")[0].replace("complete", "00000000"));
+    assert!(restored(&cluster, Point::Newest).is_err());
+    cluster.pass(75, false);
+    assert_eq!(restored(&cluster, Point::Newest).unwrap(), cluster.newest());
+}
