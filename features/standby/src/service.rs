@@ -1,5 +1,6 @@
 //! The thread that runs the follower, and the member that serves its state.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -22,6 +23,9 @@ use crate::record::{Places, Promotion};
 
 /// Pause between two looks into the archive, also after an error.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Number of different errors that are not logged again.
+const KNOWN_ERRORS: usize = 8;
 
 /// Settings of a running standby.
 #[derive(Clone, Debug)]
@@ -82,7 +86,7 @@ impl Standby {
             Follower::open(disk, places, Objects::new(settings.target, settings.keys), &mut serving)?;
         let (commands, requests) = channel();
         let (condition, shown) = watch::channel(Condition::default());
-        let worker = Worker { serving, condition, errors: String::new() };
+        let worker = Worker { serving, condition, errors: VecDeque::new() };
         let started =
             Builder::new().name("standby".to_owned()).spawn(move || worker.run(follower, &requests));
         started.map_err(crate::follower::file(&settings.places.data_dir))?;
@@ -143,8 +147,8 @@ impl Readers for Serving {
 struct Worker {
     serving: Serving,
     condition: watch::Sender<Condition>,
-    /// Text of the last error. An error is logged when it begins, not at each attempt.
-    errors: String,
+    /// The last errors since the standby had all entries. Attempts with different objects fail in turn, and each error is logged once.
+    errors: VecDeque<String>,
 }
 
 impl Worker {
@@ -194,13 +198,17 @@ impl Worker {
         let done = follower.step(unix_ms(), &mut self.serving);
         let error = done.as_ref().err().map(ToString::to_string);
         match &error {
-            Some(error) if *error != self.errors => {
+            Some(error) if !self.errors.contains(error) => {
+                self.errors.truncate(KNOWN_ERRORS - 1);
+                self.errors.push_front(error.clone());
                 tracing::warn!(%error, "the standby cannot follow the archive; trying again");
             }
-            None if !self.errors.is_empty() => tracing::info!("the standby follows the archive again"),
+            None if !self.errors.is_empty() && matches!(done, Ok(Next::Later)) => {
+                self.errors.clear();
+                tracing::info!("the standby follows the archive again");
+            }
             _ => {}
         }
-        self.errors = error.clone().unwrap_or_default();
         self.condition.send_modify(|condition| condition.error = error);
         if let Some(member) = self.serving.member() {
             member.set_current_until(follower.current_until_ms());
