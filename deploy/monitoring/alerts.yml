@@ -4,8 +4,9 @@
 groups:
   - name: etcd
     rules:
+      # A standby never has a leader.
       - alert: EtcdNoLeader
-        expr: etcd_server_has_leader == 0
+        expr: etcd_server_has_leader == 0 unless max_over_time(stanchion_standby_lag_seconds[5m]) > 0
         for: 1m
         labels:
           severity: critical
@@ -79,9 +80,12 @@ groups:
           action: "Compact and defragment, or raise --quota-backend-bytes. At 100 %, the cluster refuses writes."
 
       # Only the leader writes the backup, so the newest time of all members counts. The metric is 0 without a backup,
-      # and 1 without a verified state.
+      # and 1 without a verified state. Members that have just started get 10 minutes for their first base, unless they are refused.
       - alert: EtcdBackupLate
         expr: time() - max by (job) (stanchion_backup_archived_timestamp_seconds > 0) > 60
+          unless (max by (job) (stanchion_backup_archived_timestamp_seconds) == 1
+            and max by (job) (stanchion_backup_refused) == 0
+            and min by (job) (process_start_time_seconds) + 600 >= time())
         for: 1m
         labels:
           severity: warning
