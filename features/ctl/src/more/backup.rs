@@ -8,8 +8,9 @@ use stanchion_backup::archiver::Refusal;
 use super::survey::{Cluster, Seen};
 
 /// Age of the newest restorable state from which the backup is late, in seconds. The alert has the same limit.
-const LATE_SECONDS: u64 = 60;
+pub(super) const LATE_SECONDS: u64 = 60;
 const ARCHIVED: &str = "stanchion_backup_archived_timestamp_seconds";
+const ELSEWHERE: &str = "stanchion_backup_elsewhere";
 const REFUSED: &str = "stanchion_backup_refused";
 
 /// Condition of a cluster's backup.
@@ -22,6 +23,8 @@ pub(crate) struct Backup {
     pub(crate) remedy: Option<&'static str>,
     /// Members that archive nothing while they lead.
     pub(crate) members_without: Vec<String>,
+    /// Followers that do not find the writes of a working backup in their own target.
+    pub(crate) members_elsewhere: Vec<String>,
 }
 
 impl Backup {
@@ -59,7 +62,11 @@ impl Backup {
             }
         };
         let (problem, remedy) = trouble.unzip();
+        let is_elsewhere =
+            |seen: &&&Seen| seen.metrics().and_then(|metrics| metrics.value(ELSEWHERE)) == Some(1.0);
+        let elsewhere = with.iter().filter(is_elsewhere).filter(|_| problem.is_none());
         Some(Backup {
+            members_elsewhere: elsewhere.map(|seen| seen.name()).collect(),
             age_seconds,
             problem,
             remedy,
@@ -76,7 +83,9 @@ impl Backup {
     /// The lines of `status`.
     pub(crate) fn lines(&self) -> String {
         let remedy = self.remedy.map(|remedy| format!("        fix: {remedy}\n"));
-        format!("backup  {}\n{}", self.fact(), remedy.unwrap_or_default())
+        let elsewhere = |name| format!("        {name} does not find this backup at its --backup-to\n");
+        let elsewhere: String = self.members_elsewhere.iter().map(elsewhere).collect();
+        format!("backup  {}\n{}{elsewhere}", self.fact(), remedy.unwrap_or_default())
     }
 }
 
@@ -110,6 +119,7 @@ mod tests {
         for (pages, words) in [
             (["900", "1"], "late; the newest restorable state is 100 s old\n        fix: check the target"),
             (["1", "999"], "no verified state"),
+            (["997", "1\nstanchion_backup_elsewhere 1"], "m2 does not find this backup"),
             (["0", "990"], "the leader m1 has no --backup-to; the newest restorable state is 10 s old"),
             (
                 ["1\nstanchion_backup_refused{reason=\"key\"} 1", "1"],

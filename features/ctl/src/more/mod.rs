@@ -15,6 +15,7 @@ mod lines;
 pub(crate) mod metrics;
 pub(crate) mod pages;
 mod print;
+mod standby;
 mod status;
 pub(crate) mod survey;
 mod top;
@@ -49,7 +50,10 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let is_json = wants_json(format)?;
     match command {
-        Command::Status(_) => status::run(client, is_json).await,
+        Command::Status(_) => match standby::Standby::at(client).await {
+            Some(standbys) => standby::report(&standbys, is_json),
+            None => status::run(client, is_json).await,
+        },
         Command::Top(top) => top::run(top, client, is_json).await,
         Command::Du(du) => du::run(du, client, is_json).await,
         Command::Import(import) => import::run(import, client).await,

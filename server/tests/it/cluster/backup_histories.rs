@@ -92,6 +92,10 @@ async fn a_restore_selects_one_state_and_names_it() {
         assert_ne!(other["cluster-id"], by_time["cluster-id"]);
     }
 
+    assert!(
+        restore(dir, "odd", &format!("--at {last} --entry 1")).unwrap_err().contains("does not belong to")
+    );
+
     // Each restored cluster continues the archive, above all revisions in it.
     let mut seen = last;
     for (data_dir, revision) in [("second", last), ("third", first)] {
@@ -111,6 +115,29 @@ async fn a_restore_selects_one_state_and_names_it() {
     );
     restore(dir, "selected", &format!("--history {}", listed[1]["history"].as_str().unwrap())).unwrap();
     assert_eq!(keys_of(dir, "selected").await["key"], "second");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_of_different_states_refuse_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut source) = (dir.path(), archiving(dir.path()).await);
+    let (first, last) = (put(&source, "key", "first").await, put(&source, "key", "last").await);
+    source.stop().await;
+    let mut members = three_with(&dir.join("new"), &[]);
+    members.iter_mut().for_each(Member::kill);
+    for (member, revision) in members.iter_mut().zip([first, first, last]) {
+        let own = ["name", "initial-cluster", "initial-advertise-peer-urls"];
+        let own = own.map(|name| format!("--{name}={}", flag(member, name))).join(" ");
+        let data_dir = format!("restored-{}", member.name);
+        restore(dir, &data_dir, &format!("--at {revision} {own}")).unwrap();
+        member.set("data-dir", &dir.join(data_dir).display().to_string());
+    }
+    members.iter_mut().for_each(Member::start);
+    members[2].until_said("cluster ID mismatch").await;
+    for member in &members[..2] {
+        assert_eq!(get(member, "key").await.as_deref(), Some("first"));
+    }
+    assert!(members[2].status().await.is_none_or(|status| status.leader == 0));
 }
 
 /// `format-1.tar.gz` has the files that the last program of format 1 wrote: the directories `m0` of a member, `archive` of its backup
@@ -136,13 +163,23 @@ async fn an_archive_and_a_standby_of_format_1_go_on() {
         text(&ctl(&standby, &["get", key, "--consistency=s"]).await).starts_with(key).then_some(())
     };
     eventually("the standby has the old write", async || has("three").await).await;
+    let status = ctl(&standby, &["status"]).await;
+    assert!(!status.status.success() && text(&status).starts_with("LATE: "), "{}", text(&status));
+    let doctor = ctl(&standby, &["doctor"]).await;
+    assert!(!doctor.status.success() && text(&doctor).contains("[standby]"), "{}", text(&doctor));
     let member = archiving(dir).await;
     assert!(member.said("the backup continues"));
     put(&member, "four", "4").await;
     eventually("the standby has the new write", async || has("four").await).await;
     assert!(!standby.said("the standby reads a base"));
     assert!(periods(dir).iter().all(|period| period["history"] == old["history"]));
+    assert!(text(&ctl(&standby, &["status"]).await).starts_with("STANDBY: "));
     let promoted = ctl(&standby, &["promote"]).await;
     assert!(promoted.status.success(), "{}", text(&promoted));
+    for words in
+        ["Warning: the old cluster wrote to the archive a moment ago", "if it still runs, stop it now"]
+    {
+        assert!(text(&promoted).contains(words), "{}", text(&promoted));
+    }
     assert_eq!(get(&standby, "one").await.as_deref(), Some("1"));
 }

@@ -1,7 +1,8 @@
-//! Checks of the continuous backup.
+//! Checks of the continuous backup and its standbys.
 
 use super::finding::{Finding, Severity};
 use crate::more::backup::Backup;
+use crate::more::standby::{REMEDY, Standby};
 use crate::more::survey::Cluster;
 
 /// Checks the backup if a member has one.
@@ -19,5 +20,21 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
             "start it with the --backup-to of the other members",
         )
     });
-    stopped.into_iter().chain(without).collect()
+    let elsewhere = backup.members_elsewhere.iter().map(|name| {
+        let fact =
+            "it does not find the leader's writes at its --backup-to, so it cannot continue the archive";
+        let remedy = "give it the --backup-to of the leader, and check its mount and credentials";
+        Finding::new(Severity::Warning, "backup", name, fact, remedy)
+    });
+    stopped.into_iter().chain(without).chain(elsewhere).collect()
+}
+
+/// Checks how far a standby is behind.
+pub(super) fn standby(standby: &Standby) -> Finding {
+    let (severity, remedy) = if standby.is_late() {
+        (Severity::Error, REMEDY)
+    } else {
+        (Severity::Note, "to check the cluster, name its members with --endpoints")
+    };
+    Finding::new(severity, "standby", &standby.endpoint, standby.fact(), remedy)
 }

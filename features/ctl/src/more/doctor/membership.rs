@@ -74,8 +74,8 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
                 "unreachable",
                 seen.name(),
                 "the member has never joined the cluster",
-                "start it. If it runs, the others refuse its connection: search its log and theirs for \"rejected\" and \
-                 \"certificate\", and check port 2380 between the machines",
+                "start it. If it runs, the others refuse its connection: search its log and theirs for \"rejected\", \
+                 \"certificate\" and \"cluster ID mismatch\", and check port 2380 between the machines",
             )),
             Err(reason) => findings.push(Finding::new(
                 Severity::Error,

@@ -24,6 +24,7 @@ pub use self::finding::{Finding, Severity};
 pub use self::standpoint::Standpoint;
 use super::data::Data;
 use super::print::print;
+use super::standby::Standby;
 use super::survey::Survey;
 use crate::failure::{Failure, exit_code};
 
@@ -69,6 +70,9 @@ pub(crate) async fn run(
 }
 
 async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
+    if let Some(standbys) = Standby::at(client).await {
+        return standbys.iter().map(backup::standby).collect();
+    }
     let cluster = match Survey::new(client).ask().await {
         Ok(cluster) => cluster,
         Err(error) if access::wants_user(&error.to_string()) => {

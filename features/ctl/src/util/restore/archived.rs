@@ -62,7 +62,16 @@ impl Restore {
     /// The selected state. A number is a revision, unless the archive has no such revision and the number is a recent time.
     fn point(&self, archive: &Archive, now_ms: u64) -> Result<Point, Failure> {
         match (self.at.unwrap_or(Point::Newest), self.entry) {
-            (Point::Revision(revision), Some(index)) => Ok(Point::Entry { revision, index }),
+            (Point::Revision(revision), Some(index)) => {
+                let has = |point| archive.histories().any(|history| archive.spans(history, point));
+                let point = Point::Entry { revision, index };
+                if has(Point::Revision(revision)) && !has(point) {
+                    return Err(error(format_args!(
+                        "entry {index} does not belong to revision {revision}; copy all `flags-for-other-members` of the first restore"
+                    )));
+                }
+                Ok(point)
+            }
             (_, Some(_)) => Err(error("--entry needs a revision as --at")),
             (point @ Point::Revision(number), None) => {
                 let time_ms = u64::try_from(number).unwrap_or(0).saturating_mul(1000);
