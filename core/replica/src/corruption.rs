@@ -91,7 +91,8 @@ pub struct LeadersLook {
     pub second: KvHash,
 }
 
-/// Evaluates the leader's periodic check.
+/// Evaluates the leader's periodic check. It ignores members that were removed after their response, because an alarm
+/// for them would stop a repaired cluster.
 #[must_use]
 pub fn find_corrupt(cluster: &Cluster, own: &LeadersLook, peers: &[PeerHash]) -> Compared {
     let LeadersLook { member_id, first, second } = *own;
@@ -100,8 +101,9 @@ pub fn find_corrupt(cluster: &Cluster, own: &LeadersLook, peers: &[PeerHash]) ->
         return Compared::Minority(vec![member_id]);
     }
     let compared = compare_with_peers(cluster, member_id, first, peers);
+    let members = peers.iter().filter(|peer| cluster.members().any(|member| member.id == peer.member_id));
     // No member can be ahead of a leader that has just confirmed its leadership, unless one of the two is damaged.
-    let (ahead, others): (Vec<&PeerHash>, Vec<&PeerHash>) = peers.iter().partition(|peer| {
+    let (ahead, others): (Vec<&PeerHash>, Vec<&PeerHash>) = members.partition(|peer| {
         peer.current_revision > second.revision || peer.compact_revision > second.compact_revision
     });
     if ahead.is_empty() || matches!(compared, Compared::Minority(_) | Compared::NoMajority) {
@@ -194,6 +196,19 @@ mod tests {
         assert_eq!(find_corrupt(&cluster(3, 0), &look, &[peer(2, 9, 3, 10)]), Minority(vec![1]));
         let written_to = LeadersLook { member_id: 1, first: own(7, 3, 10), second: own(8, 3, 11) };
         assert_eq!(find_corrupt(&cluster(3, 0), &written_to, &[]), Incomplete);
+    }
+
+    #[test]
+    fn a_member_that_is_removed_during_a_check_raises_no_alarm() {
+        let look = LeadersLook { member_id: 1, first: own(7, 3, 10), second: own(7, 3, 10) };
+        // Another hash, a later revision, and a later compaction.
+        for removed in [peer(4, 8, 3, 10), peer(4, 7, 3, 11), peer(4, 7, 4, 10)] {
+            let peers = [peer(2, 7, 3, 10), peer(3, 7, 3, 10), removed];
+            assert_eq!(find_corrupt(&cluster(4, 0), &look, &peers), Minority(vec![4]), "{removed:?}");
+            assert_eq!(find_corrupt(&cluster(3, 0), &look, &peers), Same, "{removed:?}");
+            assert_eq!(find_corrupt(&cluster(3, 0), &look, &[removed]), Incomplete, "{removed:?}");
+            assert_eq!(compare_with_peers(&cluster(3, 0), 1, look.first, &peers), Same, "{removed:?}");
+        }
     }
 
     #[test]
