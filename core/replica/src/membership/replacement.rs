@@ -75,6 +75,12 @@ pub enum ReplacementError {
     /// A third member has one of the new URLs.
     #[error("the member {0} has one of these peer URLs; give those of the new member")]
     UrlTaken(String),
+    /// A member serves clients at one of the new URLs.
+    #[error("{0} has this address as its client URL; give the peer URL, whose port is 2380 by default")]
+    ClientUrl(String),
+    /// `--initial-cluster` cannot contain the new name, so the new member could not start.
+    #[error("the new name must not be empty, and must contain neither ',' nor '='")]
+    UnusableName,
     /// The new member votes, but so would any third member whose name and URLs were given by mistake.
     #[error(
         "{name} is already a voting member. If an interrupted replacement has added it, finish with: member remove {old:x}"
@@ -102,7 +108,14 @@ impl Replacement<'_> {
     /// # Errors
     /// The request could remove another member than the intended one, or spread wrong data.
     pub fn plan(&self, members: &[Member], evidence: &Evidence) -> Result<Plan, ReplacementError> {
-        let shares_url = |member: &&Member| !normal(&member.peer_urls).is_disjoint(&normal(self.peer_urls));
+        if self.name.is_empty() || self.name.contains([',', '=']) {
+            return Err(ReplacementError::UnusableName);
+        }
+        let overlaps = |urls: &[String]| !addresses(urls).is_disjoint(&addresses(self.peer_urls));
+        if let Some(member) = members.iter().find(|member| overlaps(&member.client_urls)) {
+            return Err(ReplacementError::ClientUrl(called(member)));
+        }
+        let shares_url = |member: &&Member| overlaps(&member.peer_urls);
         let new = members.iter().find(|member| self.is_new(member, members));
         let others = || members.iter().filter(|member| new.is_none_or(|new| new.id != member.id));
         let mut named = others().filter(|member| self.is_old(member));
@@ -182,6 +195,14 @@ fn normal(urls: &[String]) -> BTreeSet<String> {
     urls.iter().map(|url| url.trim_end_matches('/').to_lowercase()).collect()
 }
 
+/// Returns the URLs without their schemes. Two members cannot listen on one port, even if only one of them uses TLS.
+fn addresses(urls: &[String]) -> BTreeSet<String> {
+    normal(urls)
+        .iter()
+        .map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest).to_owned())
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::Plan::{AddFirst, Continue, RemoveFirst};
@@ -247,6 +268,25 @@ mod tests {
             (("", "w", 5), Some(member(4, "", true)), Refused::Unknown(String::new())),
         ] {
             assert_eq!(plan(request, fourth, &all), Err(refusal), "{request:?}");
+        }
+    }
+
+    #[test]
+    fn no_member_is_removed_for_one_that_cannot_start() {
+        let members = [(1, "x"), (2, "y"), (3, "z")].map(|(id, name)| Member {
+            client_urls: vec![format!("https://h{id}:2379")],
+            ..member(id, name, false)
+        });
+        for (name, url, refusal) in [
+            ("w", "http://h2:2379", Refused::ClientUrl("y".to_owned())),
+            ("z", "https://h3:2379", Refused::ClientUrl("z".to_owned())),
+            ("w", "https://h2:2380", Refused::UrlTaken("y".to_owned())),
+            ("", "http://h3:2380", Refused::UnusableName),
+            ("v,w", "http://h3:2380", Refused::UnusableName),
+            ("v=w", "http://h3:2380", Refused::UnusableName),
+        ] {
+            let request = Replacement { old: "z", name, peer_urls: &[url.to_owned()] };
+            assert_eq!(request.plan(&members, &running(&[1, 2])), Err(refusal), "{request:?}");
         }
     }
 
