@@ -30,12 +30,18 @@ impl Disks {
         self.path.join(&member.name).join("ballast")
     }
 
-    /// Takes all free bytes at once.
+    /// Takes all bytes that are free now. The member may take some first, and a failed allocation keeps nothing.
     fn fill(&self, member: &Member) {
+        const PAGE: u64 = 4096;
         let file = std::fs::File::create(self.ballast(member)).unwrap();
         let space = rustix::fs::fstatvfs(&file).unwrap();
         let free = space.f_bavail * space.f_frsize;
-        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, free).unwrap();
+        for offset in (0..free / PAGE).map(|page| page * PAGE) {
+            match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), offset, PAGE) {
+                Err(rustix::io::Errno::NOSPC) => break,
+                allocated => allocated.unwrap(),
+            }
+        }
     }
 }
 
