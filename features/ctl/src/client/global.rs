@@ -166,6 +166,11 @@ impl Global {
 
     /// Reads all settings and creates the client.
     pub(crate) async fn open(&self) -> Result<Session, Failure> {
+        self.open_with(SignIn::Required).await
+    }
+
+    /// Works like `open`, with a choice about a sign-in that gets no answer.
+    pub(crate) async fn open_with(&self, sign_in: SignIn) -> Result<Session, Failure> {
         let mut from = Sources::new(std::env::vars_os());
         let (empty, no_path) = (String::new, OsString::new);
         // Keep the alphabetical order, in which `--debug` prints the settings.
@@ -232,10 +237,20 @@ impl Global {
         let unless_zero = |time: Duration, other| if time.is_zero() { other } else { time };
         let dial_timeout = unless_zero(dial_timeout, Duration::MAX);
         let keep_alive_timeout = unless_zero(keep_alive_timeout, Duration::from_secs(20));
-        let limits = Limits { timeout, dial_timeout, interval, keep_alive_timeout, send_max, receive_max };
+        let limits =
+            Limits { timeout, dial_timeout, interval, keep_alive_timeout, send_max, receive_max, sign_in };
         let client = limits.client(&endpoints, has_tls.then(|| tls.clone()), user, token).await?;
         Ok(Session { client, printer: Printer::new(format, hex), endpoints, limits, tls })
     }
+}
+
+/// Effect of a sign-in without an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SignIn {
+    /// The command fails with the error of `etcdctl`.
+    Required,
+    /// The first request repeats it, so that the command can explain the failure.
+    MayWait,
 }
 
 /// Timeouts and message size limits of a connection. A size of 0 selects the default.
@@ -247,6 +262,7 @@ pub(crate) struct Limits {
     keep_alive_timeout: Duration,
     send_max: i64,
     receive_max: i64,
+    sign_in: SignIn,
 }
 
 impl Limits {
@@ -285,12 +301,13 @@ impl Limits {
         if !has_user {
             return Ok(client);
         }
-        let signed_in = client.with_timeout(self.dial_timeout).sign_in().await;
-        signed_in.map_err(|error| {
-            remote::log_failure(&client, remote::LOGGER, Method::Authenticate, &error);
-            Refusal::new(error).with_code(exit_code::BAD_CONNECTION)
-        })?;
-        Ok(client)
+        let Err(error) = client.with_timeout(self.dial_timeout).sign_in().await else { return Ok(client) };
+        let refusal = Refusal::new(error.clone());
+        if self.sign_in == SignIn::MayWait && refusal.is_unanswered() {
+            return Ok(client);
+        }
+        remote::log_failure(&client, remote::LOGGER, Method::Authenticate, &error);
+        Err(refusal.with_code(exit_code::BAD_CONNECTION))
     }
 }
 

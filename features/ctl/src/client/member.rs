@@ -6,7 +6,7 @@ use stanchion_client::proto::{
 };
 
 use crate::client::arguments::{Surplus, bad_arguments, only};
-use crate::client::global::Global;
+use crate::client::global::{Global, SignIn};
 use crate::client::kv::is_serializable;
 use crate::client::print::Members;
 use crate::client::{numbers, replace};
@@ -120,7 +120,7 @@ impl Member {
             Member::Replace { words, name, peer_urls } => {
                 let old = only(words, "name or ID of the old member is not provided")?;
                 let urls = urls(peer_urls)?;
-                return replace::run(&global.open().await?, old, name, urls).await;
+                return replace::run(&global.open_with(SignIn::MayWait).await?, old, name, urls).await;
             }
             Member::List { consistency, .. } => {
                 let linearizable = !is_serializable(consistency)?;

@@ -217,7 +217,9 @@ impl Commands {
             Commands::Downgrade(command) => command.run(global).await,
             Commands::Promote(command) => command.run(global).await,
             Commands::More(command) => {
-                let session = global.open().await?;
+                let diagnoses = matches!(command, more::Command::Status(_) | more::Command::Doctor(_));
+                let sign_in = if diagnoses { global::SignIn::MayWait } else { global::SignIn::Required };
+                let session = global.open_with(sign_in).await?;
                 more::run(command, &session.client, session.printer.format(), &global.variables()).await
             }
             Commands::Version | Commands::Options | Commands::Completion(_) => Ok(()),

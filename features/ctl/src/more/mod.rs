@@ -71,6 +71,15 @@ fn refused(error: stanchion_client::Error) -> Failure {
     Failure::new(exit_code::ERROR, text + remedy)
 }
 
+/// Converts the failure of a survey to a command failure, with the remedy of `doctor`.
+pub(crate) fn unsurveyed(error: stanchion_client::Error) -> Failure {
+    let text = error.to_string();
+    if doctor::wants_user(&text) {
+        return refused(error);
+    }
+    Failure::new(exit_code::ERROR, format!("{text}\nfix: {}", doctor::connection_remedy(&text)))
+}
+
 /// Tells whether `--write-out` selects JSON. These commands support only text and JSON.
 fn wants_json(format: Format) -> Result<bool, Failure> {
     match format {

@@ -8,8 +8,8 @@ use stanchion_replica::space::disk::Room;
 
 use super::backup::Backup;
 use super::print::print;
-use super::refused;
 use super::survey::{Cluster, Seen, Survey};
+use super::unsurveyed;
 use crate::failure::{Failure, exit_code};
 use crate::output::size;
 
@@ -21,7 +21,7 @@ use crate::output::size;
 pub(crate) struct Status {}
 
 pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
-    let cluster = Survey::new(client).ask().await.map_err(refused)?;
+    let cluster = Survey::new(client).ask().await.map_err(unsurveyed)?;
     let report = Report::new(&cluster, has_quorum(client, &cluster).await);
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
@@ -168,7 +168,7 @@ impl Report {
             return format!("DOWN: the cluster has no {lack} and refuses writes; {failed}");
         }
         if self.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
-            return format!("DOWN: the cluster refuses writes because the data of members differs; {failed}");
+            return format!("DOWN: the cluster refuses writes because of the alarm CORRUPT; {failed}");
         }
         if !self.alarms.is_empty() {
             return format!("READ-ONLY: the cluster refuses writes because of an alarm; {failed}");
@@ -312,7 +312,12 @@ mod tests {
             ),
             (&[Some(0); 3], "", "DOWN: the cluster has no leader", false),
             (&[Some(1); 3], "NOSPACE", "READ-ONLY: ", false),
-            (&[Some(1); 3], "CORRUPT", "DOWN: the cluster refuses writes because the data", false),
+            (
+                &[Some(1); 3],
+                "CORRUPT",
+                "DOWN: the cluster refuses writes because of the alarm CORRUPT",
+                false,
+            ),
             (&[Some(1)], "", "AT RISK: the only member works", true),
         ] {
             let (verdict, writes) = verdict(leaders, alarm);

@@ -167,6 +167,30 @@ async fn one_reachable_member_tells_the_state_of_the_cluster() {
     assert!(!verdict(&members[0], "DOWN").await);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_quorum_is_named_with_and_without_access_control() {
+    const REPLACE: &str = "member replace m1 --name=new --peer-urls=http://127.0.0.1:1";
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = founders(2, dir.path(), &[("bcrypt-cost", "4")]);
+    let is_named = |member: &Member, arguments: &str| {
+        let (is_done, text) = shell(member, &format!("stanchion ctl {arguments} 2>&1"));
+        assert!(!is_done && text.contains("see \"No quorum\""), "{arguments}: {text}");
+    };
+    put(&members[0], "k", "").await;
+    members[1].kill();
+    is_named(&members[0], REPLACE);
+
+    members[1].start();
+    put(&members[0], "k", "").await;
+    assert!(ctl(&members[0], "user add root:secret").0 && ctl(&members[0], "auth enable").0);
+    let (is_done, text) = ctl(&members[0], "--user=root:wrong --dial-timeout=60s status");
+    assert!(!is_done && text.contains("authentication failed"), "{text}");
+    members[1].kill();
+    for command in ["status", "doctor", REPLACE] {
+        is_named(&members[0], &format!("--user=root:secret --command-timeout=2s {command}"));
+    }
+}
+
 #[test]
 fn a_fix_needs_no_further_flags_with_tls_and_access_control() {
     let dir = tempfile::tempdir().unwrap();

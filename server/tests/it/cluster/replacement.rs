@@ -50,6 +50,12 @@ async fn a_lost_disk_is_replaced_on_the_same_machine_of_a_cluster_with_a_learner
         ("new", url(1), "the member m1 has one of these peer URLs"),
         ("m1", url(1), "m1 is already a voting member"),
         ("m2", url(2), "m2 runs at these peer URLs"),
+        ("new", members[2].client.as_str(), "m2 has this address as its client URL"),
+        (
+            "new",
+            "http://127.0.0.1:1",
+            &format!("{} is a learner", flag(&learner, "initial-advertise-peer-urls")),
+        ),
     ] {
         let (is_done, text) = ctl(&members[0], &format!("member replace m2 --name={name} --peer-urls={url}"));
         assert!(!is_done && text.contains(words), "{text}");
@@ -62,6 +68,21 @@ async fn a_lost_disk_is_replaced_on_the_same_machine_of_a_cluster_with_a_learner
     assert_eq!(new.client, members[2].client);
     assert_eq!(voters(&members[0]).await, before);
     assert_eq!(get(&new, "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_a_replacement_names_a_remaining_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = alone(dir.path());
+    put(&member, "k", "v").await;
+    let finish = format!("member replace gone --name=m0 --peer-urls={}", flag(&member, "listen-peer-urls"));
+    let (is_done, text) = ctl(&member, &finish);
+    assert!(is_done && !text.contains("alarm"), "{text}");
+    let action = pb::alarm_request::AlarmAction::Activate as i32;
+    let alarm = pb::AlarmRequest { action, member_id: 7, alarm: pb::AlarmType::Corrupt as i32 };
+    answered(async || MaintenanceClient::new(member.channel()).alarm(alarm).await).await.unwrap();
+    let (is_done, text) = ctl(&member, &finish);
+    assert!(is_done && text.contains("An alarm is still active"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,7 +10,8 @@ use std::time::Duration;
 use stanchion_client::Client;
 use stanchion_client::grpc::Call;
 use stanchion_client::proto::{
-    MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberRemoveRequest,
+    AlarmRequest, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    MemberRemoveRequest,
 };
 use stanchion_replica::membership::replacement::{Evidence, Plan, Replacement, ReplacementError};
 
@@ -23,6 +24,7 @@ use crate::client::terminal::Progress;
 use crate::failure::{Failure, error};
 use crate::more::data::Data;
 use crate::more::survey::{Cluster, Survey};
+use crate::more::unsurveyed;
 use crate::output::Format;
 
 /// Time between two attempts to change the members.
@@ -53,10 +55,10 @@ pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<Stri
             Err(refusal) if refusal.says(UNHEALTHY) || refusal.says(TOO_MANY_LEARNERS) => {
                 remove_and_add(&client, old, request).await?
             }
-            added => added?,
+            added => added.map_err(|refusal| explained(refusal, &before))?,
         },
         Plan::AddFirst { runs: true, .. } => {
-            patiently(|| add(&client, request, true)).await.map_err(explained)?
+            patiently(|| add(&client, request, true)).await.map_err(|refusal| explained(refusal, &before))?
         }
         Plan::Continue { new, .. } => new,
     };
@@ -87,13 +89,27 @@ pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<Stri
     } else {
         format!("{old} was replaced by {name}")
     });
-    session.printer.print(&Members { header, members, added: None, change })
+    session.printer.print(&Members { header, members, added: None, change })?;
+    // Alarms outlast the member that has caused them.
+    let alarms = quietly(&client, AlarmRequest::default()).await;
+    if alarms.is_ok_and(|answer| !answer.alarms.is_empty()) {
+        complain("An alarm is still active, and the cluster refuses writes. 'doctor' tells how to end it.");
+    }
+    Ok(())
 }
 
 /// Asks all members. Fails without a quorum.
-async fn survey(client: &Client) -> Result<Cluster, Refusal> {
-    list(client).await?;
-    Survey::new(client).ask().await.map_err(Refusal::new)
+async fn survey(client: &Client) -> Result<Cluster, Failure> {
+    let quorum = quietly(client, MemberListRequest { linearizable: true }).await;
+    let cluster = Survey::new(client).ask().await.map_err(unsurveyed)?;
+    match quorum {
+        Ok(_) => Ok(cluster),
+        Err(refusal) if refusal.is_unanswered() => Err(error(format_args!(
+            "{refusal}\nA replacement needs a majority of the members. Start the missing ones; if they are lost, see \
+             \"No quorum\" in docs/troubleshooting.md."
+        ))),
+        Err(refusal) => Err(refusal.into()),
+    }
 }
 
 async fn plan(client: &Client, cluster: &Cluster, request: Replacement<'_>) -> Result<Plan, Failure> {
@@ -176,11 +192,20 @@ async fn patiently<T, F: Future<Output = Result<T, Refusal>>>(change: impl Fn() 
 }
 
 /// Adds the remedy to the refusal of a new member.
-fn explained(refusal: Refusal) -> Failure {
+fn explained(refusal: Refusal, cluster: &Cluster) -> Failure {
     if refusal.says(UNHEALTHY) {
         error("the cluster accepts no new member while another one has failed; see 'doctor'")
     } else if refusal.says(TOO_MANY_LEARNERS) {
-        error("the cluster accepts no further learner: promote or remove one, or raise --max-learners")
+        let learners = cluster.members.iter().filter(|seen| seen.member.is_learner).map(|seen| {
+            let state = if seen.member.name.is_empty() { "has never started" } else { "is a learner" };
+            format!("\n{:x} at {} {state}", seen.member.id, seen.member.peer_ur_ls.join(","))
+        });
+        error(format_args!(
+            "the cluster accepts no further learner: promote or remove one, or raise --max-learners{}",
+            learners.collect::<String>()
+        ))
+    } else if refusal.says("permission denied") {
+        error(format_args!("{refusal}\nRun the command as root of the cluster: --user root"))
     } else {
         refusal.into()
     }

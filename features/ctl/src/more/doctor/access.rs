@@ -25,7 +25,7 @@ pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Tells whether the cluster has access control and accepts the request only from another user.
-pub(super) fn wants_user(error: &str) -> bool {
+pub(crate) fn wants_user(error: &str) -> bool {
     ["permission denied", "user name is empty", "invalid auth token"]
         .iter()
         .any(|words| error.contains(words))

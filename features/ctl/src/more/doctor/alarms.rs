@@ -57,7 +57,16 @@ fn no_space(cluster: &Cluster, id: u64, is_corrupt: bool) -> (String, String) {
             format!("{DISARM} # only if it returns: {freeing}"),
         )
     } else {
-        (quota, freeing)
+        let silent =
+            cluster.members.iter().filter(|seen| seen.answer.is_err() && !seen.member.name.is_empty());
+        let later: String =
+            silent.map(|seen| format!("defragment {} too when it answers; ", seen.name())).collect();
+        (
+            quota,
+            format!(
+                "{freeing} # {later}if the database stays full, delete keys or raise --quota-backend-bytes"
+            ),
+        )
     }
 }
 

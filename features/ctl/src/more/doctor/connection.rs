@@ -31,6 +31,12 @@ const REMEDIES: [(&str, &str); 9] = [
 
 const MEMBER_IS_DOWN: &str = "check --endpoints, and on the machine of a member: systemctl start stanchion";
 
+const MEMBER_WAITS: &str = "the member hangs, or it has no quorum, which --user needs. Start the missing members; if they \
+                            are lost, see \"No quorum\" in docs/troubleshooting.md";
+
+/// Errors of requests that a member has received and not executed.
+const UNANSWERED: [&str; 3] = ["no answer within", "no leader", "request timed out"];
+
 /// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is no HTTP/2 frame.
 const ACCEPTED: [&str; 6] = [
     "broken pipe",
@@ -42,8 +48,10 @@ const ACCEPTED: [&str; 6] = [
 ];
 
 /// Returns the remedy for the error of an endpoint.
-pub(super) fn remedy(error: &str) -> &'static str {
-    specific_remedy(error).unwrap_or(MEMBER_IS_DOWN)
+pub(crate) fn remedy(error: &str) -> &'static str {
+    let is_connected = !error.starts_with("no server can be reached");
+    let waits = is_connected && UNANSWERED.iter().any(|words| error.contains(words));
+    specific_remedy(error).unwrap_or(if waits { MEMBER_WAITS } else { MEMBER_IS_DOWN })
 }
 
 /// Returns the remedy for an error that shows that a server runs at the endpoint.
@@ -75,6 +83,8 @@ mod tests {
             ("http://a:1: broken pipe", "https://"),
             ("a:1: Broken pipe (os error 32)", "https://"),
             ("etcdserver: rpc not supported for learner", "a voting member"),
+            ("no answer within 2s", "no quorum"),
+            ("no server can be reached: http://a:1: no answer within 2s", "systemctl start"),
             ("https://a:1: broken pipe", "systemctl start"),
             ("http://a:1: Connection refused (os error 111)", "systemctl start"),
         ] {

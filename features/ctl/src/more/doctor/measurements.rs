@@ -55,6 +55,12 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
         80.0.. => Severity::Warning,
         _ => return None,
     };
+    // The quota counts the whole file, also its free pages.
+    let remedy = if (answer.status.db_size_in_use as f64) < quota / 2.0 {
+        format!("stanchion ctl defrag --endpoints={}", shell_word(&answer.endpoint))
+    } else {
+        "see what takes the space (stanchion ctl du), or restart the members with a larger --quota-backend-bytes".to_owned()
+    };
     Some(Finding::new(
         severity,
         "quota",
@@ -64,7 +70,7 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
             size(answer.status.db_size.unsigned_abs()),
             size(quota as u64)
         ),
-        "see what takes the space (stanchion ctl du), or restart the members with a larger --quota-backend-bytes",
+        remedy,
     ))
 }
 

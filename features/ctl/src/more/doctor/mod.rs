@@ -19,6 +19,8 @@ use std::time::SystemTime;
 
 use stanchion_client::Client;
 
+pub(super) use self::access::wants_user;
+pub(super) use self::connection::remedy as connection_remedy;
 use self::directory::Directory;
 pub use self::finding::{Finding, Severity};
 pub use self::standpoint::Standpoint;

@@ -200,7 +200,8 @@ fn the_fix_for_space_depends_on_the_cause() {
     assert_eq!(
         remedy(2 << 30, &[]),
         "stanchion ctl compact 500; stanchion ctl defrag --endpoints=http://10.0.0.1:2379,http://10.0.0.2:2379; \
-         stanchion ctl alarm disarm"
+         stanchion ctl alarm disarm # defragment m3 too when it answers; if the database stays full, delete keys or raise \
+         --quota-backend-bytes"
     );
     assert!(remedy(1 << 20, &[]).starts_with("stanchion ctl alarm disarm #"));
     assert!(remedy(1 << 20, &[&DISK_RESERVE.message]).starts_with("free space on the disk"));
@@ -241,6 +242,10 @@ fn mistakes_are_found_in_the_metrics() {
     expect(Warning, "quota", "1.8 GB of its quota of 2.1 GB (85 %)", |cluster| {
         let status = status(cluster, 0);
         (status.db_size, status.db_size_in_use) = (1_825_361_100, 1_800_000_000);
+    });
+    expect(Error, "quota", "/ stanchion ctl defrag --endpoints=http://10.0.0.1:2379", |cluster| {
+        let status = status(cluster, 0);
+        (status.db_size, status.db_size_in_use, status.db_size_quota) = (6_500_000, 500_000, 6_000_000);
     });
     expect(Error, "quota", "(98 %)", |cluster| {
         // etcd 3.5 reports the quota only in its metrics.
