@@ -50,6 +50,8 @@ stanchion_mutants::mutants! {
     LearnerCounts,
     /// A node campaigns although committed configuration changes are not applied yet.
     CampaignWithPendingConf,
+    /// A node campaigns although its log has two configuration changes behind its commit index.
+    FollowedChangeNotCommitted,
     /// A second configuration change is accepted while one is pending.
     TwoPendingConfChanges,
     /// A snapshot at or below the commit index is installed.

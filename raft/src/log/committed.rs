@@ -1,5 +1,7 @@
 //! Hand-out of committed entries, and their acknowledgement as applied.
 
+use std::ops::RangeInclusive;
+
 use super::RaftLog;
 use crate::error::Error;
 use crate::mutant::{self, Mutant};
@@ -66,15 +68,22 @@ impl<S: Storage> RaftLog<S> {
         Ok(())
     }
 
-    /// Whether `test` accepts any entry in `(applied, committed]`. Reads the log page by page.
-    pub(crate) fn any_unapplied(&self, mut test: impl FnMut(&Entry) -> bool) -> Result<bool, Error> {
-        let mut low = self.applied + 1;
+    /// Whether `test` accepts any entry in `(applied, committed]`.
+    pub(crate) fn any_unapplied(&self, test: impl FnMut(&Entry) -> bool) -> Result<bool, Error> {
         // A pending snapshot replaces all entries up to its index.
-        if let Some(id) = self.unstable.snapshot_id() {
-            low = low.max(id.index + 1);
-        }
-        while low <= self.committed {
-            let page = self.slice(low, self.committed + 1, self.max_applying_bytes)?;
+        let applied = self.applied.max(self.unstable.snapshot_id().map_or(0, |id| id.index));
+        self.scan(applied + 1..=self.committed, test)
+    }
+
+    /// Passes entries to `test` in order, until it accepts one. Returns whether it has. Reads the log page by page.
+    pub(crate) fn scan(
+        &self,
+        indexes: RangeInclusive<u64>,
+        mut test: impl FnMut(&Entry) -> bool,
+    ) -> Result<bool, Error> {
+        let (mut low, last) = indexes.into_inner();
+        while low <= last {
+            let page = self.slice(low, last + 1, self.max_applying_bytes)?;
             if page.iter().any(&mut test) {
                 return Ok(true);
             }

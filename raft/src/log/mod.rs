@@ -31,7 +31,7 @@ pub struct EntryId {
 /// The durable and the unstable part of the log.
 ///
 /// Invariants: `applied <= applying <= committed <= last_index()`; `committed` never decreases.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RaftLog<S> {
     pub(crate) storage: S,
     pub(crate) unstable: Unstable,

@@ -9,7 +9,7 @@ use crate::proto::{Entry, Snapshot};
 ///
 /// Invariants: `entries[i].index == offset + i`; `offset <= offset_in_progress <= end`; the index of a snapshot is not
 /// below `offset - 1`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Unstable {
     snapshot: Option<Box<Snapshot>>,
     snapshot_in_progress: bool,

@@ -27,6 +27,7 @@ impl<S: Storage> Raft<S> {
     }
 
     fn may_campaign(&mut self) -> Result<bool, Error> {
+        self.commit_followed_changes()?;
         let reason = if self.role == Role::Leader {
             "it leads already"
         } else if !self.promotable() {
@@ -43,6 +44,26 @@ impl<S: Storage> Raft<S> {
         };
         self.trace(|| TraceEvent::CampaignRefused { reason });
         Ok(false)
+    }
+
+    /// Commits the configuration changes that another change follows in the log.
+    ///
+    /// A leader appends a change only after it has applied the previous one. The append has a commit index that says so,
+    /// but a power cut can lose this index and keep the entries. The node would then count votes with a configuration
+    /// that is two changes old, whose quorums need not overlap with the current ones (etcd-io/raft issue 558).
+    fn commit_followed_changes(&mut self) -> Result<(), Error> {
+        if self.settings.disable_conf_change_validation || mutant::active(Mutant::FollowedChangeNotCommitted)
+        {
+            return Ok(());
+        }
+        let (mut followed, mut last) = (0, 0);
+        self.log.scan(self.log.committed + 1..=self.log.last_index(), |entry| {
+            if entry.is_conf_change() {
+                (followed, last) = (last, entry.index);
+            }
+            false
+        })?;
+        self.raise_commit(followed)
     }
 
     fn pre_campaign(&mut self) -> Result<(), Error> {

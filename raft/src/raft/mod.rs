@@ -71,7 +71,7 @@ pub struct SoftState {
 ///
 /// An idle tick uses only the first five fields. Their order and alignment keep them in one cache line. This matters
 /// in a process with thousands of groups, most of which are not in the cache.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[repr(C, align(16))]
 pub(crate) struct Raft<S> {
     pub(crate) role: Role,

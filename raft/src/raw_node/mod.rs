@@ -24,8 +24,8 @@ use crate::trace::TraceEvent;
 /// One node of a Raft group with storage `S` (a server in the paper's figure 2).
 ///
 /// It never blocks and reads no clock. The seed in its configuration is the only source of randomness, so equal calls
-/// give equal outputs.
-#[derive(Debug)]
+/// give equal outputs. A model checker can clone a node to try several inputs; only one clone may take part in a group.
+#[derive(Clone, Debug)]
 pub struct RawNode<S> {
     raft: Raft<S>,
     async_storage_writes: bool,
@@ -40,7 +40,7 @@ pub struct RawNode<S> {
 
 /// Data kept from a ready until its `advance` and the next ready. It is boxed because an idle group does not use it,
 /// and a process may tick thousands of groups.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Turn {
     own_messages: Vec<Message>,
     storage_ack: StorageAck,

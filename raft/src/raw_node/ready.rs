@@ -64,7 +64,7 @@ impl Ready {
 
 /// Vectors of the last ready, kept for reuse by the next one. This avoids all allocations except for messages that are
 /// sent.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Spare {
     messages: Vec<Message>,
     after_append: Vec<Message>,

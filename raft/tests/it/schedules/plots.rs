@@ -22,6 +22,7 @@ pub const PLOTS: &[Plot] = &[
     ("a log that is longer and older", longer_log),
     ("a campaign before two changes are applied", campaign_before_changes),
     ("two changes at once", two_changes_at_once),
+    ("two changes without their commit index", two_changes_torn),
     ("a removed leader with the longest log", removed_leader_with_longest_log),
     ("a promoted learner with the longest log", promoted_learner_with_longest_log),
     ("a snapshot twice", snapshot_twice),
@@ -296,6 +297,39 @@ fn two_changes_at_once() -> Check {
     w.deliver(between(&[2], &[3]))?;
     w.settle(&[3])?;
     w.settle(&[2])
+}
+
+/// Node 2 stores two changes, and a power cut loses the commit index behind them. Node 3 runs etcd, whose votes have no
+/// commit index. These two are a quorum of the first configuration, nodes 1 and 4 of the last one.
+fn two_changes_torn() -> Check {
+    let mut w = World::staged(&[1, 2, 3], &[4], |_| {});
+    led_by_1(&mut w, &[1, 2, 3])?;
+    w.call(1, |node| node.propose_conf_change(&ConfChange::new(Op::AddNode, 4)))?;
+    w.settle(&[1, 3])?;
+    w.save(1);
+    w.lose(|m| m.to == 4);
+    w.call(1, |node| node.tick())?;
+    w.settle(&[1, 3, 4])?;
+    w.call(1, |node| node.propose_conf_change(&ConfChange::new(Op::RemoveNode, 3)))?;
+    w.settle(&[1, 3, 4])?;
+    w.crash(2);
+    while let Some(append) = w.on_the_wire(|m| m.to == 2 && !m.entries.is_empty()) {
+        w.member(2).disk.append(&append.entries).map_err(|e| e.to_string())?;
+        w.lose(|m| *m == append);
+    }
+    w.start(2);
+    w.call(1, |node| node.propose("acknowledged"))?;
+    w.settle(&[1, 4])?;
+    w.lose(|_| true);
+    w.work_until_idle(2)?;
+    w.call(2, |node| node.campaign())?;
+    w.settle(&[2])?;
+    w.deliver(between(&[2], &[3]))?;
+    w.work_until_idle(3)?;
+    let vote = w.on_the_wire(|m| m.msg_type == T::VoteResp);
+    w.lose(|_| true);
+    vote.into_iter().for_each(|vote| w.inject(Message { commit: 0, reject_hint: 0, ..vote }));
+    w.settle(&[2, 3])
 }
 
 /// Leader 1 commits its own removal and restarts. It may no longer lead, but node 2 does not know that, and lacks an
