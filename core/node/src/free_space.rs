@@ -83,7 +83,7 @@ async fn situation(member: &MemberHandle, history: &History) -> Option<Situation
 }
 
 async fn disarm(member: &MemberHandle, member_id: u64, size: u64, quota: u64) {
-    let OwnRequest { kind, body } = OwnRequest::disarm(NO_SPACE, member_id);
+    let OwnRequest { kind, body, .. } = OwnRequest::disarm(NO_SPACE, member_id);
     let alarmed_member = format!("{member_id:x}");
     match member.propose(Caller::Server, kind, body).await {
         Ok(_) => tracing::info!(alarmed_member, size, quota, "disarmed the alarm NOSPACE"),

@@ -13,8 +13,8 @@ use crate::client::{Connection, Whole, full, read_whole};
 /// Longest idle time of a reusable connection. It outlasts the pause between two requests for versions (4 seconds). The
 /// other side closes the connection after 5 seconds.
 const IDLE_LIMIT: Duration = Duration::from_millis(4500);
-/// Maximum number of idle connections per URL.
-const KEPT_MAX: usize = 16;
+/// Maximum number of idle connections per URL. One stream of a client causes as many concurrent renewals of leases.
+const KEPT_MAX: usize = 64;
 
 /// A request without its connection.
 pub(crate) struct Question<'a> {

@@ -19,4 +19,10 @@ stanchion_mutants::mutants! {
     DeferredWriteForgotten,
     /// The leases of a new leader are not extended.
     LeaseNotExtended,
+    /// A new leader assumes that its predecessor has been silent for an election timeout.
+    ElectionTakesTimeout,
+    /// A former leader forwards the revocations of leases to its successor.
+    DecisionForwarded,
+    /// A lease is renewed while a checkpoint of its remaining time waits for its commit.
+    RenewalOvertakesCheckpoint,
 }

@@ -32,6 +32,8 @@ stanchion_mutants::mutants! {
     WatchStartsLate,
     /// Leases expire two seconds early by the primary lessor's clock.
     LeaseExpiresEarly,
+    /// A leader renews a lease without a read barrier.
+    RenewalWithoutBarrier,
     /// Expired leases are never revoked.
     LeaseNeverExpires,
     /// The member that receives a compaction request executes it locally, without the log.

@@ -7,7 +7,7 @@ use std::fmt::{Debug, Write as _};
 
 use crate::mutant;
 use crate::run::run;
-use crate::scenario::{Fault, STEPS, Scenario};
+use crate::scenario::{Fault, SEPARATE_FAULTS, STEPS, Scenario};
 use crate::world::Outcome;
 
 /// Contents of the list at build time.
@@ -113,12 +113,14 @@ impl Mistake {
 /// - from [`STORMS`]: frequent leader changes with many operations, late messages and slow disks, because
 ///   election bugs need several rare events at once;
 /// - from `2 * STORMS`: the same with continual membership changes and power cuts;
-/// - from `3 * STORMS`: ordinary scenarios with users and permissions, which lower seeds do not have.
+/// - from `3 * STORMS`: ordinary scenarios with users and permissions, which other seeds do not have;
+/// - from `4 * STORMS`: many leases, and leaders that are replaced while they run;
+/// - from `5 * STORMS`: membership changes that power cuts tear, with voters that behave like etcd.
 #[must_use]
 pub fn scenario(seed: u64) -> Scenario {
     let mut scenario = Scenario::of_seed(seed, STEPS);
-    scenario.faults.retain(|fault| !matches!(fault, Fault::BitFlip));
-    scenario.users = if seed >= 3 * STORMS { 4 } else { 0 };
+    scenario.faults.retain(|fault| *fault != Fault::BitFlip && !SEPARATE_FAULTS.contains(fault));
+    scenario.users = if seed / STORMS == 3 { 4 } else { 0 };
     if (STORMS..3 * STORMS).contains(&seed) {
         use Fault::{Clock, Delay, Kill, Loss, Partition, Pause, SlowDisk, Transfer};
         for fault in [Clock, Delay, Kill, Loss, Partition, Pause, SlowDisk, Transfer] {
@@ -142,6 +144,22 @@ pub fn scenario(seed: u64) -> Scenario {
         // Restarts replay many entries, in clusters that started small.
         (scenario.members, scenario.commit_us) = (1 + (seed % 3) as usize, 2_000_000);
         scenario.intervention_us = 100_000;
+    }
+    if seed / STORMS == 4 {
+        use Fault::{Etcd, Kill, Loss, Pause, Refusal, SlowDisk, Transfer};
+        let kinds: [&[Fault]; 4] =
+            [&[Refusal, Etcd], &[Pause, Transfer], &[SlowDisk, Kill, Transfer], &[Refusal, Loss]];
+        scenario.faults = kinds[(seed % 4) as usize].to_vec();
+        (scenario.members, scenario.election_ticks, scenario.pre_vote) = (3, 10, true);
+        (scenario.clients, scenario.lease_share, scenario.think_us) = (4, 90, 400_000);
+        (scenario.watchers, scenario.electors, scenario.observers) = (0, 0, 0);
+        (scenario.commit_us, scenario.checkpoint_ms) = (2_000_000, Some(5_000));
+        scenario.intervention_us = if scenario.has(SlowDisk) { 1_000_000 } else { 3_000_000 };
+    }
+    if seed / STORMS == 5 {
+        scenario.faults = vec![Fault::Membership, Fault::TornChange, Fault::Etcd, Fault::Partition];
+        (scenario.members, scenario.election_ticks, scenario.intervention_us) = (5, 3, 300_000);
+        scenario.think_us = scenario.think_us.max(100_000);
     }
     scenario
 }
@@ -178,7 +196,9 @@ duration of the search on one core of a busy machine.
 - from 1: random scenarios;
 - from 1,000,000: frequent leader changes;
 - from 2,000,000: also membership changes;
-- from 3,000,000: users with permissions.
+- from 3,000,000: users with permissions;
+- from 4,000,000: leases, and leaders that are replaced while they run;
+- from 5,000,000: membership changes that power cuts tear.
 
 | mistake | seed | seconds | what the checker said |
 |---|---|---|---|

@@ -72,7 +72,17 @@ faults! {
     /// Members run different releases and restart with newer ones. Some members do not raise the cluster
     /// version.
     Upgrade = "upgrade",
+    /// The leader's peer port refuses connections. The others get evidence that its process has ended, although it runs.
+    Refusal = "refusal",
+    /// Some members behave like etcd. Their votes have no commit index, they take no evidence, and as leaders they renew
+    /// leases without a read barrier.
+    Etcd = "etcd",
+    /// A member loses power while it writes a membership change to its log.
+    TornChange = "torn-change",
 }
+
+/// Kinds of faults that have their own random generator. They do not change the rest of a seed's scenario.
+pub(crate) const SEPARATE_FAULTS: [Fault; 3] = [Fault::Refusal, Fault::Etcd, Fault::TornChange];
 
 /// Complete input of a run. Equal scenarios produce equal runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -206,7 +216,12 @@ impl Scenario {
         let members = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 7]);
         let calm = random.chance(0.05);
         let density = random.between(10, 60) as f64 / 100.0;
-        let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| random.chance(density) && !calm).collect();
+        let mut separate = Random::of(seed, "faults", 0);
+        let mut is_drawn = |fault: &Fault| match SEPARATE_FAULTS.contains(fault) {
+            true => separate.chance(density),
+            false => random.chance(density),
+        };
+        let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| is_drawn(fault) && !calm).collect();
         // These values have their own random generators. They do not change the rest of a seed's scenario.
         let mut election = Random::of(seed, "election", 0);
         let electors = *election.pick(&[0, 0, 0, 0, 2, 3]);

@@ -1,15 +1,13 @@
 //! The Lease service.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use futures_util::StreamExt as _;
 use futures_util::stream::unfold;
 use prost::encoding::int64;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
-use tokio_stream::StreamExt as _;
 use tonic::Status;
 
 use crate::calls::admission::Call;
@@ -18,6 +16,8 @@ use stanchion_member::Encoded;
 use stanchion_member::refusal::{NO_LEADER, RpcError};
 
 const ID_FIELD: u32 = 2;
+/// Maximum number of concurrent renewals of one stream. They share the round trip that confirms the leadership.
+const RENEWALS_MAX: usize = 64;
 
 pub(crate) async fn grant(
     front: Arc<Front>,
@@ -75,14 +75,6 @@ pub(crate) async fn leases(
     Ok(pb::LeaseLeasesResponse { header: Some(front.header()), leases }.into())
 }
 
-/// A keep-alive stream in progress.
-struct KeepAlive {
-    front: Arc<Front>,
-    call: Call,
-    requests: Inbound<pb::LeaseKeepAliveRequest>,
-    leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
-}
-
 /// Renews leases, with one response per request, in order. The response header is created before the renewal.
 pub(crate) async fn keep_alive(
     front: Arc<Front>,
@@ -91,34 +83,25 @@ pub(crate) async fn keep_alive(
 ) -> Result<Outbound<pb::LeaseKeepAliveResponse>, RpcError> {
     let (looking, asked) = (front.clone(), call.clone());
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
-    let stream = KeepAlive { front, call, requests, leader_lost };
+    let renewals = requests.map(move |request| {
+        let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
+            (Some(front.header()), id, front.member.lease_renew(call.caller.clone(), id))
+        });
+        async move {
+            let (header, id, renewal) = begun?;
+            Ok::<_, Status>(Encoded::from(pb::LeaseKeepAliveResponse { header, id, ttl: renewal.await? }))
+        }
+    });
     // The connection polls the stream, so that no other task is woken. The stream ends after the first error.
-    Ok(Box::pin(unfold(Some(stream), |stream| async move {
-        let mut stream = stream?;
-        let answer = stream.next().await?;
-        let going_on = answer.is_ok().then_some(stream);
-        Some((answer, going_on))
-    })))
-}
-
-impl KeepAlive {
-    /// Returns the next response, or `None` after the client's last request.
-    async fn next(&mut self) -> Option<Result<Encoded<pb::LeaseKeepAliveResponse>, Status>> {
-        let request = tokio::select! {
-            () = &mut self.leader_lost => return Some(Err(NO_LEADER.into())),
-            request = self.requests.next() => request?,
+    Ok(Box::pin(unfold(Some((renewals.buffered(RENEWALS_MAX), leader_lost)), |state| async move {
+        let (mut responses, mut leader_lost) = state?;
+        let response = tokio::select! {
+            () = &mut leader_lost => Err(NO_LEADER.into()),
+            response = responses.next() => response?,
         };
-        Some(match request {
-            Ok(request) => renew(&self.front, &self.call, request.message.id).await.map_err(Status::from),
-            Err(status) => Err(status),
-        })
-    }
-}
-
-async fn renew(front: &Front, call: &Call, id: i64) -> Result<Encoded<pb::LeaseKeepAliveResponse>, RpcError> {
-    let header = Some(front.header());
-    let ttl = front.member.lease_renew(call.caller.clone(), id).await?;
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl }.into())
+        let state = response.is_ok().then_some((responses, leader_lost));
+        Some((response, state))
+    })))
 }
 
 impl Front {

@@ -23,13 +23,9 @@ impl Questions {
         Questions { shared, member }
     }
 
-    /// Waits until this member has applied all committed entries, then checks that it is the leader.
-    fn ready_to_lead(&self) -> impl Future<Output = Result<(), LeaseError>> + Send + use<> {
-        let shared = self.shared.clone();
-        async move {
-            shared.catch_up().await.map_err(|_| LeaseError::Behind)?;
-            if shared.is_leader() { Ok(()) } else { Err(LeaseError::NotPrimary) }
-        }
+    /// Refuses a request about a lease unless this member is the leader. The sender then asks another one.
+    fn check_leader(&self) -> Result<(), LeaseError> {
+        if self.shared.is_leader() { Ok(()) } else { Err(LeaseError::NotPrimary) }
     }
 }
 
@@ -90,9 +86,9 @@ impl Endpoints for Questions {
     }
 
     fn renew_lease(&self, lease_id: i64) -> Answer<i64, LeaseError> {
-        let (ready, member) = (self.ready_to_lead(), self.member.clone());
+        let (leads, member) = (self.check_leader(), self.member.clone());
         Box::pin(async move {
-            ready.await?;
+            leads?;
             match member.lease_renew(Caller::Server, lease_id).await {
                 Ok(0) => Err(LeaseError::NotFound),
                 Ok(ttl) => Ok(ttl),
@@ -105,9 +101,9 @@ impl Endpoints for Questions {
         &self,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Answer<pb::LeaseTimeToLiveResponse, LeaseError> {
-        let (ready, member) = (self.ready_to_lead(), self.member.clone());
+        let (leads, member) = (self.check_leader(), self.member.clone());
         Box::pin(async move {
-            ready.await?;
+            leads?;
             match member.lease_time_to_live(Caller::Server, request).await {
                 Ok(found) if found.ttl < 0 && found.granted_ttl == 0 => Err(LeaseError::NotFound),
                 Ok(found) => Ok(found),

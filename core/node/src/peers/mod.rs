@@ -60,6 +60,9 @@ pub struct PeersConfig {
     pub dialler: Dialler,
 }
 
+/// Maximum number of concurrent requests about leases to the leader.
+const LEASE_REQUESTS_MAX: usize = 512;
+
 /// The peer layer: transport, known peers and a client for peer requests.
 pub(crate) struct Peers {
     transport: Transport,
@@ -68,6 +71,8 @@ pub(crate) struct Peers {
     request_timeout: Duration,
     election: Duration,
     asker: Asker,
+    /// Limits the requests about leases that are on their way to the leader. Each needs a connection.
+    lease_requests: tokio::sync::Semaphore,
     /// Peers and their URLs as registered with the transport.
     known: Mutex<BTreeMap<u64, Vec<String>>>,
     tokio: tokio::runtime::Handle,
@@ -110,6 +115,7 @@ impl Peers {
             request_timeout: config.request_timeout,
             election: config.election,
             asker: Asker::with_dialler(VERSION_TIMEOUT, config.dialler),
+            lease_requests: tokio::sync::Semaphore::new(LEASE_REQUESTS_MAX),
             known: Mutex::default(),
             tokio,
         });

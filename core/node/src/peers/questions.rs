@@ -56,8 +56,7 @@ fn only_versions(info: VersionInfo) -> MemberReport {
 impl Peers {
     /// Renews a lease at the leader. Returns the granted TTL in seconds, or 0 if the lease does not exist.
     pub(crate) async fn renew_lease(self: Arc<Self>, id: i64) -> Result<i64, RpcError> {
-        self.ask_leader(move |asker, url| async move { about_lease(asker.renew_lease(&url, id).await, 0) })
-            .await
+        self.ask_about_lease(0, |asker, url| async move { asker.renew_lease(&url, id).await }).await
     }
 
     /// Requests the remaining TTL of a lease from the leader. The TTL is -1 if the lease does not exist.
@@ -65,9 +64,34 @@ impl Peers {
         self: Arc<Self>,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, RpcError> {
-        self.ask_leader(move |asker, url| async move {
-            let none = pb::LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
-            about_lease(asker.lease_time_to_live(&url, request).await, none)
+        let none = pb::LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
+        self.ask_about_lease(none, |asker, url| async move { asker.lease_time_to_live(&url, request).await })
+            .await
+    }
+
+    /// Asks the leader about a lease. `none` is the result if there is no such lease.
+    ///
+    /// A change of leader ends an attempt. The lease could expire while the request waits for a leader that hangs.
+    async fn ask_about_lease<T: Clone, F>(
+        &self,
+        none: T,
+        ask: impl Fn(Asker, String) -> F,
+    ) -> Result<T, RpcError>
+    where
+        F: Future<Output = Result<T, AskError>>,
+    {
+        let (none, ask) = (&none, &ask);
+        self.ask_leader(|asker, url| async move {
+            let mut changes = self.shared.leader_changes.subscribe();
+            let has_changed = |_: &_| self.leader_urls().is_none_or(|urls| !urls.contains(&url));
+            let asking = async {
+                let _permit = self.lease_requests.acquire().await;
+                ask(asker, url.clone()).await
+            };
+            tokio::select! {
+                answer = asking => about_lease(answer, none.clone()),
+                () = async { drop(changes.wait_for(has_changed).await) } => None,
+            }
         })
         .await
     }

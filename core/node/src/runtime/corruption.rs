@@ -161,6 +161,6 @@ async fn alarm(handle: &Arc<Handle>, member_id: u64) -> Result<(), RpcError> {
         corrupt_member = %format_args!("{member_id:x}"),
         "found data inconsistency with peers; raising the CORRUPT alarm"
     );
-    let OwnRequest { kind, body } = OwnRequest::raise(CORRUPT, member_id);
+    let OwnRequest { kind, body, .. } = OwnRequest::raise(CORRUPT, member_id);
     handle.propose(Caller::Server, kind, body).await.map(drop)
 }

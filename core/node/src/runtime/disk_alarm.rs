@@ -52,7 +52,7 @@ async fn check(member: &Handle, alarm: &mut DiskAlarm, mark: &Path) -> Result<()
             tracing::warn!(file = %mark.display(), %error, "failed to record the cause of the alarm NOSPACE");
         }
     }
-    let OwnRequest { kind, body } = match step {
+    let OwnRequest { kind, body, .. } = match step {
         None => return Ok(()),
         Some(AlarmStep::Raise) => {
             tracing::error!("the disk is full, and no majority has room; raising the alarm NOSPACE");

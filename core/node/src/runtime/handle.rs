@@ -12,7 +12,6 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
-use stanchion_lease::{RenewError, Renewal};
 use stanchion_raft::Role;
 use stanchion_replica::apply::lacks_space;
 use stanchion_replica::member::OwnRequest;
@@ -21,9 +20,9 @@ use stanchion_sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::applier::{ApplierInbox, ToApplier};
 use super::committer::{CommitterInbox, ToCommitter};
 use super::disk_space::DiskSpace;
+use super::leases::Leases;
 use super::proposals::{Proposer, encode};
 use super::raft_loop::ToRaft;
 use super::shared::Shared;
@@ -50,20 +49,16 @@ fn needs_space(kind: RequestKind) -> bool {
     matches!(kind, Put | DeleteRange | Txn | LeaseGrant | Compaction)
 }
 
-/// Pause between two attempts to use a lease while the new leader has not applied the first entry of its
-/// term.
-const LEADER_RETRY_PAUSE: Duration = Duration::from_millis(20);
-
 /// A running member.
 pub(super) struct Handle {
     pub(super) shared: Arc<Shared>,
     pub(super) watch: Arc<WatchHub>,
     pub(super) proposer: Proposer,
-    pub(super) applier: ApplierInbox,
+    pub(super) leases: Arc<Leases>,
     pub(super) to_committer: Arc<CommitterInbox>,
     pub(super) peers: Arc<Peers>,
     pub(super) disk: Arc<DiskSpace>,
-    pub(super) ids: Mutex<RequestIds>,
+    pub(super) ids: Arc<Mutex<RequestIds>>,
     pub(super) config: Arc<RuntimeConfig>,
 }
 
@@ -84,7 +79,10 @@ impl Handle {
         self.record_own_alarm(request.kind, &request.body);
         let identity = self.shared.access.identify(&Caller::Server).ok().flatten();
         let data = wrap(&self.header(identity), request.kind, &request.body);
-        self.proposer.send(ToRaft::Propose(data));
+        self.proposer.send(match request.term {
+            Some(term) => ToRaft::ProposeAsLeader(term, data),
+            None => ToRaft::Propose(data),
+        });
     }
 
     /// Proposes a write only if the alarm `NOSPACE` has ended meanwhile. A refused write would take space in the log.
@@ -124,26 +122,6 @@ impl Handle {
             identity.map(|identity| (identity.username.to_string(), identity.revision)).unwrap_or_default();
         pb::RequestHeader { id: self.next_id(), username, auth_revision }
     }
-}
-
-/// Checks through the applier whether a caller may use leases. Users with the role `root` always may, so the
-/// applier is not asked.
-async fn check_leases(
-    shared: &Shared,
-    applier: &ApplierInbox,
-    caller: &Caller,
-    question: impl FnOnce(Identity, oneshot::Sender<Result<(), RpcError>>) -> ToApplier,
-) -> Result<(), RpcError> {
-    let Some(identity) = shared.access.identify(caller)? else { return Ok(()) };
-    if *caller == Caller::Anonymous {
-        return Err(refusal::USER_EMPTY);
-    }
-    if identity.check_root().is_ok() {
-        return Ok(());
-    }
-    let (reply, checked) = oneshot::channel();
-    applier.ask(question(identity, reply));
-    checked.await.map_err(|_| refusal::STOPPED)?
 }
 
 impl Member for Handle {
@@ -324,51 +302,7 @@ impl Member for Handle {
     }
 
     fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
-        let (applier, proposer) = (self.applier.clone(), self.proposer.clone());
-        let (shared, wait) = (self.shared.clone(), self.config.request_timeout);
-        if !shared.is_leader() {
-            let peers = self.peers.clone();
-            return Box::pin(async move {
-                check_leases(&shared, &applier, &caller, |user, reply| ToApplier::MayRenew(user, id, reply))
-                    .await?;
-                peers.renew_lease(id).await
-            });
-        }
-        let header = pb::RequestHeader { id: self.next_id(), ..Default::default() };
-        let peers = self.peers.clone();
-        let renewing = async move {
-            let mut header = Some(header);
-            let mut caught_up = false;
-            loop {
-                check_leases(&shared, &applier, &caller, |user, reply| ToApplier::MayRenew(user, id, reply))
-                    .await?;
-                let (sender, receiver) = oneshot::channel();
-                applier.ask(ToApplier::Renew(id, sender));
-                match receiver.await.map_err(|_| refusal::STOPPED)? {
-                    Ok(Renewal::Renewed { ttl_seconds }) => return Ok(ttl_seconds),
-                    Err(RenewError::NotFound { .. }) if caught_up => return Ok(0),
-                    // The client may have received the grant from a member that is ahead of this one.
-                    Err(RenewError::NotFound { .. }) => {
-                        shared.catch_up().await?;
-                        caught_up = true;
-                        continue;
-                    }
-                    // A new leader renews leases only after it has applied the first entry of its term.
-                    Err(RenewError::NotPrimary) if shared.is_leader() => {}
-                    Err(RenewError::NotPrimary) => return peers.renew_lease(id).await,
-                    Ok(Renewal::ClearCheckpoint) => {
-                        if let Some(header) = header.take() {
-                            let request = OwnRequest::clear_checkpoint(id);
-                            proposer.send(ToRaft::Propose(wrap(&header, request.kind, &request.body)));
-                        }
-                    }
-                    // The lease is being revoked. Wait until it is gone, then report that.
-                    Err(RenewError::Expired { .. }) => {}
-                }
-                tokio::time::sleep(LEADER_RETRY_PAUSE).await;
-            }
-        };
-        Box::pin(async move { timeout(wait, renewing).await.unwrap_or(Err(refusal::TIMEOUT)) })
+        Box::pin(self.leases.clone().renew(caller, id))
     }
 
     fn lease_time_to_live(
@@ -376,42 +310,11 @@ impl Member for Handle {
         caller: Caller,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Answer<pb::LeaseTimeToLiveResponse> {
-        let (shared, applier, peers) = (self.shared.clone(), self.applier.clone(), self.peers.clone());
-        let wait = self.config.request_timeout;
-        Box::pin(async move {
-            let leading = async {
-                while shared.is_leader() {
-                    shared.catch_up().await?;
-                    let (sender, receiver) = oneshot::channel();
-                    applier.send(ToApplier::TimeToLive(request.id, request.keys, sender));
-                    if let Ok(found) = receiver.await.map_err(|_| refusal::STOPPED)? {
-                        let none =
-                            pb::LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
-                        return Ok(Some(found.unwrap_or(none)));
-                    }
-                    tokio::time::sleep(LEADER_RETRY_PAUSE).await;
-                }
-                Ok(None)
-            };
-            let found = match timeout(wait, leading).await.unwrap_or(Err(refusal::TIMEOUT))? {
-                Some(found) => found,
-                None => peers.lease_time_to_live(request).await?,
-            };
-            if let Some(identity) = shared.access.identify(&caller)? {
-                found.keys.iter().try_for_each(|key| identity.check_read(key, &[]))?;
-            }
-            Ok(found)
-        })
+        Box::pin(self.leases.clone().time_to_live(caller, request))
     }
 
     fn lease_ids(&self, caller: Caller) -> Answer<Vec<i64>> {
-        let (shared, applier) = (self.shared.clone(), self.applier.clone());
-        Box::pin(async move {
-            check_leases(&shared, &applier, &caller, ToApplier::MayListLeases).await?;
-            let (sender, receiver) = oneshot::channel();
-            applier.send(ToApplier::Leases(sender));
-            receiver.await.map_err(|_| refusal::STOPPED)
-        })
+        Box::pin(self.leases.clone().ids(caller))
     }
 
     fn members(&self, linearizable: bool) -> Answer<Vec<pb::Member>> {

@@ -20,6 +20,7 @@ mod corruption;
 mod disk_alarm;
 mod disk_space;
 mod handle;
+mod leases;
 mod log_writer;
 mod lost_proposals;
 mod maintenance;
@@ -370,19 +371,24 @@ impl Runtime {
             to_applier: to_applier.clone(),
             metrics: metrics.clone(),
         };
+        let proposer =
+            proposals::Proposer { shared: shared.clone(), raft: raft.clone(), config: config.clone() };
+        let ids = Arc::new(Mutex::new(RequestIds::new(identity.member_id, start_ms)));
         let handle = Arc::new(Handle {
             shared: shared.clone(),
             watch: watch.clone(),
-            proposer: proposals::Proposer {
+            leases: Arc::new(leases::Leases {
                 shared: shared.clone(),
-                raft: raft.clone(),
-                config: config.clone(),
-            },
-            applier: applier::ApplierInbox { applier: applier.clone(), queue: to_applier },
+                proposer: proposer.clone(),
+                applier: applier::ApplierInbox { applier: applier.clone(), queue: to_applier },
+                peers: peers.clone(),
+                ids: ids.clone(),
+            }),
+            proposer,
             to_committer: to_committer.clone(),
             peers: peers.clone(),
             disk: disk_space.clone(),
-            ids: Mutex::new(RequestIds::new(identity.member_id, start_ms)),
+            ids,
             config: config.clone(),
         });
         {

@@ -29,6 +29,8 @@ use stanchion_member::refusal::{self, RpcError};
 pub(crate) enum ToRaft {
     /// Propose an encoded request.
     Propose(Bytes),
+    /// Propose an encoded request if this member still leads the term.
+    ProposeAsLeader(u64, Bytes),
     /// Propose a membership change.
     ProposeChange(ConfChange),
     /// A message from a peer.
@@ -200,6 +202,7 @@ impl RaftLoop {
         let raft = &mut self.consensus;
         match input {
             ToRaft::Propose(request) => raft.propose(self.clock.elapsed(), request),
+            ToRaft::ProposeAsLeader(term, request) => raft.propose_as_leader(term, request),
             ToRaft::ProposeChange(change) => raft.propose_change(change),
             ToRaft::Message(message) => {
                 self.heard = true;

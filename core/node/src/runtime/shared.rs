@@ -22,8 +22,6 @@ use super::request_metrics::RequestMetrics;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{ETCD_VERSION, Standing, Versions};
 
-/// Maximum time that a lease request waits until all committed entries are applied.
-const APPLY_WAIT: Duration = Duration::from_secs(1);
 const APPLY_PAUSE: Duration = Duration::from_millis(2);
 /// Maximum pause between two checks while waiting for a token's entry. Clients can invent tokens whose entry
 /// never comes, so waiting must be cheap.
@@ -270,28 +268,9 @@ impl Shared {
         self.leadership.read().leader
     }
 
-    /// The commit index.
-    pub(crate) fn committed(&self) -> u64 {
-        self.committed.load(Ordering::Relaxed)
-    }
-
     /// The last applied index.
     pub(crate) fn applied(&self) -> u64 {
         self.applied.load(Ordering::Relaxed)
-    }
-
-    /// Waits until this member has applied all entries that are committed now.
-    ///
-    /// # Errors
-    /// [`refusal::TIMEOUT_APPLY`].
-    pub(crate) async fn catch_up(&self) -> Result<(), RpcError> {
-        let committed = self.committed();
-        let applied = async {
-            while self.applied() < committed {
-                tokio::time::sleep(APPLY_PAUSE).await;
-            }
-        };
-        tokio::time::timeout(APPLY_WAIT, applied).await.map_err(|_| refusal::TIMEOUT_APPLY)
     }
 
     /// Waits until this member has applied the entry at `index`.

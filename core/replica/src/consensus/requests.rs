@@ -24,12 +24,20 @@ pub(super) struct Proposals {
     now: Duration,
     /// Requests with their arrival time.
     requests: Vec<(Duration, Bytes)>,
+    /// Requests with the term of the leadership that has decided them.
+    decisions: Vec<(u64, Bytes)>,
     changes: Vec<ConfChange>,
 }
 
 impl Proposals {
     pub(super) fn new(timeout: Duration) -> Proposals {
-        Proposals { timeout, now: Duration::ZERO, requests: Vec::new(), changes: Vec::new() }
+        Proposals {
+            timeout,
+            now: Duration::ZERO,
+            requests: Vec::new(),
+            decisions: Vec::new(),
+            changes: Vec::new(),
+        }
     }
 
     /// Drops the requests that have timed out.
@@ -52,6 +60,15 @@ impl Proposals {
     /// Proposes everything that waits. Raft accepts either all requests or none. Requests that it cannot accept now are
     /// kept.
     pub(super) fn offer_to(&mut self, node: &mut RawNode<MemStorage>) -> Result<(), Error> {
+        self.decisions.retain(|(term, _)| node.is_leader() && node.term() == *term);
+        if !self.decisions.is_empty() {
+            let entries = self.decisions.iter().map(|(_, request)| Entry::normal(request.clone())).collect();
+            match node.propose_batch(entries) {
+                Ok(()) => self.decisions.clear(),
+                Err(Error::ProposalDropped(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         if !self.requests.is_empty() {
             let entries = self.requests.iter().map(|(_, request)| Entry::normal(request.clone())).collect();
             match node.propose_batch(entries) {
@@ -176,6 +193,16 @@ impl<R> Consensus<R> {
     /// Queues a request. `now` is the time on the clock of [`handle_tick`](Self::handle_tick).
     pub fn propose(&mut self, now: Duration, request: Bytes) {
         self.proposals.requests.push((now, request));
+    }
+
+    /// Queues a request that this member has decided as the leader of `term`. The request enters the log in this term or
+    /// never: a successor may have renewed a lease that has expired by this member's clock.
+    pub fn propose_as_leader(&mut self, term: u64, request: Bytes) {
+        #[cfg(feature = "mutants")]
+        if crate::mutant::active(crate::mutant::Mutant::DecisionForwarded) {
+            return self.propose(self.proposals.now, request);
+        }
+        self.proposals.decisions.push((term, request));
     }
 
     /// Queues a membership change.

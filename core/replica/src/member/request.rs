@@ -11,11 +11,14 @@ pub struct OwnRequest {
     pub kind: RequestKind,
     /// The encoded request.
     pub body: Bytes,
+    /// Term of the leadership that has decided the request, if it is valid only there. Pass such a request to
+    /// [`Consensus::propose_as_leader`](crate::consensus::Consensus::propose_as_leader).
+    pub term: Option<u64>,
 }
 
 impl OwnRequest {
     fn new(kind: RequestKind, request: &impl prost::Message) -> OwnRequest {
-        OwnRequest { kind, body: request.encode_to_vec().into() }
+        OwnRequest { kind, body: request.encode_to_vec().into(), term: None }
     }
 
     /// Raises an alarm for a member: [`NO_SPACE`](crate::apply::NO_SPACE) or

@@ -1,7 +1,12 @@
 //! The apply side of a member: committed entries, the expiry of leases, and requests of the member itself.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map;
 use std::sync::Arc;
 
+use prost::Message as _;
+use stanchion_api::etcdserverpb as pb;
+use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_disk::Disk;
 use stanchion_lease::{RenewError, Renewal};
 use stanchion_mvcc::{Store, StoreOptions};
@@ -45,19 +50,22 @@ pub struct DatabaseFiles {
 pub struct StateMachine {
     applier: Applier,
     member_id: u64,
-    /// Time added to every lease when this member becomes leader, in milliseconds: one election timeout.
-    extend_ms: u64,
+    /// Election timeout in milliseconds.
+    election_ms: u64,
     /// Term in which this member is leader.
     leads: Option<u64>,
     /// Latest term of which the first entry is applied.
     opened_term: u64,
+    /// Number of checkpoints of each lease that this leader has proposed and not applied.
+    pending_checkpoints: BTreeMap<i64, u32>,
 }
 
 impl StateMachine {
     /// Creates the state machine of a member.
     #[must_use]
-    pub fn new(applier: Applier, member_id: u64, extend_ms: u64) -> StateMachine {
-        StateMachine { applier, member_id, extend_ms, leads: None, opened_term: 0 }
+    pub fn new(applier: Applier, member_id: u64, election_ms: u64) -> StateMachine {
+        let pending_checkpoints = BTreeMap::new();
+        StateMachine { applier, member_id, election_ms, leads: None, opened_term: 0, pending_checkpoints }
     }
 
     /// Applies a batch. Calls `applied` after each entry with the new state and the entry's effect, if any.
@@ -90,6 +98,9 @@ impl StateMachine {
                     return Err(Fatal::Entry { index: entry.index, what });
                 }
             };
+            if effect.as_ref().is_some_and(|effect| effect.kind == Some(RequestKind::LeaseCheckpoint)) {
+                self.count_checkpoints(entry);
+            }
             applied(&self.applier, entry, effect.as_ref());
             effects.extend(effect);
         }
@@ -113,6 +124,22 @@ impl StateMachine {
             Effect { id, result, ..Effect::silent() }
         });
         Ok((if refused { ConfChange { node_id: 0, ..change } } else { change }, effect))
+    }
+
+    /// Removes the checkpoints of an applied entry from the pending ones.
+    fn count_checkpoints(&mut self, entry: &Entry) {
+        let Ok(RaftRequest { request: Some((_, body)), .. }) = RaftRequest::parse(entry.data.clone()) else {
+            return;
+        };
+        let checkpoints = pb::LeaseCheckpointRequest::decode(body).unwrap_or_default().checkpoints;
+        for checkpoint in checkpoints.iter().filter(|checkpoint| checkpoint.remaining_ttl > 0) {
+            if let btree_map::Entry::Occupied(mut pending) = self.pending_checkpoints.entry(checkpoint.id) {
+                *pending.get_mut() -= 1;
+                if *pending.get() == 0 {
+                    pending.remove();
+                }
+            }
+        }
     }
 
     /// Replaces the whole state with the database that was received for the leader's snapshot at `index`.
@@ -150,17 +177,33 @@ impl StateMachine {
             requests.extend(expired.into_iter().map(OwnRequest::revoke));
         }
         while let Some(checkpoints) = lessor.take_checkpoints() {
+            for checkpoint in &checkpoints {
+                *self.pending_checkpoints.entry(checkpoint.id).or_default() += 1;
+            }
             requests.push(OwnRequest::checkpoint(checkpoints));
         }
+        requests.iter_mut().for_each(|request| request.term = self.leads);
         requests
     }
 
     /// Renews a lease at the leader. [`Renewal::ClearCheckpoint`] requires
     /// [`OwnRequest::clear_checkpoint`] and another attempt.
     ///
+    /// Call it after a read barrier ([`Consensus::read`](crate::consensus::Consensus::read)) that began after the
+    /// client's request. The barrier proves that no other member led at the time of the request. Every successor
+    /// therefore begins later, and gives the lease its full TTL from then on.
+    ///
     /// # Errors
     /// [`RenewError`].
     pub fn renew(&mut self, now_ms: u64, lease: i64) -> Result<Renewal, RenewError> {
+        // The checkpoint has the time that remained before this renewal. A successor would use it.
+        let is_pending = self.pending_checkpoints.contains_key(&lease);
+        #[cfg(feature = "mutants")]
+        let is_pending =
+            is_pending && !crate::mutant::active(crate::mutant::Mutant::RenewalOvertakesCheckpoint);
+        if is_pending {
+            return Ok(Renewal::ClearCheckpoint);
+        }
         self.applier.lessor_mut().renew(now_ms, lease)
     }
 
@@ -180,17 +223,32 @@ impl StateMachine {
     /// term until the member loses leadership.
     fn settle_primary(&mut self, now_ms: u64) {
         let should = self.leads.is_some_and(|term| self.opened_term >= term);
-        let lessor = self.applier.lessor_mut();
-        match (should, lessor.is_primary()) {
+        match (should, self.applier.lessor().is_primary()) {
             (true, false) => {
+                let extension_ms = self.extension_ms();
                 #[cfg(feature = "mutants")]
                 if crate::mutant::active(crate::mutant::Mutant::LeaseNotExtended) {
-                    return lessor.promote(0, self.extend_ms);
+                    return self.applier.lessor_mut().promote(0, extension_ms);
                 }
-                lessor.promote(now_ms, self.extend_ms);
+                self.applier.lessor_mut().promote(now_ms, extension_ms);
             }
-            (false, true) => lessor.demote(),
+            (false, true) => {
+                self.applier.lessor_mut().demote();
+                self.pending_checkpoints.clear();
+            }
             _ => {}
         }
+    }
+
+    /// Time that a new leader adds to every lease.
+    ///
+    /// A predecessor that runs etcd confirms renewals without a barrier, for up to two election timeouts after it has
+    /// lost its quorum. An election after evidence or a transfer takes no time, so the extension covers both timeouts.
+    /// The only voter has no such predecessor, and adds one timeout like etcd.
+    fn extension_ms(&self) -> u64 {
+        let has_others = self.applier.cluster().voters().count() > 1;
+        #[cfg(feature = "mutants")]
+        let has_others = has_others && !crate::mutant::active(crate::mutant::Mutant::ElectionTakesTimeout);
+        if has_others { 2 * self.election_ms } else { self.election_ms }
     }
 }

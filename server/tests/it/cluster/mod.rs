@@ -11,6 +11,7 @@ mod corruption;
 mod discovery;
 mod disk;
 mod failover;
+mod leases;
 mod proxy;
 mod quorum;
 mod refusals;

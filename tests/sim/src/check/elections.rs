@@ -22,6 +22,18 @@ impl Elections {
         Ok(())
     }
 
+    /// Checks a member that asks for votes. Its log has `changes` membership changes that it has not applied.
+    ///
+    /// # Errors
+    /// The quorums of its configuration need not overlap with those of the newest one.
+    pub fn campaigns(&self, member: u64, changes: usize) -> Check {
+        hold!(
+            changes <= 1,
+            "member {member:x} campaigns with a configuration that is {changes} changes behind its log"
+        );
+        Ok(())
+    }
+
     /// Returns the newest term that a member has led.
     #[must_use]
     pub fn last_term_of(&self, member: u64) -> Option<u64> {

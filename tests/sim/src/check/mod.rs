@@ -5,7 +5,7 @@
 //! - `clients`: client responses against that history and real time.
 //! - `elections`: one leader per Raft term.
 //! - `watch`: events that watchers receive.
-//! - `leases`: lease expiry.
+//! - `leases`: lease expiry by a member's clock; `promises`: by the client's clock.
 //! - `holders`: holders of locks and leaders of client elections; `observer`: the leaders that observers see.
 //! - `access`: permissions of users.
 
@@ -17,6 +17,7 @@ mod leases;
 mod ledger;
 mod model;
 mod observer;
+mod promises;
 mod watch;
 
 pub use access::{Access, ROOT, Who};
@@ -27,6 +28,7 @@ pub use leases::LeaseClock;
 pub use ledger::Ledger;
 pub use model::{Change, Model};
 pub use observer::Observed;
+pub use promises::Promises;
 pub use watch::WatchState;
 pub(crate) use watch::change;
 

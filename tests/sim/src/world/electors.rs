@@ -124,7 +124,7 @@ impl World {
                 let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
                 txn(if_created_at(&key, created, Request::RequestDeleteRange(delete)))
             }
-            Step::Renew => Ask::Renew(lease),
+            Step::Renew => Ask::Renew(self.renewal(lease)),
             Step::Revoke => {
                 let request = pb::LeaseRevokeRequest { id: lease };
                 Ask::Write(RequestKind::LeaseRevoke, request.encode_to_vec().into())

@@ -1,6 +1,8 @@
 //! Faults and other interventions. Each has a number and its own random generator, so skipping one does not
 //! change the others.
 
+use std::collections::BTreeSet;
+
 use stanchion_disk::{Disk as _, Faults};
 use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_replica::membership::{ChangeContext, Cluster, Member};
@@ -42,6 +44,7 @@ impl World {
         let Some(slot) = self.any_up(random) else { return Ok(()) };
         match kind {
             Fault::Partition => self.part(random),
+            Fault::Refusal => self.refuse_peers(random),
             Fault::PowerCut => return self.cut_power(slot, random),
             Fault::Kill => {
                 self.trace.add(self.now, Some(slot), What::Killed);
@@ -122,7 +125,9 @@ impl World {
             | Fault::SlowDisk
             | Fault::Shrink
             | Fault::Flags
-            | Fault::Upgrade => {}
+            | Fault::Upgrade
+            | Fault::Etcd
+            | Fault::TornChange => {}
         }
         Ok(())
     }
@@ -139,15 +144,21 @@ impl World {
         let side: Vec<bool> = (0..members).map(|_| random.chance(0.5)).collect();
         let bridge = random.chance(0.3).then(|| random.below(members as u64) as usize);
         let one_way = random.chance(0.3);
-        self.blocked.clear();
+        let mut blocked = BTreeSet::new();
         for from in 0..members {
             for to in 0..members {
                 let apart = side[from] != side[to] && bridge != Some(from) && bridge != Some(to);
                 if apart && (!one_way || side[from]) {
-                    self.blocked.insert((from, to));
+                    blocked.insert((from, to));
                 }
             }
         }
+        self.block(blocked, random);
+    }
+
+    /// Blocks these directions between slots for some time, in place of the former ones.
+    pub(super) fn block(&mut self, blocked: BTreeSet<(usize, usize)>, random: &mut Random) {
+        self.blocked = blocked;
         self.partitions += 1;
         let lasts = *random.pick(&[500_000, 3_000_000, 15_000_000]);
         self.queue.plan(self.now + lasts, Event::NetworkWell(self.partitions));
@@ -297,7 +308,7 @@ impl World {
         self.nodes().max_by_key(|node| node.applier().applied().index)
     }
 
-    fn leader(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         let leads = |slot: &usize| self.slots[*slot].node.as_ref().and_then(|node| node.machine.leads());
         (0..self.slots.len()).filter(|slot| leads(slot).is_some()).max_by_key(leads)
     }
@@ -359,8 +370,8 @@ impl World {
 }
 
 fn is_event(kind: Fault) -> bool {
-    use Fault::{Delay, Duplication, Flags, Loss, Shrink, SlowDisk, Upgrade};
-    !matches!(kind, Loss | Delay | Duplication | SlowDisk | Shrink | Flags | Upgrade)
+    use Fault::{Delay, Duplication, Etcd, Flags, Loss, Shrink, SlowDisk, TornChange, Upgrade};
+    !matches!(kind, Loss | Delay | Duplication | SlowDisk | Shrink | Flags | Upgrade | Etcd | TornChange)
 }
 
 fn addition(id: u64, slot: u64) -> ConfChange {

@@ -8,11 +8,11 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::mvccpb::KeyValue;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_auth::Error;
-use stanchion_lease::Renewal;
 use stanchion_mvcc::{KeyRange, RangeOptions};
 use stanchion_replica::apply::{ApplyError, Effect, NO_SPACE, Reply};
 use stanchion_replica::member::OwnRequest;
 
+use super::leases::{Renew, limited_by};
 use super::node::{Node, Trouble, or_stop};
 use super::queue::Event;
 use super::{Slot, State, World};
@@ -29,7 +29,7 @@ pub(super) enum Ask {
     /// Range request: key, range end, and whether it is linearizable.
     Read(Vec<u8>, Vec<u8>, bool),
     /// Keep-alive of a lease.
-    Renew(i64),
+    Renew(Renew),
 }
 
 /// Operation in progress.
@@ -38,6 +38,8 @@ pub(super) struct Op {
     by: Asker,
     ask: Ask,
     floor: Floor,
+    /// Time at which the client sent the request.
+    sent: u64,
     /// Slot of the member that received the request.
     pub(super) slot: usize,
     /// Lock that the operation acquires if it succeeds.
@@ -107,7 +109,7 @@ impl World {
         let floor = self.clients.asked();
         let number = self.number_of(by);
         self.trace.add(self.now, Some(slot), What::Asked(number as u64, op));
-        self.ops.insert(op, Op { by, ask, floor, slot, lock, decided: None });
+        self.ops.insert(op, Op { by, ask, floor, sent: self.now, slot, lock, decided: None });
         self.queue.plan(self.now + takes, Event::Arrive(op));
         self.queue.plan(self.now + self.scenario.patience_us, Event::Timeout(op));
     }
@@ -300,7 +302,7 @@ impl World {
             let request = pb::LeaseRevokeRequest { id: lease };
             return Ask::Write(RequestKind::LeaseRevoke, request.encode_to_vec().into());
         }
-        Ask::Renew(lease)
+        Ask::Renew(self.renewal(lease))
     }
 
     /// Encodes a compaction request. No client waits for the response.
@@ -327,7 +329,14 @@ impl World {
     /// Proposes a request of the member itself.
     pub(super) fn propose_own(&mut self, node: &mut Node, request: &OwnRequest) {
         let op = self.number();
-        self.propose(node, wrap(&self.own_header(op), request.kind, &request.body));
+        for (lease, seconds) in limited_by(request) {
+            self.promises.proposed(op, lease, seconds);
+        }
+        let data = wrap(&self.own_header(op), request.kind, &request.body);
+        match request.term {
+            Some(term) => node.consensus.propose_as_leader(term, data),
+            None => self.propose(node, data),
+        }
     }
 
     /// Returns the next number for an operation or request.
@@ -365,21 +374,10 @@ impl World {
                     node.consensus.read(op);
                 }
                 Ask::Read(key, end, false) => world.answer_read(slot, node, op, &key, &end, false)?,
-                Ask::Renew(lease) => world.renew(node, op, lease)?,
+                Ask::Renew(renew) => world.begin_renewal(slot, node, op, renew)?,
             }
             world.hand_out(slot, node)
         })
-    }
-
-    fn renew(&mut self, node: &mut Node, op: u64, lease: i64) -> Result<(), String> {
-        let now_ms = node.clock.millis(self.now);
-        match node.machine.renew(now_ms, lease) {
-            Ok(Renewal::Renewed { ttl_seconds }) => node.leases.renewed(now_ms, lease, ttl_seconds),
-            // The client tries again.
-            Ok(Renewal::ClearCheckpoint) => self.propose_own(node, &OwnRequest::clear_checkpoint(lease)),
-            Err(_) => {}
-        }
-        self.refused(op)
     }
 
     /// Completes an operation that had no effect, or none that needs a check.
@@ -420,6 +418,9 @@ impl World {
         let op = self.ops.remove(&effect.id).expect("it was just there");
         let revision = effect.result.as_ref().ok().and_then(revision);
         self.clients.wrote(&self.ledger, effect.id, op.floor, revision)?;
+        if let Ok(Reply::LeaseGrant(granted)) = &effect.result {
+            self.promise(granted.id, op.sent, granted.ttl)?;
+        }
         if let Asker::Client(client) = op.by {
             self.learn(&op.ask, &effect.result);
             if let (Some(lock), Ok(Reply::Txn(txn)), Some(revision)) = (op.lock, &effect.result, revision)
@@ -469,11 +470,13 @@ impl World {
         }
     }
 
-    /// Executes a read that raft has confirmed.
-    pub(super) fn answer_confirmed(&mut self, slot: usize, node: &Node, op: u64) -> Result<(), Trouble> {
-        let Some(Op { ask: Ask::Read(key, end, _), .. }) = self.ops.get(&op) else { return Ok(()) };
-        let (key, end) = (key.clone(), end.clone());
-        self.answer_read(slot, node, op, &key, &end, true)
+    /// Executes a read or a renewal after its barrier.
+    pub(super) fn answer_confirmed(&mut self, slot: usize, node: &mut Node, op: u64) -> Result<(), Trouble> {
+        match self.ops.get(&op).map(|op| op.ask.clone()) {
+            Some(Ask::Read(key, end, _)) => self.answer_read(slot, node, op, &key, &end, true),
+            Some(Ask::Renew(renew)) => Ok(self.finish_renewal(node, op, renew)?),
+            _ => Ok(()),
+        }
     }
 
     fn answer_read(

@@ -8,6 +8,7 @@
 //! - `interventions`: faults; `evidence`: reports that a leader's process has ended.
 //! - `load`: clients; `electors`: election candidates; `users`: clients with permissions; `watchers`:
 //!   watching clients.
+//! - `leases`: renewals and expiry.
 //! - `versions`: releases and upgrades.
 //! - `finish`: inspections and the end of a run.
 
@@ -15,6 +16,7 @@ mod electors;
 mod evidence;
 mod finish;
 mod interventions;
+mod leases;
 mod load;
 mod network;
 mod node;
@@ -29,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use stanchion_disk::SimDisk;
 use stanchion_replica::boot::{Bootstrap, Identity, NewCluster};
 
-use crate::check::{Clients, Elections, Holders, Ledger};
+use crate::check::{Clients, Elections, Holders, Ledger, Promises};
 use crate::random::{Random, mix};
 use crate::scenario::{Fault, Scenario, TICK_US};
 use crate::trace::{Trace, What};
@@ -107,6 +109,8 @@ struct Slot {
     release: u64,
     /// Whether the member does not raise the cluster version.
     holds_version: bool,
+    /// Whether the member behaves like etcd while [`Fault::Etcd`] lasts.
+    like_etcd: bool,
     /// Process start and last committed entry at the time of the last hash.
     hashed: (u64, u64),
 }
@@ -130,6 +134,7 @@ pub struct World {
     clients: Clients,
     elections: Elections,
     holders: Holders,
+    promises: Promises,
     slots: Vec<Slot>,
     by_id: BTreeMap<u64, usize>,
     cluster_id: u64,
@@ -154,6 +159,8 @@ pub struct World {
 
 /// Newest release that a member runs, as a minor version of 3.
 const NEWEST_MINOR: u64 = 7;
+/// Longest time in which a thread continues after a pause, in microseconds.
+const WAKING_US: u64 = 2_000;
 /// Interval between inspections, in microseconds.
 const INSPECT_US: u64 = 1_000_000;
 
@@ -177,6 +184,7 @@ impl World {
             clients: Clients::default(),
             elections: Elections::default(),
             holders: Holders::new(&[ELECTION, LOCKS[0], LOCKS[1]]),
+            promises: Promises::default(),
             slots: Vec::new(),
             by_id: BTreeMap::new(),
             cluster_id: 0,
@@ -248,6 +256,7 @@ impl World {
                 NEWEST_MINOR
             },
             holds_version: random.chance(0.2),
+            like_etcd: random.chance(0.4),
             hashed: (0, 0),
         });
         self.by_id.insert(id, slot);
@@ -310,7 +319,10 @@ impl World {
         if let Some(slot) = self.concerns(&event)
             && self.slots[slot].paused_until > self.now
         {
-            self.queue.plan(self.slots[slot].paused_until, event);
+            let until = self.slots[slot].paused_until;
+            let waking =
+                Random::of(self.scenario.seed, "waking", mix(until) ^ event.thread()).below(WAKING_US);
+            self.queue.plan(until + waking, event);
             return Ok(None);
         }
         match event {
@@ -327,7 +339,9 @@ impl World {
             Event::Elector(n) => self.elector_turn(n),
             Event::User(n) => self.user_turn(n),
             Event::Watcher(n) => self.watcher_turn(n)?,
-            Event::LeaderEnded { slot, leader, term } => self.leader_ended(slot, leader, term)?,
+            Event::LeaderEnded { slot, leader, term, lives } => {
+                self.leader_ended(slot, (leader, term), lives)?
+            }
             Event::Intervene => self.intervene()?,
             Event::DiskWell(slot) => self.disk_well(slot),
             Event::NetworkWell(partition) => {

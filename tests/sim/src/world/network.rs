@@ -10,8 +10,13 @@ use crate::trace::What;
 
 impl World {
     /// Sends a message.
-    pub(super) fn send(&mut self, slot: usize, node: &mut Node, message: Message) {
+    pub(super) fn send(&mut self, slot: usize, node: &mut Node, mut message: Message) {
+        use MessageType::{PreVote, PreVoteResp, Vote, VoteResp};
         let Some(&to) = self.by_id.get(&message.to) else { return };
+        let is_vote = matches!(message.msg_type, Vote | VoteResp | PreVote | PreVoteResp);
+        if is_vote && (self.is_like_etcd(slot) || self.is_like_etcd(to)) {
+            (message.commit, message.reject_hint) = (0, 0);
+        }
         if self.is_cut(slot, to) || self.slots[to].state != State::Up {
             // With 30 % probability, the sender detects immediately that the receiver is unreachable.
             if self.network_random.chance(0.3) {
@@ -37,6 +42,12 @@ impl World {
     /// Returns whether a kind of fault is enabled and the fault phase has not ended.
     pub(super) fn faulty(&self, fault: Fault) -> bool {
         self.finish.is_none() && self.scenario.has(fault)
+    }
+
+    /// Returns whether a member behaves like etcd now. This ends with the faults, because members of etcd can refuse each
+    /// other's votes permanently after a membership change.
+    pub(super) fn is_like_etcd(&self, slot: usize) -> bool {
+        self.slots[slot].like_etcd && self.faulty(Fault::Etcd)
     }
 
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use stanchion_disk::{Disk, SimDisk};
 use stanchion_mvcc::{CheckpointSizes, StoreOptions};
-use stanchion_raft::{Message, Snapshot};
+use stanchion_raft::{Entry, Message, Snapshot};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, Layout, boot};
 use stanchion_replica::consensus::{
@@ -129,6 +129,8 @@ pub(crate) struct Node {
     pub(crate) caught_up: Option<CaughtUp>,
     pub(crate) catching_up: bool,
     pub(crate) commit_index: u64,
+    /// Indexes of the membership changes in the log.
+    pub(crate) changes: Vec<u64>,
     /// Decides when the member writes a checkpoint of its key index.
     pub(crate) checkpoint_random: Random,
 }
@@ -187,15 +189,16 @@ impl Node {
         let mut consensus = or_stop!(Consensus::new(id, &booted.start, &consensus_config), "log");
         or_stop!(consensus.start(), "raft");
         let retention = Retention { segments: 1, snapshots: 2 };
-        let extend_ms = extend_ms(&scenario);
+        let changes = booted.start.entries.iter().map(Entry::from).filter(Entry::is_conf_change);
         Ok(Node {
             id,
             start: with.start,
             checkpoint_random,
             commit_index: consensus.committed(),
+            changes: changes.map(|entry| entry.index).collect(),
             consensus,
             hub: Hub::new(booted.applier.store().revision(), STREAM_CAPACITY),
-            machine: StateMachine::new(booted.applier, id, extend_ms),
+            machine: StateMachine::new(booted.applier, id, election_ms(&scenario)),
             log: LogWriter::new(disk.clone(), booted.wal, booted.snapshots.clone(), retention),
             files: DatabaseFiles { disk, layout, options, snapshots: booted.snapshots },
             clock: with.clock,
@@ -217,6 +220,17 @@ impl Node {
     /// The applied state.
     pub(crate) fn applier(&self) -> &Applier {
         self.machine.applier()
+    }
+
+    /// Updates [`changes`](Self::changes) for a write to the log.
+    pub(crate) fn note_changes(&mut self, write: &AppendWork) {
+        if write.snapshot().is_some() {
+            self.changes.clear();
+        }
+        let Some(first) = write.entries().first() else { return };
+        self.changes.retain(|index| *index < first.index);
+        self.changes
+            .extend(write.entries().iter().filter(|entry| entry.is_conf_change()).map(|entry| entry.index));
     }
 
     /// Commits all applied entries and returns the snapshot metadata with the bytes of the database.
@@ -259,8 +273,8 @@ impl Node {
     }
 }
 
-/// Time by which a new leader extends the leases, in milliseconds: one election timeout.
-pub(crate) fn extend_ms(scenario: &Scenario) -> u64 {
+/// The election timeout in milliseconds.
+pub(crate) fn election_ms(scenario: &Scenario) -> u64 {
     u64::from(scenario.election_ticks) * TICK_US / 1000
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use stanchion_raft::Message;
+use stanchion_replica::member::OwnRequest;
 
 /// Scheduled event. Events of a member carry the number of its process start and are ignored after a restart.
 #[derive(Debug)]
@@ -27,8 +28,9 @@ pub(crate) enum Event {
     User(usize),
     /// A watching client polls its stream.
     Watcher(usize),
-    /// The member in `slot` gets evidence that the process that led `term` has ended.
-    LeaderEnded { slot: usize, leader: u64, term: u64 },
+    /// The member in `slot` gets evidence that the process that led `term` has ended. If it `lives`, the
+    /// evidence is wrong.
+    LeaderEnded { slot: usize, leader: u64, term: u64, lives: bool },
     /// The next intervention is due.
     Intervene,
     /// The faults of a disk end.
@@ -37,6 +39,18 @@ pub(crate) enum Event {
     NetworkWell(u64),
     /// The periodic inspection is due.
     Inspect,
+}
+
+impl Event {
+    /// Identifies the thread of a member that handles the event. After a pause, threads continue in any order.
+    pub(crate) fn thread(&self) -> u64 {
+        match self {
+            Event::Deliver(_) | Event::Database(..) => 1,
+            Event::Arrive(_) => 2,
+            Event::Member(_, _, Work::Leases) => 3,
+            _ => 0,
+        }
+    }
 }
 
 /// Kind of work of a member.
@@ -59,6 +73,8 @@ pub(crate) enum Work {
     Truncate,
     /// The primary lessor looks for expired leases.
     Leases,
+    /// Raft gets the requests that the lessor has decided.
+    Propose(Vec<OwnRequest>),
     /// A scan of the history for lagging watchers starts.
     CatchUp,
     /// That scan ends.

@@ -5,15 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::Message as _;
-use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_mvcc::{Applied, CheckpointExtent};
-use stanchion_raft::{ConfChangeType, Role};
+use stanchion_raft::{ConfChangeType, Entry, Role};
 use stanchion_replica::apply::{Effect, Reply};
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Leadership, Truncation};
 
-use super::node::{Node, Trouble, extend_ms, or_stop};
+use super::node::{Node, Trouble, election_ms, or_stop};
 use super::queue::Work;
 use super::{State, World};
 use crate::mutant::{self, Mutant};
@@ -53,6 +51,10 @@ impl World {
                 Ok(())
             }
             Work::Leases => self.offer_leases(slot, node),
+            Work::Propose(requests) => {
+                requests.iter().for_each(|request| self.propose_own(node, request));
+                Ok(())
+            }
             Work::CatchUp => {
                 if let Some(job) = node.hub.begin_catch_up() {
                     node.caught_up = Some(job.run(&node.applier().store().read()));
@@ -101,6 +103,7 @@ impl World {
             self.send_database(slot, node, message)?;
         }
         if !outputs.writes.is_empty() {
+            outputs.writes.iter().for_each(|write| node.note_changes(write));
             node.to_write.extend(outputs.writes);
             self.wake_writer(slot, node);
         }
@@ -148,6 +151,11 @@ impl World {
         } else {
             self.trace.add(self.now, Some(slot), What::Follows(leader, term));
         }
+        if matches!(role, Role::PreCandidate | Role::Candidate) {
+            let applied = node.consensus.applied();
+            self.elections
+                .campaigns(node.id, node.changes.iter().filter(|index| **index > applied).count())?;
+        }
         let was_primary = node.applier().lessor().is_primary();
         node.machine.handle_leadership(node.clock.millis(self.now), leadership);
         if role != Role::Leader {
@@ -164,7 +172,7 @@ impl World {
             (false, true) => {
                 let now_ms = node.clock.millis(self.now);
                 let left = |id| lessor.time_to_live(now_ms, id).map(|left| left.remaining_seconds);
-                let times = (now_ms, extend_ms(&self.scenario));
+                let times = (now_ms, 2 * election_ms(&self.scenario));
                 node.leases.promoted(node.id, times, &lessor.stored(), left)?;
             }
             (true, false) => node.leases.demoted(),
@@ -191,6 +199,11 @@ impl World {
 
     /// Writes all queued work to the log.
     fn write(&mut self, slot: usize, node: &mut Node) -> Result<(), Trouble> {
+        let has_change = node.to_write.iter().flat_map(AppendWork::entries).any(Entry::is_conf_change);
+        if has_change && self.faulty(Fault::TornChange) && self.work_random.chance(0.3) {
+            let disk = &self.slots[slot].disk;
+            disk.crash_at(disk.changes() + 1 + self.work_random.below(3));
+        }
         or_stop!(node.log.write(std::mem::take(&mut node.to_write)), "log");
         for write in node.log.written() {
             let entries = write.entries();
@@ -305,6 +318,7 @@ impl World {
             self.ledger.commit(node.id, entry)?;
             self.holders.follow(&self.ledger.model)?;
         }
+        self.promises.follow(&self.ledger, self.now)?;
         Ok(())
     }
 
@@ -403,27 +417,6 @@ impl World {
         }
         let at = self.now + self.scenario.commit_us / 2 + self.work_random.below(self.scenario.commit_us);
         self.plan(slot, node, at, Work::Commit);
-        Ok(())
-    }
-
-    /// Proposes the revocation of expired leases, and lease checkpoints that are due.
-    fn offer_leases(&mut self, slot: usize, node: &mut Node) -> Result<(), Trouble> {
-        let now_ms = node.clock.millis(self.now);
-        let early = if mutant::active(Mutant::LeaseExpiresEarly) { 2000 } else { 0 };
-        for request in node.machine.handle_lease_round(now_ms + early) {
-            if request.kind == RequestKind::LeaseRevoke {
-                let revoke = pb::LeaseRevokeRequest::decode(request.body.clone());
-                node.leases.expired(node.id, now_ms, revoke.expect("it was just encoded").id)?;
-                // The queue to raft drops requests when it is full. The lessor offers the lease again later.
-                let is_dropped = self.faulty(Fault::Loss) && self.work_random.chance(self.scenario.loss);
-                if is_dropped || mutant::active(Mutant::LeaseNeverExpires) {
-                    continue;
-                }
-            }
-            self.propose_own(node, &request);
-        }
-        let at = self.now + node.clock.lasts(stanchion_lease::ROUND_MS * 1000);
-        self.plan(slot, node, at, Work::Leases);
         Ok(())
     }
 

@@ -1,0 +1,150 @@
+//! Requests about leases that need no log entry: renewals, remaining times and the list.
+//!
+//! Only the leader knows the deadlines. It answers after a read barrier, because a paused or disconnected leader may
+//! already have a successor. Other members ask the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stanchion_api::etcdserverpb as pb;
+use stanchion_api::raft_request::wrap;
+use stanchion_lease::{RenewError, Renewal};
+use stanchion_member::refusal::{self, RpcError};
+use stanchion_member::{Caller, Identity};
+use stanchion_replica::member::OwnRequest;
+use stanchion_replica::membership::RequestIds;
+use stanchion_sync::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::applier::{ApplierInbox, ToApplier};
+use super::proposals::Proposer;
+use super::raft_loop::ToRaft;
+use super::shared::Shared;
+use crate::peers::Peers;
+
+/// Pause before the leader looks again at a lease that is being revoked, or at its own role.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The parts of a member that answer requests about leases.
+pub(super) struct Leases {
+    pub(super) shared: Arc<Shared>,
+    pub(super) proposer: Proposer,
+    pub(super) applier: ApplierInbox,
+    pub(super) peers: Arc<Peers>,
+    pub(super) ids: Arc<Mutex<RequestIds>>,
+}
+
+impl Leases {
+    /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
+    pub(super) async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<i64, RpcError> {
+        let may_renew = || self.check(&caller, |user, reply| ToApplier::MayRenew(user, id, reply));
+        let leading = async {
+            while self.leads().await? {
+                may_renew().await?;
+                match self.ask(|reply| ToApplier::Renew(id, reply)).await? {
+                    Ok(Renewal::Renewed { ttl_seconds }) => return Ok(Some(ttl_seconds)),
+                    Ok(Renewal::ClearCheckpoint) => self.clear_checkpoint(id).await?,
+                    Err(RenewError::NotFound { .. }) => return Ok(Some(0)),
+                    // An expired lease counts as missing only after its revocation.
+                    Err(RenewError::NotPrimary | RenewError::Expired { .. }) => sleep(RETRY_PAUSE).await,
+                }
+            }
+            Ok(None)
+        };
+        if let Some(ttl) = self.in_time(leading).await? {
+            return Ok(ttl);
+        }
+        may_renew().await?;
+        // The future of a request to a peer is large, and most renewals do not need it.
+        Box::pin(self.peers.clone().renew_lease(id)).await
+    }
+
+    /// Returns the remaining TTL of a lease, or -1 if it does not exist.
+    pub(super) async fn time_to_live(
+        self: Arc<Self>,
+        caller: Caller,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, RpcError> {
+        let leading = async {
+            while self.leads().await? {
+                let (reply, found) = oneshot::channel();
+                // A lease can have many keys, so the calling thread does not collect them.
+                self.applier.send(ToApplier::TimeToLive(request.id, request.keys, reply));
+                if let Ok(found) = found.await.map_err(|_| refusal::STOPPED)? {
+                    let none = pb::LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
+                    return Ok(Some(found.unwrap_or(none)));
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+            Ok(None)
+        };
+        let found = match self.in_time(leading).await? {
+            Some(found) => found,
+            None => self.peers.clone().lease_time_to_live(request).await?,
+        };
+        if let Some(identity) = self.shared.access.identify(&caller)? {
+            found.keys.iter().try_for_each(|key| identity.check_read(key, &[]))?;
+        }
+        Ok(found)
+    }
+
+    /// Lists the leases that this member knows.
+    pub(super) async fn ids(self: Arc<Self>, caller: Caller) -> Result<Vec<i64>, RpcError> {
+        self.check(&caller, ToApplier::MayListLeases).await?;
+        let (reply, ids) = oneshot::channel();
+        self.applier.send(ToApplier::Leases(reply));
+        ids.await.map_err(|_| refusal::STOPPED)
+    }
+
+    /// Whether this member leads after a read barrier. The applier then knows all changes of leadership up to the
+    /// barrier's end, because raft reports them first.
+    async fn leads(&self) -> Result<bool, RpcError> {
+        while self.shared.is_leader() {
+            match self.proposer.barrier().await {
+                Err(error) if error == refusal::LEADER_CHANGED => {}
+                confirmed => return confirmed.map(|()| self.shared.is_leader()),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Commits that the next leader gives the lease its full TTL.
+    async fn clear_checkpoint(&self, lease: i64) -> Result<(), RpcError> {
+        let (id, request) = (self.ids.lock().next_id(), OwnRequest::clear_checkpoint(lease));
+        let data = wrap(&pb::RequestHeader { id, ..Default::default() }, request.kind, &request.body);
+        let mut changes = self.shared.leader_changes.subscribe();
+        tokio::select! {
+            cleared = self.proposer.submit(id, ToRaft::Propose(data)) => cleared.map(drop),
+            // The next leader decides whether the lease still has a checkpoint.
+            _ = changes.changed() => Ok(()),
+        }
+    }
+
+    /// Checks through the applier whether a caller may use leases. Users with the role `root` always may, so the
+    /// applier is not asked.
+    async fn check(
+        &self,
+        caller: &Caller,
+        question: impl FnOnce(Identity, oneshot::Sender<Result<(), RpcError>>) -> ToApplier,
+    ) -> Result<(), RpcError> {
+        let Some(identity) = self.shared.access.identify(caller)? else { return Ok(()) };
+        if *caller == Caller::Anonymous {
+            return Err(refusal::USER_EMPTY);
+        }
+        if identity.check_root().is_ok() {
+            return Ok(());
+        }
+        self.ask(|reply| question(identity, reply)).await?
+    }
+
+    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> ToApplier) -> Result<T, RpcError> {
+        let (reply, answer) = oneshot::channel();
+        self.applier.ask(question(reply));
+        answer.await.map_err(|_| refusal::STOPPED)
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T, RpcError>>) -> Result<T, RpcError> {
+        timeout(self.proposer.config.request_timeout, work).await.unwrap_or(Err(refusal::TIMEOUT))
+    }
+}
