@@ -37,7 +37,9 @@ pub use map::Map;
 pub use real::RealDisk;
 pub use sim::{Faults, Latency, PowerCut, SimDisk};
 pub use snapshot_id::SnapshotId;
-pub use system::{has_wakeup_preemption, set_time_slices, set_wakeup_preemption, shorten_time_slices};
+#[expect(deprecated, reason = "released functions stay")]
+pub use system::{has_wakeup_preemption, set_wakeup_preemption};
+pub use system::{set_time_slices, shorten_time_slices};
 
 /// Options for [`Disk::open`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

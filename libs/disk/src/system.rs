@@ -96,6 +96,7 @@ pub fn set_time_slices(length: Duration) -> io::Result<()> {
 }
 
 /// Whether the calling thread has the usual policy, on a kernel with adjustable time slices (Linux 6.12).
+#[deprecated(note = "choose the policy of a process with `chrt` or in its unit")]
 pub fn has_wakeup_preemption() -> bool {
     scheduling(CALLING_THREAD).is_ok_and(|now| now.sched_policy == USUAL && now.sched_runtime != 0)
 }
@@ -107,6 +108,7 @@ pub fn has_wakeup_preemption() -> bool {
 ///
 /// # Errors
 /// The kernel refuses the request, or `/proc` is missing.
+#[deprecated(note = "choose the policy of a process with `chrt` or in its unit")]
 pub fn set_wakeup_preemption(is_enabled: bool) -> io::Result<()> {
     let policy = if is_enabled { USUAL } else { BATCH };
     for_all_threads(|thread| change_scheduling(thread, |attributes| attributes.sched_policy = policy))
@@ -172,6 +174,7 @@ fn done(result: c_int) -> io::Result<()> {
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "deprecated functions keep working")]
 mod tests {
     use std::sync::mpsc;
     use std::thread;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
-use nix::libc::{SCHED_BATCH, SCHED_OTHER, SYS_fdatasync, SYS_sched_yield};
+use nix::libc::{SYS_fdatasync, SYS_sched_yield};
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -136,7 +136,7 @@ async fn a_serving_member_does_not_yield() {
     assert!(seen.yielding.is_empty(), "{:?} call sched_yield", seen.yielding);
 }
 
-/// The longer slices and `SCHED_BATCH` let each thread process more requests at once.
+/// The longer slices let each thread process more requests at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduling_follows_the_waiting_writes() {
     const WRITES: usize = 20;
@@ -164,20 +164,6 @@ async fn scheduling_follows_the_waiting_writes() {
         threads(process).into_iter().all(changed).then_some(())
     })
     .await;
-    if stanchion_disk::has_wakeup_preemption() {
-        let all_have = async |wanted| {
-            threads(process).into_iter().all(|thread| policy(process, thread) == Some(wanted)).then_some(())
-        };
-        eventually("the batch policy", async || all_have(SCHED_BATCH).await).await;
-        signal(&members[1 - leader], Signal::CONT);
-        eventually("the usual policy", async || all_have(SCHED_OTHER).await).await;
-    }
-}
-
-/// Returns the scheduling policy of a thread, which is field 41 of its `stat`. Field 2 is the name in parentheses.
-fn policy(process: u32, thread: i32) -> Option<i32> {
-    let stat = fs::read_to_string(task_dir(process).join(thread.to_string()).join("stat")).ok()?;
-    stat.rsplit_once(") ")?.1.split(' ').nth(41 - 3)?.parse().ok()
 }
 
 /// Returns how often the threads with matching names have blocked.
