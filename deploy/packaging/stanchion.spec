@@ -4,7 +4,6 @@ Version: %{package_version}
 Release: 1
 Summary: Highly available key-value store, compatible with etcd
 License: Apache-2.0
-URL: https://github.com/stanchion-db/stanchion
 Requires(pre): shadow-utils
 Provides: etcd = %{etcd_version}
 Conflicts: etcd
