@@ -1,0 +1,39 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The tests install Debian's packages as root, and create namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    env:
+      XDG_CACHE_HOME: /var/cache/ci
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # `.ci/lint` compares with an earlier commit.
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/conformance/go.mod
+          cache-dependency-path: tests/conformance/go.sum
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/ci/stanchion-*
+          key: ${{ hashFiles('Cargo.lock', 'tests/conformance/setup', 'tests/conformance/go.sum') }}
+      - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run
