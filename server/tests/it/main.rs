@@ -8,6 +8,7 @@ mod ctl_more;
 mod ctl_undo;
 mod gateway;
 mod grpc_proxy;
+mod layers;
 mod manual;
 mod srv_records;
 mod system;
