@@ -4,6 +4,7 @@ mod async_storage;
 mod behaviour;
 mod cluster;
 mod elections;
+mod exploration;
 mod hostile;
 mod membership;
 mod reads;

@@ -171,7 +171,7 @@ fn entries_that_are_held_are_seen_up_to_any_index() {
     storage.append(&super::solo::entries(1, &[1, 1, 1, 1])).unwrap();
     storage.compact(3).unwrap();
     let seen = |last| storage.entries_up_to(last).rev().map(|entry| entry.index).collect::<Vec<_>>();
-    assert_eq!(seen(3), []);
+    assert_eq!(seen(3), [0; 0]);
     assert_eq!(seen(4), [4]);
     assert_eq!(seen(u64::MAX), [5, 4]);
 }
