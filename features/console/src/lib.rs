@@ -13,8 +13,6 @@ mod origin;
 mod reports;
 mod usage;
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -25,7 +23,7 @@ use http_body_util::{BodyExt as _, Full};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use stanchion_auth::PermissionType;
-use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Need};
+use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Need};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, Identity, MemberHandle};
 use stanchion_observe::audit::{Effect, Facts};
@@ -101,11 +99,7 @@ impl HttpService for Console {
         (self.shared.allows_changes && origin::is_own(request)).then(|| Uri::from_static(path))
     }
 
-    fn answer(
-        &self,
-        request: HttpRequest,
-        entrance: Entrance,
-    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, request: HttpRequest, entrance: Entrance) -> HttpAnswer {
         let path = request.uri().path();
         if !path.starts_with(DATA) && changing(path).is_none() {
             return Box::pin(std::future::ready(files::answer(&request)));
@@ -119,8 +113,6 @@ impl HttpService for Console {
         });
         Box::pin(async { answering.await.unwrap_or_else(|_| refuse(&refusal::STOPPED)) })
     }
-
-    fn end_streams(&self) {}
 }
 
 impl Shared {

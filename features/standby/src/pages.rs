@@ -1,20 +1,16 @@
 //! HTTP requests for health and promotion.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, ORIGIN};
-use http::{HeaderValue, Method, StatusCode};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http::header::ORIGIN;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use stanchion_backup::when::time_text;
-use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Need};
+use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Need, http_response};
 use stanchion_node::runtime::ReadReplica;
 use stanchion_observe::audit::{Effect, Facts};
-use tonic::body::Body;
 
 use crate::service::Standby;
 
@@ -63,12 +59,10 @@ impl HttpService for Health {
         true
     }
 
-    fn answer(&self, _: HttpRequest, _: Entrance) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, _: HttpRequest, _: Entrance) -> HttpAnswer {
         let response = self.check();
         Box::pin(async { response })
     }
-
-    fn end_streams(&self) {}
 }
 
 /// The request [`PROMOTE`], for users with the role `root`.
@@ -135,16 +129,10 @@ impl HttpService for Promotion {
         path == PROMOTE
     }
 
-    fn answer(
-        &self,
-        request: HttpRequest,
-        entrance: Entrance,
-    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, request: HttpRequest, entrance: Entrance) -> HttpAnswer {
         let promotion = self.clone();
         Box::pin(async move { promotion.promote(request, entrance).await })
     }
-
-    fn end_streams(&self) {}
 }
 
 fn refuse(status: StatusCode, reason: &str) -> HttpResponse {
@@ -152,8 +140,5 @@ fn refuse(status: StatusCode, reason: &str) -> HttpResponse {
 }
 
 fn response(status: StatusCode, body: &serde_json::Value) -> HttpResponse {
-    let mut response = HttpResponse::new(Body::new(Full::new(Bytes::from(format!("{body}\n")))));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
+    http_response(status, "application/json", format!("{body}\n"))
 }

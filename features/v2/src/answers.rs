@@ -1,10 +1,9 @@
 //! Forms of answers.
 
-use http::header::{ALLOW, CONTENT_TYPE, LOCATION};
+use http::header::{ALLOW, LOCATION};
 use http::{HeaderValue, Method, StatusCode};
-use http_body_util::Full;
 use serde::Serialize;
-use stanchion_front::HttpResponse;
+use stanchion_front::{HttpResponse, http_response};
 use tonic::body::Body;
 
 pub(crate) const JSON: &str = "application/json";
@@ -13,7 +12,7 @@ const HTML: &str = "text/html; charset=utf-8";
 
 /// An answer in JSON.
 pub(crate) fn json(status: StatusCode, body: impl Into<bytes::Bytes>) -> HttpResponse {
-    body_of_type(status, JSON, body)
+    http_response(status, JSON, body)
 }
 
 /// An answer with `value` in JSON.
@@ -31,20 +30,13 @@ pub(crate) fn message(status: StatusCode, message: &str) -> HttpResponse {
 
 /// An answer in plain text.
 pub(crate) fn text(status: StatusCode, body: impl Into<bytes::Bytes>) -> HttpResponse {
-    body_of_type(status, PLAIN, body)
+    http_response(status, PLAIN, body)
 }
 
 /// An answer without body.
 pub(crate) fn empty(status: StatusCode) -> HttpResponse {
     let mut response = HttpResponse::new(Body::empty());
     *response.status_mut() = status;
-    response
-}
-
-fn body_of_type(status: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> HttpResponse {
-    let mut response = HttpResponse::new(Body::new(Full::new(body.into())));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     response
 }
 
@@ -66,7 +58,7 @@ pub(crate) fn moved(method: &Method, location: &str) -> HttpResponse {
     let mut response = if matches!(*method, Method::GET | Method::HEAD) {
         let location = location.replace('&', "&amp;").replace('\'', "&#39;");
         let body = format!("<a href=\"{location}\">Moved Permanently</a>.\n\n");
-        body_of_type(StatusCode::MOVED_PERMANENTLY, HTML, body)
+        http_response(StatusCode::MOVED_PERMANENTLY, HTML, body)
     } else {
         empty(StatusCode::MOVED_PERMANENTLY)
     };

@@ -1,13 +1,11 @@
 //! Dispatch of requests.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService, Memory, Need};
+use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Memory, Need};
 use stanchion_member::MemberHandle;
 use stanchion_observe::metrics::Metrics;
 use tokio::task::JoinSet;
@@ -95,11 +93,7 @@ impl HttpService for V2 {
         path.starts_with("/v2/")
     }
 
-    fn answer(
-        &self,
-        request: HttpRequest,
-        entrance: Entrance,
-    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, request: HttpRequest, entrance: Entrance) -> HttpAnswer {
         let service = self.service.clone();
         Box::pin(async move { service.answer(request, entrance).await })
     }

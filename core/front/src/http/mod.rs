@@ -313,7 +313,8 @@ fn escaped(text: &str) -> String {
         .replace('\'', "&#39;")
 }
 
-pub(crate) fn text(status: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> HttpResponse {
+/// Creates a response with a body of the content type `kind`.
+pub fn text(status: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> HttpResponse {
     let mut response = HttpResponse::new(Body::new(Full::new(body.into())));
     *response.status_mut() = status;
     response.headers_mut().insert("content-type", HeaderValue::from_static(kind));

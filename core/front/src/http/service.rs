@@ -8,6 +8,9 @@ use http::Uri;
 use super::{HttpRequest, HttpResponse};
 use crate::Entrance;
 
+/// The future response of a service.
+pub type HttpAnswer = Pin<Box<dyn Future<Output = HttpResponse> + Send>>;
+
 /// An HTTP service of another crate on the client port. The rules for hosts and origins apply to it.
 pub trait HttpService: Send + Sync + 'static {
     /// Whether this service answers requests for `path`, in which escapes such as `%2F` are not decoded.
@@ -25,11 +28,7 @@ pub trait HttpService: Send + Sync + 'static {
     }
 
     /// Answers a request. One that reads or changes data must be [admitted](Entrance::admit) first.
-    fn answer(
-        &self,
-        request: HttpRequest,
-        entrance: Entrance,
-    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>>;
+    fn answer(&self, request: HttpRequest, entrance: Entrance) -> HttpAnswer;
 
     /// Prefix of keys that only this service may write.
     fn reserved(&self) -> Option<&'static [u8]> {
@@ -43,5 +42,5 @@ pub trait HttpService: Send + Sync + 'static {
     }
 
     /// Ends responses that wait for events, because the member stops.
-    fn end_streams(&self);
+    fn end_streams(&self) {}
 }

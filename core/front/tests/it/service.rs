@@ -1,10 +1,9 @@
 //! HTTP services of other crates on the client port.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use http::{Response, Uri};
-use stanchion_front::{Entrance, EventLoops, HttpRequest, HttpResponse, HttpService, Limits, Offer};
+use stanchion_front::{Entrance, EventLoops, HttpAnswer, HttpRequest, HttpService, Limits, Offer};
 use tonic::body::Body;
 
 use crate::start_with_services;
@@ -21,16 +20,10 @@ impl HttpService for Echo {
         (request.uri().path() == "/echo/version").then(|| Uri::from_static("/version"))
     }
 
-    fn answer(
-        &self,
-        request: HttpRequest,
-        _: Entrance,
-    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, request: HttpRequest, _: Entrance) -> HttpAnswer {
         let path = request.uri().path().to_owned();
         Box::pin(async { Response::new(Body::new(path)) })
     }
-
-    fn end_streams(&self) {}
 }
 
 #[tokio::test]

@@ -103,6 +103,7 @@ struct Shared {
 }
 
 /// A gRPC proxy that is ready to serve clients with `stanchion_front`.
+#[derive(Debug)]
 pub struct GrpcProxy {
     shared: Arc<Shared>,
     /// TLS for clients.
@@ -110,12 +111,6 @@ pub struct GrpcProxy {
     connector: Option<Connector>,
     /// Background tasks, which end with the proxy.
     _tasks: JoinSet<()>,
-}
-
-impl std::fmt::Debug for GrpcProxy {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GrpcProxy").field("cluster", &self.shared.cluster).finish_non_exhaustive()
-    }
 }
 
 impl GrpcProxy {

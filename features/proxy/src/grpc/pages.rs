@@ -1,19 +1,17 @@
 //! HTTP pages of the proxy: its own metrics and health, and the metrics and version of a member.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
+use http::header::HOST;
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use stanchion_client::proto::RangeRequest;
 use stanchion_client::{Client, Endpoint, Error};
-use stanchion_front::{Entrance, HttpRequest, HttpResponse, HttpService};
+use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, http_response};
 use stanchion_observe::metrics::CONTENT_TYPE as METRICS;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -40,11 +38,7 @@ impl HttpService for Pages {
         true
     }
 
-    fn answer(
-        &self,
-        request: HttpRequest,
-        _: Entrance,
-    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send>> {
+    fn answer(&self, request: HttpRequest, _: Entrance) -> HttpAnswer {
         let shared = self.0.clone();
         Box::pin(async move {
             match request.uri().path() {
@@ -54,8 +48,10 @@ impl HttpService for Pages {
                 "/proxy/metrics" => {
                     shared.feeds.refresh();
                     match shared.metrics.render() {
-                        Ok(page) => response(StatusCode::OK, METRICS, page),
-                        Err(error) => response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string()),
+                        Ok(page) => http_response(StatusCode::OK, METRICS, page),
+                        Err(error) => {
+                            http_response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string())
+                        }
                     }
                 }
                 "/health" => health(shared.unhealthy().await),
@@ -64,12 +60,10 @@ impl HttpService for Pages {
                         || (shared.cluster.standing().leader == 0).then(|| "WATCH TIMEOUT".to_owned());
                     health(shared.unhealthy().await.or_else(leaderless))
                 }
-                _ => response(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n"),
+                _ => http_response(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n"),
             }
         })
     }
-
-    fn end_streams(&self) {}
 }
 
 impl Shared {
@@ -99,14 +93,14 @@ impl Shared {
             let page = timeout(ANSWER_TIMEOUT, page(&client, &endpoint, path)).await;
             match page.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_TIMEOUT:?}").into())) {
                 Ok(page) if page.status().is_success() => {
-                    return response(StatusCode::OK, kind, page.into_body());
+                    return http_response(StatusCode::OK, kind, page.into_body());
                 }
                 Ok(page) => reasons.push(format!("{endpoint}: {}", page.status())),
                 Err(error) => reasons.push(format!("{endpoint}: {error}")),
             }
         }
         tracing::warn!(path, error = reasons.join("; "), "no member has returned the page");
-        response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "Internal server error\n")
+        http_response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "Internal server error\n")
     }
 }
 
@@ -136,12 +130,5 @@ fn health(reason: Option<String>) -> HttpResponse {
         Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "false"),
     };
     let body = serde_json::json!({"health": is_healthy, "reason": reason.unwrap_or_default()});
-    response(status, PLAIN, body.to_string())
-}
-
-fn response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> HttpResponse {
-    let mut response = HttpResponse::new(Body::new(Full::new(body.into())));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
-    response
+    http_response(status, PLAIN, body.to_string())
 }

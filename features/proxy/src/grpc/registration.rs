@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stanchion_client::Error;
-use stanchion_client::prefix_end;
+use serde_json::{Value, json};
 use stanchion_client::proto::{Member, MemberListResponse, PutRequest, RangeRequest};
+use stanchion_client::{Error, prefix_end};
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Caller, ForwardedCall};
 use tokio::time::sleep;
@@ -33,13 +33,8 @@ pub(super) struct Registration {
 struct Endpoint {
     op: u8,
     addr: String,
-    /// JSON text of a [`Metadata`].
+    /// JSON text of an object with the `name` of the machine.
     metadata: String,
-}
-
-#[derive(Debug, Deserialize, Serialize)]
-struct Metadata {
-    name: String,
 }
 
 impl Registration {
@@ -57,7 +52,7 @@ impl Registration {
     /// Registers the proxy. Returns when the lease is lost.
     async fn register(&self, cluster: &Cluster) -> Result<(), Error> {
         let lease = cluster.client.lease(self.ttl).await?;
-        let metadata = json(&Metadata { name: host_name() })?;
+        let metadata = json!({ "name": host_name() }).to_string();
         let endpoint = Endpoint { op: 0, addr: self.address.clone(), metadata };
         let key = cluster.prefix.add(format!("{}/{}", self.prefix, self.address).as_bytes());
         let value = json(&endpoint)?.into();
@@ -97,8 +92,8 @@ impl Registration {
 /// Reads the value of a proxy's key. Other programs may use the prefix, too, so other values are ignored.
 fn registered_member(value: &Bytes) -> Option<Member> {
     let endpoint: Endpoint = serde_json::from_slice(value).ok()?;
-    let metadata: Metadata = serde_json::from_str(&endpoint.metadata).ok()?;
-    Some(member(metadata.name, endpoint.addr))
+    let metadata: Value = serde_json::from_str(&endpoint.metadata).ok()?;
+    Some(member(metadata["name"].as_str()?.to_owned(), endpoint.addr))
 }
 
 fn member(name: String, address: String) -> Member {
@@ -120,7 +115,7 @@ mod tests {
 
     #[test]
     fn registrations_have_the_form_of_etcds_proxy() {
-        let metadata = json(&Metadata { name: "host".to_owned() }).unwrap();
+        let metadata = json!({ "name": "host" }).to_string();
         let text = json(&Endpoint { op: 0, addr: "127.0.0.1:23790".to_owned(), metadata }).unwrap();
         assert_eq!(text, r#"{"Op":0,"Addr":"127.0.0.1:23790","Metadata":"{\"name\":\"host\"}"}"#);
         let expected = member("host".to_owned(), "127.0.0.1:23790".to_owned());
