@@ -77,7 +77,7 @@ fn old_segments_become_one_with_the_same_states() {
     assert_eq!(states(&mut old_listing), expected, "a restore survives a merge after its listing");
 }
 
-/// A target that answers the reads of segments from the 50th on only when 32 of them wait.
+/// A target that answers the read of the 50th segment only when 32 later ones have begun.
 #[derive(Debug)]
 struct Distant {
     objects: Arc<Memory>,
@@ -91,7 +91,8 @@ impl Target for Distant {
             let mut reads = self.reads.lock().unwrap();
             *reads += 1;
             self.has_read.notify_all();
-            let waits = |reads: &mut u64| (50..82).contains(reads);
+            let is_slow = self.objects.names("segments/")[49] == name;
+            let waits = |reads: &mut u64| is_slow && *reads < 82;
             let (_reads, waited) =
                 self.has_read.wait_timeout_while(reads, Duration::from_secs(60), waits).unwrap();
             assert!(!waited.timed_out(), "too few concurrent reads");
