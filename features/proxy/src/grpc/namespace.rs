@@ -20,27 +20,20 @@ use stanchion_member::refusal::RpcError;
 use super::cluster::refusal;
 
 /// Decodes a message, changes it and encodes it.
-fn changed<M: Message + Default>(
-    message: &Bytes,
-    change: impl FnOnce(&mut M) -> Result<(), RpcError>,
-) -> Result<Bytes, RpcError> {
+fn edited<M: Message + Default>(message: &Bytes, change: impl FnOnce(&mut M)) -> Result<Bytes, RpcError> {
     let mut decoded = M::decode(message.clone()).map_err(RpcError::unknown)?;
-    change(&mut decoded)?;
+    change(&mut decoded);
     Ok(decoded.encode_to_vec().into())
 }
 
 /// Wraps a message into an operation or an outcome, changes it and unwraps it.
 macro_rules! wrapped {
-    ($bytes:ident, $message:ty, $kind:ident::$variant:ident, $change:expr) => {
-        changed::<$message>($bytes, |message| {
-            let mut whole = $kind::$variant(std::mem::take(message));
-            $change(&mut whole)?;
-            if let $kind::$variant(changed) = whole {
-                *message = changed;
-            }
-            Ok(())
-        })
-    };
+    ($bytes:ident, $message:ty, $kind:ident::$variant:ident, $change:expr) => {{
+        let mut whole = $kind::$variant(<$message>::decode($bytes.clone()).map_err(RpcError::unknown)?);
+        $change(&mut whole)?;
+        let $kind::$variant(changed) = whole else { unreachable!("a prefix changes only keys") };
+        Ok(changed.encode_to_vec().into())
+    }};
 }
 
 /// Moves the keys of a request below the prefix.
@@ -49,16 +42,12 @@ pub(super) fn enter(prefix: &Prefix, method: Method, request: &Bytes) -> Result<
         return Ok(request.clone());
     }
     let enter = |operation: &mut Operation| prefix.enter(operation).map_err(refusal);
-    let add = |key: &mut Bytes| {
-        *key = prefix.add(key);
-        Ok(())
-    };
+    let add = |key: &mut Bytes| *key = prefix.add(key);
     let enter_leader = |leader: &mut Option<LeaderKey>| {
         if let Some(leader) = leader {
             leader.name = prefix.add(&leader.name);
             leader.key = prefix.add(&leader.key);
         }
-        Ok(())
     };
     match method {
         Method::Range | Method::RangeStream => {
@@ -67,14 +56,14 @@ pub(super) fn enter(prefix: &Prefix, method: Method, request: &Bytes) -> Result<
         Method::Put => wrapped!(request, PutRequest, Operation::RequestPut, enter),
         Method::DeleteRange => wrapped!(request, DeleteRangeRequest, Operation::RequestDeleteRange, enter),
         Method::Txn => wrapped!(request, TxnRequest, Operation::RequestTxn, enter),
-        Method::Lock => changed::<LockRequest>(request, |request| add(&mut request.name)),
-        Method::Unlock => changed::<UnlockRequest>(request, |request| add(&mut request.key)),
-        Method::Campaign => changed::<CampaignRequest>(request, |request| add(&mut request.name)),
+        Method::Lock => edited::<LockRequest>(request, |request| add(&mut request.name)),
+        Method::Unlock => edited::<UnlockRequest>(request, |request| add(&mut request.key)),
+        Method::Campaign => edited::<CampaignRequest>(request, |request| add(&mut request.name)),
         Method::Leader | Method::Observe => {
-            changed::<LeaderRequest>(request, |request| add(&mut request.name))
+            edited::<LeaderRequest>(request, |request| add(&mut request.name))
         }
-        Method::Proclaim => changed::<ProclaimRequest>(request, |request| enter_leader(&mut request.leader)),
-        Method::Resign => changed::<ResignRequest>(request, |request| enter_leader(&mut request.leader)),
+        Method::Proclaim => edited::<ProclaimRequest>(request, |request| enter_leader(&mut request.leader)),
+        Method::Resign => edited::<ResignRequest>(request, |request| enter_leader(&mut request.leader)),
         _ => Ok(request.clone()),
     }
 }
@@ -94,31 +83,24 @@ pub(super) fn leave(prefix: &Prefix, method: Method, response: Bytes) -> Result<
         Method::Put => wrapped!(response, PutResponse, Outcome::ResponsePut, leave),
         Method::DeleteRange => wrapped!(response, DeleteRangeResponse, Outcome::ResponseDeleteRange, leave),
         Method::Txn => wrapped!(response, TxnResponse, Outcome::ResponseTxn, leave),
-        Method::RangeStream => changed::<RangeStreamResponse>(response, |response| {
+        Method::RangeStream => edited::<RangeStreamResponse>(response, |response| {
             let pairs = response.range_response.iter_mut().flat_map(|range| &mut range.kvs);
             pairs.for_each(|pair| prefix.strip(&mut pair.key));
-            Ok(())
         }),
-        Method::LeaseTimeToLive => changed::<LeaseTimeToLiveResponse>(response, |response| {
+        Method::LeaseTimeToLive => edited::<LeaseTimeToLiveResponse>(response, |response| {
             // The lease may have keys outside of the namespace.
             response.keys.retain(|key| key.starts_with(&prefix.add(b"")));
             response.keys.iter_mut().for_each(|key| prefix.strip(key));
-            Ok(())
         }),
-        Method::Lock => changed::<LockResponse>(response, |response| {
-            prefix.strip(&mut response.key);
-            Ok(())
-        }),
-        Method::Campaign => changed::<CampaignResponse>(response, |response| {
+        Method::Lock => edited::<LockResponse>(response, |response| prefix.strip(&mut response.key)),
+        Method::Campaign => edited::<CampaignResponse>(response, |response| {
             if let Some(leader) = &mut response.leader {
                 prefix.strip(&mut leader.name);
                 prefix.strip(&mut leader.key);
             }
-            Ok(())
         }),
-        Method::Leader | Method::Observe => changed::<LeaderResponse>(response, |response| {
+        Method::Leader | Method::Observe => edited::<LeaderResponse>(response, |response| {
             response.kv.iter_mut().for_each(|pair| prefix.strip(&mut pair.key));
-            Ok(())
         }),
         _ => Ok(response.clone()),
     }
