@@ -57,7 +57,9 @@ impl Shared {
             }
             Found::Repeated => {
                 let range = WatchedRange { key: request.key, range_end: request.range_end, prev_kv: false };
-                Guard::new(self.feeds.share(range, &call.caller))
+                let feed = self.feeds.share(range, &call.caller);
+                feed.start(0);
+                Guard::new(feed)
             }
             Found::Nothing => None,
         };

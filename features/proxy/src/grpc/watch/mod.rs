@@ -19,7 +19,7 @@ mod tests;
 use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -106,7 +106,7 @@ impl Feeds {
         })
     }
 
-    /// Returns the feed of a range. A new one uses the credentials of `caller`.
+    /// Returns the feed of a range. A new one uses the credentials of `caller`, and waits for [`Share::start`].
     pub(super) fn share(self: &Arc<Self>, range: WatchedRange, caller: &Caller) -> Arc<Share> {
         // Dropped after the lock, because the last user of a feed takes the lock, too.
         let known;
@@ -116,8 +116,7 @@ impl Feeds {
             return share.clone();
         }
         let feed = Arc::new(Feed::new(self.clone(), range.clone(), caller.clone()));
-        let task = self.runtime.spawn(feed.clone().run()).abort_handle();
-        let share = Arc::new(Share { feed, task });
+        let share = Arc::new(Share { feed, task: OnceLock::new() });
         by_range.insert(range, Arc::downgrade(&share));
         share
     }
@@ -150,7 +149,19 @@ impl Feeds {
 #[derive(Debug)]
 pub(super) struct Share {
     feed: Arc<Feed>,
-    task: AbortHandle,
+    task: OnceLock<AbortHandle>,
+}
+
+impl Share {
+    /// Starts a new feed. It begins at a past revision `next`, so that its first watcher needs no second watch for history.
+    pub(super) fn start(&self, next: i64) {
+        self.task.get_or_init(|| {
+            if (1..=self.current()).contains(&next) {
+                self.rewind(next);
+            }
+            self.feeds.runtime.spawn(self.feed.clone().run()).abort_handle()
+        });
+    }
 }
 
 impl Deref for Share {
@@ -163,7 +174,7 @@ impl Deref for Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.task.abort();
+        self.task.get().into_iter().for_each(AbortHandle::abort);
         self.feed.end();
         let mut by_range = self.feeds.by_range.lock();
         if by_range.get(&self.range).is_some_and(|share| share.strong_count() == 0) {

@@ -304,6 +304,7 @@ impl WatchControl for Handle {
             }
             stream
         });
+        feed.start(start);
         session.watchers.insert(id, Some(Watcher { feed, stream, start }));
         session.raise(revision);
         // The confirmation of the watcher precedes the output, and a queued answer does not cover this watcher.
