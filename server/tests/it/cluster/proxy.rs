@@ -377,3 +377,26 @@ async fn a_quiet_watch_survives_a_compaction_and_the_loss_of_its_member() {
     let revision = put(&members[0], "quiet", "").await;
     assert_eq!(revisions(&watches.next().await), [revision]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_watcher_of_past_events_needs_one_stream_of_the_cluster() {
+    const STARTED: &str = r#"grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}"#;
+    let dir = tempfile::tempdir().unwrap();
+    let members = [alone(dir.path())];
+    let proxy = proxy_of(&members).await;
+    let written = [put(&members[0], "k", "1").await, put(&members[0], "k", "2").await];
+    let of_member = |name| metric(address(&members[0]), "/metrics", name);
+    eventually("the watch for the leader", async || {
+        (of_member("etcd_debugging_mvcc_watcher_total") > 0).then_some(())
+    })
+    .await;
+    let before = of_member(STARTED);
+
+    let mut watches = Watches::open(&proxy.client()).await;
+    watches.created("k", 1).await;
+    let mut seen = Vec::new();
+    while seen.len() < written.len() {
+        seen.extend(revisions(&watches.next().await));
+    }
+    assert_eq!((&seen[..], of_member(STARTED) - before), (&written[..], 1));
+}
