@@ -129,6 +129,8 @@ pub struct Config {
     pub join_existing: bool,
     /// Token that makes the generated IDs unique to this cluster.
     pub initial_cluster_token: String,
+    /// Whether the members found, join and resize their cluster by themselves.
+    pub auto_join: bool,
     /// Discovery service through which the initial members find each other.
     pub discovery: Option<Discovery>,
     /// DNS domain whose SRV records list the initial members.
@@ -320,6 +322,7 @@ impl Config {
             initial_cluster,
             join_existing: s.text("initial-cluster-state") == "existing",
             initial_cluster_token: s.text("initial-cluster-token"),
+            auto_join: s.bool("auto-join"),
             discovery: s.is_set("discovery-endpoints").then(|| discovery(s, notices)),
             discovery_srv: Some(s.text("discovery-srv")).filter(|domain| !domain.is_empty()),
             discovery_srv_name: s.text("discovery-srv-name"),

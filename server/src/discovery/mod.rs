@@ -17,6 +17,10 @@ fn own_entry(config: &Config) -> String {
 /// # Errors
 /// The list is not available or does not contain this member.
 pub async fn initial_cluster(config: &Config) -> anyhow::Result<(String, String)> {
+    anyhow::ensure!(
+        !config.auto_join,
+        "--auto-join is not supported by this version of stanchion; remove it"
+    );
     if let Some(discovery) = &config.discovery {
         // The cluster token must be unique, and the discovery token already is.
         return Ok((own_entry(config), discovery.token.clone()));
