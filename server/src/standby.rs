@@ -180,7 +180,14 @@ async fn follow(
         Arc::new(Promotion { standby: standby.clone() }),
     ];
     let limits = limits(config, max_connections);
-    let front = Front::new(member.clone(), limits, metrics, event_loops, Some(log), pages);
+    let front = Front::new(
+        crate::member::Backend::Standby(member.clone()),
+        limits,
+        metrics,
+        event_loops,
+        Some(log),
+        pages,
+    );
     let (stop_serving, stopping) = tokio::sync::watch::channel(false);
     let mut serving = JoinSet::new();
     for bound in listeners {

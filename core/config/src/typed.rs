@@ -14,7 +14,7 @@ use super::flags;
 use super::gates::{self, FeatureGates};
 use super::settings::Settings;
 use super::{Endpoint, InvalidConfig, Notice, advertise, machine, tls};
-pub use stanchion_node::auto_compaction::AutoCompaction;
+pub use stanchion_replica::space::AutoCompaction;
 
 /// Discovery service, which is another etcd cluster.
 #[derive(Clone)]

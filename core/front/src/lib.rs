@@ -22,7 +22,7 @@ use tokio_stream::Stream;
 use tonic::Status;
 use tonic_health::server::HealthReporter;
 
-use stanchion_member::{Encoded, MemberHandle, Upstream};
+use stanchion_member::{Backend, Encoded};
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::logging::Control;
 use stanchion_observe::metrics::Metrics;
@@ -123,9 +123,7 @@ impl Limits {
 
 /// Shared state of all client connections and requests.
 pub struct Front {
-    member: MemberHandle,
-    /// The cluster that executes calls, if this is a proxy.
-    upstream: Option<Arc<dyn Upstream>>,
+    backend: Backend,
     limits: Limits,
     metrics: Arc<Metrics>,
     /// Status of the `grpc.health.v1` service. It is serving from the start.
@@ -144,23 +142,23 @@ pub struct Front {
 }
 
 impl Front {
-    /// Creates the server state for `member`. Connections run on `event_loops`. `log` gives access to the log
+    /// Creates the server state for `backend`. Connections run on `event_loops`. `log` gives access to the log
     /// level. `services` answer their paths on the client port.
     pub fn new(
-        member: MemberHandle,
+        backend: impl Into<Backend>,
         limits: Limits,
         metrics: Arc<Metrics>,
         event_loops: EventLoops,
         log: Option<Control>,
         services: Vec<Arc<dyn HttpService>>,
     ) -> Arc<Self> {
+        let backend = backend.into();
         Arc::new(Front {
             passwords: services::passwords::Passwords::new(limits.bcrypt_cost),
             permits: connection::descriptors::Permits::new(limits.max_connections),
             memory: memory::Memory::new(limits.client_memory, limits.request_timeout),
-            audit: member.audit_log(),
-            upstream: member.upstream(),
-            member,
+            audit: backend.audit_log(),
+            backend,
             limits,
             metrics,
             health: HealthReporter::new(),
@@ -190,7 +188,7 @@ impl Front {
 
     /// Returns all metrics in Prometheus' text format, with current gauges.
     fn metrics_text(&self) -> Vec<u8> {
-        self.member.refresh(&self.metrics);
+        self.backend.refresh(&self.metrics);
         self.metrics.render().unwrap_or_else(|error| format!("# {error}\n").into_bytes())
     }
 }

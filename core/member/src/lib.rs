@@ -11,7 +11,9 @@
 //! proposed may still take effect.
 
 pub mod audit;
+mod backend;
 pub mod refusal;
+mod services;
 mod upstream;
 
 use std::fmt;
@@ -24,16 +26,15 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use stanchion_api::etcdserverpb as pb;
-use stanchion_api::raft_request::RequestKind;
-use stanchion_api::report::MemberReport;
 use stanchion_auth::{AuthInfo, AuthStore};
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
-use stanchion_observe::audit::AuditLog;
-use stanchion_observe::metrics::Metrics;
-
+pub use backend::Backend;
 use refusal::RpcError;
+pub use services::{
+    Administration, Inspection, Leases, Member, MemberHandle, Reader, Reads, State, Users, Writes,
+};
 pub use upstream::{ForwardedCall, Responses, SeenRevision, Upstream};
 
 /// The etcd release that the server is compatible with and reports.
@@ -41,9 +42,6 @@ pub const ETCD_VERSION: &str = "3.7.4";
 
 /// Result of an asynchronous request to the member.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, RpcError>> + Send + 'static>>;
-
-/// Shared handle of the member.
-pub type MemberHandle = Arc<dyn Member>;
 
 /// Credentials of a call. The member resolves them to an [`Identity`] only when it needs one, because users
 /// and tokens may change until then.
@@ -382,167 +380,6 @@ pub struct RaftStatus {
 /// Returns the result of a request that fails at once.
 pub fn refused<T: Send + 'static>(error: RpcError) -> Answer<T> {
     Box::pin(std::future::ready(Err(error)))
-}
-
-/// A running member: proposals, reads, watches, leases, membership and maintenance.
-///
-/// A proxy and a standby have only some of the methods. The others fail with [`unsupported`](Self::unsupported).
-#[allow(unused_variables, reason = "the names of arguments say what they are")]
-pub trait Member: Send + Sync + 'static {
-    /// Returns the error of the methods that this server does not have.
-    fn unsupported(&self) -> RpcError {
-        RpcError::unknown("this server does not support the request")
-    }
-    /// Returns ids, term, revision and leader.
-    fn standing(&self) -> Standing;
-    /// Returns a response header with the given `revision`. Watches need one for each response.
-    fn header(&self, revision: i64) -> pb::ResponseHeader {
-        self.standing().header(revision)
-    }
-    /// Returns the versions for `/version`.
-    fn versions(&self) -> Versions;
-    /// Returns size and quota of the database for the quota check at admission.
-    fn space(&self) -> Space;
-    /// Updates the gauges that show this member's state.
-    fn refresh(&self, metrics: &Metrics);
-    /// Returns the active alarms: member id and type.
-    fn alarms(&self) -> Vec<pb::AlarmMember>;
-    /// Returns the raft status.
-    fn raft_status(&self) -> RaftStatus;
-    /// Returns the audit log, if one is configured.
-    fn audit_log(&self) -> Option<AuditLog> {
-        None
-    }
-    /// Returns the cluster that executes calls instead of this member, if this is a proxy. `front` then uses only the
-    /// status, request ids and lease renewals of this trait.
-    fn upstream(&self) -> Option<Arc<dyn Upstream>> {
-        None
-    }
-    /// Returns a new request id: 16 bits of the member id, 40 bits of the start time, and an 8-bit counter
-    /// that carries into them.
-    fn next_id(&self) -> u64;
-
-    /// Returns users, roles and permissions as of the last applied entry.
-    fn auth(&self) -> Arc<AuthStore>;
-    /// Whether authentication is enabled.
-    fn auth_is_enabled(&self) -> bool;
-    /// Authenticates a caller. Returns `None` while authentication is disabled, and an error for an invalid
-    /// token.
-    fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError>;
-    /// Waits until this member has applied the login that issued the caller's token, at most for the request
-    /// timeout. Returns `None` if no wait is necessary.
-    fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
-        None
-    }
-    /// Issues a token to a user with a verified password.
-    fn log_in(&self, name: String) -> Answer<pb::AuthenticateResponse> {
-        refused(self.unsupported())
-    }
-
-    /// Proposes `request`, the encoded message of `kind`, without changing its bytes. Returns the encoded
-    /// response with its header after this member has applied the entry. The request is sent before this method returns, also
-    /// if the future is dropped.
-    ///
-    /// Errors are TOO_MANY_REQUESTS, REQUEST_TOO_LARGE, timeouts and the errors of applying the entry.
-    fn propose(&self, caller: Caller, kind: RequestKind, request: Bytes) -> Answer<Bytes> {
-        refused(self.unsupported())
-    }
-    /// Waits until this member has applied all entries that were committed before the call.
-    fn read_barrier(&self) -> Answer<()> {
-        refused(self.unsupported())
-    }
-    /// Reads a range, after a read barrier unless `serializable` is set. The response includes its header.
-    fn range(&self, caller: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
-        refused(self.unsupported())
-    }
-    /// Whether [`range`](Member::range) computes this request quickly once the read barrier has passed.
-    fn reads_briefly(&self, request: &pb::RangeRequest) -> bool;
-    /// Runs a read-only transaction on one snapshot of the store. A read barrier comes first unless all
-    /// operations are serializable or there are none. The response includes its headers.
-    fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {
-        refused(self.unsupported())
-    }
-    /// Answers a transaction without a log entry if its compares fail after a read barrier and its failure branch only
-    /// reads. Returns `None` if the transaction must be proposed.
-    fn failed_txn(
-        &self,
-        caller: &Caller,
-        request: &pb::TxnRequest,
-    ) -> Answer<Option<Encoded<pb::TxnResponse>>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
-    /// Opens a watch stream without watchers. Responses of `response_bytes` or more are split for watchers that
-    /// accept it.
-    fn watch_stream(&self, response_bytes: usize) -> WatchStream;
-
-    /// Renews a lease at the leader. Returns the granted TTL in seconds, or 0 if the lease does not exist.
-    fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
-        refused(self.unsupported())
-    }
-    /// Requests the remaining TTL of a lease from the leader. The TTL is -1 if the lease does not exist. The
-    /// caller adds the header.
-    fn lease_time_to_live(
-        &self,
-        caller: Caller,
-        request: pb::LeaseTimeToLiveRequest,
-    ) -> Answer<pb::LeaseTimeToLiveResponse> {
-        refused(self.unsupported())
-    }
-    /// Returns the ids of the leases in this member's store.
-    fn lease_ids(&self, caller: Caller) -> Answer<Vec<i64>> {
-        refused(self.unsupported())
-    }
-
-    /// Returns all members, sorted by id. A read barrier comes first if `linearizable` is set.
-    fn members(&self, linearizable: bool) -> Answer<Vec<pb::Member>> {
-        refused(self.unsupported())
-    }
-    /// Adds a member with validated peer URLs. Returns the new member and all members.
-    fn member_add(&self, peer_urls: Vec<String>, learner: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
-        refused(self.unsupported())
-    }
-    /// Removes a member. Returns the remaining members.
-    fn member_remove(&self, id: u64) -> Answer<Vec<pb::Member>> {
-        refused(self.unsupported())
-    }
-    /// Replaces a member's peer URLs, which are validated. Returns all members.
-    fn member_update(&self, id: u64, peer_urls: Vec<String>) -> Answer<Vec<pb::Member>> {
-        refused(self.unsupported())
-    }
-    /// Promotes a learner to voter. Returns all members. If another member is the leader, it checks the
-    /// caller's token again.
-    fn member_promote(&self, caller: Caller, id: u64) -> Answer<Vec<pb::Member>> {
-        refused(self.unsupported())
-    }
-
-    /// Returns the status of this member. The caller adds the header.
-    fn status(&self) -> Answer<pb::StatusResponse> {
-        refused(self.unsupported())
-    }
-    /// Returns the state of any member, this one included. Fails if the member does not answer.
-    fn report(&self, id: u64) -> Answer<MemberReport> {
-        refused(refusal::MEMBER_NOT_FOUND)
-    }
-    /// Returns free pages of the database file to the file system. Resolves at the end.
-    fn defragment(&self) -> Answer<()> {
-        refused(self.unsupported())
-    }
-    /// Returns a hash of the whole database file.
-    fn hash(&self) -> Answer<u32> {
-        refused(self.unsupported())
-    }
-    /// Returns a hash of the history up to `revision` (0 = current). The caller adds the header.
-    fn hash_kv(&self, revision: i64) -> Answer<pb::HashKvResponse> {
-        refused(self.unsupported())
-    }
-    /// Opens a point-in-time snapshot of the database.
-    fn image(&self) -> Answer<Image> {
-        refused(self.unsupported())
-    }
-    /// Transfers leadership. Resolves when `target` is the leader.
-    fn move_leader(&self, target: u64) -> Answer<()> {
-        refused(self.unsupported())
-    }
 }
 
 /// Prepends a header to the encoded fields of a response. `header` is field 1 of every response.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio_stream::Stream;
 
 use crate::refusal::RpcError;
+use crate::services::State;
 use crate::{Answer, Caller, WatchStream};
 
 /// Highest revision that a client connection has received. Clones share it.
@@ -46,15 +47,17 @@ pub struct ForwardedCall {
 pub type Responses = Pin<Box<dyn Stream<Item = Result<Bytes, RpcError>> + Send>>;
 
 /// The cluster behind a proxy. Its members check requests, permissions and quotas.
-pub trait Upstream: Send + Sync + 'static {
+pub trait Upstream: State {
     /// Forwards a call with one response, which is returned with its header.
     fn call(&self, call: ForwardedCall) -> Answer<Bytes>;
     /// Forwards a call with a stream of responses.
     fn stream(&self, call: ForwardedCall) -> Answer<Responses>;
+    /// Renews a lease. See [`Leases::lease_renew`](crate::Leases::lease_renew).
+    fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64>;
     /// Confirms that the caller may read a range now. A watcher that is created afterwards starts at the revision of the
     /// confirmation or a later one.
     fn permit_watch(&self, caller: &Caller, key: &Bytes, range_end: &Bytes) -> Answer<()>;
-    /// Opens a watch stream for a caller. See [`Member::watch_stream`](crate::Member::watch_stream).
+    /// Opens a watch stream for a caller. See [`Reads::watch_stream`](crate::Reads::watch_stream).
     fn watch_stream(&self, caller: &Caller, seen: Option<SeenRevision>, response_bytes: usize)
     -> WatchStream;
 }

@@ -12,6 +12,7 @@ use stanchion_api::raft_request::RequestKind;
 
 use stanchion_member::refusal::COMPACTED;
 use stanchion_member::{Caller, MemberHandle};
+pub use stanchion_replica::space::AutoCompaction;
 
 /// Interval between two checks in revision mode.
 const REVISION_INTERVAL: Duration = Duration::from_secs(300);
@@ -19,17 +20,6 @@ const REVISION_INTERVAL: Duration = Duration::from_secs(300);
 /// steps of 6 minutes.
 const STEPS: u32 = 10;
 const HOUR: Duration = Duration::from_secs(3600);
-
-/// Retention policy of automatic compaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// No automatic compaction.
-    Off,
-    /// Keep the history of this period.
-    Periodic(Duration),
-    /// Keep this number of revisions.
-    Revision(i64),
-}
 
 /// Runs automatic compaction until the task is aborted.
 pub async fn run(mode: AutoCompaction, member: MemberHandle) {

@@ -6,8 +6,10 @@
 
 pub mod auto_compaction;
 pub mod free_space;
+mod inboxes;
 pub mod peers;
 pub mod runtime;
+mod shared;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -107,7 +107,7 @@ impl Front {
     ) -> Result<Call, RpcError> {
         let needs_leader = call_info.needs_leader();
         let CallInfo { metadata, caller, origin, seen } = call_info;
-        let standing = self.member.standing();
+        let standing = self.backend.standing();
         if standing.is_learner && route.served_by == ServedBy::Voter {
             return Err(LEARNER);
         }
@@ -140,7 +140,7 @@ impl Front {
         let mut leaderless = 0;
         while leaderless < LEADERLESS_CHECKS {
             checks.tick().await;
-            leaderless = if self.member.standing().leader == 0 { leaderless + 1 } else { 0 };
+            leaderless = if self.backend.standing().leader == 0 { leaderless + 1 } else { 0 };
         }
     }
 }

@@ -63,7 +63,7 @@ impl Front {
     /// Completes an audit record. `revision` is that of the response, or 0 for the store's current one.
     pub(crate) fn end_line(&self, line: Option<(AuditLog, Pending)>, code: Code, revision: i64) {
         if let Some((audit, line)) = line {
-            let revision = if revision == 0 { self.member.standing().revision } else { revision };
+            let revision = if revision == 0 { self.backend.standing().revision } else { revision };
             audit.end(line, code as i32, revision);
         }
     }
@@ -89,7 +89,7 @@ impl Front {
         facts.user = match caller {
             Caller::CommonName(name) => name.to_string(),
             Caller::Anonymous => String::new(),
-            caller => match self.member.identify(caller) {
+            caller => match self.backend.identify(caller) {
                 Ok(Some(identity)) => identity.username.to_string(),
                 // The call is rejected, or authentication is disabled.
                 Ok(None) | Err(_) => String::new(),

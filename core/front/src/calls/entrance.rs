@@ -126,7 +126,7 @@ impl Pass {
     /// # Errors
     /// The caller's token has become invalid.
     pub fn identity(&self) -> Result<Option<Identity>, RpcError> {
-        self.entrance.front.member.identify(&self.caller)
+        self.entrance.front.backend.identify(&self.caller)
     }
 
     /// Makes a unary call for the client, with the checks and the audit record of the gRPC method at `path`. These records
@@ -178,7 +178,8 @@ impl Pass {
         })?;
         front.check_quota(quota::txn_cost(txn)).await?;
         let proposer = identity.map_or(Caller::Anonymous, |identity| Caller::Checked(identity.revision));
-        let applied = front.member.propose(proposer, RequestKind::Txn, txn.encode_to_vec().into()).await?;
+        let applied =
+            front.backend.member()?.propose(proposer, RequestKind::Txn, txn.encode_to_vec().into()).await?;
         let Outcome { header, succeeded } = Outcome::decode(applied).map_err(RpcError::unknown)?;
         let revision = succeeded.then(|| header.unwrap_or_default().revision);
         self.revision = revision.unwrap_or(0);

@@ -141,8 +141,8 @@ pub(crate) async fn unary(
 impl Front {
     /// Returns the cluster that executes the calls of this method, if this is a proxy. It answers only the questions for its
     /// own health.
-    fn upstream_of(&self, route: Route) -> Option<&Arc<dyn Upstream>> {
-        self.upstream.as_ref().filter(|_| !route.path.starts_with("/grpc.health."))
+    fn upstream_of(&self, route: Route) -> Option<&dyn Upstream> {
+        self.backend.upstream().filter(|_| !route.path.starts_with("/grpc.health."))
     }
 }
 

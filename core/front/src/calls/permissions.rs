@@ -21,27 +21,27 @@ pub enum Need {
 impl Front {
     /// Checks the permission for a method, except for the content of its request.
     pub(crate) async fn permit(&self, need: Need, caller: &Caller) -> Result<(), RpcError> {
-        if need == Need::Nothing || !self.member.auth_is_enabled() {
+        if need == Need::Nothing || !self.backend.auth_is_enabled() {
             return Ok(());
         }
-        if let Some(known) = self.member.await_token(caller) {
+        if let Some(known) = self.backend.await_token(caller) {
             known.await?;
         }
         match need {
             Need::Nothing | Need::Content => Ok(()),
             Need::Identity if *caller == Caller::Anonymous => Err(USER_EMPTY),
-            Need::Identity => self.member.identify(caller).map(drop),
+            Need::Identity => self.backend.identify(caller).map(drop),
             Need::Root => self.require_root(caller),
         }
     }
 
     /// Checks that the caller holds the role `root`.
     pub(crate) fn require_root(&self, caller: &Caller) -> Result<(), RpcError> {
-        self.member.identify(caller)?.map_or(Ok(()), |identity| identity.check_root())
+        self.backend.identify(caller)?.map_or(Ok(()), |identity| identity.check_root())
     }
 
     /// Checks that the caller may watch a range.
     pub(crate) fn permit_watch(&self, caller: &Caller, key: &[u8], range_end: &[u8]) -> Result<(), RpcError> {
-        self.member.identify(caller)?.map_or(Ok(()), |identity| identity.check_read(key, range_end))
+        self.backend.identify(caller)?.map_or(Ok(()), |identity| identity.check_read(key, range_end))
     }
 }

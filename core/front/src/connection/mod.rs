@@ -207,7 +207,7 @@ async fn connection(
     mut stop: watch::Receiver<bool>,
 ) {
     let limits = &front.limits;
-    client_info.seen = front.upstream.as_ref().map(|_| SeenRevision::default());
+    client_info.seen = front.backend.upstream().map(|_| SeenRevision::default());
     let executor = CallExecutor::default();
     let builder = connection_limits::builder(limits, executor.clone());
     // As in etcd, where a generic HTTP/2 server answers on TLS ports that serve more than gRPC.

@@ -10,8 +10,8 @@ use stanchion_observe::audit::{Effect, Facts};
 use stanchion_observe::logging::Control;
 
 pub(crate) fn vars(front: &Front) -> HttpResponse {
-    let raft = front.member.raft_status();
-    let standing = front.member.standing();
+    let raft = front.backend.raft_status();
+    let standing = front.backend.standing();
     let mut vars = serde_json::json!({
         "cmdline": std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect::<Vec<_>>(),
         "file_descriptor_limit": rustix::process::getrlimit(rustix::process::Resource::Nofile).current,

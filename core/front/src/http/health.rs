@@ -38,7 +38,7 @@ async fn probe(front: &Front, serializable: bool) -> Result<(), String> {
         serializable,
         ..Default::default()
     };
-    let read = front.member.range(Caller::Server, request);
+    let read = front.backend.reader().map_err(|refusal| refusal.to_string())?.range(Caller::Server, request);
     match tokio::time::timeout(front.limits.request_timeout, read).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(refusal)) => Err(refusal.to_string()),
@@ -65,7 +65,7 @@ pub(crate) async fn health(front: &Front, query: &Query) -> HttpResponse {
 
 async fn unhealthy(front: &Front, query: &Query) -> Option<String> {
     let is_excluded = |name| query.exclude.iter().any(|excluded| excluded == name);
-    for alarm in front.member.alarms() {
+    for alarm in front.backend.alarms() {
         let name = match alarm.alarm() {
             pb::AlarmType::Nospace => "NOSPACE",
             pb::AlarmType::Corrupt => "CORRUPT",
@@ -76,10 +76,10 @@ async fn unhealthy(front: &Front, query: &Query) -> Option<String> {
         }
     }
     // Liveness probes exclude NOSPACE, because a restart frees no space.
-    if front.member.space().disk_is_full && !is_excluded("NOSPACE") {
+    if front.backend.space().disk_is_full && !is_excluded("NOSPACE") {
         return Some("DISK FULL".into());
     }
-    if !query.serializable && front.member.standing().leader == 0 {
+    if !query.serializable && front.backend.standing().leader == 0 {
         return Some("RAFT NO LEADER".into());
     }
     probe(front, query.serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
@@ -142,10 +142,10 @@ fn count(front: &Front, path: &str, name: &str, success: bool) {
 async fn check(front: &Front, name: &str) -> Result<(), String> {
     match name {
         "data_corruption" => {
-            let corrupt = front.member.alarms().iter().any(|a| a.alarm() == pb::AlarmType::Corrupt);
+            let corrupt = front.backend.alarms().iter().any(|a| a.alarm() == pb::AlarmType::Corrupt);
             if corrupt { Err("alarm activated: CORRUPT".into()) } else { Ok(()) }
         }
-        "non_learner" if front.member.standing().is_learner => Err("not supported for learner".into()),
+        "non_learner" if front.backend.standing().is_learner => Err("not supported for learner".into()),
         "non_learner" => Ok(()),
         "linearizable_read" => probe(front, false).await,
         _ => probe(front, true).await,

@@ -99,7 +99,7 @@ async fn dispatch(front: Arc<Front>, request: HttpRequest) -> HttpResponse {
         return redirect(&request, &cleaned);
     }
     if path.starts_with("/v3/") && front.limits.gateway {
-        if front.limits.client_cert_auth && front.member.auth_is_enabled() && has_common_name(&request) {
+        if front.limits.client_cert_auth && front.backend.auth_is_enabled() && has_common_name(&request) {
             return refusal(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED);
         }
         if websocket::is_asked_for(request.headers()) {
@@ -221,7 +221,7 @@ fn cors(front: &Front, headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 fn version(front: &Front) -> HttpResponse {
-    let versions = front.member.versions();
+    let versions = front.backend.versions();
     let body = format!(
         r#"{{"etcdserver":"{}","etcdcluster":"{}","storage":"{}"}}"#,
         versions.server,

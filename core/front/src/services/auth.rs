@@ -51,9 +51,9 @@ pub(crate) async fn authenticate(
     request: Raw<pb::AuthenticateRequest>,
 ) -> Result<Encoded<pb::AuthenticateResponse>, RpcError> {
     let pb::AuthenticateRequest { name, password } = request.message;
-    front.member.read_barrier().await?;
+    front.backend.reader()?.read_barrier().await?;
     loop {
-        let auth = front.member.auth();
+        let auth = front.backend.reader()?.auth();
         if !auth.is_enabled() {
             return Err(AUTH_NOT_ENABLED);
         }
@@ -66,9 +66,9 @@ pub(crate) async fn authenticate(
             tracing::warn!(user = name, error = %refusal, "invalid authentication was requested");
             return Err(refusal);
         }
-        let response = front.member.log_in(name.clone()).await?;
+        let response = front.backend.reader()?.log_in(name.clone()).await?;
         // The password may have changed during the verification.
-        if front.member.auth().revision() == auth.revision() {
+        if front.backend.reader()?.auth().revision() == auth.revision() {
             return Ok(response.into());
         }
         tracing::info!("revision when password checked became stale; retrying");

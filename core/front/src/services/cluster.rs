@@ -15,7 +15,7 @@ pub(crate) async fn list(
     _: Call,
     request: Raw<pb::MemberListRequest>,
 ) -> Result<Encoded<pb::MemberListResponse>, RpcError> {
-    let members = front.member.members(request.message.linearizable).await?;
+    let members = front.backend.reader()?.members(request.message.linearizable).await?;
     Ok(pb::MemberListResponse { header: front.cluster_header(), members }.into())
 }
 
@@ -26,7 +26,7 @@ pub(crate) async fn add(
 ) -> Result<Encoded<pb::MemberAddResponse>, RpcError> {
     let urls = request.message.peer_ur_ls;
     check_peer_urls(&urls)?;
-    let (member, members) = front.member.member_add(urls, request.message.is_learner).await?;
+    let (member, members) = front.backend.member()?.member_add(urls, request.message.is_learner).await?;
     Ok(pb::MemberAddResponse { header: front.cluster_header(), member: Some(member), members }.into())
 }
 
@@ -35,7 +35,7 @@ pub(crate) async fn remove(
     _: Call,
     request: Raw<pb::MemberRemoveRequest>,
 ) -> Result<Encoded<pb::MemberRemoveResponse>, RpcError> {
-    let members = front.member.member_remove(request.message.id).await?;
+    let members = front.backend.member()?.member_remove(request.message.id).await?;
     Ok(pb::MemberRemoveResponse { header: front.cluster_header(), members }.into())
 }
 
@@ -47,7 +47,8 @@ pub(crate) async fn update(
     request: Raw<pb::MemberUpdateRequest>,
 ) -> Result<Encoded<pb::MemberUpdateResponse>, RpcError> {
     check_peer_urls(&request.message.peer_ur_ls)?;
-    let members = front.member.member_update(request.message.id, request.message.peer_ur_ls).await?;
+    let members =
+        front.backend.member()?.member_update(request.message.id, request.message.peer_ur_ls).await?;
     Ok(pb::MemberUpdateResponse { header: front.cluster_header(), members }.into())
 }
 
@@ -56,13 +57,13 @@ pub(crate) async fn promote(
     call: Call,
     request: Raw<pb::MemberPromoteRequest>,
 ) -> Result<Encoded<pb::MemberPromoteResponse>, RpcError> {
-    let members = front.member.member_promote(call.caller, request.message.id).await?;
+    let members = front.backend.member()?.member_promote(call.caller, request.message.id).await?;
     Ok(pb::MemberPromoteResponse { header: front.cluster_header(), members }.into())
 }
 
 impl Front {
     fn cluster_header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.member.header(0))
+        Some(self.backend.header(0))
     }
 }
 

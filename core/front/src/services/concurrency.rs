@@ -23,7 +23,7 @@ use crate::calls::permissions::Need;
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
-use stanchion_member::{Deliveries, Encoded, MemberHandle, NewWatcher, WatchDelivery};
+use stanchion_member::{Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
 
 /// TTL of the lease for callers without one, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -194,7 +194,7 @@ fn op(request: Request) -> pb::RequestOp {
 
 /// Deletes a queued key if its call ends while it waits.
 struct LeaveOnDrop<'a> {
-    member: &'a MemberHandle,
+    member: &'a dyn Member,
     call: &'a Call,
     key: Option<Bytes>,
 }
@@ -288,8 +288,11 @@ impl Steps<'_> {
 
     /// Waits until there is no older key. If the caller stops waiting, its key is deleted.
     async fn wait_for_turn(&self, place: &Place) -> Result<(), RpcError> {
-        let mut leave =
-            LeaveOnDrop { member: &self.front.member, call: self.call, key: Some(place.key.clone()) };
+        let mut leave = LeaveOnDrop {
+            member: self.front.backend.member()?,
+            call: self.call,
+            key: Some(place.key.clone()),
+        };
         while let (revision, Some(older)) = self.next_older(place).await? {
             self.wait_for_delete(&older.key, revision).await?;
         }
@@ -343,7 +346,7 @@ impl Steps<'_> {
                 for event in events {
                     match (event.r#type(), event.kv) {
                         (EventType::Put, Some(kv)) => {
-                            let header = self.front.member.header(revision);
+                            let header = self.front.backend.header(revision);
                             if !tell(news, header, kv).await {
                                 return Ok(());
                             }
@@ -371,7 +374,7 @@ struct Changes {
 impl Changes {
     fn of(steps: &Steps<'_>, key: Bytes, range_end: Bytes, start_revision: i64) -> Result<Self, RpcError> {
         steps.front.permit_watch(&steps.call.caller, &key, &range_end).map_err(inner)?;
-        let (mut control, deliveries) = steps.front.member.watch_stream(usize::MAX);
+        let (mut control, deliveries) = steps.front.backend.reader()?.watch_stream(usize::MAX);
         let watcher = NewWatcher {
             id: 0,
             key,

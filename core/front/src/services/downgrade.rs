@@ -43,22 +43,22 @@ pub(crate) async fn downgrade(
 
 impl Front {
     fn cluster_version(&self) -> Result<Version, RpcError> {
-        let known = self.member.versions().cluster;
+        let known = self.backend.versions().cluster;
         known.as_deref().and_then(Version::parse).ok_or(DOWNGRADE_NO_VERSION)
     }
 
     /// Checks the target version first, and then whether another downgrade is in progress.
     async fn check_downgrade(&self, target: Version) -> Result<(), RpcError> {
         self.cluster_version()?;
-        self.member.read_barrier().await?;
+        self.backend.reader()?.read_barrier().await?;
         if self.cluster_version()?.one_below() != Some(target) {
             return Err(DOWNGRADE_TARGET);
         }
-        if self.member.versions().downgrade.enabled { Err(DOWNGRADE_IN_PROGRESS) } else { Ok(()) }
+        if self.backend.versions().downgrade.enabled { Err(DOWNGRADE_IN_PROGRESS) } else { Ok(()) }
     }
 
     async fn set_downgrade(&self, call: Call, request: &DowngradeInfoSetRequest) -> Result<(), RpcError> {
         let bytes = request.encode_to_vec().into();
-        self.member.propose(call.caller, RequestKind::DowngradeInfoSet, bytes).await.map(|_| ())
+        self.backend.member()?.propose(call.caller, RequestKind::DowngradeInfoSet, bytes).await.map(|_| ())
     }
 }

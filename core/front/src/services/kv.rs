@@ -26,7 +26,7 @@ pub(crate) async fn range(
     call: Call,
     request: Raw<pb::RangeRequest>,
 ) -> Result<Encoded<pb::RangeResponse>, RpcError> {
-    if !request.message.serializable && front.member.standing().is_learner {
+    if !request.message.serializable && front.backend.standing().is_learner {
         return Err(LEARNER);
     }
     check::range(&request.message)?;
@@ -60,13 +60,15 @@ pub(crate) async fn txn(
     front.check_quota(quota::txn_cost(&request.message)).await?;
     check::txn(&request.message, front.limits.max_txn_ops)?;
     if check::is_read_only(&request.message) {
-        let answer =
-            front.event_loops.run_on_worker(front.member.read_txn(call.caller, request.message)).await?;
+        let answer = front
+            .event_loops
+            .run_on_worker(front.backend.reader()?.read_txn(call.caller, request.message))
+            .await?;
         return front.unread(answer);
     }
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
-    if let Some(answer) = front.member.failed_txn(&call.caller, &request.message).await? {
+    if let Some(answer) = front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
         return Ok(answer);
     }
     front.propose(call, RequestKind::Txn, request.bytes).await
@@ -108,7 +110,7 @@ async fn send_chunks(
     use pb::range_request::{SortOrder, SortTarget};
     if request.sort_target() != SortTarget::Key {
         // Sorting needs the complete result, which is then sent as one message.
-        let answer = front.member.range(call.caller.clone(), request).await?.decode()?;
+        let answer = front.backend.reader()?.range(call.caller.clone(), request).await?.decode()?;
         let message = front.unread(pb::RangeStreamResponse { range_response: Some(answer) }.into())?;
         // Fails if the client has disconnected.
         let _ = chunks.send(Ok(message)).await;
@@ -120,7 +122,8 @@ async fn send_chunks(
     let mut pinned: Option<(pb::ResponseHeader, i64)> = None;
     loop {
         request.limit = if request.count_only { 0 } else { left.map_or(size, |left| left.min(size)) };
-        let mut chunk = front.member.range(call.caller.clone(), request.clone()).await?.decode()?;
+        let mut chunk =
+            front.backend.reader()?.range(call.caller.clone(), request.clone()).await?.decode()?;
         let (header, count) = *pinned.get_or_insert((chunk.header.unwrap_or_default(), chunk.count));
         left = left.map(|left| left - chunk.kvs.len() as i64);
         let last = !chunk.more || left == Some(0);
@@ -162,8 +165,8 @@ impl Front {
         caller: Caller,
         request: pb::RangeRequest,
     ) -> Result<Encoded<pb::RangeResponse>, RpcError> {
-        let brief = self.member.reads_briefly(&request);
-        let read = self.member.range(caller, request);
+        let brief = self.backend.reader()?.reads_briefly(&request);
+        let read = self.backend.reader()?.range(caller, request);
         let answer = if brief { read.await } else { self.event_loops.run_on_worker(read).await };
         self.unread(answer?)
     }
@@ -184,22 +187,23 @@ impl Front {
         request: Bytes,
     ) -> Result<Encoded<M>, RpcError> {
         self.reserved.check(kind, &request)?;
-        self.member.propose(call.caller, kind, request).await.map(Encoded::from_bytes)
+        self.backend.member()?.propose(call.caller, kind, request).await.map(Encoded::from_bytes)
     }
 
     /// Checks the database quota. A request that would exceed it raises this member's `NOSPACE` alarm and is
     /// rejected.
     pub(crate) async fn check_quota(&self, cost: u64) -> Result<(), RpcError> {
-        let space = self.member.space();
+        let space = self.backend.space();
         if quota::fits(cost, space.allocated, space.quota) {
             return Ok(());
         }
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),
-            member_id: self.member.standing().member_id,
+            member_id: self.backend.standing().member_id,
             alarm: pb::AlarmType::Nospace.into(),
         };
-        let raised = self.member.propose(Caller::Server, RequestKind::Alarm, alarm.encode_to_vec().into());
+        let raised =
+            self.backend.member()?.propose(Caller::Server, RequestKind::Alarm, alarm.encode_to_vec().into());
         if let Err(refusal) = raised.await {
             tracing::warn!(error = %refusal, "failed to raise alarm");
         }

@@ -12,8 +12,8 @@ use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::{Front, Inbound, Outbound, Raw};
-use stanchion_member::Encoded;
 use stanchion_member::refusal::{NO_LEADER, RpcError};
+use stanchion_member::{Encoded, refused};
 
 const ID_FIELD: u32 = 2;
 /// Maximum number of concurrent renewals of one stream. They share the round trip that confirms the leadership.
@@ -40,7 +40,7 @@ pub(crate) async fn grant(
 /// Returns a new lease id: positive, 63 bits.
 pub(crate) fn choose_id(front: &Front) -> i64 {
     loop {
-        let id = (front.member.next_id() & (i64::MAX as u64)) as i64;
+        let id = (front.backend.next_id() & (i64::MAX as u64)) as i64;
         if id != 0 {
             return id;
         }
@@ -60,7 +60,7 @@ pub(crate) async fn time_to_live(
     call: Call,
     request: Raw<pb::LeaseTimeToLiveRequest>,
 ) -> Result<Encoded<pb::LeaseTimeToLiveResponse>, RpcError> {
-    let mut found = front.member.lease_time_to_live(call.caller, request.message).await?;
+    let mut found = front.backend.member()?.lease_time_to_live(call.caller, request.message).await?;
     found.header = Some(front.header());
     Ok(found.into())
 }
@@ -70,7 +70,7 @@ pub(crate) async fn leases(
     call: Call,
     _: Raw<pb::LeaseLeasesRequest>,
 ) -> Result<Encoded<pb::LeaseLeasesResponse>, RpcError> {
-    let ids = front.member.lease_ids(call.caller).await?;
+    let ids = front.backend.member()?.lease_ids(call.caller).await?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     Ok(pb::LeaseLeasesResponse { header: Some(front.header()), leases }.into())
 }
@@ -85,7 +85,12 @@ pub(crate) async fn keep_alive(
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
-            (Some(front.header()), id, front.member.lease_renew(call.caller.clone(), id))
+            let (header, caller) = (Some(front.header()), call.caller.clone());
+            let renewal = match front.backend.upstream() {
+                Some(upstream) => upstream.lease_renew(caller, id),
+                None => front.backend.member().map_or_else(refused, |member| member.lease_renew(caller, id)),
+            };
+            (header, id, renewal)
         });
         async move {
             let (header, id, renewal) = begun?;
@@ -107,7 +112,7 @@ pub(crate) async fn keep_alive(
 impl Front {
     /// Returns a response header with the current revision.
     pub(crate) fn header(&self) -> pb::ResponseHeader {
-        let standing = self.member.standing();
+        let standing = self.backend.standing();
         standing.header(standing.revision)
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn status(
     _: Call,
     _: Raw<pb::StatusRequest>,
 ) -> Result<Encoded<pb::StatusResponse>, RpcError> {
-    let mut status = front.member.status().await?;
+    let mut status = front.backend.reader()?.status().await?;
     status.header = Some(front.header());
     Ok(status.into())
 }
@@ -60,7 +60,7 @@ pub(crate) async fn defragment(
         if stops {
             front.health.set_service_status("", ServingStatus::NotServing).await;
         }
-        let done = front.member.defragment().await;
+        let done = front.backend.member()?.defragment().await;
         if stops {
             front.health.set_service_status("", ServingStatus::Serving).await;
         }
@@ -75,7 +75,7 @@ pub(crate) async fn hash(
     _: Call,
     _: Raw<pb::HashRequest>,
 ) -> Result<Encoded<pb::HashResponse>, RpcError> {
-    let hash = front.member.hash().await?;
+    let hash = front.backend.reader()?.hash().await?;
     Ok(pb::HashResponse { header: Some(front.header()), hash }.into())
 }
 
@@ -84,7 +84,7 @@ pub(crate) async fn hash_kv(
     _: Call,
     request: Raw<pb::HashKvRequest>,
 ) -> Result<Encoded<pb::HashKvResponse>, RpcError> {
-    let mut hashed = front.member.hash_kv(request.message.revision).await?;
+    let mut hashed = front.backend.reader()?.hash_kv(request.message.revision).await?;
     hashed.header = Some(front.header());
     Ok(hashed.into())
 }
@@ -94,7 +94,7 @@ pub(crate) async fn move_leader(
     _: Call,
     request: Raw<pb::MoveLeaderRequest>,
 ) -> Result<Encoded<pb::MoveLeaderResponse>, RpcError> {
-    front.member.move_leader(request.message.target_id).await?;
+    front.backend.member()?.move_leader(request.message.target_id).await?;
     Ok(pb::MoveLeaderResponse { header: None }.into())
 }
 
@@ -105,7 +105,7 @@ pub(crate) async fn snapshot(
     _: Call,
     _: Raw<pb::SnapshotRequest>,
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
-    let image = front.member.image().await?;
+    let image = front.backend.reader()?.image().await?;
     let (chunks, out) = mpsc::channel(2);
     // A worker runs it, because computing the checksum takes CPU time.
     front.event_loops.workers().spawn(async move {

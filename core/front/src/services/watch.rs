@@ -38,7 +38,7 @@ pub(crate) async fn watch(
     call: Call,
     requests: Inbound<pb::WatchRequest>,
 ) -> Result<Outbound<pb::WatchResponse>, RpcError> {
-    Ok(Box::pin(Session::new(front, call, requests)))
+    Ok(Box::pin(Session::new(front, call, requests)?))
 }
 
 /// Output of a watch stream, sent in order.
@@ -86,7 +86,7 @@ struct Session {
 /// time.
 fn progress_interval(front: &Front) -> Duration {
     let base = front.limits.watch_progress_interval.max(Duration::from_millis(100));
-    base + base / 10 * (front.member.next_id() % 1000) as u32 / 1000
+    base + base / 10 * (front.backend.next_id() % 1000) as u32 / 1000
 }
 
 impl Stream for Session {
@@ -126,18 +126,18 @@ impl Stream for Session {
 }
 
 impl Session {
-    fn new(front: Arc<Front>, call: Call, requests: Inbound<pb::WatchRequest>) -> Session {
+    fn new(front: Arc<Front>, call: Call, requests: Inbound<pb::WatchRequest>) -> Result<Session, RpcError> {
         let response_bytes = front.limits.max_message_bytes();
-        let (control, deliveries) = match &front.upstream {
+        let (control, deliveries) = match front.backend.upstream() {
             Some(upstream) => upstream.watch_stream(&call.caller, call.seen.clone(), response_bytes),
-            None => front.member.watch_stream(response_bytes),
+            None => front.backend.reader()?.watch_stream(response_bytes),
         };
         let every = progress_interval(&front);
         let mut ticks = interval_at(tokio::time::Instant::now() + every, every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let checking = front.clone();
         let task = Arc::default();
-        Session {
+        Ok(Session {
             front,
             caller: call.caller.clone(),
             origin: call.origin.clone(),
@@ -152,7 +152,7 @@ impl Session {
             for_others: WakeFlag::new(&task),
             task,
             ended: false,
-        }
+        })
     }
 
     /// Processes input from the client, the member and the timers. Returns `false` if there was none.
@@ -242,7 +242,7 @@ impl Session {
             Ok(line) => {
                 let code = self.create_unrecorded(create);
                 if let Some((audit, line)) = line {
-                    audit.end(line, code as i32, self.front.member.standing().revision);
+                    audit.end(line, code as i32, self.front.backend.standing().revision);
                 }
             }
             Err(refusal) => _ = self.refuse(Code::Unavailable, refusal.go_text()),
@@ -257,7 +257,7 @@ impl Session {
         if let Err(refusal) = self.front.permit_watch(&self.caller, &create.key, &create.range_end) {
             return self.refuse(refusal.code, refusal.go_text());
         }
-        if let Some(upstream) = &self.front.upstream {
+        if let Some(upstream) = self.front.backend.upstream() {
             let permitted = upstream.permit_watch(&self.caller, &create.key, &create.range_end);
             self.permitting = Some((permitted, create));
             return Code::Ok;
@@ -293,7 +293,7 @@ impl Session {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
                 // Only this task reads deliveries, so none of this watcher can precede this response.
-                let header = Some(self.front.member.header(created.revision));
+                let header = Some(self.front.backend.header(created.revision));
                 self.send(pb::WatchResponse {
                     header,
                     watch_id: created.id,
@@ -350,15 +350,15 @@ impl Session {
             | WatchDelivery::Compacted { id, .. }
                 if self.cancelled.contains(&id) => {}
             WatchDelivery::Events { id, revision, events, fragments } => {
-                let header = self.front.member.header(revision);
+                let header = self.front.backend.header(revision);
                 self.output.push_back(Item::Events(Parts::new(header, id, events, fragments)));
             }
             WatchDelivery::Progress { id, revision } => {
-                let header = Some(self.front.member.header(revision));
+                let header = Some(self.front.backend.header(revision));
                 self.send(pb::WatchResponse { header, watch_id: id, ..Default::default() });
             }
             WatchDelivery::Compacted { id, compact_revision } => {
-                let header = Some(self.front.member.header(0));
+                let header = Some(self.front.backend.header(0));
                 self.send(pb::WatchResponse {
                     header,
                     watch_id: id,

@@ -223,7 +223,7 @@ impl Drop for Control {
     }
 }
 
-impl Member for Fake {
+impl stanchion_member::State for Fake {
     fn standing(&self) -> Standing {
         self.0.lock().unwrap().standing
     }
@@ -250,9 +250,6 @@ impl Member for Fake {
         state.ids += 1;
         0xabc0 + state.ids
     }
-    fn auth(&self) -> Arc<AuthStore> {
-        self.0.lock().unwrap().auth.clone()
-    }
     fn auth_is_enabled(&self) -> bool {
         self.auth().is_enabled()
     }
@@ -272,37 +269,18 @@ impl Member for Fake {
             Caller::Checked(revision) => Identity { auth, username: "root".into(), revision: *revision },
         }))
     }
-    fn await_token(&self, _: &Caller) -> Option<Answer<()>> {
-        None
+}
+
+impl Users for Fake {
+    fn auth(&self) -> Arc<AuthStore> {
+        self.0.lock().unwrap().auth.clone()
     }
     fn log_in(&self, _: String) -> Answer<pb::AuthenticateResponse> {
         not_faked()
     }
-    fn propose(&self, _: Caller, kind: RequestKind, request: Bytes) -> Answer<Bytes> {
-        let mut state = self.0.lock().unwrap();
-        state.proposed.push((kind, request.clone()));
-        let answer = match kind {
-            RequestKind::Put => match pb::PutRequest::decode(request).unwrap() {
-                put if put.lease == 404 => return done(Err(LEASE_NOT_FOUND)),
-                put => state.put(put).encode_to_vec(),
-            },
-            RequestKind::DeleteRange => {
-                state.delete(&pb::DeleteRangeRequest::decode(request).unwrap().key).encode_to_vec()
-            }
-            RequestKind::Txn => state.txn(pb::TxnRequest::decode(request).unwrap()).encode_to_vec(),
-            RequestKind::LeaseGrant => {
-                let grant = pb::LeaseGrantRequest::decode(request).unwrap();
-                let header = state.header();
-                pb::LeaseGrantResponse { header, id: grant.id, ttl: grant.ttl, error: String::new() }
-                    .encode_to_vec()
-            }
-            RequestKind::Alarm => {
-                pb::AlarmResponse { header: state.header(), alarms: vec![] }.encode_to_vec()
-            }
-            _ => return not_faked(),
-        };
-        done(Ok(answer.into()))
-    }
+}
+
+impl Reads for Fake {
     fn read_barrier(&self) -> Answer<()> {
         done(Ok(()))
     }
@@ -332,6 +310,60 @@ impl Member for Fake {
             Box::pin(ReceiverStream::new(out)),
         )
     }
+}
+
+impl Inspection for Fake {
+    fn members(&self, _: bool) -> Answer<Vec<pb::Member>> {
+        done(Ok(vec![pb::Member { id: 2, ..Default::default() }]))
+    }
+    fn status(&self) -> Answer<pb::StatusResponse> {
+        done(Ok(pb::StatusResponse { version: "3.7.1".into(), ..Default::default() }))
+    }
+    fn hash(&self) -> Answer<u32> {
+        done(Ok(9))
+    }
+    fn hash_kv(&self, _: i64) -> Answer<pb::HashKvResponse> {
+        done(Ok(pb::HashKvResponse::default()))
+    }
+    fn image(&self) -> Answer<Image> {
+        let (pieces, out) = mpsc::channel(2);
+        let _ = pieces.try_send(Ok(Bytes::from(vec![5; 40_000])));
+        done(Ok(Image { size: 40_000, version: "3.7.0".into(), pieces: out }))
+    }
+}
+
+impl Writes for Fake {
+    fn propose(&self, _: Caller, kind: RequestKind, request: Bytes) -> Answer<Bytes> {
+        let mut state = self.0.lock().unwrap();
+        state.proposed.push((kind, request.clone()));
+        let answer = match kind {
+            RequestKind::Put => match pb::PutRequest::decode(request).unwrap() {
+                put if put.lease == 404 => return done(Err(LEASE_NOT_FOUND)),
+                put => state.put(put).encode_to_vec(),
+            },
+            RequestKind::DeleteRange => {
+                state.delete(&pb::DeleteRangeRequest::decode(request).unwrap().key).encode_to_vec()
+            }
+            RequestKind::Txn => state.txn(pb::TxnRequest::decode(request).unwrap()).encode_to_vec(),
+            RequestKind::LeaseGrant => {
+                let grant = pb::LeaseGrantRequest::decode(request).unwrap();
+                let header = state.header();
+                pb::LeaseGrantResponse { header, id: grant.id, ttl: grant.ttl, error: String::new() }
+                    .encode_to_vec()
+            }
+            RequestKind::Alarm => {
+                pb::AlarmResponse { header: state.header(), alarms: vec![] }.encode_to_vec()
+            }
+            _ => return not_faked(),
+        };
+        done(Ok(answer.into()))
+    }
+    fn failed_txn(&self, _: &Caller, _: &pb::TxnRequest) -> Answer<Option<Encoded<pb::TxnResponse>>> {
+        done(Ok(None))
+    }
+}
+
+impl Leases for Fake {
     fn lease_renew(&self, _: Caller, id: i64) -> Answer<i64> {
         if self.0.lock().unwrap().hold_renewals {
             return Box::pin(std::future::pending());
@@ -348,9 +380,9 @@ impl Member for Fake {
     fn lease_ids(&self, _: Caller) -> Answer<Vec<i64>> {
         done(Ok(vec![7]))
     }
-    fn members(&self, _: bool) -> Answer<Vec<pb::Member>> {
-        done(Ok(vec![pb::Member { id: 2, ..Default::default() }]))
-    }
+}
+
+impl Administration for Fake {
     fn member_add(&self, _: Vec<String>, _: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
         not_faked()
     }
@@ -363,8 +395,11 @@ impl Member for Fake {
     fn member_promote(&self, _: Caller, _: u64) -> Answer<Vec<pb::Member>> {
         not_faked()
     }
-    fn status(&self) -> Answer<pb::StatusResponse> {
-        done(Ok(pb::StatusResponse { version: "3.7.1".into(), ..Default::default() }))
+    fn move_leader(&self, _: u64) -> Answer<()> {
+        done(Ok(()))
+    }
+    fn report(&self, _: u64) -> Answer<stanchion_api::report::MemberReport> {
+        not_faked()
     }
     fn defragment(&self) -> Answer<()> {
         let until = self.0.lock().unwrap().defragmentation.take();
@@ -374,19 +409,5 @@ impl Member for Fake {
             }
             Ok(())
         })
-    }
-    fn hash(&self) -> Answer<u32> {
-        done(Ok(9))
-    }
-    fn hash_kv(&self, _: i64) -> Answer<pb::HashKvResponse> {
-        done(Ok(pb::HashKvResponse::default()))
-    }
-    fn image(&self) -> Answer<Image> {
-        let (pieces, out) = mpsc::channel(2);
-        let _ = pieces.try_send(Ok(Bytes::from(vec![5; 40_000])));
-        done(Ok(Image { size: 40_000, version: "3.7.0".into(), pieces: out }))
-    }
-    fn move_leader(&self, _: u64) -> Answer<()> {
-        done(Ok(()))
     }
 }

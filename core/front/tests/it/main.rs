@@ -61,7 +61,14 @@ async fn start_with_services(
 ) -> Running {
     let fake = Fake::new();
     let metrics = Arc::new(Metrics::new(false).unwrap());
-    let front = Front::new(Arc::new(fake.clone()), limits, metrics, event_loops, None, services);
+    let front = Front::new(
+        stanchion_member::Backend::Member(Arc::new(fake.clone())),
+        limits,
+        metrics,
+        event_loops,
+        None,
+        services,
+    );
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (stop, stopped) = tokio::sync::watch::channel(false);

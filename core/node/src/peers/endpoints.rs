@@ -8,7 +8,7 @@ use stanchion_peer::{
     Answer, Endpoints, HashError, HashKv, LeaseError, MemberInfo, PromoteError, VersionInfo,
 };
 
-use crate::runtime::{Shared, client_member};
+use crate::shared::{Shared, client_member};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, MemberHandle};
 

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use stanchion_peer::{Handler, Refused, SnapshotOutcome, SnapshotSink};
@@ -10,42 +9,8 @@ use stanchion_raft::Message;
 use stanchion_snap::Snapshotter;
 
 use super::snapshots;
-use crate::runtime::{RaftInbox, Shared, ToRaft};
-
-/// Maximum number of messages that wait for the raft thread.
-const MESSAGES_MAX: usize = 16_384;
-/// Maximum size of the entries that wait for the raft thread, in bytes. A larger message is accepted if the
-/// queue is empty.
-const BYTES_MAX: usize = 256 << 20;
-
-/// Number and size of the messages that wait for the raft thread.
-#[derive(Debug, Default)]
-struct Waiting {
-    messages: AtomicUsize,
-    bytes: AtomicUsize,
-}
-
-/// A message in the queue of the raft thread. It counts towards the limits until it is dropped.
-#[derive(Debug)]
-pub struct PeerMessage {
-    message: Message,
-    bytes: usize,
-    waiting: Arc<Waiting>,
-}
-
-impl PeerMessage {
-    /// Returns the message and releases its share of the limits.
-    pub(crate) fn take(mut self) -> Message {
-        std::mem::take(&mut self.message)
-    }
-}
-
-impl Drop for PeerMessage {
-    fn drop(&mut self) {
-        self.waiting.messages.fetch_sub(1, Ordering::Relaxed);
-        self.waiting.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
+use crate::inboxes::{PeerMessage, RaftInbox, ToRaft, Waiting};
+use crate::shared::Shared;
 
 /// Receives messages and reports from the peer transport.
 #[derive(Debug)]
@@ -60,16 +25,6 @@ impl Inbox {
     pub(super) fn new(shared: Arc<Shared>, to_raft: Arc<RaftInbox>, snapshots: Arc<Snapshotter>) -> Inbox {
         Inbox { shared, to_raft, snapshots, waiting: Arc::default() }
     }
-
-    /// Counts a message towards the limits. Returns `None` if a limit is exceeded.
-    fn admit(&self, message: Message) -> Option<PeerMessage> {
-        let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
-        let before = self.waiting.messages.fetch_add(1, Ordering::Relaxed);
-        let bytes_before = self.waiting.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let admitted = PeerMessage { message, bytes, waiting: self.waiting.clone() };
-        let full = before >= MESSAGES_MAX || bytes_before + bytes > BYTES_MAX;
-        (before == 0 || !full).then_some(admitted)
-    }
 }
 
 impl Handler for Inbox {
@@ -81,7 +36,7 @@ impl Handler for Inbox {
             return Err(Refused::WrongTarget);
         }
         // Messages beyond the limits are dropped. Raft tolerates message loss.
-        if let Some(admitted) = self.admit(message) {
+        if let Some(admitted) = PeerMessage::admit(message, &self.waiting) {
             self.to_raft.push(ToRaft::Message(admitted));
         }
         Ok(())

@@ -24,12 +24,13 @@ use stanchion_replica::membership::Cluster;
 use stanchion_snap::Snapshotter;
 use stanchion_sync::Mutex;
 
-use crate::runtime::{RaftInbox, Shared};
+use crate::inboxes::RaftInbox;
+use crate::shared::Shared;
 use stanchion_member::ETCD_VERSION;
 
+pub use crate::inboxes::PeerMessage;
 pub use compatibility::Joinable;
 pub(crate) use endpoints::Questions;
-pub use inbox::PeerMessage;
 pub use joining::{JoinError, Joined, check_new, join};
 pub use other_clusters::report_other_clusters;
 pub(crate) use questions::ask_hashes;

@@ -8,7 +8,7 @@ use prometheus::{IntCounter, IntCounterVec};
 use stanchion_peer::Observer;
 use stanchion_sync::Mutex;
 
-use crate::runtime::Shared;
+use crate::shared::Shared;
 
 pub(super) struct Counts {
     local: String,

@@ -9,7 +9,7 @@ use stanchion_replica::snapshot::of_image;
 use stanchion_snap::{Receiver, Snapshotter};
 
 use super::Peers;
-use crate::runtime::ToRaft;
+use crate::inboxes::ToRaft;
 
 impl Peers {
     /// Sends a database snapshot to a member that needs truncated log entries. It contains the current state,

@@ -1,100 +1,47 @@
 //! The applier: applies committed entries in order and publishes events to watchers and results to waiting
 //! proposers. On the leader, it also expires leases.
 
-use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use stanchion_api::etcdserverpb as pb;
-use stanchion_api::raft_request::RequestKind;
+use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_lease::{RenewError, Renewal};
-use stanchion_member::Identity;
+use stanchion_member::Caller;
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_raft::Entry;
 use stanchion_replica::apply::{AuthReply, Reply};
-use stanchion_replica::consensus::{ApplyWork, Leadership, Report};
+use stanchion_replica::consensus::{ApplyWork, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
 use stanchion_replica::version::Version;
 use stanchion_sync::pipeline::Second;
 use stanchion_sync::{Mutex, Queue};
-use tokio::sync::oneshot;
 
-use super::committer::{CommitterInbox, ToCommitter};
-use super::fatal;
-use super::handle::Handle;
-use super::raft_loop::ToRaft;
-use super::raft_thread::{EndsWithIt, RaftPipeline};
-use super::request_metrics::ApplyMetrics;
-use super::shared::{Shared, View};
-use super::versions;
+use super::config::{AppliedObserver, RuntimeConfig};
+use super::fatal::{EndsWithIt, fatal};
 use super::watch::WatchHub;
+use crate::inboxes::{Found, Inboxes, ToApplier, ToCommitter, ToRaft};
 use crate::peers::Peers;
-
-/// Receives the entries that the member applies, in log order.
-pub trait AppliedObserver: fmt::Debug + Send + Sync {
-    /// Takes applied entries with the store's revision after them. Clients get their responses after the call, so it must
-    /// not block.
-    ///
-    /// At start, the member passes the applied entries of its log in one call. After a snapshot of the leader, the indexes
-    /// have a gap.
-    fn applied(&self, entries: &[Entry], revision: i64);
-}
-
-/// Result of a lease lookup at the leader; `None` if there is no such lease.
-///
-/// [`RenewError::NotPrimary`] means that the leader has not applied the first entry of its term yet.
-/// Committed leases may still be missing there.
-pub(super) type Found = Result<Option<pb::LeaseTimeToLiveResponse>, RenewError>;
-
-/// Input of the applier.
-#[derive(Debug)]
-pub(super) enum ToApplier {
-    /// Committed entries to apply.
-    Work(ApplyWork),
-    /// The log has reached a snapshot from the leader, and its database was received. Replace the store with
-    /// it, then notify `done`.
-    Install { index: u64, done: Arc<Queue<()>> },
-    /// The leader or this member's role has changed.
-    Leadership(Leadership),
-    /// Renew a lease.
-    Renew(i64, oneshot::Sender<Result<Renewal, RenewError>>),
-    /// Look a lease up.
-    TimeToLive(i64, bool, oneshot::Sender<Found>),
-    /// List all leases.
-    Leases(oneshot::Sender<Vec<i64>>),
-    /// Check that a user may renew a lease.
-    MayRenew(Identity, i64, oneshot::Sender<Result<(), RpcError>>),
-    /// Check that a user may list all leases.
-    MayListLeases(Identity, oneshot::Sender<Result<(), RpcError>>),
-    /// Another thread has applied an entry after which leases can expire.
-    ScheduleLeases,
-    /// Stop the applier.
-    Stop,
-}
+use crate::shared::{ApplyMetrics, Shared, View, own_version};
 
 /// Maximum number of entries that other threads apply at once. More entries keep two threads busy, and the
 /// log writer should start its next sync soon.
 const ENTRIES_MAX: usize = 4;
 
 pub(super) struct ApplierLoop {
-    pub(super) machine: StateMachine,
-    pub(super) inbox: Arc<Queue<ToApplier>>,
-    /// Notifies raft of applied entries.
-    pub(super) raft: Weak<RaftPipeline>,
-    pub(super) to_committer: Arc<CommitterInbox>,
-    pub(super) shared: Arc<Shared>,
-    pub(super) watch: Arc<WatchHub>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) handle: Weak<Handle>,
-    pub(super) clock: Instant,
-    pub(super) apply_metrics: ApplyMetrics,
-    pub(super) observer: Option<Arc<dyn AppliedObserver>>,
+    machine: StateMachine,
+    files: DatabaseFiles,
+    inboxes: Inboxes,
+    shared: Arc<Shared>,
+    watch: Arc<WatchHub>,
+    peers: Arc<Peers>,
+    clock: Instant,
+    apply_metrics: ApplyMetrics,
+    observer: Option<Arc<dyn AppliedObserver>>,
     /// The applier's thread wakes for the next round of lease expiry.
-    pub(super) leases_are_scheduled: bool,
+    leases_are_scheduled: bool,
     /// Version of the settings last published in `Shared`. `u64::MAX` before the first publication.
-    pub(super) published_settings: u64,
-    pub(super) files: DatabaseFiles,
+    published_settings: u64,
 }
 
 /// Handle for other threads: the applier's queue and its state.
@@ -121,10 +68,34 @@ impl ApplierInbox {
 }
 
 impl ApplierLoop {
+    pub(super) fn new(
+        machine: StateMachine,
+        files: DatabaseFiles,
+        inboxes: Inboxes,
+        shared: Arc<Shared>,
+        watch: Arc<WatchHub>,
+        peers: Arc<Peers>,
+        config: &RuntimeConfig,
+    ) -> ApplierLoop {
+        ApplierLoop {
+            machine,
+            files,
+            inboxes,
+            apply_metrics: ApplyMetrics::new(shared.metrics.clone(), config.warning_apply_duration),
+            shared,
+            watch,
+            peers,
+            clock: Instant::now(),
+            observer: config.observer.clone(),
+            leases_are_scheduled: false,
+            published_settings: u64::MAX,
+        }
+    }
+
     /// Main loop of the applier's thread. While its queue is empty, other threads may apply entries in its
-    /// place (see `raft_thread`).
-    pub(super) fn run(applier: &Mutex<ApplierLoop>) {
-        let inbox = applier.lock().inbox.clone();
+    /// place (see `raft_thread`). `to_raft` takes the report of each batch.
+    pub(super) fn run(applier: &Mutex<ApplierLoop>, to_raft: impl Fn(ToRaft)) {
+        let inbox = applier.lock().inboxes.applier.clone();
         let mut next_round = None;
         loop {
             match next_round {
@@ -134,6 +105,7 @@ impl ApplierLoop {
             let mut applier = applier.lock();
             match inbox.try_pop() {
                 Some(ToApplier::Stop) => return,
+                Some(ToApplier::Work(work)) => applier.apply(work, |report| to_raft(ToRaft::Applied(report))),
                 Some(input) => applier.handle(input),
                 None => {}
             }
@@ -149,15 +121,6 @@ impl ApplierLoop {
 
     fn handle(&mut self, input: ToApplier) {
         match input {
-            ToApplier::Work(work) => {
-                let raft = self.raft.upgrade();
-                // During shutdown, raft may be gone.
-                self.apply(work, |report| {
-                    if let Some(raft) = raft {
-                        raft.offer(ToRaft::Applied(report));
-                    }
-                });
-            }
             ToApplier::Install { index, done } => {
                 self.install(index);
                 done.push(());
@@ -190,12 +153,12 @@ impl ApplierLoop {
             }
             // The round of expiry follows each input.
             ToApplier::ScheduleLeases => {}
-            ToApplier::Stop => unreachable!("taken before"),
+            ToApplier::Work(_) | ToApplier::Stop => unreachable!("taken before"),
         }
     }
 
     /// Applies a batch of entries. `report_to_raft` passes the report to raft.
-    pub(super) fn apply(&mut self, work: ApplyWork, report_to_raft: impl FnOnce(Report)) {
+    fn apply(&mut self, work: ApplyWork, report_to_raft: impl FnOnce(Report)) {
         let now_ms = self.now_ms();
         self.apply_metrics.begin();
         let (apply_metrics, access) = (&mut self.apply_metrics, &self.shared.access);
@@ -236,20 +199,20 @@ impl ApplierLoop {
         }
         // Compactions come last, because no client waits for them.
         if compacts {
-            self.to_committer.push(ToCommitter::Compact);
+            self.inboxes.committer.push(ToCommitter::Compact);
         }
-        self.to_committer.notice_changes(self.machine.applier().store());
+        self.inboxes.committer.notice_changes(self.machine.applier().store());
         if !self.leases_are_scheduled && self.leases_can_expire() {
-            self.inbox.push(ToApplier::ScheduleLeases);
+            self.inboxes.applier.push(ToApplier::ScheduleLeases);
         }
     }
 
     /// Publishes members, alarms, versions and users to other threads. Called only after a change, so most
     /// batches copy nothing.
-    pub(super) fn publish_settings(&mut self) {
+    fn publish_settings(&mut self) {
         let view = View::of(self.machine.applier());
         if let Some(cluster) = view.cluster_version.as_deref().and_then(Version::parse)
-            && cluster > versions::own()
+            && cluster > own_version()
         {
             fatal("the cluster has gone on to a release that this one does not know", &cluster);
         }
@@ -277,8 +240,14 @@ impl ApplierLoop {
 
     /// Proposes requests of the member itself without waiting for the results.
     fn propose(&self, requests: &[OwnRequest]) {
-        if let Some(handle) = self.handle.upgrade() {
-            requests.iter().for_each(|request| handle.propose_own(request));
+        for request in requests {
+            self.shared.record_own_alarm(request.kind, &request.body);
+            let identity = self.shared.access.identify(&Caller::Server).ok().flatten();
+            let data = wrap(&self.shared.request_header(identity), request.kind, &request.body);
+            self.inboxes.raft.push(match request.term {
+                Some(term) => ToRaft::ProposeAsLeader(term, data),
+                None => ToRaft::Propose(data),
+            });
         }
     }
 
@@ -335,7 +304,7 @@ impl Second for ApplierLoop {
     type Report = ToRaft;
 
     fn is_idle(&self) -> bool {
-        self.inbox.is_empty()
+        self.inboxes.applier.is_empty()
     }
 
     fn is_short(works: &Vec<ApplyWork>) -> bool {

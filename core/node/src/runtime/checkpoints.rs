@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
 use stanchion_sync::Queue;
 
-use super::committer::{CommitterInbox, ToCommitter};
 use super::disk_space::{self, DiskSpace};
-use super::shared::StoreCell;
+use crate::inboxes::{CommitterInbox, ToCommitter};
+use crate::shared::StoreCell;
 
 /// Interval at which the thread checks whether a checkpoint is due.
 const LOOK: Duration = Duration::from_secs(1);

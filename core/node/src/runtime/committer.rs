@@ -2,64 +2,20 @@
 //! steps. Its thread sleeps while there is nothing to commit.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use stanchion_mvcc::{CommitSchedule, Committed, CompactionStep, Store};
+use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::Truncation;
 use stanchion_sync::Queue;
 use tokio::sync::oneshot;
 
-use super::disk_space::DiskSpace;
-use super::log_writer::ToWriter;
-use super::shared::Shared;
-use super::{RuntimeConfig, disk_space, fatal};
-use stanchion_observe::metrics::Metrics;
-
-/// Input of the committer.
-#[derive(Debug)]
-pub(super) enum ToCommitter {
-    /// Truncate the log before this index. Commit all applied entries to the database first.
-    Truncate(u64),
-    /// Return free pages to the file system. The sender is notified at the end.
-    Defragment(oneshot::Sender<()>),
-    /// The store has changes to commit.
-    Changes,
-    /// A compaction was applied.
-    Compact,
-    /// A commit of another thread has failed, so the store refuses further ones.
-    Failed(stanchion_mvcc::Error),
-    /// Stop the committer.
-    Stop,
-}
-
-/// The committer's queue, and the number of changes that wakes it.
-#[derive(Debug)]
-pub(super) struct CommitterInbox {
-    queue: Queue<ToCommitter>,
-    /// Number of uncommitted changes at which the applier must wake the committer. `usize::MAX` after it has
-    /// done so.
-    wake_at: AtomicUsize,
-}
-
-impl CommitterInbox {
-    pub(super) fn new() -> CommitterInbox {
-        CommitterInbox { queue: Queue::new(), wake_at: AtomicUsize::new(usize::MAX) }
-    }
-
-    pub(super) fn push(&self, input: ToCommitter) {
-        self.queue.push(input);
-    }
-
-    /// Wakes the committer if `store` has enough uncommitted changes. Must be called after each change.
-    pub(super) fn notice_changes(&self, store: &Store) {
-        if store.pending() >= self.wake_at.load(Ordering::SeqCst)
-            && self.wake_at.swap(usize::MAX, Ordering::SeqCst) != usize::MAX
-        {
-            self.push(ToCommitter::Changes);
-        }
-    }
-}
+use super::config::RuntimeConfig;
+use super::disk_space::{self, DiskSpace};
+use super::fatal::fatal;
+use crate::inboxes::{CommitterInbox, Inboxes, ToCommitter, ToWriter};
+use crate::shared::Shared;
 
 /// Pause between two defragmentation steps. Commits and compactions run meanwhile.
 const DEFRAGMENTATION_PAUSE: Duration = Duration::from_millis(1);
@@ -105,17 +61,16 @@ impl Committer {
     pub(super) fn new(
         shared: Arc<Shared>,
         disk: Arc<DiskSpace>,
-        inbox: Arc<CommitterInbox>,
-        to_writer: Arc<Queue<ToWriter>>,
+        inboxes: &Inboxes,
         config: Arc<RuntimeConfig>,
-        clock: Instant,
     ) -> Committer {
+        let clock = Instant::now();
         Committer {
             schedule: CommitSchedule::new(config.commit_interval, config.commit_changes),
             shared,
             disk,
-            inbox,
-            to_writer,
+            inbox: inboxes.committer.clone(),
+            to_writer: inboxes.writer.clone(),
             config,
             stepped: clock,
             clock,

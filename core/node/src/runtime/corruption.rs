@@ -4,6 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use stanchion_member::refusal::RpcError;
+use stanchion_member::{Caller, Inspection as _, Reads as _, Writes as _};
 use stanchion_mvcc::KvHash;
 use stanchion_peer::Asker;
 use stanchion_replica::apply::{Applier, CORRUPT};
@@ -13,22 +15,9 @@ use stanchion_replica::corruption::{
 };
 use stanchion_replica::member::OwnRequest;
 
-use super::StartError;
 use super::handle::Handle;
+use super::open::StartError;
 use crate::peers::ask_hashes;
-use stanchion_member::refusal::RpcError;
-use stanchion_member::{Caller, Member as _};
-
-/// Schedule of the corruption checks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CorruptionChecks {
-    /// Check before a restarted member serves clients.
-    pub initial: bool,
-    /// Interval at which the leader compares the hashes of whole stores. `None` disables the check.
-    pub period: Option<Duration>,
-    /// Interval at which the leader compares the hashes taken at compactions. `None` disables the check.
-    pub compaction_period: Option<Duration>,
-}
 
 /// Compares this member's recovered store with the stores of the members that respond.
 ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{Caller, Member as _};
+use stanchion_member::{Administration as _, Caller, Reads as _, State as _, Writes as _};
 use stanchion_replica::apply::NO_SPACE;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::space::disk::{AlarmStep, DiskAlarm, majority_has_room};

@@ -142,7 +142,7 @@ mod tests {
     use stanchion_api::raft_request::RequestKind;
     use stanchion_disk::{Faults, SimDisk};
     use stanchion_member::refusal::{DISK_FULL, RpcError};
-    use stanchion_member::{Caller, Member as _};
+    use stanchion_member::{Caller, Inspection as _, Reads as _, Writes as _};
 
     use super::super::Runtime;
     use super::super::versions::tests::config;

@@ -12,31 +12,31 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
-use stanchion_raft::Role;
-use stanchion_replica::apply::lacks_space;
-use stanchion_replica::member::OwnRequest;
-use stanchion_replica::membership::RequestIds;
-use stanchion_sync::Mutex;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
-
-use super::committer::{CommitterInbox, ToCommitter};
-use super::disk_space::DiskSpace;
-use super::leases::Leases;
-use super::proposals::{Proposer, encode};
-use super::raft_loop::ToRaft;
-use super::shared::Shared;
-use super::watch::WatchHub;
-use super::{RuntimeConfig, maintenance, reads};
-use crate::peers::Peers;
-use stanchion_member::audit;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{
-    Answer, Caller, Encoded, Identity, Image, Member, RaftStatus, Space, Standing, Versions, WatchStream,
-    refused,
+    Administration, Answer, Caller, Encoded, Identity, Image, Inspection, Leases, RaftStatus, Reads, Space,
+    Standing, State, Users, Versions, WatchStream, Writes, refused,
 };
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
+use stanchion_replica::apply::lacks_space;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::applier::ApplierInbox;
+use super::config::RuntimeConfig;
+use super::disk_space::DiskSpace;
+use super::leases::LeaseRequests;
+use super::proposals::Proposer;
+use super::reconfiguration::Reconfiguration;
+use super::replies::encode;
+use super::report::Reports;
+use super::transfer::Transfers;
+use super::watch::WatchHub;
+use super::{maintenance, reads};
+use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
+use crate::peers::Peers;
+use crate::shared::Shared;
 
 /// Maximum number of committed entries that are not applied yet. Beyond it, new requests are rejected.
 const BACKLOG_MAX: u64 = 5_000;
@@ -54,11 +54,13 @@ pub(super) struct Handle {
     pub(super) shared: Arc<Shared>,
     pub(super) watch: Arc<WatchHub>,
     pub(super) proposer: Proposer,
-    pub(super) leases: Arc<Leases>,
+    leases: Arc<LeaseRequests>,
+    reconfiguration: Reconfiguration,
+    reports: Reports,
+    pub(super) transfers: Transfers,
     pub(super) to_committer: Arc<CommitterInbox>,
     pub(super) peers: Arc<Peers>,
     pub(super) disk: Arc<DiskSpace>,
-    pub(super) ids: Arc<Mutex<RequestIds>>,
     pub(super) config: Arc<RuntimeConfig>,
 }
 
@@ -69,20 +71,47 @@ impl std::fmt::Debug for Handle {
 }
 
 impl Handle {
-    /// Stops the committer, which stops the log writer, which stops the applier.
-    pub(super) fn stop_threads(&self) {
-        self.to_committer.push(ToCommitter::Stop);
-    }
-
-    /// Proposes a request of the server itself without waiting for the result.
-    pub(super) fn propose_own(&self, request: &OwnRequest) {
-        self.record_own_alarm(request.kind, &request.body);
-        let identity = self.shared.access.identify(&Caller::Server).ok().flatten();
-        let data = wrap(&self.header(identity), request.kind, &request.body);
-        self.proposer.send(match request.term {
-            Some(term) => ToRaft::ProposeAsLeader(term, data),
-            None => ToRaft::Propose(data),
-        });
+    pub(super) fn new(
+        proposer: Proposer,
+        applier: ApplierInbox,
+        to_committer: Arc<CommitterInbox>,
+        watch: Arc<WatchHub>,
+        peers: Arc<Peers>,
+        disk: Arc<DiskSpace>,
+    ) -> Handle {
+        let (shared, config) = (proposer.shared.clone(), proposer.config.clone());
+        let leases = LeaseRequests {
+            shared: shared.clone(),
+            proposer: proposer.clone(),
+            applier,
+            peers: peers.clone(),
+        };
+        let transfers = Transfers { shared: shared.clone(), proposer: proposer.clone() };
+        Handle {
+            leases: Arc::new(leases),
+            reconfiguration: Reconfiguration {
+                shared: shared.clone(),
+                proposer: proposer.clone(),
+                transfers: transfers.clone(),
+                peers: peers.clone(),
+                config: config.clone(),
+            },
+            reports: Reports {
+                shared: shared.clone(),
+                watch: watch.clone(),
+                peers: peers.clone(),
+                disk: disk.clone(),
+                config: config.clone(),
+            },
+            transfers,
+            shared,
+            watch,
+            proposer,
+            to_committer,
+            peers,
+            disk,
+            config,
+        }
     }
 
     /// Proposes a write only if the alarm `NOSPACE` has ended meanwhile. A refused write would take space in the log.
@@ -105,28 +134,11 @@ impl Handle {
             Ok(encode(reply, shared.header(shared.store.now().revision())))
         })
     }
-
-    /// Writes an audit record if a proposal of this member raises a new alarm.
-    fn record_own_alarm(&self, kind: RequestKind, request: &[u8]) {
-        let Some(audit) = self.config.audit.as_ref().filter(|_| kind == RequestKind::Alarm) else { return };
-        let Ok(request) = pb::AlarmRequest::decode(request) else { return };
-        let raised = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
-        if !self.alarms().contains(&raised) {
-            audit.note(&audit::alarm(&request), self.standing().revision);
-        }
-    }
-
-    /// Request header of a log entry, with a new id.
-    fn header(&self, identity: Option<Identity>) -> pb::RequestHeader {
-        let (username, auth_revision) =
-            identity.map(|identity| (identity.username.to_string(), identity.revision)).unwrap_or_default();
-        pb::RequestHeader { id: self.next_id(), username, auth_revision }
-    }
 }
 
-impl Member for Handle {
+impl State for Handle {
     fn standing(&self) -> Standing {
-        self.shared.standing(&self.shared.store.now())
+        self.shared.standing()
     }
 
     fn header(&self, revision: i64) -> pb::ResponseHeader {
@@ -143,39 +155,23 @@ impl Member for Handle {
     }
 
     fn refresh(&self, metrics: &Metrics) {
-        self.set_gauges(metrics);
+        self.reports.set_gauges(metrics);
     }
 
     fn alarms(&self) -> Vec<pb::AlarmMember> {
-        self.shared.view.read().alarms.clone()
+        self.shared.alarms()
     }
 
     fn raft_status(&self) -> RaftStatus {
-        let leadership = *self.shared.leadership.read();
-        RaftStatus {
-            term: leadership.term,
-            vote: self.shared.vote.load(Ordering::Relaxed),
-            commit: self.shared.committed.load(Ordering::Relaxed),
-            applied: self.shared.applied.load(Ordering::Relaxed),
-            role: match leadership.role {
-                Role::Leader => "StateLeader",
-                Role::Follower => "StateFollower",
-                Role::Candidate => "StateCandidate",
-                Role::PreCandidate => "StatePreCandidate",
-            },
-        }
+        self.shared.raft_status()
     }
 
     fn audit_log(&self) -> Option<AuditLog> {
-        self.config.audit.clone()
+        self.shared.audit.clone()
     }
 
     fn next_id(&self) -> u64 {
-        self.ids.lock().next_id()
-    }
-
-    fn auth(&self) -> Arc<AuthStore> {
-        self.shared.access.auth()
+        self.shared.next_id()
     }
 
     fn auth_is_enabled(&self) -> bool {
@@ -193,6 +189,12 @@ impl Member for Handle {
             let applied = shared.await_applied(index);
             timeout(wait, applied).await.map_err(|_| refusal::INVALID_TOKEN)
         }))
+    }
+}
+
+impl Users for Handle {
+    fn auth(&self) -> Arc<AuthStore> {
+        self.shared.access.auth()
     }
 
     fn log_in(&self, name: String) -> Answer<pb::AuthenticateResponse> {
@@ -212,7 +214,63 @@ impl Member for Handle {
             Ok(response)
         })
     }
+}
 
+impl Reads for Handle {
+    fn read_barrier(&self) -> Answer<()> {
+        Box::pin(self.proposer.barrier())
+    }
+
+    fn range(&self, caller: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
+        let barrier = (!request.serializable).then(|| self.proposer.barrier());
+        reads::range(self.shared.clone(), barrier, caller, request)
+    }
+
+    fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
+        reads::is_short_range(&self.shared.store.now(), request)
+    }
+
+    fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {
+        let barrier = reads::is_linearizable(&request).then(|| self.proposer.barrier());
+        reads::txn(self.shared.clone(), barrier, caller, request)
+    }
+
+    fn watch_stream(&self, response_bytes: usize) -> WatchStream {
+        self.watch.open(response_bytes)
+    }
+}
+
+impl Inspection for Handle {
+    fn members(&self, linearizable: bool) -> Answer<Vec<pb::Member>> {
+        let barrier = linearizable.then(|| self.proposer.barrier());
+        let shared = self.shared.clone();
+        Box::pin(async move {
+            if let Some(barrier) = barrier {
+                barrier.await?;
+            }
+            Ok(shared.members())
+        })
+    }
+
+    fn status(&self) -> Answer<pb::StatusResponse> {
+        let status = self.reports.status();
+        Box::pin(async move { Ok(status) })
+    }
+
+    fn hash(&self) -> Answer<u32> {
+        maintenance::hash_file(self.shared.clone())
+    }
+
+    fn hash_kv(&self, revision: i64) -> Answer<pb::HashKvResponse> {
+        maintenance::hash_history(self.shared.clone(), revision)
+    }
+
+    fn image(&self) -> Answer<Image> {
+        maintenance::open_image(self.shared.clone())
+    }
+}
+
+impl Writes for Handle {
     fn propose(&self, caller: Caller, kind: RequestKind, request: Bytes) -> Answer<Bytes> {
         // Revoking leases frees space, so revocations may exceed the limit by a factor of two.
         let backlog = if kind == RequestKind::LeaseRevoke { 2 * BACKLOG_MAX } else { BACKLOG_MAX };
@@ -227,9 +285,9 @@ impl Member for Handle {
             Err(refusal) => return refused(refusal),
         };
         if caller == Caller::Server {
-            self.record_own_alarm(kind, &request);
+            self.shared.record_own_alarm(kind, &request);
         }
-        let header = self.header(identity);
+        let header = self.shared.request_header(identity);
         let id = header.id;
         let data = wrap(&header, kind, &request);
         if data.len() > self.config.max_request_bytes {
@@ -256,24 +314,6 @@ impl Member for Handle {
         })
     }
 
-    fn read_barrier(&self) -> Answer<()> {
-        Box::pin(self.proposer.barrier())
-    }
-
-    fn range(&self, caller: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
-        let barrier = (!request.serializable).then(|| self.proposer.barrier());
-        reads::range(self.shared.clone(), barrier, caller, request)
-    }
-
-    fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
-        reads::is_short_range(&self.shared.store.now(), request)
-    }
-
-    fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {
-        let barrier = reads::is_linearizable(&request).then(|| self.proposer.barrier());
-        reads::txn(self.shared.clone(), barrier, caller, request)
-    }
-
     fn failed_txn(
         &self,
         caller: &Caller,
@@ -296,11 +336,9 @@ impl Member for Handle {
         let request = pb::TxnRequest { compare, success: Vec::new(), failure };
         reads::failed_txn(self.shared.clone(), self.proposer.barrier(), caller.clone(), request)
     }
+}
 
-    fn watch_stream(&self, response_bytes: usize) -> WatchStream {
-        self.watch.open(response_bytes)
-    }
-
+impl Leases for Handle {
     fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
         Box::pin(self.leases.clone().renew(caller, id))
     }
@@ -316,41 +354,31 @@ impl Member for Handle {
     fn lease_ids(&self, caller: Caller) -> Answer<Vec<i64>> {
         Box::pin(self.leases.clone().ids(caller))
     }
+}
 
-    fn members(&self, linearizable: bool) -> Answer<Vec<pb::Member>> {
-        let barrier = linearizable.then(|| self.proposer.barrier());
-        let shared = self.shared.clone();
-        Box::pin(async move {
-            if let Some(barrier) = barrier {
-                barrier.await?;
-            }
-            Ok(Handle::listed(&shared))
-        })
-    }
-
+impl Administration for Handle {
     fn member_add(&self, peer_urls: Vec<String>, learner: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
-        self.add_member(peer_urls, learner)
+        self.reconfiguration.add_member(peer_urls, learner)
     }
 
     fn member_remove(&self, id: u64) -> Answer<Vec<pb::Member>> {
-        self.remove_member(id)
+        self.reconfiguration.remove_member(id)
     }
 
     fn member_update(&self, id: u64, peer_urls: Vec<String>) -> Answer<Vec<pb::Member>> {
-        self.update_member(id, peer_urls)
+        self.reconfiguration.update_member(id, peer_urls)
     }
 
     fn member_promote(&self, caller: Caller, id: u64) -> Answer<Vec<pb::Member>> {
-        self.promote_member(caller, id)
+        self.reconfiguration.promote_member(caller, id)
     }
 
-    fn status(&self) -> Answer<pb::StatusResponse> {
-        let status = self.show_status();
-        Box::pin(async move { Ok(status) })
+    fn move_leader(&self, target: u64) -> Answer<()> {
+        self.transfers.transfer_leadership(target)
     }
 
     fn report(&self, id: u64) -> Answer<MemberReport> {
-        self.report_of(id)
+        self.reports.report_of(id)
     }
 
     /// Resolves when no more free pages can be returned to the file system.
@@ -358,21 +386,5 @@ impl Member for Handle {
         let (reply, done) = oneshot::channel();
         self.to_committer.push(ToCommitter::Defragment(reply));
         Box::pin(async move { done.await.map_err(|_| refusal::STOPPED) })
-    }
-
-    fn hash(&self) -> Answer<u32> {
-        maintenance::hash_file(self.shared.clone())
-    }
-
-    fn hash_kv(&self, revision: i64) -> Answer<pb::HashKvResponse> {
-        maintenance::hash_history(self.shared.clone(), revision)
-    }
-
-    fn image(&self) -> Answer<Image> {
-        maintenance::open_image(self.shared.clone())
-    }
-
-    fn move_leader(&self, target: u64) -> Answer<()> {
-        self.transfer_leadership(target)
     }
 }

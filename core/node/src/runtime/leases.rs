@@ -12,30 +12,27 @@ use stanchion_lease::{RenewError, Renewal};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, Identity};
 use stanchion_replica::member::OwnRequest;
-use stanchion_replica::membership::RequestIds;
-use stanchion_sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::applier::{ApplierInbox, ToApplier};
+use super::applier::ApplierInbox;
 use super::proposals::Proposer;
-use super::raft_loop::ToRaft;
-use super::shared::Shared;
+use crate::inboxes::{ToApplier, ToRaft};
 use crate::peers::Peers;
+use crate::shared::Shared;
 
 /// Pause before the leader looks again at a lease that is being revoked, or at its own role.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The parts of a member that answer requests about leases.
-pub(super) struct Leases {
+pub(super) struct LeaseRequests {
     pub(super) shared: Arc<Shared>,
     pub(super) proposer: Proposer,
     pub(super) applier: ApplierInbox,
     pub(super) peers: Arc<Peers>,
-    pub(super) ids: Arc<Mutex<RequestIds>>,
 }
 
-impl Leases {
+impl LeaseRequests {
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
     pub(super) async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<i64, RpcError> {
         let may_renew = || self.check(&caller, |user, reply| ToApplier::MayRenew(user, id, reply));
@@ -111,7 +108,7 @@ impl Leases {
 
     /// Commits that the next leader gives the lease its full TTL.
     async fn clear_checkpoint(&self, lease: i64) -> Result<(), RpcError> {
-        let (id, request) = (self.ids.lock().next_id(), OwnRequest::clear_checkpoint(lease));
+        let (id, request) = (self.shared.next_id(), OwnRequest::clear_checkpoint(lease));
         let data = wrap(&pb::RequestHeader { id, ..Default::default() }, request.kind, &request.body);
         let mut changes = self.shared.leader_changes.subscribe();
         tokio::select! {

@@ -4,26 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use stanchion_replica::consensus::{AppendWork, Truncation};
+use stanchion_observe::metrics::Metrics;
+use stanchion_replica::consensus::AppendWork;
 use stanchion_replica::member::{LogError, LogWriter};
 use stanchion_sync::Queue;
 
-use super::applier::ToApplier;
-use super::fatal;
-use super::raft_loop::ToRaft;
+use super::fatal::fatal;
 use super::raft_thread::RaftPipeline;
-use stanchion_observe::metrics::Metrics;
-
-/// Input of the log writer.
-#[derive(Debug)]
-pub(super) enum ToWriter {
-    /// Entries and state to append to the WAL.
-    Append(Vec<AppendWork>),
-    /// Truncate the log. The database is committed.
-    Truncate(Box<Truncation>),
-    /// Stop the log writer.
-    Stop,
-}
+use crate::inboxes::{ToApplier, ToRaft, ToWriter};
 
 /// The log with the threads that wait for its results.
 pub(super) struct LogThread {

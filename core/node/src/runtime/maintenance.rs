@@ -1,4 +1,4 @@
-//! Maintenance requests: status, hashes, database snapshots and defragmentation.
+//! Maintenance requests: hashes and database snapshots.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -7,67 +7,26 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use stanchion_api::etcdserverpb as pb;
+use stanchion_member::refusal::RpcError;
+use stanchion_member::{Answer, Image};
 use stanchion_mvcc::ReadTxn;
 use tokio::sync::mpsc;
 
 use super::committer::commit_now;
-use super::handle::Handle;
 use super::reads::read_failed;
-use super::shared::Shared;
-use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{Answer, Image, Member as _};
+use crate::shared::Shared;
 
 /// Number of chunks of a database snapshot that are buffered for a slow reader. Memory per reader is limited
 /// to this times [`PIECE`].
 const PIECES_AHEAD: usize = 4;
 /// Size of a chunk in bytes.
 const PIECE: usize = 256 * 1024;
-/// Quota that the status shows if none is configured, in bytes.
-const DEFAULT_QUOTA: i64 = 2 * 1024 * 1024 * 1024;
 
 /// Runs `read` on a thread that may block on disk I/O.
 async fn on_disk<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, RpcError> + Send + 'static,
 ) -> Result<T, RpcError> {
     tokio::task::spawn_blocking(read).await.map_err(RpcError::unknown)?
-}
-
-impl Handle {
-    pub(super) fn show_status(&self) -> pb::StatusResponse {
-        let (standing, raft, versions) = (self.standing(), self.raft_status(), self.versions());
-        let mut errors: Vec<String> = Vec::new();
-        if standing.leader == 0 {
-            errors.push(refusal::NO_LEADER.message.into_owned());
-        }
-        if self.shared.disk_is_full.load(Ordering::Relaxed) {
-            errors.push(refusal::DISK_FULL.message.into_owned());
-        } else if self.disk.is_full() {
-            errors.push(refusal::DISK_RESERVE.message.into_owned());
-        }
-        for alarm in self.alarms() {
-            let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-            // The format is protobuf's text format, which omits zero values.
-            errors.push(match alarm.member_id {
-                0 => format!("alarm:{kind}"),
-                id => format!("memberID:{id} alarm:{kind}"),
-            });
-        }
-        pb::StatusResponse {
-            header: None,
-            version: versions.server,
-            db_size: self.shared.store.now().size().cast_signed(),
-            leader: standing.leader,
-            raft_index: raft.commit,
-            raft_term: raft.term,
-            raft_applied_index: raft.applied,
-            errors,
-            db_size_in_use: self.shared.store.now().size_in_use().cast_signed(),
-            is_learner: standing.is_learner,
-            storage_version: versions.storage.unwrap_or_default(),
-            db_size_quota: self.config.quota_bytes.map_or(DEFAULT_QUOTA, u64::cast_signed),
-            downgrade_info: Some(versions.downgrade),
-        }
-    }
 }
 
 /// Hashes the whole database file after committing all applied entries.

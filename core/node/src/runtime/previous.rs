@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use stanchion_sync::Mutex;
 use stanchion_watch::{Event, EventKind};
 
-use super::shared::StoreCell;
+use crate::shared::StoreCell;
 
 /// Number of cached events.
 const REMEMBERED: usize = 64;

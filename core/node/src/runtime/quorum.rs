@@ -4,7 +4,7 @@ use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use super::handle::Handle;
-use super::shared::Shared;
+use crate::shared::Shared;
 
 /// Logs each loss of the quorum that lasts longer than `delay`, and its end. Ends when the member stops.
 pub(super) async fn report(handle: Weak<Handle>, delay: Duration) {

@@ -6,60 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use stanchion_raft::ConfChange;
-use stanchion_replica::consensus::{AppendWork, ApplyWork, Consensus, ConsensusError, Report, Truncation};
-use stanchion_sync::Queue;
+use stanchion_member::refusal::{self, RpcError};
+use stanchion_replica::consensus::{AppendWork, ApplyWork, Consensus, ConsensusError};
 use stanchion_sync::pipeline::First;
 use tokio::sync::oneshot;
 
-use super::applier::ToApplier;
-use super::committer::{CommitterInbox, ToCommitter};
-use super::log_writer::ToWriter;
+use super::config::RuntimeConfig;
+use super::fatal::{EndsWithIt, fatal};
 use super::lost_proposals::LostProposals;
 use super::raft_metrics::RaftMetrics;
-use super::raft_thread::{EndsWithIt, RaftInbox};
-use super::shared::Shared;
-use super::{RuntimeConfig, fatal};
-use crate::peers::{PeerMessage, Peers};
-use stanchion_member::refusal::{self, RpcError};
-
-/// Input of the raft thread.
-#[derive(Debug)]
-pub(crate) enum ToRaft {
-    /// Propose an encoded request.
-    Propose(Bytes),
-    /// Propose an encoded request if this member still leads the term.
-    ProposeAsLeader(u64, Bytes),
-    /// Propose a membership change.
-    ProposeChange(ConfChange),
-    /// A message from a peer.
-    Message(PeerMessage),
-    /// Messages to this member were lost.
-    Unreachable(u64),
-    /// The process that led `term` has ended. `leader` is 0 if this member has heard no leader since its start.
-    LeaderEnded { leader: u64, term: u64 },
-    /// The transfer of a database snapshot to this member has ended.
-    SnapshotSent { member_id: u64, delivered: bool },
-    /// Truncate the log at the applied index, and notify the sender when that is done.
-    Truncate(oneshot::Sender<()>),
-    /// Shorten the current election timeout by this number of ticks, if no leader is known.
-    AdvanceElection(u32),
-    /// Transfer leadership to this member.
-    TransferLeader(u64),
-    /// Return the highest log index known to be replicated to a member, and the same for this member.
-    Matched(u64, oneshot::Sender<Option<(u64, u64)>>),
-    /// Confirm a linearizable read.
-    Read(oneshot::Sender<Result<(), RpcError>>),
-    /// Log writes are durable.
-    Written(Vec<AppendWork>),
-    /// A batch of entries is applied.
-    Applied(Report),
-    /// The log's files are truncated. Truncate the log in memory.
-    Truncated(Box<Truncation>),
-    /// Stop raft.
-    Stop,
-}
+use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
+use crate::peers::Peers;
+use crate::shared::Shared;
 
 /// Maximum number of inputs that one step processes as a batch.
 const BATCH_MAX: usize = 4096;
@@ -67,22 +25,14 @@ const BATCH_MAX: usize = 4096;
 /// Delay of a tick that ends waiting requests.
 const EARLY_TICK: Duration = Duration::from_millis(5);
 
-/// Threads that receive the results of raft steps.
-pub(super) struct Outlets {
-    pub(super) writer: Arc<Queue<ToWriter>>,
-    pub(super) applier: Arc<Queue<ToApplier>>,
-    pub(super) committer: Arc<CommitterInbox>,
-    pub(super) peers: Arc<Peers>,
-}
-
 /// Sender that ends the wait of a linearizable read.
-type Reader = oneshot::Sender<Result<(), RpcError>>;
+pub(super) type Reader = oneshot::Sender<Result<(), RpcError>>;
 
 /// The consensus state machine with its inputs and the receivers of its results.
 pub(super) struct RaftLoop {
     consensus: Consensus<Reader>,
-    inbox: Arc<RaftInbox>,
-    outlets: Outlets,
+    inboxes: Inboxes,
+    peers: Arc<Peers>,
     shared: Arc<Shared>,
     config: Arc<RuntimeConfig>,
     next_tick: Instant,
@@ -104,16 +54,16 @@ pub(super) struct RaftLoop {
 impl RaftLoop {
     pub(super) fn new(
         consensus: Consensus<Reader>,
-        inbox: Arc<RaftInbox>,
-        outlets: Outlets,
+        inboxes: Inboxes,
+        peers: Arc<Peers>,
         shared: Arc<Shared>,
         config: Arc<RuntimeConfig>,
     ) -> RaftLoop {
         let clock = Instant::now();
         RaftLoop {
             consensus,
-            inbox,
-            outlets,
+            inboxes,
+            peers,
             metrics: RaftMetrics::new(shared.metrics.clone()),
             shared,
             next_tick: clock + config.tick,
@@ -142,7 +92,7 @@ impl RaftLoop {
     /// Processes all queued inputs and distributes the results. Returns `false` after `Stop`.
     pub(super) fn step_with_queued(&mut self) -> Result<bool, ConsensusError> {
         for _ in 0..BATCH_MAX {
-            match self.inbox.try_pop() {
+            match self.inboxes.raft.try_pop() {
                 Some(ToRaft::Stop) => {
                     self.stopped = true;
                     let writes = self.consensus.take_deferred();
@@ -161,7 +111,7 @@ impl RaftLoop {
     /// Queues log writes for the log writer's thread.
     fn hand_to_writer(&self, writes: Vec<AppendWork>) {
         if !writes.is_empty() {
-            self.outlets.writer.push(ToWriter::Append(writes));
+            self.inboxes.writer.push(ToWriter::Append(writes));
         }
     }
 
@@ -261,13 +211,13 @@ impl RaftLoop {
             self.lost_proposals.handle_leadership(Instant::now(), before, leadership);
             self.metrics.record_leader(self.shared.identity.member_id, before.leader, leadership);
             self.shared.set_leadership(leadership, self.consensus.status().hard_state.vote);
-            self.outlets.applier.push(ToApplier::Leadership(leadership));
+            self.inboxes.applier.push(ToApplier::Leadership(leadership));
         }
         if !outputs.messages.is_empty() {
-            self.outlets.peers.send(outputs.messages);
+            self.peers.send(outputs.messages);
         }
         for message in outputs.snapshots {
-            self.outlets.peers.send_snapshot(message);
+            self.peers.send_snapshot(message);
         }
         for reader in outputs.confirmed {
             // Fails if the caller no longer waits.
@@ -280,7 +230,7 @@ impl RaftLoop {
             let _ = reader.send(Err(refusal::LEADER_CHANGED));
         }
         if let Some(keep_from) = outputs.truncate_before {
-            self.outlets.committer.push(ToCommitter::Truncate(keep_from));
+            self.inboxes.committer.push(ToCommitter::Truncate(keep_from));
         }
         if !self.consensus.is_truncating() {
             for done in self.truncations.drain(..) {
@@ -297,7 +247,7 @@ impl First for RaftLoop {
     type Work = Vec<ApplyWork>;
 
     fn is_idle(&self) -> bool {
-        self.inbox.is_empty() && !self.stopped
+        self.inboxes.raft.is_empty() && !self.stopped
     }
 
     fn step(&mut self, input: ToRaft) -> Vec<ApplyWork> {
@@ -308,7 +258,7 @@ impl First for RaftLoop {
 
     fn hand_over(&self, work: Vec<ApplyWork>) {
         for work in work {
-            self.outlets.applier.push(ToApplier::Work(work));
+            self.inboxes.applier.push(ToApplier::Work(work));
         }
     }
 }

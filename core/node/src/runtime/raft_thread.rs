@@ -16,37 +16,28 @@
 //! Only the raft thread blocks on a lock here. Only the log writer writes the log, and it holds no lock meanwhile.
 //! The simulator applies entries on the log writer in the same way (`applies_at_writer`).
 
-use std::cell::RefCell;
 use std::io;
 use std::ops::Deref;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 use stanchion_replica::consensus::ConsensusError;
-use stanchion_sync::Queue;
-use stanchion_sync::pipeline::{Inbox, Pipeline};
+use stanchion_sync::pipeline::Pipeline;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Notify;
-use tokio::task::yield_now;
 
 use super::applier::ApplierLoop;
-use super::fatal;
-use super::raft_loop::{RaftLoop, ToRaft};
+use super::fatal::{EndsWithIt, fatal};
+use super::raft_loop::RaftLoop;
+use crate::inboxes::RaftInbox;
 
 /// Raft and the applier, connected for all threads.
 pub(super) type RaftPipeline = Pipeline<RaftLoop, ApplierLoop, Arc<RaftInbox>>;
-
-impl Inbox<ToRaft> for Arc<RaftInbox> {
-    fn push(&self, input: ToRaft) {
-        RaftInbox::push(self, input);
-    }
-}
 
 /// Tokio runtime of the raft thread. It also serves the connections to other members. Dropping it cancels its tasks
 /// without blocking.
@@ -98,7 +89,7 @@ async fn run_steps(pipeline: &RaftPipeline, mut timer: Timer) -> Result<(), Cons
     pipeline.first().lock().start()?;
     while let Some(deadline) = run_step(pipeline)? {
         // The input stays in the queue until raft is locked. Otherwise later input could overtake it.
-        if let Err(error) = pipeline.inbox().wait_until(deadline, &mut timer).await {
+        if let Err(error) = pipeline.inbox().wait_until(timer.wait_until(deadline)).await {
             fatal("the timer of raft", &error);
         }
     }
@@ -111,79 +102,9 @@ fn run_step(pipeline: &RaftPipeline) -> Result<Option<Instant>, ConsensusError> 
     Ok(raft.step_with_queued()?.then(|| raft.deadline()))
 }
 
-/// An unbounded queue from any thread to the raft task.
-#[derive(Debug, Default)]
-pub(crate) struct RaftInbox {
-    queue: Queue<ToRaft>,
-    filled: Notify,
-}
-
-impl RaftInbox {
-    /// Appends an input. On the raft thread this costs no system call.
-    pub(crate) fn push(&self, input: ToRaft) {
-        self.queue.push(input);
-        self.filled.notify_one();
-    }
-
-    /// Appends an input. The raft thread wakes only after the tasks that are ready on this thread have run, so that it finds
-    /// their inputs too. With many clients, this saves most of its wake-ups. Panics outside a tokio runtime.
-    pub(super) fn push_with_others(self: &Arc<Self>, input: ToRaft) {
-        self.queue.push(input);
-        WAKE.with_borrow_mut(|pending| {
-            if pending.upgrade().is_none_or(|wake| !Arc::ptr_eq(&wake.0, self)) {
-                let wake = Arc::new(Wake(self.clone()));
-                *pending = Arc::downgrade(&wake);
-                tokio::spawn(async move { drop(wake) });
-            }
-        });
-    }
-
-    pub(super) fn try_pop(&self) -> Option<ToRaft> {
-        self.queue.try_pop()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.queue.is_empty()
-    }
-
-    /// Waits for an input or for `deadline`, and sometimes for a shorter time. Other tasks of the thread, such as
-    /// connections, run at least once in each call.
-    ///
-    /// # Errors
-    /// The timer cannot be set.
-    pub(super) async fn wait_until(&self, deadline: Instant, timer: &mut Timer) -> io::Result<()> {
-        if !self.is_empty() {
-            yield_now().await;
-        }
-        // The notification may belong to an input that was already taken.
-        while self.is_empty() {
-            tokio::select! {
-                biased;
-                () = self.filled.notified() => {}
-                expired = timer.wait_until(deadline) => return expired,
-            }
-        }
-        Ok(())
-    }
-}
-
-thread_local! {
-    /// The last wake-up that this thread has planned. It no longer exists after the raft thread was notified.
-    static WAKE: RefCell<Weak<Wake>> = const { RefCell::new(Weak::new()) };
-}
-
-/// Notifies the raft thread when it is dropped.
-struct Wake(Arc<RaftInbox>);
-
-impl Drop for Wake {
-    fn drop(&mut self) {
-        self.0.filled.notify_one();
-    }
-}
-
 /// Kernel timer for the next tick. Tokio's timer would wake the thread twice for each tick, because it first waits
 /// for a multiple of 64 ms.
-pub(super) struct Timer {
+struct Timer {
     timer: AsyncFd<OwnedFd>,
     deadline: Option<Instant>,
 }
@@ -194,7 +115,7 @@ impl Timer {
     /// # Errors
     /// The operating system provides no timer.
     #[allow(deprecated, reason = "an OwnedFd keeps its number, which is what the newer, unsafe one asks for")]
-    pub(super) fn new() -> io::Result<Timer> {
+    fn new() -> io::Result<Timer> {
         let timer =
             timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
         Ok(Timer { timer: AsyncFd::with_interest(timer, Interest::READABLE)?, deadline: None })
@@ -215,17 +136,5 @@ impl Timer {
         self.timer.readable().await?.clear_ready();
         self.deadline = None;
         Ok(())
-    }
-}
-
-/// Guard that aborts the process when its thread panics. Without that thread, the member would accept
-/// requests but never respond. Acknowledged writes are already in the WAL.
-pub(super) struct EndsWithIt;
-
-impl Drop for EndsWithIt {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            std::process::abort();
-        }
     }
 }

@@ -13,25 +13,21 @@ use std::time::Duration;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_auth::AuthStore;
-use stanchion_member::refusal::{RpcError, STANDBY_READ, STANDBY_WRITE};
+use stanchion_member::refusal::{RpcError, STANDBY_READ};
 use stanchion_member::{
-    Answer, Caller, Encoded, Identity, Image, Member, RaftStatus, Space, Standing, Versions, WatchStream,
-    refused,
+    Answer, Caller, Encoded, Identity, Image, Inspection, RaftStatus, Reads, Space, Standing, State, Users,
+    Versions, WatchStream, refused,
 };
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::{Applier, Effect, TokenChange};
 use stanchion_replica::boot;
-use stanchion_replica::membership::RequestIds;
-use stanchion_sync::{Mutex, RwLock};
+use stanchion_sync::RwLock;
 use stanchion_tokens::TokenProvider;
 
-use super::access::Access;
-use super::handle::Handle;
-use super::request_metrics::RequestMetrics;
-use super::shared::{Shared, StoreCell, View};
 use super::watch::{WatchHub, catch_up_loop};
 use super::{maintenance, reads};
+use crate::shared::{Access, Shared, StoreCell, View};
 use crate::unix_ms;
 
 /// A state that has not followed its source for this time is out of date.
@@ -61,8 +57,6 @@ pub struct ReadReplica {
     watch: RwLock<Arc<WatchHub>>,
     watch_memory: usize,
     workers: tokio::runtime::Handle,
-    ids: Mutex<RequestIds>,
-    audit: Option<AuditLog>,
     /// Time at which the state last had all writes of its source, in milliseconds since 1970.
     current_until_ms: AtomicU64,
 }
@@ -84,16 +78,20 @@ impl ReadReplica {
         metrics: Arc<Metrics>,
     ) -> io::Result<Arc<ReadReplica>> {
         let access = Access::new(applier.auth().clone(), config.token_provider, config.simple_token_ttl);
-        let request_metrics = RequestMetrics::new(metrics, config.warning_apply_duration);
-        let shared = Arc::new(Shared::new(config.identity, applier, access, request_metrics));
+        let shared = Shared::new(
+            config.identity,
+            applier,
+            access,
+            metrics,
+            config.warning_apply_duration,
+            config.audit,
+        );
         tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&shared.store)));
         Ok(Arc::new(ReadReplica {
             watch: RwLock::new(open_hub(shared.store.clone(), config.watch_memory)?),
             shared,
             watch_memory: config.watch_memory,
-            audit: config.audit,
             workers: tokio::runtime::Handle::current(),
-            ids: Mutex::new(RequestIds::new(config.identity.member_id, unix_ms())),
             current_until_ms: AtomicU64::new(0),
         }))
     }
@@ -178,15 +176,11 @@ fn open_hub(store: Arc<StoreCell>, memory: usize) -> io::Result<Arc<WatchHub>> {
     Ok(hub)
 }
 
-impl Member for ReadReplica {
-    fn unsupported(&self) -> RpcError {
-        STANDBY_WRITE
-    }
-
+impl State for ReadReplica {
     /// Reports itself as the leader while it is current, because many watches need one and end without it.
     fn standing(&self) -> Standing {
         let leader = if self.is_current() { self.shared.identity.member_id } else { 0 };
-        Standing { leader, ..self.shared.standing(&self.shared.store.now()) }
+        Standing { leader, ..self.shared.standing() }
     }
 
     fn header(&self, revision: i64) -> pb::ResponseHeader {
@@ -210,7 +204,7 @@ impl Member for ReadReplica {
     }
 
     fn alarms(&self) -> Vec<pb::AlarmMember> {
-        self.shared.view.read().alarms.clone()
+        self.shared.alarms()
     }
 
     fn raft_status(&self) -> RaftStatus {
@@ -220,15 +214,11 @@ impl Member for ReadReplica {
     }
 
     fn audit_log(&self) -> Option<AuditLog> {
-        self.audit.clone()
+        self.shared.audit.clone()
     }
 
     fn next_id(&self) -> u64 {
-        self.ids.lock().next_id()
-    }
-
-    fn auth(&self) -> Arc<AuthStore> {
-        self.shared.access.auth()
+        self.shared.next_id()
     }
 
     fn auth_is_enabled(&self) -> bool {
@@ -237,6 +227,12 @@ impl Member for ReadReplica {
 
     fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError> {
         self.shared.access.identify(caller)
+    }
+}
+
+impl Users for ReadReplica {
+    fn auth(&self) -> Arc<AuthStore> {
+        self.shared.access.auth()
     }
 
     fn log_in(&self, name: String) -> Answer<pb::AuthenticateResponse> {
@@ -253,7 +249,9 @@ impl Member for ReadReplica {
         let header = Some(self.header(self.shared.store.now().revision()));
         Box::pin(async move { Ok(pb::AuthenticateResponse { header, token: issued? }) })
     }
+}
 
+impl Reads for ReadReplica {
     /// Needs no wait: only logins call it, and they are valid for the state that is served.
     fn read_barrier(&self) -> Answer<()> {
         Box::pin(async { Ok(()) })
@@ -280,13 +278,15 @@ impl Member for ReadReplica {
     fn watch_stream(&self, response_bytes: usize) -> WatchStream {
         self.watch.read().open(response_bytes)
     }
+}
 
+impl Inspection for ReadReplica {
     /// Returns the members of the cluster whose state this is.
     fn members(&self, linearizable: bool) -> Answer<Vec<pb::Member>> {
         if linearizable {
             return refused(STANDBY_READ);
         }
-        let members = Handle::listed(&self.shared);
+        let members = self.shared.members();
         Box::pin(async { Ok(members) })
     }
 

@@ -9,10 +9,8 @@ use stanchion_api::etcdserverpb::request_op::Request;
 use stanchion_mvcc::{KeyRange, RangeResult, Store};
 use stanchion_replica::apply::{ReadFailure, Reply, fails, range_options, read_txn};
 
-use super::access::Access;
-use super::proposals::{encode, error_of};
-use super::request_metrics::Trace;
-use super::shared::{Shared, StoreCell};
+use super::replies::{encode, error_of};
+use crate::shared::{Access, Shared, StoreCell, Trace};
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Answer, Caller, Encoded, Identity};
 

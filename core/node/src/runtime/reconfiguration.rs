@@ -1,19 +1,22 @@
 //! Membership changes: checks before a proposal (`--strict-reconfig-check`), and waiting until raft uses the
 //! new configuration. Whether a change takes effect is decided when it is applied, equally on all members.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use stanchion_api::etcdserverpb as pb;
+use stanchion_member::refusal::{self, RpcError};
+use stanchion_member::{Answer, Caller, refused};
 use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_replica::membership::{ChangeContext, Member as Peer, added_member_id};
 use tokio::sync::oneshot;
 
-use super::handle::Handle;
+use super::config::RuntimeConfig;
 use super::proposals::Proposer;
-use super::raft_loop::ToRaft;
-use super::shared::Shared;
-use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{Answer, Caller, Member as _, refused};
+use super::transfer::Transfers;
+use crate::inboxes::ToRaft;
+use crate::peers::Peers;
+use crate::shared::{Shared, client_member};
 
 /// Minimum duration of a connection before a voter counts as healthy.
 const STEADY: Duration = Duration::from_secs(5);
@@ -35,22 +38,27 @@ fn changed(
     let shared = proposer.shared.clone();
     async move {
         submitted.await?;
-        Ok(Handle::listed(&shared))
+        Ok(shared.members())
     }
 }
 
-impl Handle {
-    pub(super) fn listed(shared: &Shared) -> Vec<pb::Member> {
-        shared.view.read().cluster.members().map(client_member).collect()
-    }
+/// The parts of a member that change the membership.
+pub(super) struct Reconfiguration {
+    pub(super) shared: Arc<Shared>,
+    pub(super) proposer: Proposer,
+    pub(super) transfers: Transfers,
+    pub(super) peers: Arc<Peers>,
+    pub(super) config: Arc<RuntimeConfig>,
+}
 
+impl Reconfiguration {
     fn change(
         &self,
         kind: ConfChangeType,
         node_id: u64,
         context: Option<ChangeContext>,
     ) -> Answer<Vec<pb::Member>> {
-        Box::pin(changed(&self.proposer, self.next_id(), kind, node_id, context))
+        Box::pin(changed(&self.proposer, self.shared.next_id(), kind, node_id, context))
     }
 
     pub(super) fn add_member(
@@ -74,8 +82,8 @@ impl Handle {
         if let Err(refusal) = self.may_remove(id) {
             return refused(refusal);
         }
-        let transferred = self.transfer_before_removal(id);
-        let (proposer, request_id) = (self.proposer.clone(), self.next_id());
+        let transferred = self.transfers.transfer_before_removal(id);
+        let (proposer, request_id) = (self.proposer.clone(), self.shared.next_id());
         Box::pin(async move {
             transferred.await?;
             changed(&proposer, request_id, ConfChangeType::RemoveNode, id, None).await
@@ -116,7 +124,7 @@ impl Handle {
         let (reply, matched) = oneshot::channel();
         self.proposer.send(ToRaft::Matched(id, reply));
         let may = self.may_promote();
-        let (proposer, request_id) = (self.proposer.clone(), self.next_id());
+        let (proposer, request_id) = (self.proposer.clone(), self.shared.next_id());
         async move {
             match matched.await.map_err(|_| refusal::STOPPED)? {
                 None => return Err(refusal::MEMBER_NOT_FOUND),
@@ -174,17 +182,6 @@ impl Handle {
             return Err(refusal::NOT_ENOUGH_STARTED);
         }
         Ok(())
-    }
-}
-
-/// Converts a member for a client response.
-pub(crate) fn client_member(member: &Peer) -> pb::Member {
-    pb::Member {
-        id: member.id,
-        name: member.name.clone(),
-        peer_ur_ls: member.peer_urls.clone(),
-        client_ur_ls: member.client_urls.clone(),
-        is_learner: member.is_learner,
     }
 }
 

@@ -1,19 +1,74 @@
-//! State of a member: for the console of this and of other members, and as gauges.
+//! State of a member: for its status, for the console of this and of other members, and as gauges.
 //!
 //! Gauges are set when metrics are read, so that the threads that change the state pay nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use prometheus::core::Collector as _;
 use prometheus::proto::Metric;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
-use stanchion_member::{Answer, Member as _};
+use stanchion_member::{Answer, refusal};
 use stanchion_observe::metrics::Metrics;
 
-use super::handle::Handle;
+use super::config::RuntimeConfig;
+use super::disk_space::DiskSpace;
+use super::watch::WatchHub;
+use crate::peers::Peers;
+use crate::shared::Shared;
 
-impl Handle {
+/// Quota that the status shows if none is configured, in bytes.
+const DEFAULT_QUOTA: i64 = 2 * 1024 * 1024 * 1024;
+
+/// The parts of a member whose state is reported.
+pub(super) struct Reports {
+    pub(super) shared: Arc<Shared>,
+    pub(super) watch: Arc<WatchHub>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) disk: Arc<DiskSpace>,
+    pub(super) config: Arc<RuntimeConfig>,
+}
+
+impl Reports {
+    pub(super) fn status(&self) -> pb::StatusResponse {
+        let (standing, raft, versions) =
+            (self.shared.standing(), self.shared.raft_status(), self.shared.versions());
+        let mut errors: Vec<String> = Vec::new();
+        if standing.leader == 0 {
+            errors.push(refusal::NO_LEADER.message.into_owned());
+        }
+        if self.shared.disk_is_full.load(Ordering::Relaxed) {
+            errors.push(refusal::DISK_FULL.message.into_owned());
+        } else if self.disk.is_full() {
+            errors.push(refusal::DISK_RESERVE.message.into_owned());
+        }
+        for alarm in self.shared.alarms() {
+            let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+            // The format is protobuf's text format, which omits zero values.
+            errors.push(match alarm.member_id {
+                0 => format!("alarm:{kind}"),
+                id => format!("memberID:{id} alarm:{kind}"),
+            });
+        }
+        pb::StatusResponse {
+            header: None,
+            version: versions.server,
+            db_size: self.shared.store.now().size().cast_signed(),
+            leader: standing.leader,
+            raft_index: raft.commit,
+            raft_term: raft.term,
+            raft_applied_index: raft.applied,
+            errors,
+            db_size_in_use: self.shared.store.now().size_in_use().cast_signed(),
+            is_learner: standing.is_learner,
+            storage_version: versions.storage.unwrap_or_default(),
+            db_size_quota: self.config.quota_bytes.map_or(DEFAULT_QUOTA, u64::cast_signed),
+            downgrade_info: Some(versions.downgrade),
+        }
+    }
+
     /// Returns the state of the member `id`, which may be this one.
     pub(super) fn report_of(&self, id: u64) -> Answer<MemberReport> {
         if id == self.shared.identity.member_id {
@@ -24,7 +79,7 @@ impl Handle {
     }
 
     fn own_report(&self) -> MemberReport {
-        let standing = self.standing();
+        let standing = self.shared.standing();
         let header = Some(standing.header(standing.revision));
         let server = &self.shared.metrics.server;
         let (mut reads, mut writes) = (0, 0);
@@ -41,7 +96,7 @@ impl Handle {
         let lags: BTreeMap<u64, u64> =
             families.iter().flat_map(|family| family.get_metric()).filter_map(lag).collect();
         MemberReport {
-            status: Some(pb::StatusResponse { header, ..self.show_status() }),
+            status: Some(pb::StatusResponse { header, ..self.status() }),
             reads,
             writes,
             lags: if standing.leader == standing.member_id { lags } else { BTreeMap::new() },
@@ -50,7 +105,7 @@ impl Handle {
 
     /// Sets all gauges to the current values.
     pub(super) fn set_gauges(&self, metrics: &Metrics) {
-        let (standing, raft) = (self.standing(), self.raft_status());
+        let (standing, raft) = (self.shared.standing(), self.shared.raft_status());
         let server = &metrics.server;
         server.has_leader.set(i64::from(standing.leader != 0));
         server.is_leader.set(i64::from(standing.leader == standing.member_id));
@@ -59,7 +114,7 @@ impl Handle {
         server.proposals_applied.set(raft.applied.cast_signed());
         server.proposals_pending.set(self.shared.waiters.len() as i64);
         server.quota_backend_bytes.set(self.config.quota_bytes.map_or(-1, u64::cast_signed));
-        if let Some(version) = self.versions().cluster.as_deref().and_then(minor) {
+        if let Some(version) = self.shared.versions().cluster.as_deref().and_then(minor) {
             server.cluster_version.reset();
             server.cluster_version.with_label_values(&[version]).set(1);
         }

@@ -1,19 +1,28 @@
 //! Leadership transfers: on request, and before the leader stops or is removed. Without a transfer, writes would wait for
 //! an election timeout.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use stanchion_member::Answer;
+use stanchion_member::refusal::{self, RpcError};
 use tokio::time::timeout;
 
-use super::handle::Handle;
-use super::raft_loop::ToRaft;
-use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{Answer, Member as _};
+use super::proposals::Proposer;
+use crate::inboxes::ToRaft;
+use crate::shared::Shared;
 
-impl Handle {
+/// The parts of a member that transfer leadership.
+#[derive(Clone)]
+pub(super) struct Transfers {
+    pub(super) shared: Arc<Shared>,
+    pub(super) proposer: Proposer,
+}
+
+impl Transfers {
     /// Transfers leadership and resolves when `target` is the leader. The caller sets the timeout.
     pub(super) fn transfer_leadership(&self, target: u64) -> Answer<()> {
-        let standing = self.standing();
+        let standing = self.shared.standing();
         let votes = self.shared.view.read().cluster.member(target).is_some_and(|member| !member.is_learner);
         let mut changes = self.shared.leader_changes.subscribe();
         let proposer = self.proposer.clone();

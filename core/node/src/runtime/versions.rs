@@ -8,6 +8,8 @@ use std::time::Duration;
 use prost::Message as _;
 use stanchion_api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use stanchion_api::raft_request::RequestKind;
+use stanchion_member::refusal::RpcError;
+use stanchion_member::{Caller, ETCD_VERSION, State as _, Writes as _};
 use stanchion_mvcc::{Applied, schema};
 use stanchion_replica::version::{
     Known, Version, downgrade_is_over, next_cluster_version, next_storage_version,
@@ -15,18 +17,11 @@ use stanchion_replica::version::{
 use tokio::sync::oneshot;
 
 use super::handle::Handle;
-use super::raft_loop::ToRaft;
-use stanchion_member::ETCD_VERSION;
-use stanchion_member::refusal::RpcError;
-use stanchion_member::{Caller, Member as _};
+use crate::inboxes::ToRaft;
+use crate::shared::own_version;
 
 /// Interval between two checks.
 const INTERVAL: Duration = Duration::from_secs(4);
-
-/// Version of the etcd release that this release is compatible with.
-pub(super) fn own() -> Version {
-    Version::parse(ETCD_VERSION).expect("our own version is one")
-}
 
 /// Runs a check every [`INTERVAL`] and after each leader change. Ends when the member stops.
 pub(super) async fn check_periodically(handle: Weak<Handle>) {
@@ -97,7 +92,7 @@ fn known(handle: &Handle) -> Known {
     let view = handle.shared.view.read();
     let versions = handle.shared.member_versions.lock();
     let running = |id: u64| {
-        if id == handle.shared.identity.member_id { Some(own()) } else { versions.get(&id).copied() }
+        if id == handle.shared.identity.member_id { Some(own_version()) } else { versions.get(&id).copied() }
     };
     // If one version is unknown, the lowest and the highest are unknown, too.
     let all = view.cluster.members().map(|member| running(member.id)).collect::<Option<Vec<_>>>();

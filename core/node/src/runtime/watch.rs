@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::previous::PreviousPairs;
-use super::shared::StoreCell;
+use crate::shared::StoreCell;
 use stanchion_member::{
     NewWatcher, WATCH_STREAM_CAPACITY, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
     WatcherRefused,

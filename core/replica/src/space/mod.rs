@@ -2,3 +2,16 @@
 
 pub mod disk;
 pub mod quota;
+
+use std::time::Duration;
+
+/// Retention policy of automatic compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// No automatic compaction.
+    Off,
+    /// Keep the history of this period.
+    Periodic(Duration),
+    /// Keep this number of revisions.
+    Revision(i64),
+}

@@ -29,7 +29,14 @@ async fn start(allows_changes: bool) -> Running {
     let metrics = Arc::new(Metrics::new(false).unwrap());
     let console = Console::start(Arc::new(fake.clone()), metrics.clone(), allows_changes);
     let member = Arc::new(fake.clone());
-    let front = Front::new(member, Limits::default(), metrics, EventLoops::here(), None, vec![console]);
+    let front = Front::new(
+        stanchion_member::Backend::Member(member),
+        Limits::default(),
+        metrics,
+        EventLoops::here(),
+        None,
+        vec![console],
+    );
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (stop, stopped) = tokio::sync::watch::channel(false);

@@ -6,13 +6,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use prost::Message as _;
-use stanchion_auth::AuthStore;
 use stanchion_client::grpc::Method;
 use stanchion_client::proto as pb;
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{
-    Answer, Caller, ETCD_VERSION, ForwardedCall, Identity, Member, RaftStatus, Responses, SeenRevision,
-    Space, Standing, Upstream, Versions, WatchStream,
+    Answer, Caller, ETCD_VERSION, ForwardedCall, Identity, RaftStatus, Responses, SeenRevision, Space,
+    Standing, State, Upstream, Versions, WatchStream,
 };
 use stanchion_observe::metrics::Metrics;
 use tonic::Code;
@@ -102,6 +101,11 @@ impl Upstream for Proxy {
         Box::pin(async move { shared.stream(call).await })
     }
 
+    fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
+        let shared = self.0.clone();
+        Box::pin(async move { shared.renewals.renew(&caller, id).await })
+    }
+
     fn permit_watch(&self, caller: &Caller, key: &Bytes, range_end: &Bytes) -> Answer<()> {
         let (shared, caller) = (self.0.clone(), caller.clone());
         let (key, range_end) = (key.clone(), range_end.clone());
@@ -127,29 +131,15 @@ fn not_forwarded(path: &str) -> RpcError {
     RpcError { code: Code::Unimplemented, message: format!("the proxy does not forward {path}").into() }
 }
 
-/// `front` forwards most calls with [`Upstream`].
-impl Member for Proxy {
-    fn unsupported(&self) -> RpcError {
-        not_forwarded("this call")
-    }
-    fn upstream(&self) -> Option<Arc<dyn Upstream>> {
-        Some(Arc::new(self.clone()))
-    }
+impl State for Proxy {
     fn standing(&self) -> Standing {
         self.0.cluster.standing()
     }
     fn next_id(&self) -> u64 {
         self.0.ids.fetch_add(1, Ordering::Relaxed)
     }
-    fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
-        let shared = self.0.clone();
-        Box::pin(async move { shared.renewals.renew(&caller, id).await })
-    }
 
     // The cluster authenticates callers.
-    fn auth(&self) -> Arc<AuthStore> {
-        Arc::default()
-    }
     fn auth_is_enabled(&self) -> bool {
         false
     }
@@ -170,11 +160,5 @@ impl Member for Proxy {
     }
     fn raft_status(&self) -> RaftStatus {
         RaftStatus::default()
-    }
-    fn reads_briefly(&self, _: &pb::RangeRequest) -> bool {
-        true
-    }
-    fn watch_stream(&self, response_bytes: usize) -> WatchStream {
-        watch::open(&self.0.feeds, &Caller::Anonymous, None, response_bytes)
     }
 }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use stanchion_client::wrap::Prefix;
 use stanchion_client::{Client, Endpoint, Options};
 use stanchion_front::{HttpService, Limits};
-use stanchion_member::MemberHandle;
+use stanchion_member::Backend;
 use stanchion_observe::metrics::Metrics;
 use stanchion_tls::{Acceptor, Connector, Protocol, Refresh, Settings, self_signed};
 use tokio::task::JoinSet;
@@ -158,8 +158,8 @@ impl GrpcProxy {
 
     /// Returns the proxy in the form of a member.
     #[must_use]
-    pub fn member(&self) -> MemberHandle {
-        Arc::new(Proxy(self.shared.clone()))
+    pub fn member(&self) -> Backend {
+        Backend::Proxy(Arc::new(Proxy(self.shared.clone())))
     }
 
     /// Returns the pages for metrics and health.

@@ -297,7 +297,7 @@ async fn a_downgrade_ends_when_the_next_check_finds_all_members_at_its_target() 
     let propose = async |kind, request: Vec<u8>| {
         handle.propose(Caller::default(), kind, request.into()).await.unwrap();
     };
-    let version = own().full();
+    let version = own_version().full();
     propose(
         RequestKind::ClusterVersionSet,
         ClusterVersionSetRequest { ver: version.clone() }.encode_to_vec(),

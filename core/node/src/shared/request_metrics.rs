@@ -35,7 +35,7 @@ fn operation(kind: RequestKind) -> Option<&'static str> {
 }
 
 /// Metrics of the applier.
-pub(super) struct ApplyMetrics {
+pub(crate) struct ApplyMetrics {
     metrics: Arc<Metrics>,
     /// Histograms by kind and success. They are cached, because a label lookup costs more than applying an
     /// entry.
@@ -46,17 +46,17 @@ pub(super) struct ApplyMetrics {
 }
 
 impl ApplyMetrics {
-    pub(super) fn new(metrics: Arc<Metrics>, warn_after: Duration) -> ApplyMetrics {
+    pub(crate) fn new(metrics: Arc<Metrics>, warn_after: Duration) -> ApplyMetrics {
         ApplyMetrics { metrics, durations: BTreeMap::new(), warn_after, since: Instant::now() }
     }
 
     /// Starts the time measurement of a batch.
-    pub(super) fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.since = Instant::now();
     }
 
     /// Records an applied entry.
-    pub(super) fn applied(&mut self, entry: &Entry, effect: Option<&Effect>) {
+    pub(crate) fn applied(&mut self, entry: &Entry, effect: Option<&Effect>) {
         let now = Instant::now();
         let began = std::mem::replace(&mut self.since, now);
         let took = now.duration_since(began);
@@ -129,8 +129,8 @@ impl ApplyMetrics {
 
 /// Metrics of requests from the caller's view: proposals, and reads that bypass the log.
 #[derive(Debug)]
-pub(super) struct RequestMetrics {
-    pub(super) metrics: Arc<Metrics>,
+pub(crate) struct RequestMetrics {
+    pub(crate) metrics: Arc<Metrics>,
     warn_after: Duration,
     proposed: RwLock<BTreeMap<(RequestKind, bool), Histogram>>,
     /// Indexed by success: 0 for failed, 1 for successful requests.
@@ -140,7 +140,7 @@ pub(super) struct RequestMetrics {
 }
 
 impl RequestMetrics {
-    pub(super) fn new(metrics: Arc<Metrics>, warn_after: Duration) -> RequestMetrics {
+    pub(crate) fn new(metrics: Arc<Metrics>, warn_after: Duration) -> RequestMetrics {
         let server = &metrics.server;
         let requests = |kind: &str| {
             ["false", "true"].map(|success| server.request_duration.with_label_values(&[kind, success]))
@@ -156,7 +156,7 @@ impl RequestMetrics {
     }
 
     /// Records the result of a proposal.
-    pub(super) fn proposed(&self, kind: RequestKind, began: Instant, success: bool) {
+    pub(crate) fn proposed(&self, kind: RequestKind, began: Instant, success: bool) {
         let took = began.elapsed().as_secs_f64();
         if let Some(histogram) = self.proposed.read().get(&(kind, success)) {
             histogram.observe(took);
@@ -169,7 +169,7 @@ impl RequestMetrics {
     }
 
     /// Records a range request. `rows` is `None` if it failed.
-    pub(super) fn range(&self, request: &pb::RangeRequest, began: Instant, rows: Option<usize>) {
+    pub(crate) fn range(&self, request: &pb::RangeRequest, began: Instant, rows: Option<usize>) {
         let took = began.elapsed();
         let success = usize::from(rows.is_some());
         self.metrics.mvcc.ranges.inc();
@@ -183,7 +183,7 @@ impl RequestMetrics {
     }
 
     /// Records a read-only transaction.
-    pub(super) fn read_txn(&self, request: &pb::TxnRequest, began: Instant, success: bool) {
+    pub(crate) fn read_txn(&self, request: &pb::TxnRequest, began: Instant, success: bool) {
         let took = began.elapsed();
         let ops = request.success.len().max(request.failure.len());
         self.metrics.mvcc.ranges.inc_by(ops as u64);
@@ -200,7 +200,7 @@ const LONG: Duration = Duration::from_millis(100);
 
 /// A request in progress with its completed steps and the time at which each ended.
 #[derive(Debug)]
-pub(super) struct Trace {
+pub(crate) struct Trace {
     operation: &'static str,
     began: Instant,
     steps: [Option<(&'static str, Instant)>; 3],
@@ -208,12 +208,12 @@ pub(super) struct Trace {
 
 impl Trace {
     /// Starts a trace for an operation that began at `began`.
-    pub(super) fn since(operation: &'static str, began: Instant) -> Trace {
+    pub(crate) fn since(operation: &'static str, began: Instant) -> Trace {
         Trace { operation, began, steps: [None; 3] }
     }
 
     /// Records the end of a step. There are at most three.
-    pub(super) fn step(&mut self, name: &'static str) {
+    pub(crate) fn step(&mut self, name: &'static str) {
         if let Some(free) = self.steps.iter_mut().find(|step| step.is_none()) {
             *free = Some((name, Instant::now()));
         }
@@ -221,7 +221,7 @@ impl Trace {
 
     /// Logs the steps if the request took longer than 100 ms. `detail` describes it, as pairs of names and
     /// values.
-    pub(super) fn end(self, detail: impl FnOnce() -> Vec<(&'static str, String)>) {
+    pub(crate) fn end(self, detail: impl FnOnce() -> Vec<(&'static str, String)>) {
         let took = self.began.elapsed();
         if took > LONG {
             self.log(took, &detail());

@@ -1,26 +1,35 @@
 //! State that several threads read: log positions, leadership, members, and waiting requests.
 
+mod access;
+mod request_metrics;
+mod waiters;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
+use stanchion_api::raft_request::RequestKind;
+use stanchion_member::refusal::{self, RpcError};
+use stanchion_member::{ETCD_VERSION, RaftStatus, Standing, Versions, audit};
 use stanchion_mvcc::{Store, schema};
+use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 use stanchion_raft::Role;
 use stanchion_replica::apply::Applier;
 use stanchion_replica::boot::Identity;
 use stanchion_replica::consensus::Leadership;
-use stanchion_replica::membership::{Cluster, Member};
+use stanchion_replica::membership::{Cluster, Member, RequestIds};
 use stanchion_replica::version::Version;
 use stanchion_sync::{Mutex, RwLock};
 
-use super::access::Access;
-use super::proposals::Waiters;
-use super::request_metrics::RequestMetrics;
-use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{ETCD_VERSION, Standing, Versions};
+use crate::unix_ms;
+pub(crate) use access::Access;
+use request_metrics::RequestMetrics;
+pub(crate) use request_metrics::{ApplyMetrics, Trace};
+use waiters::Waiters;
 
 const APPLY_PAUSE: Duration = Duration::from_millis(2);
 /// Maximum pause between two checks while waiting for a token's entry. Clients can invent tokens whose entry
@@ -35,7 +44,7 @@ const APPLY_PAUSE_MAX: Duration = Duration::from_millis(100);
 pub(crate) struct StoreCell(RwLock<Arc<Store>>);
 
 impl StoreCell {
-    pub(super) fn new(store: Arc<Store>) -> Arc<StoreCell> {
+    pub(crate) fn new(store: Arc<Store>) -> Arc<StoreCell> {
         Arc::new(StoreCell(RwLock::new(store)))
     }
 
@@ -44,7 +53,7 @@ impl StoreCell {
     }
 
     /// Replaces the store. Open read transactions on the old one stay valid.
-    pub(super) fn replace(&self, store: Arc<Store>) {
+    pub(crate) fn replace(&self, store: Arc<Store>) {
         let old = std::mem::replace(&mut *self.0.write(), store);
         // This may be the last reference. Dropping it outside the lock keeps the release of a large index
         // from blocking readers.
@@ -58,21 +67,23 @@ pub(crate) struct Shared {
     pub(crate) identity: Identity,
     pub(crate) store: Arc<StoreCell>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(super) request_metrics: RequestMetrics,
-    pub(super) committed: AtomicU64,
-    pub(super) applied: AtomicU64,
-    pub(super) applied_term: AtomicU64,
+    pub(crate) request_metrics: RequestMetrics,
+    pub(crate) audit: Option<AuditLog>,
+    ids: Mutex<RequestIds>,
+    pub(crate) committed: AtomicU64,
+    pub(crate) applied: AtomicU64,
+    pub(crate) applied_term: AtomicU64,
     /// Linearizable reads need no confirmation: see `Consensus::reads_are_free`.
-    pub(super) reads_are_free: AtomicBool,
+    pub(crate) reads_are_free: AtomicBool,
     pub(crate) leadership: RwLock<Leadership>,
     /// Member that this one has voted for in the current term; 0 = none.
-    pub(super) vote: AtomicU64,
+    pub(crate) vote: AtomicU64,
     pub(crate) view: RwLock<View>,
     /// The database cannot be written, because the disk is full. Only reads are served.
-    pub(super) disk_is_full: AtomicBool,
+    pub(crate) disk_is_full: AtomicBool,
     /// Users, permissions and tokens.
     pub(crate) access: Access,
-    pub(super) waiters: Waiters,
+    pub(crate) waiters: Waiters,
     /// Time at which the last transfer of a snapshot to this member began.
     pub(crate) snapshot_began: Mutex<Option<Instant>>,
     /// Releases of the other members, as far as known.
@@ -93,13 +104,13 @@ pub(crate) struct Shared {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     pub(crate) cluster: Cluster,
-    pub(super) cluster_version: Option<String>,
-    pub(super) downgrade: pb::DowngradeInfo,
-    pub(super) alarms: Vec<pb::AlarmMember>,
+    pub(crate) cluster_version: Option<String>,
+    pub(crate) downgrade: pb::DowngradeInfo,
+    pub(crate) alarms: Vec<pb::AlarmMember>,
 }
 
 impl View {
-    pub(super) fn of(applier: &Applier) -> View {
+    pub(crate) fn of(applier: &Applier) -> View {
         let alarms = applier.alarms().map(|a| pb::AlarmMember { member_id: a.member_id, alarm: a.alarm });
         View {
             cluster: applier.cluster().clone(),
@@ -114,18 +125,23 @@ impl View {
 }
 
 impl Shared {
-    pub(super) fn new(
+    /// Takes the state of `applier`. Requests that take longer than `slow` are counted and logged.
+    pub(crate) fn new(
         identity: Identity,
         applier: &Applier,
         access: Access,
-        request_metrics: RequestMetrics,
-    ) -> Shared {
+        metrics: Arc<Metrics>,
+        slow: Duration,
+        audit: Option<AuditLog>,
+    ) -> Arc<Shared> {
         let applied = applier.applied();
-        Shared {
+        Arc::new(Shared {
             identity,
             store: StoreCell::new(applier.store().clone()),
-            metrics: request_metrics.metrics.clone(),
-            request_metrics,
+            request_metrics: RequestMetrics::new(metrics.clone(), slow),
+            metrics,
+            audit,
+            ids: Mutex::new(RequestIds::new(identity.member_id, unix_ms())),
             committed: AtomicU64::new(applied.index),
             applied: AtomicU64::new(applied.index),
             applied_term: AtomicU64::new(applied.term),
@@ -143,11 +159,11 @@ impl Shared {
             elected: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
             leader_changes: tokio::sync::watch::Sender::new(Leadership::default()),
-        }
+        })
     }
 
     /// Versions of this member, its cluster and its database.
-    pub(super) fn versions(&self) -> Versions {
+    pub(crate) fn versions(&self) -> Versions {
         let storage = schema::storage_version(&self.store.now().read()).ok().flatten();
         let view = self.view.read();
         Versions {
@@ -158,21 +174,67 @@ impl Shared {
         }
     }
 
-    /// Status of this member for the header of a response from `store`.
-    pub(super) fn standing(&self, store: &Store) -> Standing {
+    /// Status of this member for the header of a response.
+    pub(crate) fn standing(&self) -> Standing {
         let member_id = self.identity.member_id;
         Standing {
             cluster_id: self.identity.cluster_id,
             member_id,
             raft_term: self.applied_term.load(Ordering::Relaxed),
-            revision: store.revision(),
+            revision: self.store.now().revision(),
             leader: self.leadership.read().leader,
             is_learner: self.view.read().cluster.member(member_id).is_some_and(|member| member.is_learner),
         }
     }
 
+    pub(crate) fn raft_status(&self) -> RaftStatus {
+        let leadership = *self.leadership.read();
+        RaftStatus {
+            term: leadership.term,
+            vote: self.vote.load(Ordering::Relaxed),
+            commit: self.committed.load(Ordering::Relaxed),
+            applied: self.applied.load(Ordering::Relaxed),
+            role: match leadership.role {
+                Role::Leader => "StateLeader",
+                Role::Follower => "StateFollower",
+                Role::Candidate => "StateCandidate",
+                Role::PreCandidate => "StatePreCandidate",
+            },
+        }
+    }
+
+    pub(crate) fn alarms(&self) -> Vec<pb::AlarmMember> {
+        self.view.read().alarms.clone()
+    }
+
+    /// All members, sorted by id.
+    pub(crate) fn members(&self) -> Vec<pb::Member> {
+        self.view.read().cluster.members().map(client_member).collect()
+    }
+
+    pub(crate) fn next_id(&self) -> u64 {
+        self.ids.lock().next_id()
+    }
+
+    /// Writes an audit record if a proposal of this member raises a new alarm.
+    pub(crate) fn record_own_alarm(&self, kind: RequestKind, request: &[u8]) {
+        let Some(audit) = self.audit.as_ref().filter(|_| kind == RequestKind::Alarm) else { return };
+        let Ok(request) = pb::AlarmRequest::decode(request) else { return };
+        let raised = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
+        if !self.alarms().contains(&raised) {
+            audit.note(&audit::alarm(&request), self.standing().revision);
+        }
+    }
+
+    /// Request header of a log entry, with a new id.
+    pub(crate) fn request_header(&self, identity: Option<stanchion_member::Identity>) -> pb::RequestHeader {
+        let (username, auth_revision) =
+            identity.map(|identity| (identity.username.to_string(), identity.revision)).unwrap_or_default();
+        pb::RequestHeader { id: self.next_id(), username, auth_revision }
+    }
+
     /// Sets the gauges that show the state of the store.
-    pub(super) fn set_store_gauges(&self) {
+    pub(crate) fn set_store_gauges(&self) {
         let (store, metrics) = (self.store.now(), &self.metrics);
         metrics.mvcc.db_size.set(store.size().cast_signed());
         metrics.mvcc.db_size_in_use.set(store.size_in_use().cast_signed());
@@ -183,7 +245,7 @@ impl Shared {
     }
 
     /// Header of a response with the given `revision`. Takes no lock.
-    pub(super) fn header(&self, revision: i64) -> pb::ResponseHeader {
+    pub(crate) fn header(&self, revision: i64) -> pb::ResponseHeader {
         pb::ResponseHeader {
             cluster_id: self.identity.cluster_id,
             member_id: self.identity.member_id,
@@ -193,7 +255,7 @@ impl Shared {
     }
 
     /// Number of voters, including this member, that have been connected for at least `long`.
-    pub(super) fn steady_voters(&self, long: Duration) -> usize {
+    pub(crate) fn steady_voters(&self, long: Duration) -> usize {
         let connected = self.connected_since.lock();
         let steady = |id: u64| {
             id == self.identity.member_id || connected.get(&id).is_some_and(|since| since.elapsed() >= long)
@@ -203,7 +265,7 @@ impl Shared {
 
     /// Sorted names of the voters without a connection to this member. A member that has never started has no name,
     /// so its peer URLs stand for it.
-    pub(super) fn missing_voters(&self) -> Vec<String> {
+    pub(crate) fn missing_voters(&self) -> Vec<String> {
         let connected = self.connected_since.lock();
         let is_missing = |id: &u64| *id != self.identity.member_id && !connected.contains_key(id);
         let view = self.view.read();
@@ -228,7 +290,7 @@ impl Shared {
     }
 
     /// Selects the error for a proposal that was sent at `began` and not applied before its timeout.
-    pub(super) fn timeout_error(&self, began: Instant, election: Duration) -> RpcError {
+    pub(crate) fn timeout_error(&self, began: Instant, election: Duration) -> RpcError {
         let leader = self.leadership.read().leader;
         let own = self.identity.member_id;
         let connected = self.connected_since.lock();
@@ -250,7 +312,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn set_leadership(&self, leadership: Leadership, vote: u64) {
+    pub(crate) fn set_leadership(&self, leadership: Leadership, vote: u64) {
         self.vote.store(vote, Ordering::Relaxed);
         if leadership.role == Role::Leader {
             *self.elected.lock() = Some(Instant::now());
@@ -274,7 +336,7 @@ impl Shared {
     }
 
     /// Waits until this member has applied the entry at `index`.
-    pub(super) async fn await_applied(&self, index: u64) {
+    pub(crate) async fn await_applied(&self, index: u64) {
         let mut pause = APPLY_PAUSE;
         while self.applied() < index {
             tokio::time::sleep(pause).await;
@@ -283,7 +345,23 @@ impl Shared {
     }
 
     /// Number of entries that are committed and not applied.
-    pub(super) fn backlog(&self) -> u64 {
+    pub(crate) fn backlog(&self) -> u64 {
         self.committed.load(Ordering::Relaxed).saturating_sub(self.applied.load(Ordering::Relaxed))
+    }
+}
+
+/// Version of the etcd release that this release is compatible with.
+pub(crate) fn own_version() -> Version {
+    Version::parse(ETCD_VERSION).expect("our own version is one")
+}
+
+/// Converts a member for a client response.
+pub(crate) fn client_member(member: &Member) -> pb::Member {
+    pb::Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_ur_ls: member.peer_urls.clone(),
+        client_ur_ls: member.client_urls.clone(),
+        is_learner: member.is_learner,
     }
 }

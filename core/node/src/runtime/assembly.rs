@@ -1,0 +1,185 @@
+//! Builds the parts of a member in the order of their dependencies, and starts and stops their threads.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use stanchion_observe::metrics::Metrics;
+use stanchion_raft::Entry;
+use stanchion_replica::boot::Booted;
+use stanchion_replica::consensus::{Consensus, ConsensusConfig, ConsensusError};
+use stanchion_replica::member::{LogWriter, StateMachine};
+use stanchion_sync::Mutex;
+
+use super::applier::{ApplierInbox, ApplierLoop};
+use super::checkpoints::{self, Checkpoints};
+use super::committer::Committer;
+use super::config::RuntimeConfig;
+use super::disk_space::DiskSpace;
+use super::fatal::EndsWithIt;
+use super::handle::Handle;
+use super::log_writer::LogThread;
+use super::open::{Opened, StartError};
+use super::proposals::Proposer;
+use super::raft_loop::{RaftLoop, Reader};
+use super::raft_thread::{self, Network, RaftPipeline};
+use super::watch::{WatchHub, catch_up_loop};
+use crate::inboxes::{Inboxes, ToCommitter, ToRaft};
+use crate::peers::Peers;
+use crate::shared::{Access, Shared};
+use crate::unix_ms;
+
+/// Replication rate for a lagging member that no quorum depends on, in bytes per second. Four times the bytes
+/// appended meanwhile are added.
+///
+/// The rate gives [`ConsensusConfig::catch_up_bytes`]: 256 KiB in a default tick of 100 ms, which a processor
+/// applies in a few milliseconds. No commit waits for the throttled member. The limit ends as soon as a
+/// quorum needs it.
+const CATCH_UP_RATE: u64 = 2560 << 10;
+
+fn catch_up_bytes(tick: Duration) -> u64 {
+    u64::try_from(u128::from(CATCH_UP_RATE) * tick.as_millis() / 1000).unwrap_or(u64::MAX).max(1)
+}
+
+/// Starts a member on an open data directory. Also returns its term at the start.
+pub(super) fn assemble(
+    Opened { booted, files }: Opened,
+    config: &Arc<RuntimeConfig>,
+    metrics: &Arc<Metrics>,
+) -> Result<(Arc<Handle>, Threads, u64), StartError> {
+    let consensus = consensus(&booted, config)?;
+    let start_term = consensus.status().hard_state.term;
+    pass_applied_entries(&booted, config);
+
+    // State and queues, which all threads use.
+    let disk = Arc::new(DiskSpace::new(&files.layout, metrics.clone()));
+    disk.measure(booted.applier.store().size());
+    let access =
+        Access::new(booted.applier.auth().clone(), config.token_provider.clone(), config.simple_token_ttl);
+    let (slow, audit) = (config.warning_apply_duration, config.audit.clone());
+    let shared = Shared::new(booted.identity, &booted.applier, access, metrics.clone(), slow, audit);
+    let watch = WatchHub::new(shared.store.clone(), config.watch_memory);
+    let inboxes = Inboxes::new();
+    let network = Network::new()?;
+    let peers = Peers::start(
+        config.peers.clone(),
+        shared.clone(),
+        inboxes.raft.clone(),
+        booted.snapshots.clone(),
+        network.handle().clone(),
+    );
+    peers.update_members(&booted.committed_members());
+
+    // The applier, then raft, which steps it, then the log writer, which steps both.
+    let writer = LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention);
+    let machine = StateMachine::new(booted.applier, booted.identity.member_id, config.election_ms());
+    let applier = ApplierLoop::new(
+        machine,
+        files,
+        inboxes.clone(),
+        shared.clone(),
+        watch.clone(),
+        peers.clone(),
+        config,
+    );
+    let applier = Arc::new(Mutex::new(applier));
+    let raft = RaftLoop::new(consensus, inboxes.clone(), peers.clone(), shared.clone(), config.clone());
+    let raft = Arc::new(RaftPipeline::new(raft, inboxes.raft.clone(), applier.clone()));
+    let log = LogThread {
+        writer,
+        raft: raft.clone(),
+        to_applier: inboxes.applier.clone(),
+        metrics: metrics.clone(),
+    };
+    let committer = Committer::new(shared.clone(), disk.clone(), &inboxes, config.clone());
+    let checkpoints = Checkpoints {
+        store: shared.store.clone(),
+        disk: disk.clone(),
+        stop: inboxes.checkpoints.clone(),
+        to_committer: inboxes.committer.clone(),
+    };
+
+    let proposer = Proposer { shared, raft: raft.clone(), config: config.clone() };
+    let to_applier = ApplierInbox { applier: applier.clone(), queue: inboxes.applier.clone() };
+    let handle = Handle::new(proposer, to_applier, inboxes.committer.clone(), watch.clone(), peers, disk);
+
+    let (to_writer, reports) = (inboxes.writer.clone(), raft.clone());
+    let others = vec![
+        spawn("log-writer", Box::new(move || log.run(&to_writer)))?,
+        spawn("applier", Box::new(move || ApplierLoop::run(&applier, |report| reports.offer(report))))?,
+        spawn("committer", Box::new(move || committer.run()))?,
+        spawn("checkpoints", Box::new(move || checkpoints.run()))?,
+        spawn("catch-up", catch_up_loop(watch))?,
+    ];
+    let raft = spawn("raft", Box::new(move || raft_thread::run(raft, network)))?;
+    Ok((Arc::new(handle), Threads { inboxes, raft, others }, start_term))
+}
+
+/// Loads the log into raft.
+fn consensus(booted: &Booted, config: &RuntimeConfig) -> Result<Consensus<Reader>, ConsensusError> {
+    let identity = booted.identity;
+    // Makes ids differ from those of earlier starts.
+    let start_ms = unix_ms();
+    let consensus_config = ConsensusConfig {
+        election_ticks: config.election_ticks,
+        pre_vote: config.pre_vote,
+        request_timeout: config.request_timeout,
+        read_retry_ticks: u32::try_from(500 / config.tick.as_millis().max(1)).unwrap_or(1).max(1),
+        truncation: config.truncation,
+        catch_up_bytes: catch_up_bytes(config.tick),
+        seed: identity.member_id ^ start_ms,
+        start_id: start_ms,
+    };
+    Consensus::new(identity.member_id, &booted.start, &consensus_config)
+}
+
+/// Gives the observer the entries of the log that the store has already.
+fn pass_applied_entries(booted: &Booted, config: &RuntimeConfig) {
+    if let Some(observer) = &config.observer {
+        let applied = booted.applier.applied().index;
+        let entries = booted.start.entries.iter().take_while(|entry| entry.index <= applied);
+        let entries: Vec<Entry> = entries.map(Entry::from).collect();
+        observer.applied(&entries, booted.applier.store().revision());
+    }
+}
+
+fn spawn(name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+    Builder::new().name(name.to_owned()).spawn(move || {
+        let _guard = EndsWithIt;
+        run();
+    })
+}
+
+/// The running threads of a member.
+#[derive(Debug)]
+pub(super) struct Threads {
+    inboxes: Inboxes,
+    raft: JoinHandle<()>,
+    others: Vec<JoinHandle<()>>,
+}
+
+impl Threads {
+    /// Stops the threads and commits the database.
+    pub(super) fn stop(self, handle: &Handle) {
+        handle.peers.stop();
+        self.inboxes.checkpoints.push(());
+        self.inboxes.raft.push(ToRaft::Stop);
+        if self.raft.join().is_err() {
+            tracing::error!("the raft thread had panicked");
+        }
+        handle.shared.waiters.close();
+        handle.watch.stop();
+        // The committer stops the log writer, which stops the applier.
+        self.inboxes.committer.push(ToCommitter::Stop);
+        for thread in self.others {
+            if thread.join().is_err() {
+                tracing::error!("a thread had panicked");
+            }
+        }
+        let store = handle.shared.store.now();
+        if let Err(error) = store.commit().and_then(|_| checkpoints::finish(&store)) {
+            tracing::error!(%error, "the last commit of the database failed");
+        }
+    }
+}

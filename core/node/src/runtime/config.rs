@@ -1,0 +1,114 @@
+//! Settings of a member's runtime.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stanchion_observe::audit::AuditLog;
+use stanchion_raft::Entry;
+use stanchion_replica::boot::Bootstrap;
+use stanchion_replica::consensus::TruncationPolicy;
+use stanchion_replica::member::Retention;
+use stanchion_tokens::TokenProvider;
+
+use crate::peers::PeersConfig;
+
+/// Configuration of a member's runtime.
+#[derive(Clone, Debug)]
+pub struct RuntimeConfig {
+    /// Data directory.
+    pub data_dir: PathBuf,
+    /// Directory of the WAL, if it is outside `data_dir`.
+    pub wal_dir: Option<PathBuf>,
+    /// How to initialize an empty data directory.
+    pub bootstrap: Bootstrap,
+    /// Duration of a raft tick.
+    pub tick: Duration,
+    /// Election timeout in ticks.
+    pub election_ticks: u32,
+    /// Timeout of a request.
+    pub request_timeout: Duration,
+    /// Maximum size of a request with its header, in bytes.
+    pub max_request_bytes: usize,
+    /// Maximum size of the events that wait for watchers, in bytes.
+    pub watch_memory: usize,
+    /// Quota of the database in bytes. `None` disables it.
+    pub quota_bytes: Option<u64>,
+    /// Maximum number of learners.
+    pub max_learners: usize,
+    /// Enables pre-vote.
+    pub pre_vote: bool,
+    /// Rules for truncating the log.
+    pub truncation: TruncationPolicy,
+    /// Number of WAL and snapshot files to keep.
+    pub retention: Retention,
+    /// Maximum time between a write and its commit to the database file.
+    pub commit_interval: Duration,
+    /// Number of pending operations that triggers a commit.
+    pub commit_changes: usize,
+    /// Number of rows that one compaction step examines.
+    pub compaction_batch: usize,
+    /// Pause between two compaction steps.
+    pub compaction_pause: Duration,
+    /// Interval between lease checkpoints. `None` disables them.
+    pub lease_checkpoint_interval: Option<Duration>,
+    /// Fill segments of the WAL with zeros before use, see [`stanchion_wal::Options::zero_fill`].
+    pub wal_zero_fill: bool,
+    /// Write the WAL and the database without syncing to disk.
+    pub unsafe_no_fsync: bool,
+    /// Remove all other members from the cluster at startup.
+    pub force_new_cluster: bool,
+    /// Reject membership changes that would lose the quorum.
+    pub strict_reconfig_check: bool,
+    /// Requests that take longer are counted and logged.
+    pub warning_apply_duration: Duration,
+    /// Do not raise the cluster version and the storage version.
+    pub hold_cluster_version: bool,
+    /// Schedule of the corruption checks.
+    pub corruption: CorruptionChecks,
+    /// Shorten the wait before the first election.
+    pub initial_election_tick_advance: bool,
+    /// Issues and verifies authentication tokens.
+    pub token_provider: Arc<TokenProvider>,
+    /// Lifetime of a simple token without use.
+    pub simple_token_ttl: Duration,
+    /// Audit log for alarms that the member raises itself.
+    pub audit: Option<AuditLog>,
+    /// Follows the applied log.
+    pub observer: Option<Arc<dyn AppliedObserver>>,
+    /// Configuration of the peer layer.
+    pub peers: PeersConfig,
+}
+
+impl RuntimeConfig {
+    /// Election timeout in milliseconds.
+    pub(super) fn election_ms(&self) -> u64 {
+        millis(self.tick) * u64::from(self.election_ticks)
+    }
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Schedule of the corruption checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CorruptionChecks {
+    /// Check before a restarted member serves clients.
+    pub initial: bool,
+    /// Interval at which the leader compares the hashes of whole stores. `None` disables the check.
+    pub period: Option<Duration>,
+    /// Interval at which the leader compares the hashes taken at compactions. `None` disables the check.
+    pub compaction_period: Option<Duration>,
+}
+
+/// Receives the entries that the member applies, in log order.
+pub trait AppliedObserver: fmt::Debug + Send + Sync {
+    /// Takes applied entries with the store's revision after them. Clients get their responses after the call, so it must
+    /// not block.
+    ///
+    /// At start, the member passes the applied entries of its log in one call. After a snapshot of the leader, the indexes
+    /// have a gap.
+    fn applied(&self, entries: &[Entry], revision: i64);
+}

@@ -1,0 +1,120 @@
+//! Opens or creates the data directory of a member.
+
+use std::sync::Arc;
+
+use stanchion_disk::Disk;
+use stanchion_member::ETCD_VERSION;
+use stanchion_mvcc::StoreOptions;
+use stanchion_replica::apply;
+use stanchion_replica::boot::{BootError, Booted, Layout, boot};
+use stanchion_replica::consensus::ConsensusError;
+use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
+use stanchion_replica::member::DatabaseFiles;
+use stanchion_replica::version::Version;
+
+use super::config::{RuntimeConfig, millis};
+use super::{checkpoints, disk_space};
+use crate::shared::own_version;
+
+/// Reason why a member did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Boot(#[from] BootError),
+    /// The WAL cannot be written.
+    #[error(transparent)]
+    Wal(#[from] stanchion_wal::Error),
+    /// The log cannot be loaded into raft.
+    #[error(transparent)]
+    Consensus(#[from] ConsensusError),
+    /// The cluster version is newer than this release.
+    #[error(
+        "invalid downgrade; server version is lower than determined cluster version (current-server-version: {ETCD_VERSION}, determined-cluster-version: {cluster})"
+    )]
+    NewerCluster {
+        /// The cluster's version.
+        cluster: Version,
+    },
+    /// The store differs from the stores of other members.
+    #[error(
+        "{local:x} found data inconsistency with peers: {members} have another store at the same revision; find out which is right, then remove the member that is wrong and add it again"
+    )]
+    Inconsistent {
+        /// This member.
+        local: u64,
+        /// The members that differ.
+        members: String,
+    },
+    /// The store cannot be read.
+    #[error(transparent)]
+    Store(#[from] stanchion_mvcc::Error),
+    /// The operating system provides no thread.
+    #[error("cannot start a thread: {0}")]
+    Thread(#[from] std::io::Error),
+}
+
+/// An open data directory.
+pub(super) struct Opened {
+    pub(super) booted: Booted,
+    pub(super) files: DatabaseFiles,
+}
+
+/// Recovers the log and the store, or creates them. Logs what the recovery has found.
+pub(super) fn open(disk: Arc<dyn Disk>, config: &RuntimeConfig) -> Result<Opened, StartError> {
+    let layout = Layout::new(&config.data_dir, config.wal_dir.as_deref());
+    let apply_config = apply::Config {
+        quota_bytes: config.quota_bytes,
+        max_learners: config.max_learners,
+        lease: stanchion_lease::Config {
+            min_ttl_seconds: (config.election_ms() * 3 / 2).div_ceil(1000).cast_signed(),
+            retry_ms: millis(config.request_timeout),
+            checkpoint_interval_ms: config.lease_checkpoint_interval.map(millis),
+        },
+    };
+    let store_options = StoreOptions {
+        sync: !config.unsafe_no_fsync,
+        checkpoint: Some(layout.checkpoint.clone()),
+        ..StoreOptions::default()
+    };
+    let wal_options =
+        stanchion_wal::Options::default().sync(!config.unsafe_no_fsync).zero_fill(config.wal_zero_fill);
+    let mut booted =
+        boot(disk.clone(), &layout, apply_config, &store_options, wal_options, &config.bootstrap)?;
+    if let Some(repair) = booted.recovery.as_ref().and_then(|recovery| recovery.repair.as_ref()) {
+        tracing::warn!(?repair, "the log's torn end was cut off");
+    }
+    if let Some(reason) = &booted.unused_checkpoint
+        && booted.applier.store().is_checkpoint_due()
+    {
+        checkpoints::report_unused(&layout.checkpoint, reason);
+    }
+    disk_space::warn_if_low(&*disk, &layout, booted.start.base.index);
+    if let Some(applied) = booted.rebuilt_after {
+        tracing::warn!(applied, "the database is missing or old; applying the log behind it");
+    }
+    if let Some(cluster) = booted.applier.cluster_version().and_then(Version::parse)
+        && cluster > own_version()
+    {
+        return Err(StartError::NewerCluster { cluster });
+    }
+    if !config.force_new_cluster {
+        check_not_interrupted(&*disk, &layout)?;
+    } else if booted.recovery.is_none() {
+        // As in etcd. A wrong path must not turn a founder or a joining member into an empty cluster of its own.
+        tracing::warn!(data_dir = %config.data_dir.display(), "--force-new-cluster has no effect on a new data directory");
+    } else {
+        let gone = force_new_cluster(&*disk, &layout, &mut booted)?;
+        let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
+        tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
+    }
+    let options = StoreOptions { restore_threads: restore_threads(), ..store_options };
+    let files = DatabaseFiles { disk, layout, options, snapshots: booted.snapshots.clone() };
+    Ok(Opened { booted, files })
+}
+
+/// Number of threads that read a received database. Half of the processors stay free, because the member
+/// serves clients meanwhile.
+fn restore_threads() -> usize {
+    std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2))
+}
