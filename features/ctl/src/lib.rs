@@ -9,7 +9,7 @@ pub(crate) mod completion;
 pub(crate) mod failure;
 pub(crate) mod help;
 pub mod manual;
-pub(crate) mod more;
+pub(crate) mod operations;
 pub(crate) mod order;
 pub(crate) mod output;
 mod similar;
@@ -20,7 +20,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use crate::failure::Failure;
-pub use crate::more::{Finding, Histogram, Severity, Standpoint};
+pub use crate::operations::{Finding, Histogram, Severity, Standpoint};
 pub use crate::similar::call_of;
 
 /// Returns the exit code of a command. Prints a failure in the format of etcd's tools.

@@ -18,7 +18,7 @@ use crate::client::numbers;
 use crate::client::print::Printer;
 use crate::client::remote::Refusal;
 use crate::failure::{Failure, exit_code};
-use crate::more::pages::Pages;
+use crate::operations::pages::Pages;
 use crate::util::import_v2::target::Target;
 use crate::v2_records::{self, RESERVED, Replay};
 

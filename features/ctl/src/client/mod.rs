@@ -40,7 +40,7 @@ use crate::args::{self, Parsed};
 use crate::client::global::Global;
 use crate::client::print::write_failure;
 use crate::failure::{Failure, error};
-use crate::{help, more};
+use crate::{help, operations};
 
 /// Version of etcd whose commands, output and exit codes this program reproduces.
 const ETCD_VERSION: &str = "3.7.4";
@@ -144,7 +144,7 @@ enum Commands {
     Promote(promote::Promote),
     /// Additional commands that `etcdctl` does not have.
     #[command(flatten)]
-    More(more::Command),
+    Operation(operations::Command),
 }
 
 /// Runs one command. `args` does not include the program name. `program` is the name used in messages:
@@ -180,7 +180,7 @@ fn execute(program: &'static str, args: &[OsString]) -> Result<(), Failure> {
     }
     // These commands read files. A second thread keeps the connection to the server responsive meanwhile.
     let mut runtime = match command {
-        Commands::More(_) => tokio::runtime::Builder::new_multi_thread(),
+        Commands::Operation(_) => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = runtime.worker_threads(1).enable_all().build();
@@ -216,11 +216,12 @@ impl Commands {
             Commands::Check(command) => command.run(global).await,
             Commands::Downgrade(command) => command.run(global).await,
             Commands::Promote(command) => command.run(global).await,
-            Commands::More(command) => {
-                let diagnoses = matches!(command, more::Command::Status(_) | more::Command::Doctor(_));
+            Commands::Operation(command) => {
+                let diagnoses =
+                    matches!(command, operations::Command::Status(_) | operations::Command::Doctor(_));
                 let sign_in = if diagnoses { global::SignIn::MayWait } else { global::SignIn::Required };
                 let session = global.open_with(sign_in).await?;
-                more::run(command, &session.client, session.printer.format(), &global.variables()).await
+                operations::run(command, &session.client, session.printer.format(), &global.variables()).await
             }
             Commands::Version | Commands::Options | Commands::Completion(_) => Ok(()),
         }

@@ -7,7 +7,7 @@ use crate::client::check::load::{self, Load};
 use crate::client::check::{DatascaleArgs, clean_up, require_free, size_of};
 use crate::client::global::Global;
 use crate::failure::{Failure, exit_code};
-use crate::more::metrics::Metrics;
+use crate::operations::metrics::Metrics;
 
 /// Number of keys and clients for the sizes s, m, l and xl.
 const LOADS: [(u64, usize); 4] = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use stanchion_client::proto::Member;
 use stanchion_replica::membership::replacement::Replacement;
 
-use crate::more::address::{host_and_port, is_local};
+use crate::operations::address::{host_and_port, is_local};
 use crate::output::shell_word;
 
 const DEFAULT_CLIENT_PORT: u16 = 2379;

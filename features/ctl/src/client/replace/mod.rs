@@ -22,9 +22,9 @@ use crate::client::print::Members;
 use crate::client::remote::{self, Refusal};
 use crate::client::terminal::Progress;
 use crate::failure::{Failure, error};
-use crate::more::data::Data;
-use crate::more::survey::{Cluster, Survey};
-use crate::more::unsurveyed;
+use crate::operations::data::Data;
+use crate::operations::survey::{Cluster, Survey};
+use crate::operations::unsurveyed;
 use crate::output::Format;
 
 /// Time between two attempts to change the members.

@@ -10,7 +10,7 @@ use stanchion_backup::when::time_text;
 use stanchion_client::{Client, Error};
 
 use super::history;
-use crate::more::print::readable;
+use crate::operations::print::readable;
 use crate::output::table;
 
 /// Numbers of deletions that a short list shows. Expiring leases must not hide a large deletion.

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
-use crate::more::print::readable;
+use crate::operations::print::readable;
 
 /// Number of keys of each outcome that a short report names.
 const NAMES: usize = 20;

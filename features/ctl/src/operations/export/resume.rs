@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead};
 
-use crate::more::lines::{Head, Line};
+use crate::operations::lines::{Head, Line};
 
 const HEAD_START: &[u8] = br#"{"format_version""#;
 

@@ -3,9 +3,9 @@
 use unicode_width::UnicodeWidthChar as _;
 
 use super::load::{Load, loads};
-use crate::more::du::Usage;
-use crate::more::print::readable;
-use crate::more::survey::Cluster;
+use crate::operations::du::Usage;
+use crate::operations::print::readable;
+use crate::operations::survey::Cluster;
 use crate::output::size;
 
 const NAME_LETTERS_MAX: usize = 16;
@@ -161,8 +161,8 @@ mod tests {
     use stanchion_client::proto::{Member, ResponseHeader, StatusResponse};
 
     use super::*;
-    use crate::more::metrics::Metrics;
-    use crate::more::survey::{Answer, Seen};
+    use crate::operations::metrics::Metrics;
+    use crate::operations::survey::{Answer, Seen};
 
     fn round(at: Instant, calls: u64) -> Cluster {
         let member = |id: u64| {

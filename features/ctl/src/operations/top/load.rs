@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::more::metrics::{Histogram, Metrics};
-use crate::more::survey::{Answer, Cluster, Seen};
+use crate::operations::metrics::{Histogram, Metrics};
+use crate::operations::survey::{Answer, Cluster, Seen};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Load {

@@ -3,8 +3,8 @@
 use stanchion_replica::space::disk::Room;
 
 use super::finding::{Finding, Severity};
-use crate::more::metrics::{Histogram, Metrics};
-use crate::more::survey::{Answer, Cluster, Seen};
+use crate::operations::metrics::{Histogram, Metrics};
+use crate::operations::survey::{Answer, Cluster, Seen};
 use crate::output::{shell_word, size};
 
 /// Free space in a database file, in bytes, below which fragmentation is not reported.

@@ -13,8 +13,8 @@ use stanchion_client::{Client, Error, Kv as _, Outcome, compare, op};
 use super::Stopped;
 use super::batch::{Batch, Entry};
 use crate::failure::exit_code;
-use crate::more::limits::is_too_large;
-use crate::more::print::readable;
+use crate::operations::limits::is_too_large;
+use crate::operations::print::readable;
 
 /// Action for an existing key with another value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use stanchion_replica::corruption::Compared;
 
 use super::finding::{Finding, Severity};
-use crate::more::data::Data;
-use crate::more::survey::{Cluster, Seen};
+use crate::operations::data::Data;
+use crate::operations::survey::{Cluster, Seen};
 use crate::output::shell_word;
 
 const DISARM: &str = "stanchion ctl alarm disarm";

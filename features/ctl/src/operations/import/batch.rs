@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::more::limits::{BYTES_MAX, PAIRS_MAX, pair_bytes};
+use crate::operations::limits::{BYTES_MAX, PAIRS_MAX, pair_bytes};
 
 /// A key-value pair to import.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use stanchion_replica::corruption::compare;
 
 use super::finding::{Finding, Severity};
 use super::{alarms, measurements, membership};
-use crate::more::data::Data;
-use crate::more::metrics::Metrics;
-use crate::more::survey::{Answer, Cluster, Seen};
+use crate::operations::data::Data;
+use crate::operations::metrics::Metrics;
+use crate::operations::survey::{Answer, Cluster, Seen};
 
 const MANUAL: &str = include_str!("../../../../../docs/troubleshooting.md");
 /// The time 2026-01-01 00:00 UTC.

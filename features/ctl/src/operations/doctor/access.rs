@@ -4,8 +4,8 @@ use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeTo
 use stanchion_client::{Client, Error};
 
 use super::finding::{Finding, Severity};
-use crate::more::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
-use crate::more::survey::Cluster;
+use crate::operations::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
+use crate::operations::survey::Cluster;
 
 /// Maximum number of leases to check, because each one needs a request.
 const LEASES_MAX: usize = 1000;

@@ -9,7 +9,7 @@ use stanchion_client::{Client, Error};
 
 use super::report::{Outcome, Report};
 use super::write::{Write, is_same};
-use crate::more::pages::Pages;
+use crate::operations::pages::Pages;
 
 /// Number of leases that are looked up at the same time.
 const LEASES_AT_ONCE: usize = 32;

@@ -230,8 +230,8 @@ mod tests {
     use stanchion_member::refusal::DISK_RESERVE;
 
     use super::*;
-    use crate::more::metrics::Metrics;
-    use crate::more::survey::Answer;
+    use crate::operations::metrics::Metrics;
+    use crate::operations::survey::Answer;
 
     /// Returns the verdict for members with these leaders; `None` for a member that does not answer.
     fn verdict(leaders: &[Option<u64>], alarm: &str) -> (String, bool) {

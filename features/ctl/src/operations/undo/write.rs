@@ -5,7 +5,7 @@ use stanchion_client::proto::{KeyValue, TxnResponse};
 use stanchion_client::{Client, Error, Kv as _, op};
 
 use super::report::Outcome;
-use crate::more::limits::{BYTES_MAX, PAIRS_MAX, is_too_large, pair_bytes};
+use crate::operations::limits::{BYTES_MAX, PAIRS_MAX, is_too_large, pair_bytes};
 
 /// A pair to write.
 #[derive(Clone, Debug, PartialEq)]

@@ -96,8 +96,8 @@ mod tests {
     use stanchion_client::proto::{Member, StatusResponse};
 
     use super::*;
-    use crate::more::metrics::Metrics;
-    use crate::more::survey::Answer;
+    use crate::operations::metrics::Metrics;
+    use crate::operations::survey::Answer;
 
     /// The lines at the time 1000 for members with these metrics. The first one leads.
     fn lines(pages: &[&str]) -> Option<String> {
