@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prometheus::core::Collector;
 use serde_json::{Value, json};
 use stanchion_api::etcdserverpb as pb;
-use stanchion_ctl::Standpoint;
+use stanchion_checks::Standpoint;
 use stanchion_member::refusal::RpcError;
 
 use crate::{Shared, unix_seconds};

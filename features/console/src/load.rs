@@ -8,7 +8,7 @@ use prometheus::core::Collector;
 use prometheus::proto::Metric;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use stanchion_ctl::Histogram;
+use stanchion_checks::Histogram;
 use stanchion_observe::metrics::Metrics;
 use stanchion_sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval};

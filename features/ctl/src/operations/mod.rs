@@ -1,33 +1,24 @@
-//! Additional commands that etcd's tools do not have: `status`, `top`, `du`, `export`, `import`, `undo` and `doctor`.
+//! Commands for operators that etcd's tools do not have: `status`, `top`, `du`, `export`, `import`, `undo` and `doctor`.
 //!
-//! Each command has its own module. They share [`pages`] for reading many keys, [`survey`] for querying all
-//! members, and [`metrics`] for reading metrics.
+//! Each command has its own module. They share [`pages`] for reading many keys.
 
-pub(crate) mod address;
-mod backup;
-pub(crate) mod data;
 mod doctor;
 mod du;
 mod export;
 mod import;
 mod limits;
 mod lines;
-pub(crate) mod metrics;
 pub(crate) mod pages;
 mod print;
-mod standby;
 mod status;
-pub(crate) mod survey;
 mod top;
 mod undo;
 
+use stanchion_checks::rules;
 use stanchion_client::Client;
 
 use crate::failure::{Failure, exit_code};
 use crate::output::Format;
-
-pub use self::doctor::{Finding, Severity, Standpoint};
-pub use self::metrics::Histogram;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -50,10 +41,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let is_json = wants_json(format)?;
     match command {
-        Command::Status(_) => match standby::Standby::at(client).await {
-            Some(standbys) => standby::report(&standbys, is_json),
-            None => status::run(client, is_json).await,
-        },
+        Command::Status(_) => status::run(client, is_json).await,
         Command::Top(top) => top::run(top, client, is_json).await,
         Command::Du(du) => du::run(du, client, is_json).await,
         Command::Import(import) => import::run(import, client).await,
@@ -74,10 +62,10 @@ fn refused(error: stanchion_client::Error) -> Failure {
 /// Converts the failure of a survey to a command failure, with the remedy of `doctor`.
 pub(crate) fn unsurveyed(error: stanchion_client::Error) -> Failure {
     let text = error.to_string();
-    if doctor::wants_user(&text) {
+    if rules::wants_user(&text) {
         return refused(error);
     }
-    Failure::new(exit_code::ERROR, format!("{text}\nfix: {}", doctor::connection_remedy(&text)))
+    Failure::new(exit_code::ERROR, format!("{text}\nfix: {}", rules::connection_remedy(&text)))
 }
 
 /// Tells whether `--write-out` selects JSON. These commands support only text and JSON.

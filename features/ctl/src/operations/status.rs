@@ -2,13 +2,14 @@
 
 use serde::Serialize;
 use serde_json::json;
+use stanchion_checks::backup::Backup;
+use stanchion_checks::standby::{REMEDY, Standby};
+use stanchion_checks::survey::{Cluster, Seen, Survey};
 use stanchion_client::Client;
 use stanchion_client::proto::MemberListRequest;
 use stanchion_replica::space::disk::Room;
 
-use super::backup::Backup;
 use super::print::print;
-use super::survey::{Cluster, Seen, Survey};
 use super::unsurveyed;
 use crate::failure::{Failure, exit_code};
 use crate::output::size;
@@ -21,6 +22,9 @@ use crate::output::size;
 pub(crate) struct Status {}
 
 pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
+    if let Some(standbys) = Standby::at(client).await {
+        return report_standbys(&standbys, is_json);
+    }
     let cluster = Survey::new(client).ask().await.map_err(unsurveyed)?;
     let report = Report::new(&cluster, has_quorum(client, &cluster).await);
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
@@ -222,6 +226,23 @@ impl Report {
     }
 }
 
+/// Prints the result of `status`. The command fails if a standby is late.
+fn report_standbys(standbys: &[Standby], is_json: bool) -> Result<(), Failure> {
+    let text = |standby: &Standby| {
+        if standby.is_late() {
+            format!("LATE: {}: {}\nfix: {REMEDY}\n", standby.endpoint, standby.fact())
+        } else {
+            format!("STANDBY: {}: {}\n", standby.endpoint, standby.fact())
+        }
+    };
+    print(if is_json {
+        format!("{}\n", json!({ "accepts_writes": false, "standbys": standbys }))
+    } else {
+        standbys.iter().map(text).collect::<String>()
+    })?;
+    if standbys.iter().any(Standby::is_late) { Err(Failure::verbatim(exit_code::ERROR, "")) } else { Ok(()) }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
@@ -230,8 +251,8 @@ mod tests {
     use stanchion_member::refusal::DISK_RESERVE;
 
     use super::*;
-    use crate::operations::metrics::Metrics;
-    use crate::operations::survey::Answer;
+    use stanchion_checks::metrics::Metrics;
+    use stanchion_checks::survey::Answer;
 
     /// Returns the verdict for members with these leaders; `None` for a member that does not answer.
     fn verdict(leaders: &[Option<u64>], alarm: &str) -> (String, bool) {

@@ -3,8 +3,9 @@
 mod table;
 mod text;
 
+pub(crate) use stanchion_checks::text::{shell_word, size};
 pub(crate) use table::table;
-pub(crate) use text::{go_text, hex, is_printable, quoted, shell_word, size};
+pub(crate) use text::{go_text, hex, is_printable, quoted};
 
 /// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,11 +3,12 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
+use stanchion_checks::metrics::Metrics;
+
 use crate::client::check::load::{self, Load};
 use crate::client::check::{DatascaleArgs, clean_up, require_free, size_of};
 use crate::client::global::Global;
 use crate::failure::{Failure, exit_code};
-use crate::operations::metrics::Metrics;
 
 /// Number of keys and clients for the sizes s, m, l and xl.
 const LOADS: [(u64, usize); 4] = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
+use stanchion_checks::address::{host_and_port, is_local};
 use stanchion_client::proto::Member;
 use stanchion_replica::membership::replacement::Replacement;
 
-use crate::operations::address::{host_and_port, is_local};
 use crate::output::shell_word;
 
 const DEFAULT_CLIENT_PORT: u16 = 2379;

@@ -7,6 +7,8 @@ mod command_line;
 
 use std::time::Duration;
 
+use stanchion_checks::data::Data;
+use stanchion_checks::survey::{Cluster, Survey};
 use stanchion_client::Client;
 use stanchion_client::grpc::Call;
 use stanchion_client::proto::{
@@ -22,8 +24,6 @@ use crate::client::print::Members;
 use crate::client::remote::{self, Refusal};
 use crate::client::terminal::Progress;
 use crate::failure::{Failure, error};
-use crate::operations::data::Data;
-use crate::operations::survey::{Cluster, Survey};
 use crate::operations::unsurveyed;
 use crate::output::Format;
 

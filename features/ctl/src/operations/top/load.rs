@@ -1,9 +1,8 @@
 //! Values that `top` shows for each member, calculated from two rounds of responses.
 
 use serde::Serialize;
-
-use crate::operations::metrics::{Histogram, Metrics};
-use crate::operations::survey::{Answer, Cluster, Seen};
+use stanchion_checks::metrics::{Histogram, Metrics};
+use stanchion_checks::survey::{Answer, Cluster, Seen};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Load {

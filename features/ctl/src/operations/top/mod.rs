@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use serde_json::json;
+use stanchion_checks::survey::{Cluster, Survey};
 use stanchion_client::{Client, Error};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -17,7 +18,6 @@ use self::view::{Prefixes, View};
 use super::du::{self, Tree, Usage};
 use super::print::print;
 use super::refused;
-use super::survey::{Cluster, Survey};
 use crate::client::signals::Listener;
 use crate::failure::{Failure, exit_code};
 

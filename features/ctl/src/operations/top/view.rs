@@ -1,11 +1,11 @@
 //! Text of the `top` screen: a summary, one line per member, and the largest prefixes.
 
+use stanchion_checks::survey::Cluster;
 use unicode_width::UnicodeWidthChar as _;
 
 use super::load::{Load, loads};
 use crate::operations::du::Usage;
 use crate::operations::print::readable;
-use crate::operations::survey::Cluster;
 use crate::output::size;
 
 const NAME_LETTERS_MAX: usize = 16;
@@ -161,8 +161,8 @@ mod tests {
     use stanchion_client::proto::{Member, ResponseHeader, StatusResponse};
 
     use super::*;
-    use crate::operations::metrics::Metrics;
-    use crate::operations::survey::{Answer, Seen};
+    use stanchion_checks::metrics::Metrics;
+    use stanchion_checks::survey::{Answer, Seen};
 
     fn round(at: Instant, calls: u64) -> Cluster {
         let member = |id: u64| {

@@ -1,9 +1,9 @@
 //! Checks of the continuous backup and its standbys.
 
 use super::finding::{Finding, Severity};
-use crate::operations::backup::Backup;
-use crate::operations::standby::{REMEDY, Standby};
-use crate::operations::survey::Cluster;
+use crate::backup::Backup;
+use crate::standby::{REMEDY, Standby};
+use crate::survey::Cluster;
 
 /// Checks the backup if a member has one.
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {

@@ -5,31 +5,32 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use stanchion_backup::archiver::Refusal;
 
-use super::survey::{Cluster, Seen};
+use crate::survey::{Cluster, Seen};
 
 /// Age of the newest restorable state from which the backup is late, in seconds. The alert has the same limit.
-pub(super) const LATE_SECONDS: u64 = 60;
+pub(crate) const LATE_SECONDS: u64 = 60;
 const ARCHIVED: &str = "stanchion_backup_archived_timestamp_seconds";
 const ELSEWHERE: &str = "stanchion_backup_elsewhere";
 const REFUSED: &str = "stanchion_backup_refused";
 
 /// Condition of a cluster's backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Backup {
+pub struct Backup {
     /// Age of the newest state that a leader has verified as restorable. `None` without such a state.
-    pub(crate) age_seconds: Option<u64>,
+    pub age_seconds: Option<u64>,
     /// Why the backup lacks writes.
-    pub(crate) problem: Option<String>,
-    pub(crate) remedy: Option<&'static str>,
+    pub problem: Option<String>,
+    /// What ends the problem.
+    pub remedy: Option<&'static str>,
     /// Members that archive nothing while they lead.
-    pub(crate) members_without: Vec<String>,
+    pub members_without: Vec<String>,
     /// Followers that do not find the writes of a working backup in their own target.
-    pub(crate) members_elsewhere: Vec<String>,
+    pub members_elsewhere: Vec<String>,
 }
 
 impl Backup {
     /// Returns `None` if no member that answers has a backup.
-    pub(crate) fn of(cluster: &Cluster) -> Option<Backup> {
+    pub fn of(cluster: &Cluster) -> Option<Backup> {
         Backup::at(cluster, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64())
     }
 
@@ -75,13 +76,13 @@ impl Backup {
     }
 
     /// Problem and age as one sentence.
-    pub(crate) fn fact(&self) -> String {
+    pub fn fact(&self) -> String {
         let age = self.age_seconds.map(|age| format!("the newest restorable state is {age} s old"));
         self.problem.iter().cloned().chain(age).collect::<Vec<_>>().join("; ")
     }
 
     /// The lines of `status`.
-    pub(crate) fn lines(&self) -> String {
+    pub fn lines(&self) -> String {
         let remedy = self.remedy.map(|remedy| format!("        fix: {remedy}\n"));
         let elsewhere = |name| format!("        {name} does not find this backup at its --backup-to\n");
         let elsewhere: String = self.members_elsewhere.iter().map(elsewhere).collect();
@@ -96,8 +97,8 @@ mod tests {
     use stanchion_client::proto::{Member, StatusResponse};
 
     use super::*;
-    use crate::operations::metrics::Metrics;
-    use crate::operations::survey::Answer;
+    use crate::metrics::Metrics;
+    use crate::survey::Answer;
 
     /// The lines at the time 1000 for members with these metrics. The first one leads.
     fn lines(pages: &[&str]) -> Option<String> {

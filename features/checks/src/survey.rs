@@ -11,42 +11,52 @@ use stanchion_replica::membership;
 use stanchion_replica::space::disk::Room;
 use tokio::task::JoinSet;
 
-use super::metrics::Metrics;
+use crate::metrics::Metrics;
 
 /// Time limit for the response of one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries a cluster repeatedly. Connections stay open between the rounds.
-pub(crate) struct Survey {
+#[derive(Debug)]
+pub struct Survey {
     client: Client,
     clients: HashMap<String, Client>,
 }
 
 /// Results of one round.
 #[derive(Clone, Debug)]
-pub(crate) struct Cluster {
-    pub(crate) members: Vec<Seen>,
+pub struct Cluster {
+    /// All members, sorted by name.
+    pub members: Vec<Seen>,
     /// Configured endpoints at which no member of the cluster answers, with the reason.
-    pub(crate) unusable: Vec<(String, String)>,
-    pub(crate) at: Instant,
+    pub unusable: Vec<(String, String)>,
+    /// End of the round.
+    pub at: Instant,
 }
 
 /// A member from the cluster's member list, with its own response.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
-    pub(crate) member: Member,
-    pub(crate) answer: Result<Answer, String>,
+pub struct Seen {
+    /// The entry of the member list.
+    pub member: Member,
+    /// The response, or the reason why there is none.
+    pub answer: Result<Answer, String>,
 }
 
+/// The response of one member.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    pub(crate) endpoint: String,
-    pub(crate) status: StatusResponse,
-    pub(crate) metrics: Result<Metrics, String>,
+pub struct Answer {
+    /// The endpoint that has answered.
+    pub endpoint: String,
+    /// Status of the member, with its header.
+    pub status: StatusResponse,
+    /// Its metrics, or the reason why they are unavailable.
+    pub metrics: Result<Metrics, String>,
 }
 
 impl Answer {
-    pub(crate) fn member_id(&self) -> u64 {
+    /// Returns the id of the member that has answered.
+    pub fn member_id(&self) -> u64 {
         self.status.header.as_ref().map_or(0, |header| header.member_id)
     }
 
@@ -55,7 +65,7 @@ impl Answer {
     }
 
     /// Returns the quota of the database in bytes. etcd 3.5 reports it only in its metrics.
-    pub(crate) fn quota(&self) -> Option<i64> {
+    pub fn quota(&self) -> Option<i64> {
         let measured = || Some(self.metrics.as_ref().ok()?.value("etcd_server_quota_backend_bytes")? as i64);
         Some(self.status.db_size_quota)
             .filter(|quota| *quota != 0)
@@ -64,13 +74,13 @@ impl Answer {
     }
 
     /// Returns the free bytes on the member's disk. etcd and standbys do not report them.
-    pub(crate) fn disk_free(&self) -> Option<u64> {
+    pub fn disk_free(&self) -> Option<u64> {
         let free = self.metrics.as_ref().ok()?.value("stanchion_disk_free_bytes")? as u64;
         (free > 0 || self.says_disk_is_full()).then_some(free)
     }
 
     /// Returns the state of the member's disk, as far as it is known.
-    pub(crate) fn room(&self) -> Room {
+    pub fn room(&self) -> Room {
         match self.disk_free() {
             _ if self.says_disk_is_full() => Room::Full,
             Some(free) => Room::Enough.after(free, self.status.db_size.unsigned_abs()),
@@ -84,7 +94,7 @@ impl Answer {
 
     /// Returns the alarms that this member reports, such as `NOSPACE` or `CORRUPT`, with the ids of the
     /// members that raised them. The id is 0 if the cluster does not know which member is wrong.
-    pub(crate) fn alarms(&self) -> impl Iterator<Item = (u64, &str)> {
+    pub fn alarms(&self) -> impl Iterator<Item = (u64, &str)> {
         self.status.errors.iter().filter_map(|text| {
             let word = |name| text.split_whitespace().find_map(|word| word.strip_prefix(name));
             // etcd omits fields that are zero.
@@ -95,13 +105,13 @@ impl Answer {
 
 impl Cluster {
     /// Returns the members that have answered.
-    pub(crate) fn answers(&self) -> impl Iterator<Item = (&Seen, &Answer)> {
+    pub fn answers(&self) -> impl Iterator<Item = (&Seen, &Answer)> {
         self.members.iter().filter_map(|seen| Some((seen, seen.answer.as_ref().ok()?)))
     }
 
     /// Tells whether a member answers, or is connected to one that answers. Its client URL may be out of reach, for
     /// example behind a forwarded port.
-    pub(crate) fn runs(&self, seen: &Seen) -> bool {
+    pub fn runs(&self, seen: &Seen) -> bool {
         let id = format!("{:x}", seen.member.id);
         let connections = |metrics: &Metrics| metrics.sum("etcd_network_active_peers", ("Remote", &id));
         seen.answer.is_ok()
@@ -109,7 +119,7 @@ impl Cluster {
     }
 
     /// Returns the members in the form that the rules of `stanchion_replica` take.
-    pub(crate) fn membership(&self) -> membership::Cluster {
+    pub fn membership(&self) -> membership::Cluster {
         let record = |Seen { member, .. }: &Seen| membership::Member {
             id: member.id,
             name: member.name.clone(),
@@ -121,17 +131,17 @@ impl Cluster {
     }
 
     /// Returns the names of members as a phrase, such as `a and b`.
-    pub(crate) fn names(&self, ids: &[u64]) -> String {
+    pub fn names(&self, ids: &[u64]) -> String {
         ids.iter().map(|id| self.name(*id)).collect::<Vec<_>>().join(" and ")
     }
 
     /// Returns the name of a member, or its id if it is not in the list.
-    pub(crate) fn name(&self, id: u64) -> String {
+    pub fn name(&self, id: u64) -> String {
         self.members.iter().find(|seen| seen.member.id == id).map_or(format!("{id:x}"), Seen::name)
     }
 
     /// Returns a text for each active alarm, such as `NOSPACE of m1`.
-    pub(crate) fn alarms(&self) -> Vec<String> {
+    pub fn alarms(&self) -> Vec<String> {
         let text = |(id, alarm): (u64, &str)| match id {
             0 => alarm.to_owned(),
             _ => format!("{alarm} of {}", self.name(id)),
@@ -144,7 +154,7 @@ impl Cluster {
 
 impl Seen {
     /// Returns `leader`, `follower`, `learner`, `no leader` or `down`.
-    pub(crate) fn role(&self) -> &'static str {
+    pub fn role(&self) -> &'static str {
         match self.answer.as_ref().map(|answer| answer.status.leader) {
             Err(_) => "down",
             Ok(0) => "no leader",
@@ -155,30 +165,33 @@ impl Seen {
     }
 
     /// Returns the member's name, or its id if it has not started yet.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match self.member.name.as_str() {
             "" => format!("{:x}", self.member.id),
             name => name.to_owned(),
         }
     }
 
-    pub(crate) fn has_full_disk(&self) -> bool {
+    /// Tells whether the member reports a full disk.
+    pub fn has_full_disk(&self) -> bool {
         self.answer.as_ref().is_ok_and(|answer| answer.room() == Room::Full)
     }
 
-    pub(crate) fn metrics(&self) -> Option<&Metrics> {
+    /// Returns the metrics, if they could be read.
+    pub fn metrics(&self) -> Option<&Metrics> {
         self.answer.as_ref().ok()?.metrics.as_ref().ok()
     }
 }
 
 impl Survey {
-    pub(crate) fn new(client: &Client) -> Survey {
+    /// Creates a survey with the endpoints and credentials of `client`.
+    pub fn new(client: &Client) -> Survey {
         Survey { client: client.with_timeout(REQUEST_TIMEOUT), clients: HashMap::new() }
     }
 
     /// Queries all members concurrently. Each is reached at a configured endpoint, or else at its advertised
     /// client URLs.
-    pub(crate) async fn ask(&mut self) -> Result<Cluster, Error> {
+    pub async fn ask(&mut self) -> Result<Cluster, Error> {
         // A serializable request works even if the cluster has no leader.
         let listed = self.client.call(&MemberListRequest { linearizable: false }).await?;
         let cluster_id = listed.header.map_or(0, |header| header.cluster_id);

@@ -9,11 +9,11 @@ use stanchion_replica::corruption::compare;
 
 use super::finding::{Finding, Severity};
 use super::{alarms, measurements, membership};
-use crate::operations::data::Data;
-use crate::operations::metrics::Metrics;
-use crate::operations::survey::{Answer, Cluster, Seen};
+use crate::data::Data;
+use crate::metrics::Metrics;
+use crate::survey::{Answer, Cluster, Seen};
 
-const MANUAL: &str = include_str!("../../../../../docs/troubleshooting.md");
+const MANUAL: &str = include_str!("../../../../docs/troubleshooting.md");
 /// The time 2026-01-01 00:00 UTC.
 const NOW: f64 = 1_767_225_600.0;
 

@@ -3,9 +3,9 @@
 use stanchion_replica::space::disk::Room;
 
 use super::finding::{Finding, Severity};
-use crate::operations::metrics::{Histogram, Metrics};
-use crate::operations::survey::{Answer, Cluster, Seen};
-use crate::output::{shell_word, size};
+use crate::metrics::{Histogram, Metrics};
+use crate::survey::{Answer, Cluster, Seen};
+use crate::text::{shell_word, size};
 
 /// Free space in a database file, in bytes, below which fragmentation is not reported.
 const FREE_BYTES_MAX: i64 = 100 << 20;

@@ -5,14 +5,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::finding::{Finding, Severity};
-use crate::output::{shell_word, size};
+use crate::text::{shell_word, size};
 
 /// Minimum free space in bytes: two segments of the write-ahead log.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 
 /// Properties of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Directory {
+pub struct Directory {
     path: PathBuf,
     /// Permission bits.
     mode: u32,
@@ -52,7 +52,8 @@ impl FileSystem {
 }
 
 impl Directory {
-    pub(super) fn read(path: &Path) -> io::Result<Directory> {
+    /// Reads the properties of the directory at `path`.
+    pub fn read(path: &Path) -> io::Result<Directory> {
         let metadata = std::fs::metadata(path)?;
         if !path.join("member").is_dir() {
             return Err(io::Error::new(
@@ -74,7 +75,8 @@ impl Directory {
         })
     }
 
-    pub(super) fn check(&self) -> Vec<Finding> {
+    /// Runs all checks of the directory.
+    pub fn check(&self) -> Vec<Finding> {
         let path = shell_word(&self.path.to_string_lossy());
         let finding = |severity, check, fact: String, remedy: String| {
             Finding::new(severity, check, self.path.to_string_lossy(), fact, remedy)
@@ -185,7 +187,7 @@ mod tests {
             free_bytes: 500_000_000,
             ..directory()
         };
-        let manual = include_str!("../../../../../docs/troubleshooting.md");
+        let manual = include_str!("../../../../docs/troubleshooting.md");
         assert!(all.check().iter().all(|finding| manual.contains(&format!("| `{}` |", finding.check))));
         let facts: Vec<String> = all.check().into_iter().map(|finding| finding.fact).collect();
         assert_eq!(

@@ -48,7 +48,7 @@ const ACCEPTED: [&str; 6] = [
 ];
 
 /// Returns the remedy for the error of an endpoint.
-pub(crate) fn remedy(error: &str) -> &'static str {
+pub fn remedy(error: &str) -> &'static str {
     let is_connected = !error.starts_with("no server can be reached");
     let waits = is_connected && UNANSWERED.iter().any(|words| error.contains(words));
     specific_remedy(error).unwrap_or(if waits { MEMBER_WAITS } else { MEMBER_IS_DOWN })

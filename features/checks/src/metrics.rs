@@ -16,10 +16,10 @@ const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Metrics of one member.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Metrics {
+pub struct Metrics {
     families: HashMap<String, Vec<Sample>>,
     /// Clock of the member's machine minus the local clock, in whole seconds.
-    pub(crate) clock_ahead: Option<f64>,
+    pub clock_ahead: Option<f64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -37,7 +37,7 @@ impl Sample {
 impl Metrics {
     /// Reads the metrics of the server that `client` is connected to. The error contains the reason why they
     /// are unavailable.
-    pub(crate) async fn fetch(client: &Client, endpoint: &str, limit: Duration) -> Result<Metrics, String> {
+    pub async fn fetch(client: &Client, endpoint: &str, limit: Duration) -> Result<Metrics, String> {
         let read = async {
             match client.page("/metrics").await? {
                 Some(page) => Metrics::from_page(&page),
@@ -60,7 +60,8 @@ impl Metrics {
         Ok(Metrics { clock_ahead, ..Metrics::parse(std::str::from_utf8(page.body())?) })
     }
 
-    pub(crate) fn parse(text: &str) -> Metrics {
+    /// Parses Prometheus' text format. Invalid lines are skipped.
+    pub fn parse(text: &str) -> Metrics {
         let mut metrics = Metrics::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             if let Some((name, sample)) = parse_line(line) {
@@ -75,24 +76,24 @@ impl Metrics {
     }
 
     /// Returns the value of a metric without labels.
-    pub(crate) fn value(&self, name: &str) -> Option<f64> {
+    pub fn value(&self, name: &str) -> Option<f64> {
         self.samples(name).first().map(|sample| sample.value)
     }
 
     /// Returns the sum of all samples with this label, or `None` if the member does not have the metric.
-    pub(crate) fn sum(&self, name: &str, label: (&str, &str)) -> Option<f64> {
+    pub fn sum(&self, name: &str, label: (&str, &str)) -> Option<f64> {
         let samples = self.samples(name);
         let fitting = samples.iter().filter(|sample| sample.label(label.0) == Some(label.1));
         if samples.is_empty() { None } else { Some(fitting.map(|sample| sample.value).sum()) }
     }
 
     /// Returns each value of one label with the value of its sample.
-    pub(crate) fn by_label<'a>(&'a self, name: &str, label: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+    pub fn by_label<'a>(&'a self, name: &str, label: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
         self.samples(name).iter().filter_map(move |sample| Some((sample.label(label)?, sample.value)))
     }
 
     /// Returns a histogram, summed over all samples with `label`.
-    pub(crate) fn histogram(&self, name: &str, label: Option<(&str, &str)>) -> Histogram {
+    pub fn histogram(&self, name: &str, label: Option<(&str, &str)>) -> Histogram {
         let mut histogram = Histogram::default();
         for sample in self.samples(&format!("{name}_bucket")) {
             let Some(bound) = sample.label("le").and_then(|bound| bound.parse().ok()) else { continue };

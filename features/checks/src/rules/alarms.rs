@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use stanchion_replica::corruption::Compared;
 
 use super::finding::{Finding, Severity};
-use crate::operations::data::Data;
-use crate::operations::survey::{Cluster, Seen};
-use crate::output::shell_word;
+use crate::data::Data;
+use crate::survey::{Cluster, Seen};
+use crate::text::shell_word;
 
 const DISARM: &str = "stanchion ctl alarm disarm";
 

@@ -4,8 +4,8 @@ use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeTo
 use stanchion_client::{Client, Error};
 
 use super::finding::{Finding, Severity};
-use crate::operations::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
-use crate::operations::survey::Cluster;
+use crate::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
+use crate::survey::Cluster;
 
 /// Maximum number of leases to check, because each one needs a request.
 const LEASES_MAX: usize = 1000;
@@ -25,7 +25,7 @@ pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Tells whether the cluster has access control and accepts the request only from another user.
-pub(crate) fn wants_user(error: &str) -> bool {
+pub fn wants_user(error: &str) -> bool {
     ["permission denied", "user name is empty", "invalid auth token"]
         .iter()
         .any(|words| error.contains(words))

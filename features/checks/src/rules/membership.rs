@@ -6,9 +6,9 @@ use stanchion_replica::corruption::Compared;
 
 use super::connection;
 use super::finding::{Finding, Severity};
-use crate::operations::address::{host_and_port, is_local, is_unspecified};
-use crate::operations::data::Data;
-use crate::operations::survey::{Answer, Cluster, Seen};
+use crate::address::{host_and_port, is_local, is_unspecified};
+use crate::data::Data;
+use crate::survey::{Answer, Cluster, Seen};
 
 /// Maximum replication lag in log entries. Servers reject writes when 5000 entries are committed but not
 /// applied.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use stanchion_api::url::split_host_port;
 
 /// Returns host and port of `http://HOST:PORT`, or `None` for a Unix socket.
-pub(crate) fn host_and_port(url: &str) -> Option<(&str, u16)> {
+pub fn host_and_port(url: &str) -> Option<(&str, u16)> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let authority = rest.split('/').next()?;
     let (host, port) = split_host_port(authority).ok()?;
@@ -16,14 +16,14 @@ pub(crate) fn host_and_port(url: &str) -> Option<(&str, u16)> {
 }
 
 /// Tells whether only this machine can reach the URL.
-pub(crate) fn is_local(url: &str) -> bool {
+pub fn is_local(url: &str) -> bool {
     let Some((host, _)) = host_and_port(url) else { return true };
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 /// Tells whether the host is `0.0.0.0` or `::`. A server can listen on these addresses, but clients cannot
 /// connect to them.
-pub(crate) fn is_unspecified(url: &str) -> bool {
+pub fn is_unspecified(url: &str) -> bool {
     let host = host_and_port(url).map_or("", |(host, _)| host);
     host.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }

@@ -6,8 +6,8 @@ use stanchion_api::etcdserverpb as pb;
 
 use super::finding::{self, Finding};
 use super::{access, alarms, measurements, membership};
-use crate::operations::metrics::Metrics;
-use crate::operations::survey::{Answer, Cluster, Seen};
+use crate::metrics::Metrics;
+use crate::survey::{Answer, Cluster, Seen};
 
 /// Knowledge of one member about its cluster, without requests to other members.
 #[derive(Clone, Debug)]

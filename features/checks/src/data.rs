@@ -8,7 +8,7 @@ use stanchion_client::{Client, Code, Error};
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
-use super::survey::Cluster;
+use crate::survey::Cluster;
 
 /// Number of rounds. Another one is needed if a member is behind, or if a write or compaction has interfered.
 const ROUNDS: usize = 3;
@@ -17,21 +17,22 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Result of a comparison.
 #[derive(Clone, Debug)]
-pub(crate) struct Data {
-    pub(crate) compared: Compared,
+pub struct Data {
+    /// Whether the hashes agree.
+    pub compared: Compared,
     /// The compared revision.
-    pub(crate) revision: i64,
+    pub revision: i64,
     /// The compared hashes by member id.
-    pub(crate) hashes: BTreeMap<u64, u32>,
+    pub hashes: BTreeMap<u64, u32>,
     /// Members that answer but were not compared, with the reason.
-    pub(crate) skipped: BTreeMap<u64, String>,
+    pub skipped: BTreeMap<u64, String>,
 }
 
 type Answers = Vec<(u64, Result<HashKvResponse, Error>)>;
 
 impl Data {
     /// Requests the hashes. Each member reads its whole database for this, so there is no time limit.
-    pub(crate) async fn compare(client: &Client, cluster: &Cluster) -> Data {
+    pub async fn compare(client: &Client, cluster: &Cluster) -> Data {
         let headers = cluster.answers().filter_map(|(_, answer)| answer.status.header);
         let mut revision = common_revision(headers.map(|header| header.revision).collect());
         if cluster.answers().count() < 2 {
@@ -80,7 +81,7 @@ impl Data {
     }
 
     /// Ids of the members that differ from the majority.
-    pub(crate) fn damaged(&self) -> &[u64] {
+    pub fn damaged(&self) -> &[u64] {
         if let Compared::Minority(ids) = &self.compared { ids } else { &[] }
     }
 }

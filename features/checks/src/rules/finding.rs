@@ -43,15 +43,17 @@ impl Finding {
 }
 
 /// Sorts findings by severity, errors first.
-pub(super) fn sort(findings: &mut [Finding]) {
+pub fn sort(findings: &mut [Finding]) {
     findings.sort_by(|a, b| (a.severity, a.check, &a.subject).cmp(&(b.severity, b.check, &b.subject)));
 }
 
-pub(super) fn json(findings: &[Finding]) -> String {
+/// Formats findings as one line of JSON.
+pub fn json(findings: &[Finding]) -> String {
     format!("{}\n", json!({ "findings": findings }))
 }
 
-pub(super) fn text(findings: &[Finding]) -> String {
+/// Formats findings with their remedies and their number.
+pub fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for finding in findings {
         let severity = format!("{:?}", finding.severity).to_lowercase();

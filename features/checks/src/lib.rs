@@ -1,0 +1,16 @@
+//! Checks of a cluster and of a data directory, for `ctl doctor` and the console.
+//!
+//! [`survey`], [`metrics`] and [`data`] collect the state of the members. [`rules`] turns it into findings with remedies.
+
+pub mod address;
+pub mod backup;
+pub mod data;
+pub mod metrics;
+pub mod rules;
+pub mod standby;
+pub mod survey;
+pub mod text;
+
+pub use metrics::Histogram;
+pub use rules::Standpoint;
+pub use rules::finding::{Finding, Severity};

@@ -1,0 +1,56 @@
+//! The checks. Each is a function from collected data to findings. `docs/troubleshooting.md` lists them.
+
+mod access;
+mod alarms;
+mod backup;
+mod connection;
+mod directory;
+pub mod finding;
+mod measurements;
+mod membership;
+mod standpoint;
+#[cfg(test)]
+mod tests;
+
+use std::time::SystemTime;
+
+use stanchion_client::Client;
+
+pub use self::access::wants_user;
+pub use self::connection::remedy as connection_remedy;
+pub use self::directory::Directory;
+use self::finding::{Finding, Severity};
+pub use self::standpoint::Standpoint;
+use crate::data::Data;
+use crate::standby::Standby;
+use crate::survey::Survey;
+
+/// Runs all checks of a cluster. With `skips_data`, the members do not hash their data.
+pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
+    if let Some(standbys) = Standby::at(client).await {
+        return standbys.iter().map(backup::standby).collect();
+    }
+    let cluster = match Survey::new(client).ask().await {
+        Ok(cluster) => cluster,
+        Err(error) if access::wants_user(&error.to_string()) => {
+            return vec![Finding { severity: Severity::Error, ..access::unchecked("members", &error) }];
+        }
+        Err(error) => {
+            let remedy = connection::remedy(&error.to_string());
+            let fact = format!("no endpoint answers: {error}");
+            return vec![Finding::new(Severity::Error, "endpoint", "cluster", fact, remedy)];
+        }
+    };
+    let now =
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
+    let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
+    let mut findings = membership::check(&cluster, data.as_ref());
+    findings.extend(alarms::check(&cluster, data.as_ref()));
+    findings.extend(measurements::check(&cluster, now));
+    findings.extend(backup::check(&cluster));
+    // Without a leader, these requests would time out.
+    if cluster.members.iter().any(|seen| seen.answer.as_ref().is_ok_and(|answer| answer.status.leader != 0)) {
+        findings.extend(access::check(client, &cluster).await);
+    }
+    findings
+}
