@@ -3,11 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use stanchion_system::physical_memory;
+
 /// Returns the smallest of the machine's memory and the limits of the enclosing control groups, in bytes.
 #[must_use]
 pub fn memory_limit() -> u64 {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let machine = machine(&read("/proc/meminfo")).unwrap_or(u64::MAX);
+    // Some containers have their own `/proc/meminfo`, and macOS has none.
+    let machine = machine(&read("/proc/meminfo")).or_else(|| physical_memory().ok()).unwrap_or(u64::MAX);
     machine.min(groups(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup")).unwrap_or(u64::MAX))
 }
 

@@ -6,7 +6,7 @@
 //! `std::fs`. [`RealDisk`] translates each call to one system call. [`SimDisk`] simulates a disk that can lose power.
 //!
 //! The crate also defines [`SnapshotId`], which the crates for logs and snapshots share. It does not interpret the
-//! contents of files. The functions for scheduling, such as [`set_time_slices`], are here because they need `unsafe`.
+//! contents of files.
 //!
 //! # Durability
 //!
@@ -22,6 +22,7 @@
 //! After a failed sync, the state of all bytes written since the last successful sync is unknown. The kernel may have
 //! dropped the dirty pages and may report success the next time. Therefore the caller must stop using the file.
 
+mod deprecated;
 mod map;
 mod real;
 mod sim;
@@ -33,13 +34,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+#[expect(deprecated, reason = "released functions stay")]
+pub use deprecated::{has_wakeup_preemption, set_time_slices, set_wakeup_preemption, shorten_time_slices};
 pub use map::Map;
 pub use real::RealDisk;
 pub use sim::{Faults, Latency, PowerCut, SimDisk};
 pub use snapshot_id::SnapshotId;
-#[expect(deprecated, reason = "released functions stay")]
-pub use system::{has_wakeup_preemption, set_wakeup_preemption};
-pub use system::{set_time_slices, shorten_time_slices};
 
 /// Options for [`Disk::open`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Weak;
 use std::time::Duration;
 
-use stanchion_disk::set_time_slices;
+use stanchion_system::scheduler::set_time_slices;
 
 use super::handle::Handle;
 

@@ -8,6 +8,7 @@ use std::task::Poll;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
+use stanchion_system::ignores_signal;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -49,9 +50,8 @@ pub(crate) fn before_end(undo: fn(), redo: fn()) -> io::Result<()> {
     if IS_STARTED.swap(true, Ordering::Relaxed) {
         return Ok(());
     }
-    let ignored = ignored();
     let ending = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP].into_iter();
-    let mut signals = Signals::new(ending.filter(|&signal| ignored & bit(signal) == 0))?;
+    let mut signals = Signals::new(ending.filter(|&signal| !ignores_signal(signal)))?;
     // The thread remains: once a signal has a handler, the system no longer ends the program by itself.
     std::thread::spawn(move || {
         for signal in signals.forever() {
@@ -69,11 +69,10 @@ pub(crate) fn before_end(undo: fn(), redo: fn()) -> io::Result<()> {
 /// Runs `work`. If a signal arrives before its end, drops `work`, which removes its files, and ends the program
 /// by this signal.
 pub(crate) async fn unless_ended<T>(work: impl Future<Output = T>) -> T {
-    let ignored = ignored();
     let (sender, mut arrived) = mpsc::channel(1);
     for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()] {
         let number = kind.as_raw_value();
-        if ignored & bit(number) != 0 {
+        if ignores_signal(number) {
             continue;
         }
         // Without a handler, the signal still ends the program.
@@ -93,11 +92,4 @@ pub(crate) async fn unless_ended<T>(work: impl Future<Output = T>) -> T {
             std::process::exit(128 + number)
         }
     }
-}
-
-/// Returns the signals that the program was started to ignore, as `nohup` does for SIGHUP. Bit 0 is signal 1.
-fn ignored() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default()
 }

@@ -106,7 +106,7 @@ fn json(value: &impl Serialize) -> Result<String, Error> {
 
 /// Name of this machine, or an empty text if the system does not tell it.
 fn host_name() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim_end().to_owned()
+    stanchion_system::host_name().unwrap_or_default()
 }
 
 #[cfg(test)]
