@@ -24,10 +24,10 @@
 
 mod deprecated;
 mod map;
+mod platform;
 mod real;
 mod sim;
 mod snapshot_id;
-mod system;
 
 use std::fmt;
 use std::io;
@@ -105,10 +105,12 @@ pub struct Metadata {
     pub mode: u32,
 }
 
-/// Types of advisory locks. As on Linux, open-file-description locks and `flock` locks are independent of each other.
+/// Types of advisory locks. On Linux and on the simulated disk, open-file-description locks and `flock` locks are
+/// independent of each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockKind {
     /// Exclusive open-file-description lock over the whole file (`fcntl F_OFD_SETLK`). etcd uses it for WAL segments.
+    /// On other systems than Linux it is `flock(LOCK_EX)`, as in etcd.
     OfdExclusive,
     /// `flock(LOCK_EX)`. bbolt uses it for databases opened for writing.
     FlockExclusive,
@@ -235,21 +237,21 @@ pub trait File: fmt::Debug + Send + Sync {
     /// written.
     fn write_vectored_at(&self, bufs: &[io::IoSlice<'_>], offset: u64) -> io::Result<()>;
 
-    /// Makes the contents and the length durable (`fdatasync`).
+    /// Makes the contents and the length durable (`fdatasync`; on macOS `F_FULLFSYNC`).
     ///
     /// # Errors
     /// Those of the operating system. After an error the state of all writes since the last successful sync is
     /// unknown, so stop using the file.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Makes the contents and all metadata durable (`fsync`).
+    /// Makes the contents and all metadata durable (`fsync`; on macOS `F_FULLFSYNC`).
     ///
     /// # Errors
     /// Those of [`File::sync_data`].
     fn sync_all(&self) -> io::Result<()>;
 
     /// Reserves space for `offset..offset + len`, and extends the file if it is shorter (`fallocate`, mode 0). New
-    /// bytes are zero. If the file system does not support this, the file is only extended.
+    /// bytes are zero. Without support by the system or the file system, the file is only extended.
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`], or another error of the operating system.

@@ -6,7 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::{Disk, File, LockKind, Map, Metadata, OpenOptions, system};
+use crate::platform::{self, Platform, flocked};
+use crate::{Disk, File, LockKind, Map, Metadata, OpenOptions};
 
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,7 +23,7 @@ impl Disk for RealDisk {
             .truncate(options.truncate)
             .mode(if options.mode == 0 { 0o600 } else { options.mode })
             .open(path)?;
-        Ok(Arc::new(RealFile { file }))
+        Ok(Arc::new(RealFile { file, platform: platform::current() }))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
@@ -66,25 +67,7 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: fs::File,
-}
-
-/// Mode of `fallocate` since Linux 6.17, which `libc` lacks.
-const FALLOC_FL_WRITE_ZEROES: libc::c_int = 0x80;
-
-impl RealFile {
-    /// Reads a range into the page cache. Otherwise the first write to a part of a page would read it. Each page gets its
-    /// own folio, because a sync processes whole folios.
-    fn cache(&self, offset: u64, len: u64) -> io::Result<()> {
-        system::expect_random_reads(&self.file)?;
-        let mut buf = vec![0; 1 << 20];
-        let (mut at, end) = (offset, offset + len);
-        while at < end {
-            let piece = usize::try_from(end - at).map_or(buf.len(), |left| left.min(buf.len()));
-            self.read_exact_at(&mut buf[..piece], at)?;
-            at += piece as u64;
-        }
-        Ok(())
-    }
+    platform: &'static dyn Platform,
 }
 
 impl File for RealFile {
@@ -109,7 +92,7 @@ impl File for RealFile {
         let mut rest = &mut owned[..];
         io::IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
-            match system::write_vectored_at(&self.file, rest, offset) {
+            match self.platform.write_some_at(&self.file, rest, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => {
                     offset += n as u64;
@@ -131,32 +114,11 @@ impl File for RealFile {
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        loop {
-            match system::allocate(&self.file, 0, offset, len) {
-                // Reserving much space takes long enough to be interrupted by a signal.
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) if matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS)) => {
-                    let end = offset + len;
-                    return if self.file.metadata()?.len() < end { self.file.set_len(end) } else { Ok(()) };
-                }
-                result => return result,
-            }
-        }
+        self.platform.allocate(&self.file, offset, len)
     }
 
     fn write_zeros(&self, offset: u64, len: u64) -> io::Result<bool> {
-        loop {
-            match system::allocate(&self.file, FALLOC_FL_WRITE_ZEROES, offset, len) {
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                // Kernels before 6.17 do not know the mode.
-                Err(e)
-                    if matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EINVAL | libc::ENOSYS)) =>
-                {
-                    return Ok(false);
-                }
-                result => return result.and_then(|()| self.cache(offset, len)).map(|()| true),
-            }
-        }
+        self.platform.write_zeros(&self.file, offset, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -169,11 +131,7 @@ impl File for RealFile {
 
     fn try_lock(&self, kind: LockKind) -> io::Result<bool> {
         match kind {
-            LockKind::OfdExclusive => match system::lock(&self.file, libc::F_WRLCK) {
-                Ok(()) => Ok(true),
-                Err(e) if matches!(e.raw_os_error(), Some(libc::EAGAIN | libc::EACCES)) => Ok(false),
-                Err(e) => Err(e),
-            },
+            LockKind::OfdExclusive => self.platform.try_lock(&self.file),
             LockKind::FlockExclusive => flocked(self.file.try_lock()),
             LockKind::FlockShared => flocked(self.file.try_lock_shared()),
         }
@@ -181,20 +139,12 @@ impl File for RealFile {
 
     fn unlock(&self, kind: LockKind) -> io::Result<()> {
         match kind {
-            LockKind::OfdExclusive => system::lock(&self.file, libc::F_UNLCK),
+            LockKind::OfdExclusive => self.platform.unlock(&self.file),
             LockKind::FlockExclusive | LockKind::FlockShared => self.file.unlock(),
         }
     }
 
     fn map(&self, len: usize) -> io::Result<Map> {
         memmap2::MmapOptions::new().len(len).map_raw_read_only(&self.file).map(Map::new)
-    }
-}
-
-fn flocked(result: Result<(), fs::TryLockError>) -> io::Result<bool> {
-    match result {
-        Ok(()) => Ok(true),
-        Err(fs::TryLockError::WouldBlock) => Ok(false),
-        Err(fs::TryLockError::Error(e)) => Err(e),
     }
 }

@@ -34,7 +34,8 @@ pub fn host_name() -> io::Result<String> {
 /// Those of the operating system.
 pub fn physical_memory() -> io::Result<u64> {
     // SAFETY: the call takes only a number.
-    let setting = |name| u64::try_from(unsafe { libc::sysconf(name) }).map_err(|_| io::Error::last_os_error());
+    let setting =
+        |name| u64::try_from(unsafe { libc::sysconf(name) }).map_err(|_| io::Error::last_os_error());
     Ok(setting(libc::_SC_PHYS_PAGES)?.saturating_mul(setting(libc::_SC_PAGESIZE)?))
 }
 
@@ -66,7 +67,8 @@ mod tests {
     #[test]
     fn the_machine_is_described_as_by_its_tools() {
         assert_eq!(host_name().unwrap(), output("uname", "-n"));
-        let [pages, size] = ["_PHYS_PAGES", "PAGESIZE"].map(|name| output("getconf", name).parse::<u64>().unwrap());
+        let [pages, size] =
+            ["_PHYS_PAGES", "PAGESIZE"].map(|name| output("getconf", name).parse::<u64>().unwrap());
         assert_eq!(physical_memory().unwrap(), pages * size);
     }
 

@@ -1,8 +1,8 @@
 //! The contents of a simulated file: sparse, cheap to copy, and mappable.
 //!
-//! The contents are stored in chunks of 4 KiB, which copies share until they are written. When a file is mapped, its
-//! contents move to an anonymous kernel file (memfd), because the map must show later writes. Holes read as zero and
-//! take no memory in both forms.
+//! The contents are stored in chunks of 4 KiB, which copies share until they are written. A mapped file also has
+//! its contents in an anonymous file of the kernel, because the map must show later writes. Holes read as zero and take
+//! no memory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
-use crate::{Map, system};
+use crate::{Map, platform};
 
 pub(super) const CHUNK: u64 = 4096;
 
@@ -78,121 +78,72 @@ fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize, u
 
 /// The current contents as readers see them: the page cache.
 #[derive(Debug)]
-pub(super) enum Cache {
-    Sparse(Sparse),
-    Mapped(fs::File),
+pub(super) struct Cache {
+    bytes: Sparse,
+    /// The file behind the maps, from the first map on. Invariant: it has the contents of `bytes`.
+    mapped: Option<fs::File>,
 }
 
 impl Cache {
-    pub(super) fn len(&self) -> io::Result<u64> {
-        match self {
-            Self::Sparse(sparse) => Ok(sparse.len()),
-            Self::Mapped(file) => Ok(file.metadata()?.len()),
-        }
+    pub(super) fn new(bytes: Sparse) -> Self {
+        Self { bytes, mapped: None }
     }
 
-    pub(super) fn read(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        match self {
-            Self::Sparse(sparse) => Ok(sparse.read(buf, offset)),
-            Self::Mapped(file) => {
-                let n = usize::try_from(file.metadata()?.len().saturating_sub(offset)).unwrap_or(usize::MAX);
-                let n = n.min(buf.len());
-                file.read_exact_at(&mut buf[..n], offset)?;
-                Ok(n)
-            }
-        }
+    pub(super) fn bytes(&self) -> &Sparse {
+        &self.bytes
     }
 
     pub(super) fn write(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        match self {
-            Self::Sparse(sparse) => {
-                sparse.write(bytes, offset);
-                Ok(())
-            }
-            Self::Mapped(file) => file.write_all_at(bytes, offset),
+        if let Some(file) = &self.mapped {
+            file.write_all_at(bytes, offset)?;
         }
+        self.bytes.write(bytes, offset);
+        Ok(())
     }
 
     pub(super) fn set_len(&mut self, len: u64) -> io::Result<()> {
-        match self {
-            Self::Sparse(sparse) => {
-                sparse.set_len(len);
-                Ok(())
-            }
-            Self::Mapped(file) => file.set_len(len),
+        if let Some(file) = &self.mapped {
+            file.set_len(len)?;
         }
+        self.bytes.set_len(len);
+        Ok(())
     }
 
     /// Creates a map that shows all later writes.
     pub(super) fn map(&mut self, len: usize) -> io::Result<Map> {
-        if let Self::Sparse(sparse) = self {
-            *self = Self::Mapped(to_memfd(sparse)?);
-        }
-        let Self::Mapped(file) = self else {
-            return Err(io::Error::other("a mapped file has its bytes in a memfd"));
+        let file = match &mut self.mapped {
+            Some(file) => file,
+            unmapped => {
+                let file = platform::current().anonymous_file()?;
+                overwrite(&file, &Sparse::default(), &self.bytes)?;
+                unmapped.insert(file)
+            }
         };
         memmap2::MmapOptions::new().len(len).map_raw_read_only(&*file).map(Map::new)
     }
 
-    /// Creates an independent copy. Maps of the original do not show its writes.
-    pub(super) fn copy(&self) -> io::Result<Sparse> {
-        match self {
-            Self::Sparse(sparse) => Ok(sparse.clone()),
-            Self::Mapped(file) => from_file(file),
-        }
-    }
-
     /// Replaces the contents, also in existing maps.
     pub(super) fn replace(&mut self, with: &Sparse) -> io::Result<()> {
-        match self {
-            Self::Sparse(sparse) => *sparse = with.clone(),
-            Self::Mapped(file) => {
-                // Never truncate to 0 first. A process that accesses a map beyond the end of the file is killed.
-                let len = file.metadata()?.len();
-                if len > 0 {
-                    system::allocate(file, libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE, 0, len)?;
-                }
-                fill(file, with)?;
-            }
+        if let Some(file) = &self.mapped {
+            overwrite(file, &self.bytes, with)?;
         }
+        self.bytes = with.clone();
         Ok(())
     }
 }
 
-fn to_memfd(sparse: &Sparse) -> io::Result<fs::File> {
-    let file = system::memory_file(c"simulated-file")?;
-    fill(&file, sparse)?;
-    Ok(file)
-}
-
-fn fill(file: &fs::File, sparse: &Sparse) -> io::Result<()> {
-    file.set_len(sparse.len)?;
-    for (chunk, bytes) in &sparse.chunks {
+/// Changes the contents of a file from `old` to `new`. It does not truncate the file to 0 first, because a process that
+/// accesses a map beyond the end of the file is killed.
+fn overwrite(file: &fs::File, old: &Sparse, new: &Sparse) -> io::Result<()> {
+    file.set_len(new.len)?;
+    let holes = old.chunks.keys().filter(|chunk| !new.chunks.contains_key(chunk));
+    let zeros = holes.map(|chunk| (chunk, &[0; CHUNK as usize]));
+    for (chunk, bytes) in zeros.chain(new.chunks.iter().map(|(chunk, bytes)| (chunk, &**bytes))) {
         let offset = chunk * CHUNK;
-        let n = usize::try_from(sparse.len.saturating_sub(offset)).unwrap_or(usize::MAX).min(bytes.len());
+        let n = new.len.saturating_sub(offset).min(CHUNK) as usize;
         file.write_all_at(&bytes[..n], offset)?;
     }
     Ok(())
-}
-
-/// Reads the parts of the file that are not holes.
-fn from_file(file: &fs::File) -> io::Result<Sparse> {
-    let mut sparse = Sparse { chunks: BTreeMap::new(), len: file.metadata()?.len() };
-    let mut offset = 0;
-    while offset < sparse.len {
-        let Ok(data) = system::seek(file, offset, libc::SEEK_DATA) else { break };
-        let mut chunk = data / CHUNK;
-        let hole = system::seek(file, data, libc::SEEK_HOLE)?;
-        while chunk * CHUNK < hole {
-            let mut bytes = [0; CHUNK as usize];
-            let n = usize::try_from(sparse.len - chunk * CHUNK).unwrap_or(usize::MAX).min(bytes.len());
-            file.read_exact_at(&mut bytes[..n], chunk * CHUNK)?;
-            sparse.chunks.insert(chunk, Arc::new(bytes));
-            chunk += 1;
-        }
-        offset = hole;
-    }
-    Ok(sparse)
 }
 
 #[cfg(test)]
@@ -216,18 +167,27 @@ mod tests {
     }
 
     #[test]
-    fn a_mapped_cache_reads_and_copies_like_a_sparse_one() {
-        let mut cache = Cache::Sparse(Sparse::default());
+    fn the_mapped_file_has_the_contents_of_the_cache() {
+        let assert_equal = |cache: &Cache| {
+            let (file, len) = (cache.mapped.as_ref().unwrap(), cache.bytes.len());
+            let (mut mapped, mut cached) = (vec![1; len as usize], vec![2; len as usize]);
+            file.read_exact_at(&mut mapped, 0).unwrap();
+            cache.bytes.read(&mut cached, 0);
+            assert!(file.metadata().unwrap().len() == len && mapped == cached);
+        };
+        let mut cache = Cache::new(Sparse::default());
         cache.write(b"xyz", 100_000).unwrap();
-        let map = cache.map(100_003).unwrap();
-        assert_eq!(map.len(), 100_003);
-        cache.write(b"tail", 100_001).unwrap();
-        let copy = cache.copy().unwrap();
-        let (mut a, mut b) = ([0; 16], [0; 16]);
-        assert_eq!(cache.read(&mut a, 99_995).unwrap(), 10);
-        assert_eq!(copy.read(&mut b, 99_995), 10);
-        assert_eq!((&a, copy.len()), (&b, 100_005));
-        cache.replace(&Sparse::default()).unwrap();
-        assert_eq!(cache.len().unwrap(), 0);
+        let earlier = cache.bytes().clone();
+        assert_eq!(cache.map(100_003).unwrap().len(), 100_003);
+        assert_equal(&cache);
+        for offset in [5000, 100_001, 200_000] {
+            cache.write(b"later", offset).unwrap();
+            assert_equal(&cache);
+        }
+        for contents in [earlier, Sparse::default()] {
+            cache.replace(&contents).unwrap();
+            assert_eq!(cache.bytes().len(), contents.len());
+            assert_equal(&cache);
+        }
     }
 }

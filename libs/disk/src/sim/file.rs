@@ -32,7 +32,7 @@ impl FileData {
     }
 
     fn with(bytes: Sparse, allocated: Extents) -> Self {
-        Self { cache: Cache::Sparse(bytes.clone()), durable: bytes, pending: Vec::new(), allocated }
+        Self { cache: Cache::new(bytes.clone()), durable: bytes, pending: Vec::new(), allocated }
     }
 
     /// Number of bytes of a range, from its start, that are already allocated or fit into the `left` free bytes.
@@ -79,7 +79,7 @@ impl FileData {
     pub(super) fn allocate(&mut self, offset: u64, len: u64) -> io::Result<()> {
         self.allocated.add(offset, len);
         let end = offset + len;
-        if end > self.cache.len()? {
+        if end > self.cache.bytes().len() {
             self.cache.set_len(end)?;
             self.pending.push(Change::SetLen(end));
         }
@@ -103,7 +103,7 @@ impl FileData {
     /// Flips one bit in the cache and on the medium.
     pub(super) fn flip_bit(&mut self, offset: u64, bit: u32) -> io::Result<()> {
         let mut byte = [0];
-        if self.cache.read(&mut byte, offset)? == 1 {
+        if self.cache.bytes().read(&mut byte, offset) == 1 {
             self.cache.write(&[byte[0] ^ 1 << (bit % 8)], offset)?;
         }
         if self.durable.read(&mut byte, offset) == 1 {
@@ -161,13 +161,13 @@ impl FileData {
     }
 
     /// Copies the current state with separate durable and pending parts.
-    pub(super) fn fork(&self) -> io::Result<Self> {
-        Ok(Self {
-            cache: Cache::Sparse(self.cache.copy()?),
+    pub(super) fn fork(&self) -> Self {
+        Self {
+            cache: Cache::new(self.cache.bytes().clone()),
             durable: self.durable.clone(),
             pending: self.pending.clone(),
             allocated: self.allocated.clone(),
-        })
+        }
     }
 }
 
@@ -292,7 +292,7 @@ mod tests {
         for seed in 0..200 {
             let survivor = file.survivor(&mut Random::new(seed));
             let mut buf = vec![9; 4096];
-            let n = survivor.cache.read(&mut buf, 0).unwrap();
+            let n = survivor.cache.bytes().read(&mut buf, 0);
             assert!(n == 2048 || n == 3072, "length {n}");
             for sector in buf[..n].chunks(SECTOR) {
                 assert!(sector.iter().all(|b| *b == sector[0]), "a sector is written as a whole");
@@ -314,7 +314,7 @@ mod tests {
         let mut both = 0;
         for seed in 0..200 {
             let mut buf = [9; 512];
-            file.survivor(&mut Random::new(seed)).cache.read(&mut buf, 0).unwrap();
+            file.survivor(&mut Random::new(seed)).cache.bytes().read(&mut buf, 0);
             assert!(buf[20] == 0 || buf[0] == 1, "seed {seed}: the second write came without the first");
             both += u32::from(buf[20] == 2);
         }
@@ -328,7 +328,7 @@ mod tests {
         file.flip_bit(1, 0).unwrap();
         file.sync();
         let (mut cached, mut durable) = ([0; 3], [0; 3]);
-        file.cache.read(&mut cached, 0).unwrap();
+        file.cache.bytes().read(&mut cached, 0);
         file.durable.read(&mut durable, 0);
         assert_eq!((&cached, &durable), (b"acc", b"acc"));
     }

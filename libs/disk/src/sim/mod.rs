@@ -133,10 +133,10 @@ impl SimDisk {
     /// Creates an independent copy of the running disk, without open handles and locks.
     ///
     /// # Errors
-    /// The operating system could not copy a mapped file.
+    /// None: the copy needs no system call.
     pub fn fork(&self, seed: u64) -> io::Result<Self> {
         let state = self.state.lock();
-        Ok(Self::with_tree(state.tree.fork()?, seed, state.faults.clone()))
+        Ok(Self::with_tree(state.tree.fork(), seed, state.faults.clone()))
     }
 
     /// Flips one bit of a file, in memory and on the medium. Positions beyond the end are ignored.
@@ -283,7 +283,7 @@ impl Disk for SimDisk {
         let state = self.begin(Call::Read)?;
         let node = state.tree.node(state.tree.find(path)?)?;
         Ok(match &node.content {
-            Content::File(file) => Metadata { len: file.cache.len()?, is_dir: false, mode: node.mode },
+            Content::File(file) => Metadata { len: file.cache.bytes().len(), is_dir: false, mode: node.mode },
             Content::Dir(_) => Metadata { len: 0, is_dir: true, mode: node.mode },
         })
     }
@@ -391,9 +391,9 @@ impl File for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         check_range(offset, 0, libc::EINVAL)?;
         let mut state = self.disk.begin(Call::Read)?;
-        let n = state.tree.file(self.id)?.cache.read(buf, offset)?;
+        let n = state.tree.file(self.id)?.cache.bytes().read(buf, offset);
         state.read_fault(self.id, offset, n as u64)?;
-        state.tree.file(self.id)?.cache.read(&mut buf[..n], offset)
+        Ok(state.tree.file(self.id)?.cache.bytes().read(&mut buf[..n], offset))
     }
 
     fn write_vectored_at(&self, bufs: &[io::IoSlice<'_>], offset: u64) -> io::Result<()> {
@@ -460,7 +460,7 @@ impl File for SimFile {
 
     fn len(&self) -> io::Result<u64> {
         let mut state = self.disk.begin(Call::Read)?;
-        state.tree.file(self.id)?.cache.len()
+        Ok(state.tree.file(self.id)?.cache.bytes().len())
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<bool> {

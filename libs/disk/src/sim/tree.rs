@@ -242,16 +242,11 @@ impl Tree {
     }
 
     /// Copies the current state.
-    pub(super) fn fork(&self) -> io::Result<Self> {
-        let mut failed = None;
-        let tree = self.copy(|_, node| match &node.content {
+    pub(super) fn fork(&self) -> Self {
+        self.copy(|_, node| match &node.content {
             Content::Dir(dir) => Content::Dir(dir.clone()),
-            Content::File(file) => Content::File(file.fork().unwrap_or_else(|e| {
-                failed = Some(e);
-                FileData::new()
-            })),
-        });
-        failed.map_or(Ok(tree), Err)
+            Content::File(file) => Content::File(file.fork()),
+        })
     }
 
     fn copy(&self, mut content: impl FnMut(NodeId, &Node) -> Content) -> Self {

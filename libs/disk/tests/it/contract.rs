@@ -167,16 +167,34 @@ fn locks_exclude_other_handles_of_the_same_kind() {
         assert!(a.try_lock(LockKind::OfdExclusive).unwrap());
         assert!(a.try_lock(LockKind::OfdExclusive).unwrap(), "again by its owner");
         assert!(!b.try_lock(LockKind::OfdExclusive).unwrap());
-        assert!(b.try_lock(LockKind::FlockExclusive).unwrap(), "the two kinds do not see each other");
+        a.unlock(LockKind::OfdExclusive).unwrap();
+        assert!(b.try_lock(LockKind::OfdExclusive).unwrap());
+        drop(b);
+        assert!(open().try_lock(LockKind::OfdExclusive).unwrap(), "closing releases");
+
+        let b = open();
+        assert!(b.try_lock(LockKind::FlockExclusive).unwrap());
         assert!(!a.try_lock(LockKind::FlockShared).unwrap());
         b.unlock(LockKind::FlockExclusive).unwrap();
         assert!(a.try_lock(LockKind::FlockShared).unwrap());
         assert!(b.try_lock(LockKind::FlockShared).unwrap());
         assert!(!b.try_lock(LockKind::FlockExclusive).unwrap());
         drop(a);
-        assert!(b.try_lock(LockKind::OfdExclusive).unwrap(), "closing releases");
-        assert!(b.try_lock(LockKind::FlockExclusive).unwrap());
+        assert!(b.try_lock(LockKind::FlockExclusive).unwrap(), "closing releases");
     });
+}
+
+#[test]
+fn the_two_kinds_of_locks_see_each_other_only_in_the_portable_form() {
+    let are_independent = |disk: &dyn Disk, dir: &Path| {
+        let open = || disk.open(&dir.join("f"), OpenOptions::create()).unwrap();
+        let (a, b) = (open(), open());
+        assert!(a.try_lock(LockKind::OfdExclusive).unwrap());
+        b.try_lock(LockKind::FlockExclusive).unwrap()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(are_independent(&RealDisk, dir.path()), !stanchion_system::is_portable());
+    assert!(are_independent(&SimDisk::new(1), Path::new("/")));
 }
 
 /// The current value of a byte in the map.
