@@ -13,6 +13,7 @@ mod dir;
 mod entry;
 mod error;
 mod frame;
+mod journal;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 mod name;

@@ -138,7 +138,7 @@ impl Order {
     }
 
     /// The term of the entry at `index`, or of the snapshot at `base`.
-    fn term_at(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index < self.base || index >= self.next {
             return None;
         }

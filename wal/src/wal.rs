@@ -55,13 +55,13 @@ const PREPARE_SHARE: u64 = 4;
 /// unwritten space follow. `crc` is the CRC after `pending`.
 #[derive(Debug)]
 pub struct Wal {
-    disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: Options,
     metadata: Bytes,
     /// The last appended hard state; empty if there is none.
     state: HardState,
-    order: Order,
+    pub(crate) order: Order,
     /// Buffer of [`Wal::admit`], kept to avoid allocations.
     order_after: Order,
     crc: u32,

@@ -5,6 +5,7 @@ mod committer;
 mod crash;
 mod damage;
 mod edits;
+mod journal;
 mod random;
 mod roundtrip;
 #[path = "../../../libs/disk/tests/it/seeds.rs"]

@@ -1,0 +1,68 @@
+//! Calls for a program that uses the log as a journal of its own records, without terms and snapshot files.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use stanchion_disk::Disk;
+
+use crate::dir::{exists, purge};
+use crate::entry::{ENTRY_NORMAL, EntryRef};
+use crate::error::Result;
+use crate::open::{Opening, Options};
+use crate::record::{HardState, SnapshotMark};
+use crate::replay::newest_snapshot;
+use crate::wal::Wal;
+
+impl Wal {
+    /// Opens the log in `dir` behind its discarded entries, that is, at its [newest snapshot](newest_snapshot). Creates
+    /// the log with `metadata` if it does not exist.
+    ///
+    /// # Errors
+    /// Those of [`Wal::create`], [`newest_snapshot`] and [`Wal::open`].
+    pub fn open_or_create(
+        disk: Arc<dyn Disk>,
+        dir: impl Into<PathBuf>,
+        metadata: &[u8],
+        options: Options,
+    ) -> Result<Opening> {
+        let dir = dir.into();
+        if !exists(&*disk, &dir)? {
+            Self::create(Arc::clone(&disk), &dir, metadata, options)?.close()?;
+        }
+        let start = newest_snapshot(&disk, &dir)?.id();
+        Self::open_at(disk, dir, start, options)
+    }
+
+    /// Appends an entry after the last one, with its term or 1, and returns the new index. The entry stays in memory
+    /// until [`Wal::sync`].
+    ///
+    /// # Errors
+    /// Those of [`Wal::append`].
+    pub fn push(&mut self, data: &[u8]) -> Result<u64> {
+        let last = self.last_index();
+        let term = self.order.term_at(last).unwrap_or_default().max(1);
+        self.append(&HardState::default(), &[EntryRef::new(last + 1, term, ENTRY_NORMAL, data)])?;
+        Ok(last + 1)
+    }
+
+    /// Syncs the log, discards the entries before `index`, and removes the segments that contain no others.
+    /// [`Wal::open_or_create`] then begins at `index`. An index beyond the end discards all entries.
+    ///
+    /// The log records this as a snapshot of the last discarded entry, and raises the commit index to it. Later hard
+    /// states must not lower the commit index.
+    ///
+    /// # Errors
+    /// Those of [`Wal::save_snapshot`], [`Wal::release_to`] and [`purge`].
+    pub fn discard_before(&mut self, index: u64) -> Result<()> {
+        // The entries that replace the discarded ones must be durable first.
+        self.sync()?;
+        let last = index.saturating_sub(1).min(self.last_index());
+        // Without a term, the entry is discarded already.
+        let Some(term) = self.order.term_at(last).filter(|_| last > 0) else { return Ok(()) };
+        let state = self.hard_state();
+        self.append(&HardState { term: state.term.max(1), commit: state.commit.max(last), ..state }, &[])?;
+        self.save_snapshot(&SnapshotMark::new(last, term))?;
+        self.release_to(last + 1)?;
+        purge(&*self.disk, self.dir(), 1).map(drop)
+    }
+}

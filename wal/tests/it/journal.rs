@@ -1,0 +1,83 @@
+//! Tests the log as a journal: `open_or_create`, `push` and `discard_before`.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use stanchion_disk::{Disk, SimDisk};
+use stanchion_wal::{Options, Prepare, Result, Wal};
+
+fn data(index: u64) -> Vec<u8> {
+    format!("{index:0100}").into_bytes()
+}
+
+/// Opens the journal. Returns it with the indexes of its entries.
+fn open(disk: &SimDisk) -> Result<(Wal, Range<u64>)> {
+    let options = Options::default().segment_size(1024).prepare(Prepare::OnDemand);
+    let (wal, _, entries) = Wal::open_or_create(Arc::new(disk.clone()), "log", b"", options)?.read_all()?;
+    let end = wal.last_index() + 1;
+    let indexes = end - entries.len() as u64..end;
+    assert!(entries.iter().map(|entry| entry.data.to_vec()).eq(indexes.clone().map(data)));
+    Ok((wal, indexes))
+}
+
+fn push(wal: &mut Wal, count: u64) -> Result<()> {
+    for _ in 0..count {
+        let index = wal.last_index() + 1;
+        assert_eq!(wal.push(&data(index))?, index);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_journal_continues_behind_its_discarded_entries() -> Result<()> {
+    let disk = SimDisk::new(1);
+    let segments =
+        || disk.list(Path::new("log")).unwrap().iter().filter(|name| name.ends_with(".wal")).count();
+    let (mut wal, _) = open(&disk)?;
+    push(&mut wal, 100)?;
+    assert!(segments() > 10);
+    for (before, expected) in
+        [(0, 1..101), (1, 1..101), (50, 50..101), (20, 50..101), (50, 50..101), (500, 101..101)]
+    {
+        wal.discard_before(before)?;
+        drop(wal);
+        let indexes;
+        (wal, indexes) = open(&disk)?;
+        assert_eq!(indexes, expected, "before {before}");
+    }
+    assert!(segments() <= 2, "{} segments", segments());
+    push(&mut wal, 1)?;
+    wal.close()?;
+    assert_eq!(open(&disk)?.1, 101..102);
+    Ok(())
+}
+
+#[test]
+fn a_power_cut_keeps_all_entries_that_are_not_discarded() {
+    for change in 1.. {
+        let disk = SimDisk::new(change);
+        disk.crash_at(change);
+        // The entries that the last successful call has kept, and the first one that the running call keeps.
+        let (mut durable, mut requested) = (1..1, 1);
+        let mut write = || {
+            let (mut wal, _) = open(&disk)?;
+            for round in 1..=6 {
+                push(&mut wal, 7)?;
+                requested = 5 * round;
+                wal.discard_before(requested)?;
+                durable = requested..wal.last_index() + 1;
+            }
+            Result::Ok(())
+        };
+        if write().is_ok() {
+            assert!(change > 50, "only {change} changes");
+            return;
+        }
+        for seed in 0..4 {
+            let (_, found) = open(&disk.after_power_cut(seed)).unwrap();
+            let is_valid = [durable.start, requested].contains(&found.start) && found.end >= durable.end;
+            assert!(is_valid, "change {change}, seed {seed}: {found:?} instead of {durable:?}");
+        }
+    }
+}
