@@ -73,6 +73,12 @@ impl Dialer {
                 let stream = UnixStream::connect(path).await.map_err(unreachable)?;
                 self.secure(stream, endpoint, "localhost").await
             }
+            Place::Local => {
+                let connect = self.options.connect_locally.as_ref().expect("`Options::local` sets both");
+                let stream = connect()?;
+                stream.set_nonblocking(true).map_err(unreachable)?;
+                self.begin(UnixStream::from_std(stream).map_err(unreachable)?, endpoint, Scheme::HTTP).await
+            }
         }
     }
 

@@ -18,8 +18,13 @@ pub struct Endpoint {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Place {
-    Tcp { host: String, port: u16 },
+    Tcp {
+        host: String,
+        port: u16,
+    },
     Unix(PathBuf),
+    /// A server in this process.
+    Local,
 }
 
 /// Whether connections use TLS.
@@ -34,12 +39,17 @@ pub(crate) enum Security {
 }
 
 impl Endpoint {
-    /// Returns host and port, or `None` for a Unix socket.
+    /// The server of [`Options::local`](crate::Options::local).
+    pub(crate) fn local() -> Endpoint {
+        Endpoint { text: "local".to_owned(), place: Place::Local, security: Security::None }
+    }
+
+    /// Returns host and port, or `None` for a Unix socket and a server in this process.
     #[must_use]
     pub fn host_and_port(&self) -> Option<(&str, u16)> {
         match &self.place {
             Place::Tcp { host, port } => Some((host, *port)),
-            Place::Unix(_) => None,
+            Place::Unix(_) | Place::Local => None,
         }
     }
 
@@ -47,7 +57,7 @@ impl Endpoint {
     pub(crate) fn authority(&self) -> String {
         match &self.place {
             Place::Tcp { host, port } => join_host_port(host, *port),
-            Place::Unix(_) => "localhost".to_owned(),
+            Place::Unix(_) | Place::Local => "localhost".to_owned(),
         }
     }
 }

@@ -1,17 +1,23 @@
 //! Settings of a client.
 
 use std::fmt;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::grpc::Windows;
 
+/// Opens a connection to a server in this process.
+type ConnectLocally = dyn Fn() -> Result<UnixStream, Error> + Send + Sync;
+
 /// Settings of a [`Client`](crate::Client). The defaults suit a cluster in one data centre.
 #[derive(Clone)]
 #[must_use]
 pub struct Options {
     pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) connect_locally: Option<Arc<ConnectLocally>>,
     pub(crate) request_timeout: Duration,
     pub(crate) dial_timeout: Duration,
     pub(crate) keep_alive_interval: Duration,
@@ -50,8 +56,22 @@ impl Options {
         if endpoints.is_empty() {
             return Err(Error::Invalid("a client needs at least one endpoint".to_owned()));
         }
-        Ok(Options {
+        Ok(Options::with_endpoints(endpoints))
+    }
+
+    /// Creates settings for a server in this process, which needs no address. `connect` returns one end of a new pair of
+    /// sockets, and gives the other end to the server. The client repeats it after [`Error::Unreachable`].
+    pub fn local(connect: impl Fn() -> Result<UnixStream, Error> + Send + Sync + 'static) -> Options {
+        Options {
+            connect_locally: Some(Arc::new(connect)),
+            ..Options::with_endpoints(vec![Endpoint::local()])
+        }
+    }
+
+    fn with_endpoints(endpoints: Vec<Endpoint>) -> Options {
+        Options {
             endpoints,
+            connect_locally: None,
             request_timeout: Duration::from_secs(10),
             dial_timeout: Duration::from_secs(2),
             keep_alive_interval: Duration::from_secs(10),
@@ -65,7 +85,7 @@ impl Options {
             tls: None,
             #[cfg(feature = "tls")]
             connector: None,
-        })
+        }
     }
 
     /// Sets the time limit of a call including retries. Default: 10 s.
