@@ -3,6 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::net::UnixStream as StdUnixStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::{RecvFlags, recv};
@@ -12,6 +14,7 @@ use stanchion_tls::TlsStream;
 use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::Handle;
+use tokio::sync::{Mutex, mpsc};
 
 use crate::calls::admission::CommonName;
 use crate::calls::audit::Origin;
@@ -25,6 +28,26 @@ pub enum Listener {
     Tcp(TcpListener),
     /// A Unix socket.
     Unix(UnixListener),
+    /// Clients in this process.
+    Local(LocalListener),
+}
+
+/// Receiver of connections from clients in this process. It has no address. Clones share the connections.
+#[derive(Clone, Debug)]
+pub struct LocalListener(Arc<Mutex<mpsc::Receiver<StdUnixStream>>>);
+
+impl LocalListener {
+    /// Accepts the sockets that arrive in `connections`.
+    #[must_use]
+    pub fn new(connections: mpsc::Receiver<StdUnixStream>) -> LocalListener {
+        LocalListener(Arc::new(Mutex::new(connections)))
+    }
+
+    async fn accept(&self) -> io::Result<UnixStream> {
+        let Some(stream) = self.0.lock().await.recv().await else { return std::future::pending().await };
+        stream.set_nonblocking(true)?;
+        UnixStream::from_std(stream)
+    }
 }
 
 /// Encryption of a listener's connections.
@@ -64,6 +87,7 @@ impl Listener {
                 Socket::Tcp(stream, remote)
             }
             Listener::Unix(listener) => Socket::Unix(listener.accept().await?.0),
+            Listener::Local(listener) => Socket::Unix(listener.accept().await?),
         })
     }
 }

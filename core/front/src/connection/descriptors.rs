@@ -24,13 +24,18 @@ const METRICS_CONNECTIONS: usize = 30;
 pub fn raise_limit() -> Result<usize> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    let current = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(error) => {
-            tracing::warn!(%error, limit = limit.current, "failed to raise the limit of file descriptors");
-            limit.current
-        }
-    };
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+        tracing::warn!(%error, limit = limit.current, "failed to raise the limit of file descriptors");
+    }
+    max_connections()
+}
+
+/// Returns the maximum number of client connections under the current soft limit.
+///
+/// # Errors
+/// The limit leaves no descriptors for clients.
+pub fn max_connections() -> Result<usize> {
+    let current = getrlimit(Resource::Nofile).current;
     let Some(connections) = client_connections(current) else {
         bail!(
             "the process may open {} files, and a member needs {RESERVED} for itself: raise the hard limit \

@@ -8,7 +8,7 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::thread;
+use std::thread::{self, JoinHandle};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
@@ -21,15 +21,36 @@ pub struct EventLoops {
     /// Never empty.
     event_loops: Vec<EventLoop>,
     workers: Handle,
+    threads: Vec<Thread>,
 }
 
-/// An event loop on its own thread. The thread ends when it is dropped.
+/// The thread of an event loop. It ends when this is dropped.
+#[derive(Debug)]
+struct Thread {
+    end: watch::Sender<()>,
+    handle: JoinHandle<()>,
+}
+
+/// The threads of [`EventLoops`]. Dropping this ends their connections and waits for the threads.
+#[derive(Debug)]
+pub struct EventLoopThreads(Vec<Thread>);
+
+impl Drop for EventLoopThreads {
+    fn drop(&mut self) {
+        for Thread { end, handle } in self.0.drain(..) {
+            drop(end);
+            // The panic hook has reported a panic.
+            let _ = handle.join();
+        }
+    }
+}
+
+/// An event loop, and the number of its connections.
 #[derive(Debug)]
 struct EventLoop {
     runtime: Handle,
     /// Cloned for each connection, to count them.
     connections: Arc<()>,
-    _end: Option<watch::Sender<()>>,
 }
 
 /// Connection slot of an event loop. Dropping it frees the slot.
@@ -46,15 +67,20 @@ impl EventLoops {
     /// # Errors
     /// The operating system provides no thread or no I/O event queue.
     pub fn start(threads: usize) -> io::Result<EventLoops> {
-        let event_loops = (0..threads.max(1)).map(EventLoop::start).collect::<io::Result<_>>()?;
-        Ok(EventLoops { event_loops, workers: Handle::current() })
+        let (event_loops, threads) = (0..threads.max(1)).map(EventLoop::start).collect::<io::Result<_>>()?;
+        Ok(EventLoops { event_loops, workers: Handle::current(), threads })
+    }
+
+    /// Hands the threads to an owner that waits for their end. Otherwise they end in the background.
+    pub fn take_threads(&mut self) -> EventLoopThreads {
+        EventLoopThreads(std::mem::take(&mut self.threads))
     }
 
     /// Uses the current runtime for everything.
     #[must_use]
     pub fn here() -> EventLoops {
-        let event_loop = EventLoop { runtime: Handle::current(), connections: Arc::new(()), _end: None };
-        EventLoops { event_loops: vec![event_loop], workers: Handle::current() }
+        let event_loop = EventLoop { runtime: Handle::current(), connections: Arc::new(()) };
+        EventLoops { event_loops: vec![event_loop], workers: Handle::current(), threads: Vec::new() }
     }
 
     /// Returns a slot of the event loop with the fewest connections.
@@ -80,15 +106,15 @@ impl EventLoops {
 }
 
 impl EventLoop {
-    fn start(number: usize) -> io::Result<EventLoop> {
+    fn start(number: usize) -> io::Result<(EventLoop, Thread)> {
         let event_loop = Builder::new_current_thread().enable_all().build()?;
         let runtime = event_loop.handle().clone();
         let (end, mut ended) = watch::channel(());
-        thread::Builder::new().name(format!("serve-{number}")).spawn(move || {
+        let handle = thread::Builder::new().name(format!("serve-{number}")).spawn(move || {
             // The sender is dropped and never sends.
             _ = event_loop.block_on(ended.changed());
         })?;
-        Ok(EventLoop { runtime, connections: Arc::new(()), _end: Some(end) })
+        Ok((EventLoop { runtime, connections: Arc::new(()) }, Thread { end, handle }))
     }
 }
 
