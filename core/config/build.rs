@@ -1,10 +1,21 @@
-//! Tells `--version` the commit that the program is built from. Debug builds have none, because each commit would
-//! rebuild them.
+//! Writes the typed setters of the flags, and tells `--version` the commit that the program is built from.
 
+#[path = "src/flags.rs"]
+#[allow(dead_code, reason = "only the table is needed")]
+mod flags;
+#[path = "build/setters.rs"]
+mod setters;
+
+use std::path::Path;
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    let out = std::env::var_os("OUT_DIR").expect("cargo sets it");
+    for (file, code) in [("setters.rs", setters::methods()), ("words.rs", setters::enums())] {
+        std::fs::write(Path::new(&out).join(file), code).expect("cargo has created the directory");
+    }
+    // Debug builds name no commit, because each commit would rebuild them.
     let mut version = format!("stanchion-{}", std::env::var("CARGO_PKG_VERSION").unwrap_or_default());
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         // This log gets a line with each commit and each change of the branch.

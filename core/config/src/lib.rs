@@ -16,6 +16,7 @@ mod help;
 mod machine;
 mod members;
 mod reference;
+mod setters;
 mod settings;
 mod similar;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use gates::{FeatureGates, GATES, Stage};
 pub use help::USAGE;
 pub use members::confirm_advertised;
 pub use reference::{Described, described, reference};
+pub use setters::{Flags, words};
 pub use stanchion_member::ETCD_VERSION;
 pub use stanchion_observe::duration::format as format_duration;
 pub use stanchion_replica::membership::Endpoint;
