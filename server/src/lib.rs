@@ -1,21 +1,45 @@
-//! Server of Stanchion: loads the configuration, opens the listeners, and starts and stops a member.
+//! Server of Stanchion: a member of an etcd cluster that runs inside a program.
 //!
-//! The components of a running member are separate crates, which are re-exported here.
+//! ```no_run
+//! use stanchion_server::Embedded;
+//! use stanchion_server::client::Kv as _;
+//!
+//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+//! let member = Embedded::builder().data_dir("state").start().await?;
+//! member.client().put("greeting", "hello").await?;
+//! member.stop().await?;
+//! # Ok(()) }
+//! ```
+//!
+//! `docs/embedding.md` has complete programs, and lists the cargo features. [`serve::run`] and the commands of the program
+//! `stanchion` own their process: they install signal handlers and a logger. The components of a running member are separate
+//! crates, which are re-exported here.
 
 pub(crate) mod announce;
+#[cfg(feature = "backup")]
 mod backup;
+#[cfg(feature = "tools")]
 pub mod demo;
 pub mod discovery;
+pub mod embedded;
+#[cfg(feature = "proxies")]
 pub mod gateway;
+#[cfg(feature = "proxies")]
 pub mod grpc_proxy;
 pub mod lifecycle;
 pub mod listeners;
 mod log;
+#[cfg(feature = "tools")]
 pub mod manual;
+mod process;
 pub mod serve;
+#[cfg(feature = "tools")]
 pub mod standby;
 pub(crate) mod tls;
 
+pub use embedded::Embedded;
+pub use http;
+pub use stanchion_client as client;
 pub use stanchion_config as config;
 pub use stanchion_front as front;
 pub use stanchion_member as member;

@@ -1,6 +1,6 @@
 //! Process lifecycle: signals, exit codes, and notifications to the service manager.
 //!
-//! `serve` defines the order in which the components stop.
+//! Only programs that own their process use this module. An embedded member does not.
 
 use std::env;
 use std::io;

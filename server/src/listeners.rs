@@ -94,6 +94,7 @@ pub fn bind_for_peers(config: &Config) -> Result<Vec<PeerListener>> {
         let listener = match listener {
             Listener::Tcp(listener) => PeerListener::Tcp(listener),
             Listener::Unix(listener) => PeerListener::Unix(listener),
+            Listener::Local(_) => unreachable!("no URL names it"),
         };
         if url.is_tls() {
             return Ok(Some(PeerListener::Tls(Box::new(listener))));

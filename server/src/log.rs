@@ -13,6 +13,12 @@ pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> 
         parse_level(&config.log_level).with_context(|| format!("unknown log level {}", config.log_level))?;
     let logging =
         Logging::start(&config.log_outputs, log_format(config), level).context("logging cannot start")?;
+    log_notices(notices);
+    Ok(logging)
+}
+
+/// Writes the notices about the configuration.
+pub(crate) fn log_notices(notices: &[Notice]) {
     for notice in notices {
         let more_fields = serde_json::json!(notice.fields).to_string();
         if notice.warning {
@@ -21,7 +27,6 @@ pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> 
             tracing::info!(more_fields, "{}", notice.message);
         }
     }
-    Ok(logging)
 }
 
 /// Returns the configured log format, or that for people if none is chosen and all outputs are terminals.

@@ -1,4 +1,4 @@
-//! Runs a member from configuration to shutdown: logging, threads, listeners, readiness and signals.
+//! Starts and stops a member: threads, listeners and readiness. It leaves the state of the process alone.
 //!
 //! The work of the threads is in `runtime`, and the handling of requests in `front`.
 
@@ -10,77 +10,88 @@ use anyhow::{Context as _, Result};
 use prost::Message as _;
 use stanchion_api::membershippb;
 use stanchion_api::raft_request::RequestKind;
-use stanchion_console::Console;
 use stanchion_disk::RealDisk;
 use stanchion_observe::duration;
 use stanchion_peer::{Asker, PeerListener};
+use stanchion_raft::Entry;
 use stanchion_replica::boot::{Bootstrap, Layout, NewCluster};
 use stanchion_replica::consensus::TruncationPolicy;
 use stanchion_replica::member::Retention;
-use stanchion_system::scheduler::shorten_time_slices;
 use stanchion_tokens::TokenProvider;
-use stanchion_v2::V2;
 use stanchion_wal as wal;
 use tokio::task::JoinSet;
 
 use crate::announce;
 use crate::auto_compaction;
+#[cfg(feature = "backup")]
 use crate::backup::Backup;
-use crate::config::{self, Config, ETCD_VERSION, GATES, Notice, Stage};
+use crate::config::{self, Config, ETCD_VERSION, GATES, Stage};
 use crate::discovery;
+use crate::embedded::{Error, Host};
 use crate::free_space;
-use crate::front::{EventLoops, Front, HttpService, Limits, Offer, memory_limit, raise_limit, serve_with};
-use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
+use crate::front::{
+    EventLoops, Front, HttpService, Limits, Listener, Offer, max_connections, memory_limit, serve, serve_with,
+};
 use crate::listeners;
-use crate::log::{start_audit_log, start_log};
-use crate::logging::Control;
+use crate::log::start_audit_log;
 use crate::member::{Caller, MemberHandle};
-use crate::metrics::{Metrics, check_descriptors};
+use crate::metrics::Metrics;
 use crate::peers::{self, PeersConfig};
 use crate::refusal;
-use crate::runtime::{CorruptionChecks, Runtime, RuntimeConfig, StartError};
+use crate::runtime::{AppliedObserver, CorruptionChecks, Runtime, RuntimeConfig, StartError};
 use crate::tls::Tls;
+
+pub use crate::process::run;
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
 
-/// Runs a member until it is stopped.
-///
-/// # Errors
-/// The error that prevents the start, with a remedy.
-pub fn run(config: &Config, notices: &[Notice]) -> Result<Stop> {
-    let logging = start_log(config, notices)?;
-    announce::settings(config);
-    let max_connections = raise_limit()?;
-    // The other threads are created later and inherit it.
-    if let Err(error) = shorten_time_slices() {
-        tracing::debug!(%error, "no short time slices; requests take longer while the machine is busy");
-    }
-    let tokio =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no worker threads")?;
-    tokio.block_on(serve_member(config, max_connections, logging.control()))
+/// Runs a member on this thread until it has ended, and reports that to `host`. Returns when its threads, ports and locks are
+/// released, so the next call can start it again.
+pub(crate) fn run_member(config: &Config, host: &Host) {
+    let (tokio, mut event_loops) = match start_threads() {
+        Ok(started) => started,
+        Err(error) => return host.report_end(Err(error.into())),
+    };
+    let event_loop_threads = event_loops.take_threads();
+    host.report_end(tokio.block_on(serve_member(config, host, event_loops)));
+    // The end of the workers cancels all tasks of the member, and closes its listeners.
+    drop(tokio);
+    drop(event_loop_threads);
 }
 
-async fn serve_member(config: &Config, max_connections: usize, log: Control) -> Result<Stop> {
-    let mut signals = Signals::install().context("signals cannot be handled")?;
-    // Dropping the set ends its task.
-    let mut starting = JoinSet::new();
-    starting.spawn(extend_start());
+/// Starts the workers, and the event loops for clients.
+fn start_threads() -> Result<(tokio::runtime::Runtime, EventLoops)> {
+    let tokio =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no worker threads")?;
+    // Leave the other cores to clients, peers and the member's own threads.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let event_loops = tokio.block_on(async { EventLoops::start(cores.div_ceil(2)) });
+    Ok((tokio, event_loops.context("no serving threads")?))
+}
+
+async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> Result<(), Error> {
+    let max_connections = max_connections()?;
     let token_provider = token_provider(config)?;
     // Bind before opening the data directory, so that a port in use is reported immediately.
     let listeners = listeners::bind(config)?;
     let peer_listeners = listeners::bind_for_peers(config)?;
     let metrics = Arc::new(Metrics::new(config.extensive_metrics).context("metrics")?);
     let (audit, _flush) = start_audit_log(config, &metrics)?.unzip();
+    let observers = host.observer.iter().cloned();
+    #[cfg(feature = "backup")]
     let backup = config.backup.as_ref().map(Backup::new).transpose()?;
-    let observer = backup.as_ref().map(Backup::observer);
+    #[cfg(feature = "backup")]
+    let observers = observers.chain(backup.as_ref().map(Backup::observer));
+    let observer = observers.reduce(|first, second| Arc::new(Both(first, second)));
     let tls = Tls::load(config, &metrics)?;
     let asker = tls.asker(config.request_timeout());
     let not_serving =
         futures_util::future::join_all(peer_listeners.iter().map(PeerListener::close_connections));
     let (bootstrap, initial_peers) = tokio::select! {
         begun = begin(config, &asker) => begun?,
-        _ = not_serving => unreachable!("it never ends"),
+        () = host.ordered_to_stop() => return Ok(()),
+        _ = not_serving, if !peer_listeners.is_empty() => unreachable!("it never ends"),
     };
     let runtime = Runtime::start(
         RuntimeConfig {
@@ -99,26 +110,26 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
         let server = tls.for_peers(runtime.peer_server());
         tokio::spawn(server.serve(listener, std::future::pending()));
     }
+    #[cfg(feature = "backup")]
     let backup = backup.map(|backup| {
-        backup.start(member.clone(), Layout::new(&config.data_dir, Some(&config.wal_dir)), metrics.clone())
+        let layout = Layout::new(&config.data_dir, Some(&config.wal_dir));
+        backup.start(member.clone(), layout, metrics.clone()).context("no thread for the backup")
     });
-    let backup = backup.transpose();
-    let backup = backup.context("no thread for the backup")?;
-    // Leave the other cores to clients, peers and the member's own threads.
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let event_loops = EventLoops::start(cores.div_ceil(2)).context("no serving threads")?;
-    let services = http_services(config, &member, &metrics);
+    #[cfg(feature = "backup")]
+    let backup = backup.transpose()?;
+    let mut services = http_services(config, &member, &metrics);
+    services.extend(host.services.iter().cloned());
     let front = Front::new(
         member.clone(),
         limits(config, max_connections),
         metrics,
         event_loops,
-        Some(log),
+        host.process_log.clone(),
         services,
     );
     let (stop_serving, stopping) = tokio::sync::watch::channel(false);
     let mut serving = JoinSet::new();
-    // Metrics and health probes are served until the process ends, also while the member waits for a quorum.
+    // Metrics and health probes are served until the member ends, also while the member waits for a quorum.
     let (_keep_metrics, always) = tokio::sync::watch::channel(false);
     let mut serving_metrics = JoinSet::new();
     let (for_metrics, for_clients): (Vec<_>, Vec<_>) =
@@ -136,8 +147,8 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
     }
     let stopped = tokio::select! {
         published = publish(&member, config) => { published?; None }
-        stop = signals.stop() => Some(Ok(stop)),
-        () = runtime.removed() => Some(Ok(Stop::Removed)),
+        () = host.ordered_to_stop() => Some(Ok(())),
+        () = runtime.removed() => Some(Err(Error::Removed)),
         never = peers::report_other_clusters(&asker, &member) => match never {},
     };
     if let Some(stop) = stopped {
@@ -148,11 +159,12 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
         tracing::warn!(%error, "failed to update cluster version");
     }
 
-    runtime.keep_adapting_time_slices();
+    if host.owns_process() {
+        runtime.keep_adapting_time_slices();
+    }
     runtime.keep_ending_downgrades(config.downgrade_check_time);
     runtime.keep_comparing(corruption_checks(config));
     defragment_at_start(&member, config).await;
-    tokio::spawn(watch_descriptors());
     let mut upkeep = JoinSet::new();
     upkeep.spawn(auto_compaction::run(config.auto_compaction, member.clone()));
     if config.auto_free_space {
@@ -165,14 +177,15 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
         let security = tls.for_clients(&bound)?;
         serving.spawn(serve_with(front.clone(), bound.listener, security, bound.offer, stopping.clone()));
     }
-    announce::greeting(config, &addresses);
-    drop(starting);
-    notify_ready();
-    let stop = tokio::select! {
-        stop = signals.stop() => stop,
-        () = runtime.removed() => Stop::Removed,
+    serving.spawn(serve(front.clone(), Listener::Local(host.clients.clone()), Offer::Grpc, stopping));
+    if host.owns_process() {
+        announce::greeting(config, &addresses);
+    }
+    host.report_ready(&member);
+    let ending = tokio::select! {
+        () = host.ordered_to_stop() => Ok(()),
+        () = runtime.removed() => Err(Error::Removed),
     };
-    tracing::info!(signal = stop.name(), "received signal; shutting down");
     drop(upkeep);
     // An error means that no listener is left, and the wait below ends as well.
     let _ = stop_serving.send(true);
@@ -180,7 +193,7 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
     runtime.end_watches();
     let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
     // The others ignore a removed member.
-    let transfer = if stop == Stop::Removed { None } else { runtime.transfer_leadership() };
+    let transfer = if ending == Err(Error::Removed) { None } else { runtime.transfer_leadership() };
     if let Some(transfer) = transfer {
         // After a timeout the other members elect a leader anyway, only later.
         let handed = tokio::time::timeout(config.election_timeout, transfer).await;
@@ -192,18 +205,22 @@ async fn serve_member(config: &Config, max_connections: usize, log: Control) -> 
         () = async { while serving.join_next().await.is_some() {} } => {}
         () = clients_leave => tracing::warn!("clients were still connected at the end"),
     }
+    #[cfg(feature = "backup")]
     if let Some(backup) = backup {
         backup.stop();
     }
     runtime.stop();
-    Ok(stop)
+    ending
 }
 
-async fn watch_descriptors() {
-    let mut every = tokio::time::interval(Duration::from_secs(600));
-    loop {
-        every.tick().await;
-        check_descriptors();
+/// Passes applied entries on to two observers.
+#[derive(Debug)]
+struct Both(Arc<dyn AppliedObserver>, Arc<dyn AppliedObserver>);
+
+impl AppliedObserver for Both {
+    fn applied(&self, entries: &[Entry], revision: i64) {
+        self.0.applied(entries, revision);
+        self.1.applied(entries, revision);
     }
 }
 
@@ -253,7 +270,7 @@ async fn defragment_at_start(member: &MemberHandle, config: &Config) {
     }
 }
 
-/// Sets the gauges that are constant during the life of the process.
+/// Sets the gauges that are constant during the life of the member.
 fn name_member(metrics: &Metrics, config: &Config, member_id: u64) {
     metrics.server.version.with_label_values(&[ETCD_VERSION]).set(1);
     metrics.server.id.with_label_values(&[format!("{member_id:x}").as_str()]).set(1);
@@ -413,15 +430,22 @@ pub(crate) fn limits(config: &Config, max_connections: usize) -> Limits {
 }
 
 /// Starts the enabled HTTP services of other crates.
+#[cfg_attr(not(any(feature = "console", feature = "v2")), expect(unused, reason = "there are none"))]
 fn http_services(
     config: &Config,
     member: &MemberHandle,
     metrics: &Arc<Metrics>,
 ) -> Vec<Arc<dyn HttpService>> {
     let mut services: Vec<Arc<dyn HttpService>> = Vec::new();
+    #[cfg(feature = "console")]
     if config.enable_console {
-        services.push(Console::start(member.clone(), metrics.clone(), config.console_writes));
+        services.push(stanchion_console::Console::start(
+            member.clone(),
+            metrics.clone(),
+            config.console_writes,
+        ));
     }
+    #[cfg(feature = "v2")]
     if config.enable_v2 {
         let settings = stanchion_v2::Settings {
             memory: client_memory(config.client_memory_percent),
@@ -429,7 +453,7 @@ fn http_services(
             bcrypt_cost: config.bcrypt_cost,
             compacts: config.v2_compacts,
         };
-        services.push(Arc::new(V2::start(member.clone(), metrics.clone(), settings)));
+        services.push(Arc::new(stanchion_v2::V2::start(member.clone(), metrics.clone(), settings)));
     }
     services
 }

@@ -6,6 +6,7 @@ mod cluster;
 mod ctl;
 mod ctl_more;
 mod ctl_undo;
+mod embedded;
 mod gateway;
 mod grpc_proxy;
 mod layers;
