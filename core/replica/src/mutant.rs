@@ -25,4 +25,20 @@ stanchion_mutants::mutants! {
     DecisionForwarded,
     /// A lease is renewed while a checkpoint of its remaining time waits for its commit.
     RenewalOvertakesCheckpoint,
+    /// A cluster is founded without the initial members that do not say that they are empty.
+    SilenceMeansEmpty,
+    /// A cluster is founded as soon as all initial members are empty, without their agreement.
+    FoundedWithoutAgreement,
+    /// An empty process takes the id of the member that had its URL.
+    FormerIdTaken,
+    /// The ticket stays next to the log, and gives the same id after the loss of the log.
+    TicketKept,
+    /// Each start of an empty process draws a new ticket.
+    TicketForgotten,
+    /// A listed member that does not answer is removed.
+    SilenceRemoves,
+    /// One shorter list removes a member.
+    OneListRemoves,
+    /// A learner is promoted before it has caught up.
+    PromotedAtOnce,
 }

@@ -17,7 +17,7 @@ pub struct Identity {
 }
 
 /// Parameters of a new cluster. All initial members start with the same token and member list.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct NewCluster {
     /// Token that separates clusters with equal addresses.
     pub token: String,

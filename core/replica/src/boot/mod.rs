@@ -48,6 +48,10 @@ pub struct Layout {
     pub checkpoint: PathBuf,
     /// Path of an empty file that exists while `--force-new-cluster` changes the log.
     pub forcing: PathBuf,
+    /// Path of the file from which `--auto-join` derives the id of a member that has no log yet.
+    pub ticket: PathBuf,
+    /// Directory to which `--auto-join` moves the files of a member whose id has ended.
+    pub former: PathBuf,
 }
 
 impl Layout {
@@ -62,6 +66,8 @@ impl Layout {
             snap,
             checkpoint: data_dir.join("index-checkpoint"),
             forcing: member.join("force-new-cluster"),
+            ticket: data_dir.join("join-ticket"),
+            former: data_dir.join("member.former"),
         }
     }
 }

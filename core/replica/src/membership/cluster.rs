@@ -56,6 +56,27 @@ impl Change {
         Ok((change, meaning))
     }
 
+    /// Returns the change for raft. `request_id` identifies the proposal.
+    #[must_use]
+    pub fn to_raft(&self, request_id: u64) -> ConfChange {
+        let id = self.id();
+        let context = |member, is_promote| ChangeContext { member, is_promote }.to_json().into();
+        let (kind, context) = match self.clone() {
+            Change::Add(member) if member.is_learner => {
+                (ConfChangeType::AddLearnerNode, context(member, false))
+            }
+            Change::Add(member) => (ConfChangeType::AddNode, context(member, false)),
+            Change::Promote(_) => {
+                (ConfChangeType::AddNode, context(Member { id, ..Member::default() }, true))
+            }
+            Change::Update { peer_urls, .. } => {
+                (ConfChangeType::UpdateNode, context(Member { id, peer_urls, ..Member::default() }, false))
+            }
+            Change::Remove(_) => (ConfChangeType::RemoveNode, Bytes::new()),
+        };
+        ConfChange { id: request_id, context, ..ConfChange::new(kind, id) }
+    }
+
     /// Id of the member.
     #[must_use]
     pub fn id(&self) -> u64 {

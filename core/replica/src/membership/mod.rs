@@ -1,7 +1,8 @@
 //! Membership of the cluster: ids, members, and the rules for changes.
 //!
-//! All types are plain values. Callers store and send them.
+//! All types are plain values, which callers store and send. Only `auto` has files of its own.
 
+pub mod auto;
 mod cluster;
 mod id;
 pub mod initial;

@@ -111,7 +111,7 @@ impl Replacement<'_> {
         if self.name.is_empty() || self.name.contains([',', '=']) {
             return Err(ReplacementError::UnusableName);
         }
-        let overlaps = |urls: &[String]| !addresses(urls).is_disjoint(&addresses(self.peer_urls));
+        let overlaps = |urls: &[String]| overlap(urls, self.peer_urls);
         if let Some(member) = members.iter().find(|member| overlaps(&member.client_urls)) {
             return Err(ReplacementError::ClientUrl(called(member)));
         }
@@ -148,6 +148,30 @@ impl Replacement<'_> {
                 (false, runs) => Ok(Plan::AddFirst { old: old.id, runs }),
             },
         }
+    }
+
+    /// Plans for a process without a log. It replaces the member that has one of its URLs, or else its name. Returns `None`
+    /// if there is no such member.
+    ///
+    /// # Errors
+    /// Those of [`plan`](Self::plan), and [`ReplacementError::NameTaken`] if another running member has the name.
+    pub fn of_former_self(
+        name: &str,
+        peer_urls: &[String],
+        members: &[Member],
+        evidence: &Evidence,
+    ) -> Result<Option<Plan>, ReplacementError> {
+        let (here, elsewhere): (Vec<&Member>, Vec<&Member>) =
+            members.iter().partition(|member| overlap(&member.peer_urls, peer_urls));
+        let (namesakes, others): (Vec<&Member>, Vec<&Member>) =
+            elsewhere.into_iter().partition(|member| member.name == name);
+        if let Some(member) = namesakes.iter().find(|member| evidence.running.contains(&member.id)) {
+            return Err(ReplacementError::NameTaken { name: name.to_owned(), id: member.id });
+        }
+        let Some(old) = here.first().or(namesakes.first()) else { return Ok(None) };
+        // Further namesakes are left from an interrupted move, and do not run.
+        let relevant: Vec<Member> = others.into_iter().chain([*old]).cloned().collect();
+        Replacement { old: &format!("{:x}", old.id), name, peer_urls }.plan(&relevant, evidence).map(Some)
     }
 
     fn is_old(&self, member: &Member) -> bool {
@@ -187,11 +211,17 @@ fn is_damaged(
     }
 }
 
-fn called(member: &Member) -> String {
+/// The name of a member, or its id if it has not started.
+pub(super) fn called(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
-fn normal(urls: &[String]) -> BTreeSet<String> {
+/// Whether two members would listen on the same port.
+pub(super) fn overlap(urls: &[String], others: &[String]) -> bool {
+    !addresses(urls).is_disjoint(&addresses(others))
+}
+
+pub(super) fn normal(urls: &[String]) -> BTreeSet<String> {
     urls.iter().map(|url| url.trim_end_matches('/').to_lowercase()).collect()
 }
 

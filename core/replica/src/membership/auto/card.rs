@@ -1,0 +1,140 @@
+//! What a process says about itself on its peer port, and the answers that it gets in one round.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{List, Wait};
+use crate::membership::Member;
+use crate::membership::replacement::overlap;
+
+/// State of a process with `--auto-join` or `--leader-priority`. Other releases read it, so fields may only be added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Card {
+    pub(super) name: String,
+    pub(super) peer_urls: Vec<String>,
+    /// `None` without `--auto-join`, and while the list cannot be read.
+    pub(super) list: Option<List>,
+    pub(super) state: State,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum State {
+    Empty(Empty),
+    Running(Running),
+}
+
+/// A process without a log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Empty {
+    /// The id that it takes if a cluster adds it.
+    pub(super) id: u64,
+    /// Its ids in the new clusters to which it has ever agreed.
+    pub(super) founder_ids: Vec<u64>,
+    /// Id of the new cluster to which it has agreed in its last round.
+    pub(super) agreed: Option<u64>,
+    /// Why it does not agree to a new cluster although all others may be empty.
+    pub(super) obstacle: Option<String>,
+}
+
+/// A process with a log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Running {
+    pub(super) cluster_id: u64,
+    pub(super) member_id: u64,
+    pub(super) members: Vec<Member>,
+    pub(super) removed: Vec<u64>,
+    /// See [`View::is_current`](super::View::is_current).
+    pub(super) is_current: bool,
+    /// Number of its last rounds in which it was current.
+    pub(super) current_rounds: u32,
+    pub(super) priority: u32,
+    pub(super) waits: Vec<Wait>,
+}
+
+impl Card {
+    /// Encodes the card for the peer port.
+    #[must_use]
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a card has a JSON form")
+    }
+
+    pub(super) fn empty(&self) -> Option<&Empty> {
+        if let State::Empty(empty) = &self.state { Some(empty) } else { None }
+    }
+
+    pub(super) fn running(&self) -> Option<&Running> {
+        if let State::Running(running) = &self.state { Some(running) } else { None }
+    }
+
+    pub(super) fn has_list(&self, list: &List) -> bool {
+        self.list.as_ref().is_some_and(|own| own.agrees_with(list))
+    }
+}
+
+/// Result of a request for a card.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The card.
+    Card(Box<Card>),
+    /// A member without a card: etcd, or Stanchion without both flags.
+    Plain,
+    /// No usable answer, with the cause.
+    Silent(String),
+}
+
+impl Answer {
+    /// Decodes the body of a response.
+    #[must_use]
+    pub fn from_json(bytes: &[u8]) -> Answer {
+        match serde_json::from_slice(bytes) {
+            Ok(card) => Answer::Card(card),
+            Err(error) => Answer::Silent(format!("its answer cannot be read: {error}")),
+        }
+    }
+}
+
+/// The answers of one round, by URL.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Answers(BTreeMap<String, Answer>);
+
+impl FromIterator<(String, Answer)> for Answers {
+    fn from_iter<I: IntoIterator<Item = (String, Answer)>>(answers: I) -> Answers {
+        Answers(answers.into_iter().collect())
+    }
+}
+
+impl Answers {
+    fn at<'a>(&'a self, urls: &[String]) -> impl Iterator<Item = &'a Answer> {
+        urls.iter().filter_map(|url| self.0.get(url))
+    }
+
+    /// The card of the process that has these URLs. An outdated DNS record may lead to another process.
+    pub(super) fn card_at(&self, urls: &[String]) -> Option<&Card> {
+        self.at(urls).filter_map(card).find(|card| overlap(&card.peer_urls, urls))
+    }
+
+    pub(super) fn is_plain(&self, urls: &[String]) -> bool {
+        self.at(urls).any(|answer| *answer == Answer::Plain)
+    }
+
+    /// The processes that have a log.
+    pub(super) fn running(&self) -> impl Iterator<Item = (&Card, &Running)> {
+        self.0.values().filter_map(card).filter_map(|card| Some((card, card.running()?)))
+    }
+
+    /// Says why [`card_at`](Self::card_at) finds nothing.
+    pub(super) fn absence(&self, urls: &[String]) -> String {
+        match self.at(urls).next() {
+            _ if self.is_plain(urls) => "it runs without --auto-join".to_owned(),
+            Some(Answer::Card(other)) => format!("{} answers at its URL", other.name),
+            Some(Answer::Silent(cause)) => format!("it does not answer ({cause})"),
+            Some(Answer::Plain) | None => "it does not answer".to_owned(),
+        }
+    }
+}
+
+fn card(answer: &Answer) -> Option<&Card> {
+    if let Answer::Card(card) = answer { Some(card) } else { None }
+}

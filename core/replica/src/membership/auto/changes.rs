@@ -1,0 +1,212 @@
+//! Compares the membership with a list, and selects the next change.
+//!
+//! The order keeps the number of members that may fail as high as possible:
+//!
+//! 1. Remove an id that has lost its log. It can never vote again.
+//! 2. Promote a learner that has been current for some seconds.
+//! 3. Add a listed process as a learner.
+//! 4. Remove members that are not listed, those that do not run first.
+//!
+//! An addition needs more voters with the process in their list than without it. A removal needs a majority with the same
+//! list. Different lists therefore never add and remove a member in turn.
+
+use super::card::Empty;
+use super::list::Listed;
+use super::steward::Round;
+use super::{Card, List, Step, Wait, mutant};
+use crate::corruption::Compared;
+use crate::membership::replacement::{Evidence, Plan, Replacement, called, overlap};
+use crate::membership::{Change, Member};
+
+/// A list, with the member that each of its entries is.
+pub(super) struct Changes<'a> {
+    round: &'a Round<'a>,
+    list: &'a List,
+    entries: Vec<(&'a Listed, Option<&'a Member>)>,
+    max_learners: usize,
+}
+
+impl<'a> Changes<'a> {
+    pub(super) fn new(round: &'a Round<'a>, list: &'a List, max_learners: usize) -> Changes<'a> {
+        let members = || round.view.cluster.members();
+        let member = |listed: &Listed| {
+            // The cluster may know a member under another spelling of its host.
+            let says_so = |member: &&Member| {
+                round.card(member.id).is_some_and(|(card, _)| listed.is(&card.name, &card.peer_urls))
+            };
+            members().find(|it| overlap(&it.peer_urls, &listed.peer_urls)).or_else(|| members().find(says_so))
+        };
+        let entries = list.members().map(|listed| (listed, member(listed))).collect();
+        Changes { round, list, entries, max_learners }
+    }
+
+    pub(super) fn is_listed(&self, member: &Member) -> bool {
+        self.listed().any(|listed| listed.id == member.id)
+    }
+
+    /// Returns the next step if it is this member's turn. Adds what prevents other steps to `waits`.
+    pub(super) fn next(&self, waits: &mut Vec<Wait>) -> Option<Step> {
+        let mut possible = Vec::new();
+        for (listed, member) in &self.entries {
+            match self.towards_voter(listed, *member) {
+                Ok(change) => possible.extend(change.map(|change| (change, listed.called()))),
+                Err(reason) => waits.push(Wait::new(listed.called(), reason)),
+            }
+        }
+        let order = |(change, name): (Change, String)| match change {
+            Change::Remove(_) => (1, Step::Change { change, name, reason: "it has lost its log" }),
+            Change::Promote(_) => (2, Step::Change { change, name, reason: "it has caught up" }),
+            _ => (3, Step::Change { change, name, reason: "it is listed and empty" }),
+        };
+        let first = possible.into_iter().map(order).min_by_key(|(order, _)| *order).map(|(_, step)| step);
+        let step = first.or_else(|| self.shrink(waits));
+        step.filter(|_| self.acts())
+    }
+
+    fn listed(&self) -> impl Iterator<Item = &'a Member> {
+        self.entries.iter().filter_map(|(_, member)| *member)
+    }
+
+    fn has_list(&self, member: &Member) -> bool {
+        self.round.card(member.id).is_some_and(|(card, _)| card.has_list(self.list))
+    }
+
+    /// One of the current voters with this list acts: a listed one if possible, and the leader if possible.
+    fn acts(&self) -> bool {
+        let view = self.round.view;
+        let is_able = |voter: &&Member| self.has_list(voter) && self.round.current_since(voter.id).is_some();
+        let order = |voter: &&Member| (!self.is_listed(voter), voter.id != view.leadership.leader, voter.id);
+        let first = view.cluster.voters().filter(is_able).min_by_key(order);
+        first.is_some_and(|member| member.id == view.identity.member_id)
+    }
+
+    /// Returns the next change that makes a listed process a voter, or the reason why there is none.
+    fn towards_voter(&self, listed: &Listed, member: Option<&Member>) -> Result<Option<Change>, String> {
+        let Round { view, answers, own, .. } = self.round;
+        let card = if listed.name == own.name { Some(*own) } else { answers.card_at(&listed.peer_urls) };
+        if let Some((card, empty)) = card.and_then(|card| Some((card, card.empty()?))) {
+            return self.admit(listed, member, card, empty).map(Some);
+        }
+        let cluster_id = card.and_then(Card::running).map(|running| running.cluster_id);
+        if let Some(other) = cluster_id.filter(|id| *id != view.identity.cluster_id) {
+            return Err(format!(
+                "it has the data of another cluster, {other:x}; start it with an empty directory"
+            ));
+        }
+        match (member, card) {
+            (Some(member), None) if mutant!(SilenceRemoves) => Ok(Some(Change::Remove(member.id))),
+            (Some(member), _) if !member.is_learner => Ok(None),
+            (Some(member), Some(card)) if self.round.is_steady(member.id) || mutant!(PromotedAtOnce) => {
+                self.check_support(card).map(|()| Some(Change::Promote(member.id)))
+            }
+            (Some(_), Some(_)) => Err("it is a learner, and votes when it has caught up".to_owned()),
+            (Some(_), None) => Err(format!("it is a learner, and {}", answers.absence(&listed.peer_urls))),
+            (None, Some(_)) => Err("it runs with an id that is no member".to_owned()),
+            (None, None) => Err(format!("it is no member yet, and {}", answers.absence(&listed.peer_urls))),
+        }
+    }
+
+    /// Returns the next change for a process without a log. `member` has its URL.
+    fn admit(
+        &self,
+        listed: &Listed,
+        member: Option<&Member>,
+        card: &Card,
+        empty: &Empty,
+    ) -> Result<Change, String> {
+        let cluster = &self.round.view.cluster;
+        let will_be = |member: &Member| member.id == empty.id || empty.founder_ids.contains(&member.id);
+        if member.is_some_and(will_be) || cluster.is_removed(empty.id) {
+            return Err("it is starting".to_owned());
+        }
+        if !listed.is(&card.name, &card.peer_urls) {
+            return Err(format!("it calls itself {}={}", card.name, card.peer_urls.join(",")));
+        }
+        self.check_support(card)?;
+        let members: Vec<Member> = cluster.members().cloned().collect();
+        let running =
+            members.iter().filter(|member| self.round.runs(member)).map(|member| member.id).collect();
+        let evidence = Evidence { running, alarmed: Vec::new(), data: Compared::Incomplete };
+        let plan = Replacement::of_former_self(&card.name, &card.peer_urls, &members, &evidence);
+        if let Some(Plan::RemoveFirst { old }) = plan.map_err(|error| format!("it is refused: {error}"))? {
+            return Ok(Change::Remove(old));
+        }
+        let learners: Vec<String> = members.iter().filter(|member| member.is_learner).map(called).collect();
+        match learners.first() {
+            Some(other) if learners.len() >= self.max_learners => {
+                Err(format!("it joins after the learner {other}"))
+            }
+            _ => {
+                let peer_urls = listed.peer_urls.clone();
+                Ok(Change::Add(Member { id: empty.id, peer_urls, is_learner: true, ..Member::default() }))
+            }
+        }
+    }
+
+    /// Checks that more voters list a process than do not. Members without a list have no say.
+    fn check_support(&self, card: &Card) -> Result<(), String> {
+        let cards = self.round.view.cluster.voters().filter_map(|voter| self.round.card(voter.id));
+        let lists = cards.filter_map(|(voter, _)| Some((voter.name.as_str(), voter.list.as_ref()?)));
+        let (with, without): (Vec<_>, Vec<_>) =
+            lists.partition(|(_, list)| list.admits(&card.name, &card.peer_urls));
+        if with.len() > without.len() {
+            return Ok(());
+        }
+        let mut names: Vec<&str> = without.into_iter().map(|(name, _)| name).collect();
+        names.sort_unstable();
+        Err(format!("it is missing in the list of {}", names.join(", ")))
+    }
+
+    /// Returns the next step towards the removal of a member that is not listed.
+    fn shrink(&self, waits: &mut Vec<Wait>) -> Option<Step> {
+        let view = self.round.view;
+        let leads = |member: &Member| member.id == view.leadership.leader;
+        let surplus = view.cluster.members().filter(|member| !self.is_listed(member));
+        let leaving =
+            surplus.min_by_key(|member| (!member.is_learner, self.round.runs(member), leads(member)))?;
+        if let Err(cause) = self.check_rest(leaving) {
+            waits.push(Wait::new(called(leaving), format!("it is not listed, and is removed when {cause}")));
+            return None;
+        }
+        if leads(leaving) {
+            let to = self.listed().map(|member| member.id).max_by_key(|id| self.round.priority(*id))?;
+            return Some(Step::Transfer { to, reason: "the leader is not listed" });
+        }
+        Some(Step::Change {
+            change: Change::Remove(leaving.id),
+            name: called(leaving),
+            reason: "it is not listed",
+        })
+    }
+
+    /// Checks that the listed members can do without `leaving`. The error says what must happen first.
+    fn check_rest(&self, leaving: &Member) -> Result<(), String> {
+        let cluster = &self.round.view.cluster;
+        let roles = |member: &Member| (member.id, member.is_learner);
+        for (listed, member) in &self.entries {
+            let name = listed.called();
+            let Some(voter) = member.filter(|member| !member.is_learner) else {
+                // The learner may have the place that this process needs.
+                if leaving.is_learner {
+                    continue;
+                }
+                return Err(format!("{name} votes"));
+            };
+            match self.round.card(voter.id) {
+                None => return Err(format!("{name} runs with --auto-join")),
+                Some(_) if !self.has_list(voter) && !mutant!(OneListRemoves) => {
+                    return Err(format!("{name} has the same list"));
+                }
+                Some((_, running))
+                    if self.round.is_steady(voter.id)
+                        && running.members.iter().map(roles).eq(cluster.members().map(roles)) => {}
+                Some(_) => return Err(format!("{name} has been current for some seconds")),
+            }
+        }
+        let agreeing = cluster.voters().filter(|voter| self.has_list(voter)).count();
+        if agreeing <= cluster.voters().count() / 2 && !mutant!(OneListRemoves) {
+            return Err("a majority of the voters has the same list".to_owned());
+        }
+        Ok(())
+    }
+}

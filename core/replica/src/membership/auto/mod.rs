@@ -1,0 +1,106 @@
+//! Decisions of `--auto-join` and `--leader-priority`: who founds a cluster, who joins or leaves it, and who leads.
+//!
+//! Each process shows a [`Card`] on its peer port and works in rounds: it asks the others for their cards, then decides.
+//! A round begins after the previous one has ended. No process sends a command to another one.
+//!
+//! | file | topic |
+//! |---|---|
+//! | `list` | who should be a member |
+//! | `card` | what a process says about itself, and the answers of one round |
+//! | `newcomer` | a process without a log: it founds a cluster, or takes the id that a cluster has added for it |
+//! | `ticket` | the files of such a process |
+//! | `steward` | a running member: who is current, and who takes the next step |
+//! | `changes` | the next change of the membership |
+//! | `placement` | the next transfer of leadership |
+//!
+//! Invariants:
+//!
+//! - An id belongs to one log. It derives from a random ticket, which is deleted before the member sends a message.
+//! - A cluster is founded only after all initial members have agreed to the same tickets.
+//! - A listed member is removed only if another process answers at its URL. Silence is no evidence.
+
+mod card;
+mod changes;
+mod list;
+mod newcomer;
+mod placement;
+mod steward;
+#[cfg(test)]
+mod tests;
+mod ticket;
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use card::{Answer, Answers, Card};
+pub use list::List;
+pub use newcomer::{Newcomer, Next};
+pub use steward::{Step, Steward, View};
+pub use ticket::{set_aside, unfinished_founding, void_ticket};
+
+/// Pause between two rounds of a process without a log.
+pub const NEWCOMER_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two rounds of a member, unless the first one has taken a step.
+pub const STEWARD_PAUSE: Duration = Duration::from_millis(500);
+/// Time for which a member must be current before a step relies on it.
+const STEADY: Duration = Duration::from_secs(3);
+/// Number of its own rounds in which it must be current, too.
+const STEADY_ROUNDS: u32 = 3;
+
+/// Settings of a process that do not change while it runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// Name of the member.
+    pub name: String,
+    /// Peer URLs that it advertises.
+    pub peer_urls: Vec<String>,
+    /// Whether it may found a cluster. `--initial-cluster-state=existing` forbids it.
+    pub may_found: bool,
+    /// Value of `--leader-priority`.
+    pub priority: u32,
+    /// Value of `--max-learners`.
+    pub max_learners: usize,
+}
+
+impl Settings {
+    /// URLs under which the others know this process. The list may have a host name for an advertised address.
+    fn urls_in(&self, list: Option<&List>) -> Vec<String> {
+        list.and_then(|list| list.named(&self.name)).map_or(&self.peer_urls, |own| &own.peer_urls).clone()
+    }
+}
+
+/// A member for which a process waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    /// Name of the member, or its URLs or id if the name is unknown.
+    pub member: String,
+    /// The cause, as a sentence without a full stop.
+    pub reason: String,
+}
+
+impl Wait {
+    /// Creates the description of a wait.
+    pub fn new(member: impl Into<String>, reason: impl Into<String>) -> Wait {
+        Wait { member: member.into(), reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.member, self.reason)
+    }
+}
+
+/// Whether a deliberate bug is enabled. Without the feature `mutants` it is the constant `false`.
+macro_rules! mutant {
+    ($name:ident) => {{
+        #[cfg(feature = "mutants")]
+        let is_active = crate::mutant::active(crate::mutant::Mutant::$name);
+        #[cfg(not(feature = "mutants"))]
+        let is_active = false;
+        is_active
+    }};
+}
+use mutant;

@@ -1,0 +1,189 @@
+//! A running member. It follows who is current, and decides the next step of the cluster.
+//!
+//! All members decide from their own list, so each can say what it waits for. Of those with the same list, only one acts.
+//! Safety does not depend on this: each step is an ordinary membership change with evidence of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::card::{Running, State};
+use super::changes::Changes;
+use super::placement::Placement;
+use super::{Answers, Card, List, STEADY, STEADY_ROUNDS, Settings, Wait};
+use crate::boot::Identity;
+use crate::consensus::Leadership;
+use crate::membership::{Change, Cluster, Member};
+
+/// What a member knows by itself.
+///
+/// Take it after a read barrier and before the requests for cards. An empty process at the URL of a member then proves
+/// that this member has lost its log. In the other order, the process could have become that member meanwhile.
+#[derive(Clone, Debug)]
+pub struct View {
+    /// Ids of this member and its cluster.
+    pub identity: Identity,
+    /// The applied membership.
+    pub cluster: Cluster,
+    /// The leader and its term.
+    pub leadership: Leadership,
+    /// Whether the barrier has succeeded in time, and the member can write. It then has all committed entries.
+    pub is_current: bool,
+    /// Members to which raft has a connection.
+    pub connected: Vec<u64>,
+}
+
+/// Action of a [`Steward`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Propose a change of the membership.
+    Change {
+        /// The change.
+        change: Change,
+        /// Name of the member that it concerns.
+        name: String,
+        /// Reason for the log.
+        reason: &'static str,
+    },
+    /// Ask for a transfer of leadership.
+    Transfer {
+        /// Id of the next leader.
+        to: u64,
+        /// Reason for the log.
+        reason: &'static str,
+    },
+    /// Stop, because the cluster has removed this member.
+    Leave,
+}
+
+/// State of a running member with `--auto-join` or `--leader-priority`.
+#[derive(Debug)]
+pub struct Steward {
+    settings: Settings,
+    /// The term of the last round.
+    term: u64,
+    /// Members that were current in all rounds of this term since some time, with that time.
+    current_since: BTreeMap<u64, Duration>,
+    /// Number of the last rounds in which this member was current.
+    pub(super) current_rounds: u32,
+    placement: Placement,
+    waits: Vec<Wait>,
+}
+
+impl Steward {
+    /// Creates the state of a member that starts.
+    #[must_use]
+    pub fn new(settings: Settings) -> Steward {
+        let (current_since, placement, waits) = Default::default();
+        Steward { settings, term: 0, current_since, current_rounds: 0, placement, waits }
+    }
+
+    /// The card to show. `list` is `None` without `--auto-join`.
+    #[must_use]
+    pub fn card(&self, view: &View, list: Option<&List>) -> Card {
+        let running = Running {
+            cluster_id: view.identity.cluster_id,
+            member_id: view.identity.member_id,
+            members: view.cluster.members().cloned().collect(),
+            removed: view.cluster.removed().collect(),
+            is_current: view.is_current,
+            current_rounds: self.current_rounds,
+            priority: self.settings.priority,
+            waits: self.waits.clone(),
+        };
+        let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
+        Card { name, peer_urls, list: list.cloned(), state: State::Running(running) }
+    }
+
+    /// The URLs to ask in a round.
+    #[must_use]
+    pub fn urls(&self, view: &View, list: Option<&List>) -> BTreeSet<String> {
+        let others = view.cluster.members().filter(|member| member.id != view.identity.member_id);
+        let all = others.flat_map(|member| &member.peer_urls).chain(list.into_iter().flat_map(List::urls));
+        let own = self.settings.urls_in(list);
+        all.filter(|url| !own.contains(url)).cloned().collect()
+    }
+
+    /// What the cluster waits for, as of the last round.
+    #[must_use]
+    pub fn waits(&self) -> &[Wait] {
+        &self.waits
+    }
+
+    /// Ends a round. `now` is the time since any fixed moment.
+    pub fn decide(
+        &mut self,
+        now: Duration,
+        view: &View,
+        list: Option<&List>,
+        answers: &Answers,
+    ) -> Option<Step> {
+        self.current_rounds = if view.is_current { self.current_rounds.saturating_add(1) } else { 0 };
+        let own = self.card(view, list);
+        let of_cluster = answers.running().filter(|(_, it)| it.cluster_id == view.identity.cluster_id);
+        let cards = of_cluster.chain(own.running().map(|running| (&own, running)));
+        let cards: BTreeMap<_, _> =
+            cards.map(|(card, running)| (running.member_id, (card, running))).collect();
+        self.waits.clear();
+        if cards.values().any(|(_, running)| running.removed.contains(&view.identity.member_id)) {
+            return Some(Step::Leave);
+        }
+        if std::mem::replace(&mut self.term, view.leadership.term) != view.leadership.term || !view.is_current
+        {
+            self.current_since.clear();
+        }
+        if !view.is_current {
+            let reason = "it is not current: it catches up, reaches no majority, or cannot write";
+            self.waits.push(Wait::new(&self.settings.name, reason));
+            return None;
+        }
+        let current = cards.iter().filter(|(_, (_, running))| running.is_current);
+        let since = |id| self.current_since.get(id).copied().unwrap_or(now);
+        self.current_since = current.map(|(id, _)| (*id, since(id))).collect();
+
+        let round = Round { now, view, answers, own: &own, cards, current_since: &self.current_since };
+        let changes = list.map(|list| Changes::new(&round, list, self.settings.max_learners));
+        let step = changes.as_ref().and_then(|changes| changes.next(&mut self.waits));
+        let stays = |member: &Member| changes.as_ref().is_none_or(|changes| changes.is_listed(member));
+        step.or_else(|| self.placement.next(&round, stays, &mut self.waits))
+    }
+}
+
+/// The evidence of a round in which this member is current.
+pub(super) struct Round<'a> {
+    pub(super) now: Duration,
+    pub(super) view: &'a View,
+    pub(super) answers: &'a Answers,
+    pub(super) own: &'a Card,
+    /// Cards of the processes of this cluster by member id, the own one included.
+    cards: BTreeMap<u64, (&'a Card, &'a Running)>,
+    current_since: &'a BTreeMap<u64, Duration>,
+}
+
+impl<'a> Round<'a> {
+    pub(super) fn card(&self, id: u64) -> Option<(&'a Card, &'a Running)> {
+        self.cards.get(&id).copied()
+    }
+
+    /// Members without a card have the priority 0.
+    pub(super) fn priority(&self, id: u64) -> u32 {
+        self.card(id).map_or(0, |(_, running)| running.priority)
+    }
+
+    /// Time since which a member has been current without a break.
+    pub(super) fn current_since(&self, id: u64) -> Option<Duration> {
+        self.current_since.get(&id).copied()
+    }
+
+    /// Whether a step may rely on a member. One card can be shown for seconds, so its own rounds count too.
+    pub(super) fn is_steady(&self, id: u64) -> bool {
+        self.current_since(id).is_some_and(|since| self.now >= since + STEADY)
+            && self.card(id).is_some_and(|(_, running)| running.current_rounds >= STEADY_ROUNDS)
+    }
+
+    /// Whether a member answers or is connected.
+    pub(super) fn runs(&self, member: &Member) -> bool {
+        self.cards.contains_key(&member.id)
+            || self.view.connected.contains(&member.id)
+            || self.answers.is_plain(&member.peer_urls)
+    }
+}

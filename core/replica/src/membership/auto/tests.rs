@@ -1,0 +1,303 @@
+//! Tests of single decisions. The simulator runs them together, under faults.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
+
+use super::*;
+use crate::boot::{Identity, Layout};
+use crate::consensus::Leadership;
+use crate::membership::{Change, Cluster, Member};
+
+fn url(n: u64) -> String {
+    format!("http://h{n}:2380")
+}
+
+fn list(members: &[u64]) -> List {
+    List::new(members.iter().map(|n| (format!("m{n}"), url(*n)))).unwrap()
+}
+
+fn settings(n: u64) -> Settings {
+    Settings { name: format!("m{n}"), peer_urls: vec![url(n)], may_found: true, priority: 0, max_learners: 1 }
+}
+
+fn layout() -> Layout {
+    Layout::new(Path::new("/data"), None)
+}
+
+fn newcomer(n: u64, disk: &SimDisk, random: u64) -> Newcomer {
+    Newcomer::open(Arc::new(disk.clone()), layout(), settings(n), random).unwrap()
+}
+
+/// Passes cards through their wire form.
+fn answers(cards: impl IntoIterator<Item = Card>) -> Answers {
+    cards.into_iter().map(|card| (card.peer_urls[0].clone(), Answer::from_json(&card.to_json()))).collect()
+}
+
+fn reasons(next: Next) -> String {
+    let Next::Wait(waits) = next else { panic!("{next:?}") };
+    waits.iter().map(Wait::to_string).collect::<Vec<_>>().join("\n")
+}
+
+/// Lets all processes decide from the same cards.
+fn round(all: &mut [Newcomer], list: &List, archived: Option<&str>) -> Vec<Next> {
+    let answers = answers(all.iter().map(|one| one.card(list)));
+    all.iter_mut().map(|one| one.decide(list, &answers, archived.map(str::to_owned)).unwrap()).collect()
+}
+
+fn three() -> Vec<Newcomer> {
+    (1..=3).map(|n| newcomer(n, &SimDisk::new(n), n)).collect()
+}
+
+#[test]
+fn a_founding_needs_the_agreement_of_all() {
+    let (mut all, list) = (three(), list(&[1, 2, 3]));
+    for _ in 0..3 {
+        assert!(reasons(round(&mut all[..2], &list, None).remove(0)).starts_with("m3: it does not answer"));
+    }
+    assert!(reasons(round(&mut all, &list, Some("an archive")).remove(0)).ends_with("an archive"));
+    assert!(
+        reasons(round(&mut all, &list, None).remove(0)).ends_with("m3: an archive"),
+        "from its last card"
+    );
+    // Another ticket needs another agreement.
+    all[2] = newcomer(3, &SimDisk::new(4), 4);
+    assert!(reasons(round(&mut all, &list, None).remove(0)).contains("has not agreed"));
+    let id = |next| {
+        if let Next::Found(it) = next { it.identity().unwrap().cluster_id } else { panic!("{next:?}") }
+    };
+    let ids: Vec<u64> = round(&mut all, &list, None).into_iter().map(id).collect();
+    assert_eq!(ids, [ids[0]; 3]);
+}
+
+#[test]
+fn a_shorter_list_does_not_forget_the_founders_of_the_longer_one() {
+    let mut all = three();
+    round(&mut all, &list(&[1, 2, 3]), None);
+    for _ in 0..3 {
+        assert!(reasons(round(&mut all[..1], &list(&[1]), None).remove(0)).contains("may have founded"));
+    }
+    let last = (0..3).map(|_| round(&mut all, &list(&[1]), None).remove(0)).last();
+    assert!(matches!(last, Some(Next::Found(_))), "the others have withdrawn: {last:?}");
+}
+
+#[test]
+fn data_without_a_log_prevents_a_founding_and_is_set_aside_for_a_join() {
+    let (disk, layout) = (SimDisk::new(1), layout());
+    disk.create_dir_all(&layout.snap, 0o700).unwrap();
+    disk.open(&layout.db, OpenOptions::create()).unwrap();
+    let mut all = [newcomer(4, &disk, 1)];
+    for _ in 0..3 {
+        assert!(reasons(round(&mut all, &list(&[4]), None).remove(0)).contains("/data/member/snap has data"));
+    }
+    let (mut cluster, list) = (Running::new(&[1]), list(&[1, 4]));
+    cluster.members.push(member(all[0].ids(&list)[0], 4, true));
+    let next = all[0].decide(&list, &answers([cluster.card(1)]), None).unwrap();
+    assert!(matches!(next, Next::Join { has_set_aside: true, .. }), "{next:?}");
+    assert!(disk.exists(&layout.former.join("snap/db")).unwrap() && !disk.exists(&layout.db).unwrap());
+}
+
+#[test]
+fn a_newcomer_says_why_it_is_not_added() {
+    let (mut cluster, long) = (Running::new(&[1, 2, 3]), list(&[1, 2, 3, 4]));
+    let decide = |n, list: &List, cards: Vec<Card>| {
+        reasons(newcomer(n, &SimDisk::new(1), 1).decide(list, &answers(cards), None).unwrap())
+    };
+    assert_eq!(decide(4, &long, vec![cluster.card(1)]), "m1: its list of members lacks m4");
+    assert!(decide(3, &long, vec![cluster.card(3)]).contains("another process answers at its peer URL"));
+    let moved = List::parse("m1=http://h1:2380,m3=http://other:2380").unwrap();
+    assert!(decide(3, &moved, vec![cluster.card(1)]).contains("the member at http://h3:2380 has this name"));
+    cluster.lagging = vec![1];
+    assert!(decide(3, &long, vec![cluster.card(1)]).contains("these voters do not run: m2, m3"));
+}
+
+fn member(id: u64, n: u64, is_learner: bool) -> Member {
+    Member { id, name: format!("m{n}"), peer_urls: vec![url(n)], is_learner, ..Member::default() }
+}
+
+/// A running cluster, as the member 1 sees it.
+struct Running {
+    members: Vec<Member>,
+    /// The list of each member that answers with a card.
+    lists: Vec<(u64, List)>,
+    priorities: Vec<(u64, u32)>,
+    lagging: Vec<u64>,
+    connected: Vec<u64>,
+    /// Further answers.
+    others: Vec<(String, Answer)>,
+    leadership: Leadership,
+    steward: Steward,
+    now: Duration,
+}
+
+impl Running {
+    fn new(voters: &[u64]) -> Running {
+        Running {
+            members: voters.iter().map(|n| member(*n, *n, false)).collect(),
+            lists: voters.iter().map(|n| (*n, list(voters))).collect(),
+            priorities: Vec::new(),
+            lagging: Vec::new(),
+            connected: Vec::new(),
+            others: Vec::new(),
+            leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
+            steward: Steward::new(settings(1)),
+            now: Duration::ZERO,
+        }
+    }
+
+    fn give(&mut self, members: &[u64], list: &List) {
+        self.lists.retain(|(n, _)| !members.contains(n));
+        self.lists.extend(members.iter().map(|n| (*n, list.clone())));
+    }
+
+    fn silence(&mut self, n: u64) {
+        self.lists.retain(|(other, _)| *other != n);
+    }
+
+    fn start_empty(&mut self, n: u64) -> u64 {
+        self.silence(n);
+        let (process, list) = (newcomer(n, &SimDisk::new(1), 1), list(&[n]));
+        self.others.push((url(n), Answer::Card(Box::new(process.card(&list)))));
+        process.ids(&list)[0]
+    }
+
+    fn view(&self, member_id: u64) -> View {
+        View {
+            identity: Identity { member_id, cluster_id: 7 },
+            cluster: Cluster::new(self.members.clone(), []),
+            leadership: self.leadership,
+            is_current: !self.lagging.contains(&member_id),
+            connected: self.connected.clone(),
+        }
+    }
+
+    fn list(&self, n: u64) -> Option<&List> {
+        self.lists.iter().find(|(other, _)| *other == n).map(|(_, list)| list)
+    }
+
+    fn card(&self, n: u64) -> Card {
+        let priority = self.priorities.iter().find(|(other, _)| *other == n).map_or(0, |(_, it)| *it);
+        let mut steward = Steward::new(Settings { priority, ..settings(n) });
+        steward.current_rounds = STEADY_ROUNDS;
+        steward.card(&self.view(n), self.list(n))
+    }
+
+    /// Runs one round per second until there is a step. Returns it with the number of seconds.
+    fn run(&mut self, seconds: u64) -> Option<(Step, u64)> {
+        let cards = self.lists.iter().filter(|(n, _)| *n != 1);
+        let cards = cards.map(|(n, _)| (url(*n), Answer::Card(Box::new(self.card(*n)))));
+        let (answers, list) = (cards.chain(self.others.clone()).collect(), self.list(1).cloned());
+        (0..=seconds).find_map(|second| {
+            self.now += Duration::from_secs(1);
+            Some((self.steward.decide(self.now, &self.view(1), list.as_ref(), &answers)?, second))
+        })
+    }
+
+    fn change(&mut self) -> Change {
+        match self.run(60) {
+            Some((Step::Change { change, .. }, _)) => change,
+            other => panic!("{other:?}, {:?}", self.steward.waits()),
+        }
+    }
+
+    fn waits(&mut self) -> String {
+        assert_eq!(self.run(60), None);
+        reasons(Next::Wait(self.steward.waits().to_vec()))
+    }
+}
+
+#[test]
+fn only_an_empty_process_at_its_url_ends_a_listed_member() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.silence(3);
+    assert_eq!(cluster.waits(), "");
+    let stranger = newcomer(2, &SimDisk::new(1), 1).card(&list(&[2]));
+    cluster.others = vec![(url(3), Answer::Card(Box::new(stranger)))];
+    assert_eq!(cluster.waits(), "", "an outdated DNS record");
+    let id = cluster.start_empty(3);
+    cluster.connected = vec![3];
+    assert!(cluster.waits().starts_with("m3: it is refused"), "two processes share one URL");
+    cluster.connected.clear();
+    assert_eq!(cluster.change(), Change::Remove(3));
+    cluster.members.pop();
+    assert_eq!(cluster.change(), Change::Add(Member { name: String::new(), ..member(id, 3, true) }));
+}
+
+#[test]
+fn most_lists_decide_about_an_addition_and_a_learner_must_be_steady() {
+    let (mut cluster, long) = (Running::new(&[1, 2, 3]), list(&[1, 2, 3, 4, 5]));
+    cluster.start_empty(4);
+    assert_eq!(cluster.waits(), "");
+    cluster.give(&[1], &long);
+    assert!(cluster.waits().starts_with("m4: it is missing in the list of m2, m3\nm5: it is no member yet"));
+    cluster.give(&[2, 5], &long);
+    (cluster.lagging, cluster.members) = (vec![5], [cluster.members, vec![member(5, 5, true)]].concat());
+    assert!(cluster.waits().starts_with("m4: it joins after the learner m5\nm5: it is a learner"));
+    cluster.lagging.clear();
+    assert!(matches!(cluster.run(60), Some((Step::Change { change: Change::Promote(5), .. }, 3))));
+}
+
+#[test]
+fn a_member_moves_only_after_its_old_process_has_ended() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    let moved = List::parse("m1=http://h1:2380,m2=http://h2:2380,m3=http://new:2380").unwrap();
+    cluster.give(&[1, 2], &moved);
+    let card = newcomer(3, &SimDisk::new(1), 1).card(&moved);
+    cluster.others.push(("http://new:2380".to_owned(), Answer::Card(Box::new(card))));
+    assert!(cluster.waits().starts_with("m3: it is refused: the member 3 has the name m3"));
+    cluster.silence(3);
+    assert!(matches!(cluster.change(), Change::Add(_)), "the old member stays until the new one votes");
+}
+
+#[test]
+fn a_removal_needs_all_that_remain_and_begins_with_members_that_are_down() {
+    let (mut cluster, short) = (Running::new(&[1, 2, 3, 4, 5]), list(&[1, 2, 3]));
+    cluster.give(&[1], &list(&[1]));
+    assert!(cluster.waits().ends_with("when a majority of the voters has the same list"));
+    cluster.give(&[1, 2], &short);
+    assert!(cluster.waits().ends_with("when m3 has the same list"));
+    cluster.give(&[3], &short);
+    cluster.lagging = vec![2];
+    assert!(cluster.waits().ends_with("when m2 has been current for some seconds"));
+    cluster.lagging.clear();
+    cluster.silence(5);
+    assert_eq!(cluster.change(), Change::Remove(5));
+    cluster.members.pop();
+    cluster.leadership.leader = 4;
+    assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1..=3, .. }, _))));
+}
+
+#[test]
+fn leadership_moves_to_the_highest_priority_and_each_failure_doubles_the_pause() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.priorities = vec![(2, 5), (3, 10)];
+    let transfer = |cluster: &mut Running| match cluster.run(1000) {
+        Some((Step::Transfer { to, .. }, seconds)) => (to, seconds),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(transfer(&mut cluster), (3, 3));
+    cluster.priorities.remove(0);
+    for pause in [10, 20, 40, 80, 160, 300, 300] {
+        cluster.leadership.term += 2;
+        assert_eq!(transfer(&mut cluster), (3, pause));
+    }
+    cluster.lagging = vec![3];
+    assert_eq!(cluster.run(1000), None);
+    cluster.lagging.clear();
+    assert_eq!(transfer(&mut cluster), (3, 3), "old failures are forgotten");
+}
+
+#[test]
+fn a_follower_acts_for_a_leader_that_runs_etcd() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.steward = Steward::new(Settings { priority: 1, ..settings(1) });
+    cluster.leadership.leader = 2;
+    assert_eq!(cluster.run(60), None, "a leader with a card decides by itself");
+    cluster.silence(2);
+    cluster.others.push((url(2), Answer::Plain));
+    assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1, .. }, _))));
+    cluster.start_empty(3);
+    assert_eq!(cluster.change(), Change::Remove(3));
+}

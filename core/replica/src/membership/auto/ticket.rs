@@ -1,0 +1,128 @@
+//! Files of a process without a log: its ticket, and what remains of a former member in its directory.
+//!
+//! The ticket outlasts a restart, because a cluster may already count on the ids that derive from it. It never
+//! outlasts the first message of the member. A process that has a ticket and no log has therefore never voted.
+
+use std::io;
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use stanchion_disk::{Disk, OpenOptions};
+use stanchion_snap::DIR_MODE;
+
+use super::mutant;
+use crate::boot::{BootError, Layout, NewCluster};
+
+/// Maximum size of the file in bytes.
+const SIZE_MAX: u64 = 1 << 20;
+
+/// Content of the file [`Layout::ticket`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Ticket {
+    /// A random number.
+    pub(super) number: u64,
+    /// The new clusters to which the process has agreed. The last one is the one that it founds.
+    pub(super) foundings: Vec<NewCluster>,
+}
+
+impl Ticket {
+    /// Reads the ticket. A damaged one counts as missing, so its ids are never used.
+    pub(super) fn read(disk: &dyn Disk, layout: &Layout) -> Result<Option<Ticket>, BootError> {
+        let path = &layout.ticket;
+        if !disk.exists(path).map_err(at(path))? || disk.metadata(path).map_err(at(path))?.len > SIZE_MAX {
+            return Ok(None);
+        }
+        Ok(serde_json::from_slice(&disk.read(path).map_err(at(path))?).ok())
+    }
+
+    /// Replaces the file atomically and durably.
+    pub(super) fn save(&self, disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
+        let (path, draft) = (&layout.ticket, layout.ticket.with_extension("tmp"));
+        let saved = || {
+            disk.create_dir_all(parent(path), DIR_MODE)?;
+            let file = disk.open(&draft, OpenOptions::create().truncate().mode(0o600))?;
+            file.write_all_at(&serde_json::to_vec(self)?, 0)?;
+            file.sync_all()?;
+            disk.rename(&draft, path)?;
+            disk.sync_dir(parent(path))
+        };
+        saved().map_err(at(path))
+    }
+}
+
+/// Returns the cluster that an interrupted start was founding. Its log may still lack the first entries.
+///
+/// # Errors
+/// The ticket cannot be read.
+pub fn unfinished_founding(disk: &dyn Disk, layout: &Layout) -> Result<Option<NewCluster>, BootError> {
+    Ok(Ticket::read(disk, layout)?.and_then(|mut ticket| ticket.foundings.pop()))
+}
+
+/// Deletes the ticket durably. Call it after [`boot`](crate::boot::boot), before the member sends a message.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn void_ticket(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
+    let path = &layout.ticket;
+    if disk.exists(path).map_err(at(path))? && !mutant!(TicketKept) {
+        // An interrupted start may have created these directories without a sync.
+        for dir in [parent(&layout.wal), parent(&layout.snap), parent(path), parent(parent(path))] {
+            match disk.sync_dir(dir) {
+                // This process cannot have created anything there.
+                Err(error)
+                    if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => {}
+                synced => synced.map_err(at(dir))?,
+            }
+        }
+        disk.remove_file(path).map_err(at(path))?;
+    }
+    // A killed process may have deleted the file without this sync.
+    disk.sync_dir(parent(path)).map_err(at(path))
+}
+
+/// Returns a directory with data of a former member. The process must not have a log.
+pub(super) fn remains(disk: &dyn Disk, layout: &Layout) -> Result<Option<PathBuf>, BootError> {
+    for dir in [&layout.snap, &layout.former] {
+        if has_files(disk, dir)? {
+            return Ok(Some(dir.clone()));
+        }
+    }
+    Ok(None)
+}
+
+/// Moves the files of a member whose id has ended to [`Layout::former`], in place of older ones. A log in a directory of
+/// its own gets the ending `.former`. Returns whether there were files.
+///
+/// # Errors
+/// Errors of the file system. The log is then complete or missing.
+pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
+    let rename = |from: &Path, to: &Path| {
+        if disk.exists(to)? {
+            disk.remove_dir_all(to)?;
+        }
+        disk.rename(from, to)?;
+        disk.sync_dir(parent(to))
+    };
+    let member = parent(&layout.snap);
+    if !layout.wal.starts_with(member) && stanchion_wal::exists(disk, &layout.wal)? {
+        rename(&layout.wal, &layout.wal.with_added_extension("former")).map_err(at(&layout.wal))?;
+    }
+    let has_files = has_files(disk, &layout.snap)?;
+    if has_files {
+        rename(member, &layout.former).map_err(at(member))?;
+    }
+    Ok(has_files)
+}
+
+fn has_files(disk: &dyn Disk, dir: &Path) -> Result<bool, BootError> {
+    Ok(disk.exists(dir).map_err(at(dir))? && !disk.list(dir).map_err(at(dir))?.is_empty())
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn at(path: &Path) -> impl FnOnce(io::Error) -> BootError {
+    |source| BootError::Io { path: path.to_owned(), source }
+}
