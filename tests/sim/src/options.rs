@@ -16,6 +16,7 @@ usage: stanchion-sim run [--seed N] [--steps M] [OPTIONS]     one seed; ends wit
 options of run and soak:
   --steps M          steps of the scheduler until faults stop (12000)
   --members N        founding members, 1 to 7 (drawn)
+  --auto-join        members found, join and resize their cluster by themselves
   --clients N        clients (drawn)
   --watchers N       watching clients (drawn)
   --electors N       clients that stand for election (drawn)
@@ -40,7 +41,7 @@ options of mutants:
 const THREADS_MAX: usize = 256;
 
 /// Known options: name, whether the option takes a value, and the commands that accept it.
-const KNOWN: [(&str, bool, &[Command]); 23] = {
+const KNOWN: [(&str, bool, &[Command]); 24] = {
     use Command::{Mutants, Run, Soak};
     const RUNS: &[Command] = &[Run, Soak];
     [
@@ -50,6 +51,7 @@ const KNOWN: [(&str, bool, &[Command]); 23] = {
         ("--threads", true, &[Soak]),
         ("--steps", true, RUNS),
         ("--members", true, RUNS),
+        ("--auto-join", false, RUNS),
         ("--clients", true, RUNS),
         ("--watchers", true, RUNS),
         ("--electors", true, RUNS),
@@ -97,6 +99,7 @@ pub(crate) struct Options {
     pub(crate) write: Option<PathBuf>,
     steps: u64,
     members: Option<usize>,
+    auto_join: bool,
     clients: Option<usize>,
     watchers: Option<usize>,
     electors: Option<usize>,
@@ -164,12 +167,13 @@ impl Options {
         let counts = [self.members, self.clients, self.watchers, self.electors, self.observers, self.users];
         let numbers = counts.iter().any(Option::is_some);
         let faults = self.with.is_some() || !self.without.is_empty() || !self.skip.is_empty();
-        numbers || faults || self.think_us.is_some() || self.steps != STEPS
+        numbers || faults || self.auto_join || self.think_us.is_some() || self.steps != STEPS
     }
 
     fn switch(&mut self, name: &str) {
         match name {
             "--shrink" => self.shrink = true,
+            "--auto-join" => self.auto_join = true,
             "--all" => self.all = true,
             _ => self.command = Command::Help,
         }
@@ -208,6 +212,9 @@ impl Options {
     /// Returns the scenario of a seed with the values set on the command line.
     pub(crate) fn scenario(&self, seed: u64) -> Result<Scenario, String> {
         let mut scenario = Scenario::of_seed(seed, self.steps);
+        if self.auto_join {
+            scenario = scenario.with_auto_join();
+        }
         scenario.members = self.members.unwrap_or(scenario.members);
         scenario.clients = self.clients.unwrap_or(scenario.clients);
         scenario.watchers = self.watchers.unwrap_or(scenario.watchers);

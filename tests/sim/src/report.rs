@@ -15,7 +15,11 @@ pub const COMMIT: &str = env!("STANCHION_COMMIT");
 #[must_use]
 pub fn replay_arguments(scenario: &Scenario) -> String {
     let mut arguments = format!("run --seed {} --steps {}", scenario.seed, scenario.steps);
-    let drawn = Scenario::of_seed(scenario.seed, scenario.steps);
+    let mut drawn = Scenario::of_seed(scenario.seed, scenario.steps);
+    if scenario.auto_join {
+        arguments.push_str(" --auto-join");
+        drawn = drawn.with_auto_join();
+    }
     let without: Vec<&str> =
         drawn.faults.iter().filter(|fault| !scenario.has(**fault)).map(|fault| fault.name()).collect();
     if !without.is_empty() {

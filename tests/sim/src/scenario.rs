@@ -94,6 +94,10 @@ pub struct Scenario {
     pub steps: u64,
     /// Number of initial members, 1 to 7.
     pub members: usize,
+    /// Whether the members found, join and resize their cluster by themselves. Defaults to false in replay files
+    /// without this field.
+    #[serde(default)]
+    pub auto_join: bool,
     /// Enabled kinds of faults.
     pub faults: Vec<Fault>,
     /// Numbers of the interventions to skip. The shrinker fills this list.
@@ -238,6 +242,7 @@ impl Scenario {
             seed,
             steps,
             members,
+            auto_join: false,
             faults,
             skipped: Vec::new(),
             intervention_us: *random.pick(&[100_000, 300_000, 1_000_000, 3_000_000]),
@@ -261,6 +266,23 @@ impl Scenario {
             sync_us: *random.pick(&[200, 2_000, 20_000]),
             catch_up_bytes: *random.pick(&[0, 2 << 10, 16 << 10, 1 << 20]),
         }
+    }
+
+    /// Lets the members use `--auto-join`, and adds lost disks and changes of their list. The load is light, because a
+    /// step of `--auto-join` takes seconds.
+    #[must_use]
+    pub fn with_auto_join(mut self) -> Scenario {
+        let mut random = Random::of(self.seed, "auto-join", 0);
+        for fault in [Fault::DiskLoss, Fault::Membership] {
+            if !self.has(fault) && random.chance(0.8) {
+                self.faults.push(fault);
+            }
+        }
+        self.members = *random.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]);
+        self.think_us = self.think_us.max(*random.pick(&[100_000, 400_000]));
+        self.commit_us = self.commit_us.max(100_000);
+        self.intervention_us = *random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000]);
+        Scenario { auto_join: true, ..self }
     }
 
     /// Returns whether a kind of fault is enabled.
@@ -344,7 +366,7 @@ impl Scenario {
             // pre-vote that does not know of its removal keeps raising the term of the members that know it.
             // The only electable member may never receive that term, so no leader is elected. etcd's raft has
             // the same limitation: operators must change this flag only while the membership is stable.
-            if !self.has(Fault::Membership) {
+            if !self.has(Fault::Membership) && !self.auto_join {
                 flagged.pre_vote = drawn.pre_vote;
             }
         }

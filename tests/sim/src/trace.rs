@@ -68,6 +68,8 @@ pub enum What {
     Intervened(u64, &'static str),
     /// All faults have ended.
     Healed,
+    /// A step of `--auto-join`: its kind or reason, and the member that it concerns.
+    Decided(&'static str, u64),
 }
 
 impl fmt::Display for What {
@@ -101,6 +103,7 @@ impl fmt::Display for What {
             What::Watched(watcher, revision) => write!(f, "watcher {watcher} told up to {revision}"),
             What::Elected(elector, created) => write!(f, "elector {elector} ELECTED by the key of {created}"),
             What::Intervened(n, kind) => write!(f, "intervention {n}: {kind}"),
+            What::Decided(what, member) => write!(f, "DECIDES for {member:x}: {what}"),
             What::Healed => f.write_str("all faults are over"),
         }
     }

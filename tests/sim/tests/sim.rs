@@ -63,6 +63,17 @@ fn a_fixed_set_of_seeds_passes() {
 }
 
 #[test]
+fn clusters_with_auto_join_become_whole() {
+    let mut whole = 0;
+    for seed in 1..=20 {
+        let run = run(&Scenario::of_seed(seed, 8000).with_auto_join(), false);
+        assert!(!matches!(run.outcome, Outcome::Failed(_)), "{}", run.story);
+        whole += u32::from(run.outcome == Outcome::Passed);
+    }
+    assert!(whole >= 16, "{whole} of 20 runs have kept a majority of their disks");
+}
+
+#[test]
 fn former_failures_do_not_return() {
     for (seed, what) in REGRESSIONS {
         let run = run(&Scenario::of_seed(seed, 12_000), false);

@@ -17,6 +17,8 @@ const SETTLE_TIMEOUT_US: u64 = 120_000_000;
 pub(super) const FINISH_STEPS_MAX: u64 = 400_000;
 /// Minimum number of new entries between two hashes of a member.
 const HASH_EVERY: u64 = 20;
+/// Time after the last fault in which all members start again, in microseconds.
+const RESTART_US: u64 = 10_000_000;
 /// Minimum duration of client load after the last fault, in microseconds.
 const SERVE_US: u64 = 3_000_000;
 
@@ -62,6 +64,7 @@ impl World {
     pub(super) fn inspect(&mut self) -> Result<Option<Outcome>, String> {
         self.queue.plan(self.now + INSPECT_US, Event::Inspect);
         self.start_added();
+        self.tend_machines();
         for slot in 0..self.slots.len() {
             if self.slots[slot].paused_until <= self.now && self.work_random.chance(0.5) {
                 self.examine(slot, false)?;
@@ -102,9 +105,11 @@ impl World {
         // After clients have stopped, a missing election is no error: a `NOSPACE` alarm may have prevented it
         // until then.
         let leaderless = !finish.quiet && self.elects() && !finish.elected;
-        if let Some((voters, lost)) = self.quorum()
-            && voters.len() - lost <= voters.len() / 2
-        {
+        // With `--auto-join`, a member that has not started again yet may know that the lost voters were replaced.
+        let is_known = !self.scenario.auto_join || passed > RESTART_US;
+        let lacks_quorum =
+            self.quorum().is_some_and(|(voters, lost)| voters.len() - lost <= voters.len() / 2);
+        if is_known && (lacks_quorum || self.has_lost_all_logs()) {
             return Ok(Some(Outcome::NoQuorum));
         }
         let unfinished = match self.scenario.clients - served {
@@ -125,7 +130,7 @@ impl World {
             Some(_) if passed > SETTLE_TIMEOUT_US && self.has_lagging_member() => Ok(Some(Outcome::NoQuorum)),
             Some(what) if passed > SETTLE_TIMEOUT_US => {
                 let seconds = SETTLE_TIMEOUT_US / 1_000_000;
-                Err(format!("{seconds} s after the last fault: {what}"))
+                Err(format!("{seconds} s after the last fault: {what}{}", self.describe_machines()))
             }
             Some(_) => Ok(None),
         }
@@ -135,6 +140,9 @@ impl World {
     fn unfinished(&self) -> Option<String> {
         if !self.ops.is_empty() {
             return Some(format!("{} operations are under way", self.ops.len()));
+        }
+        if let Some(what) = self.unwhole() {
+            return Some(what);
         }
         let last = self.ledger.last_index();
         let Some(newest) = self.most_advanced() else { return Some("no member runs".to_owned()) };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use stanchion_disk::{Disk as _, Faults};
 use stanchion_raft::{ConfChange, ConfChangeType};
-use stanchion_replica::membership::{ChangeContext, Cluster, Member};
+use stanchion_replica::membership::{Change, Cluster, Member};
 
 use super::node::{Node, Trouble, layout};
 use super::queue::Event;
@@ -83,6 +83,8 @@ impl World {
                 self.slots[slot].paused_until = until;
                 self.trace.add(self.now, Some(slot), What::Paused(until));
             }
+            Fault::Membership if self.scenario.auto_join => self.resize(random),
+            Fault::DiskLoss if self.scenario.auto_join => self.wipe_some(random),
             Fault::Membership => return self.change_membership(random),
             Fault::DiskLoss => self.lose_disk(slot),
             Fault::Transfer => {
@@ -220,7 +222,7 @@ impl World {
             })
     }
 
-    fn is_gone(&self, id: u64) -> bool {
+    pub(super) fn is_gone(&self, id: u64) -> bool {
         let state = self.by_id.get(&id).map(|&slot| self.slots[slot].state);
         matches!(state, Some(State::Lost | State::Removed))
     }
@@ -330,7 +332,7 @@ impl World {
                 node.consensus.matched(learner).unwrap_or(0) * 10 >= node.consensus.committed() * 9;
             let running = self.by_id.get(&learner).is_some_and(|&slot| self.slots[slot].state == State::Up);
             match caught_up && running && random.chance(0.8) {
-                true => promotion(learner),
+                true => Change::Promote(learner).to_raft(0),
                 false => ConfChange::new(ConfChangeType::RemoveNode, learner),
             }
         } else if members.len() < MEMBERS_MAX && self.slots.len() < SLOTS_MAX && random.chance(0.6) {
@@ -344,7 +346,7 @@ impl World {
         self.propose_change(leader, change)
     }
 
-    fn propose_change(&mut self, slot: usize, mut change: ConfChange) -> Result<(), String> {
+    pub(super) fn propose_change(&mut self, slot: usize, mut change: ConfChange) -> Result<(), String> {
         change.id = self.number();
         self.with_node(slot, None, |world, node| -> Result<(), Trouble> {
             node.consensus.propose_change(change);
@@ -375,13 +377,5 @@ fn is_event(kind: Fault) -> bool {
 }
 
 fn addition(id: u64, slot: u64) -> ConfChange {
-    let member = Member { id, peer_urls: vec![url(slot)], is_learner: true, ..Member::default() };
-    let context = ChangeContext { member, is_promote: false }.to_json().into();
-    ConfChange { context, ..ConfChange::new(ConfChangeType::AddLearnerNode, id) }
-}
-
-fn promotion(id: u64) -> ConfChange {
-    let member = Member { id, ..Member::default() };
-    let context = ChangeContext { member, is_promote: true }.to_json().into();
-    ConfChange { context, ..ConfChange::new(ConfChangeType::AddNode, id) }
+    Change::Add(Member { id, peer_urls: vec![url(slot)], is_learner: true, ..Member::default() }).to_raft(0)
 }

@@ -9,6 +9,7 @@
 //! - `load`: clients; `electors`: election candidates; `users`: clients with permissions; `watchers`:
 //!   watching clients.
 //! - `leases`: renewals and expiry.
+//! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its decisions.
 //! - `versions`: releases and upgrades.
 //! - `finish`: inspections and the end of a run.
 
@@ -18,9 +19,11 @@ mod finish;
 mod interventions;
 mod leases;
 mod load;
+mod machines;
 mod network;
 mod node;
 mod queue;
+mod rounds;
 mod steps;
 mod users;
 mod versions;
@@ -39,6 +42,7 @@ use crate::trace::{Trace, What};
 use electors::{ELECTION, Elector};
 use finish::{FINISH_STEPS_MAX, Finish};
 use load::{LOCKS, Op};
+use machines::Machines;
 use node::{Clock, LEAST_TTL, Node, StartWith, Trouble};
 use queue::{Event, Queue, Work};
 use watchers::Watcher;
@@ -150,6 +154,7 @@ pub struct World {
     /// Lock that each client holds, with the revision at which it was acquired.
     held: BTreeMap<usize, (&'static str, i64)>,
     electors: Vec<Elector>,
+    machines: Machines,
     interventions: u64,
     added: u64,
     finish: Option<Finish>,
@@ -197,6 +202,7 @@ impl World {
             leases: Vec::new(),
             held: BTreeMap::new(),
             electors: Vec::new(),
+            machines: Machines::default(),
             interventions: 0,
             added: 0,
             finish: None,
@@ -207,8 +213,8 @@ impl World {
         world
     }
 
-    /// Creates the initial members and clients, and schedules the first events.
-    fn found(&mut self) {
+    /// Creates the initial members, and schedules their starts.
+    fn found_members(&mut self) {
         let members: Vec<(String, Vec<String>)> =
             (0..self.scenario.members).map(|n| (format!("m{n}"), vec![url(n as u64)])).collect();
         for (name, _) in &members {
@@ -223,13 +229,22 @@ impl World {
             let at = self.work_random.below(200_000);
             self.queue.plan(at, Event::Start(slot));
         }
+    }
+
+    /// Creates the initial members and clients, and schedules the first events.
+    fn found(&mut self) {
+        if self.scenario.auto_join {
+            self.found_machines();
+        } else {
+            self.found_members();
+        }
         for client in 0..self.scenario.clients {
             self.queue.plan(1_000_000, Event::Client(client));
         }
         self.add_watchers();
         self.add_electors();
         self.add_users();
-        self.queue.plan(2_000_000, Event::Intervene);
+        self.queue.plan(if self.scenario.auto_join { 200_000 } else { 2_000_000 }, Event::Intervene);
         self.queue.plan(INSPECT_US, Event::Inspect);
     }
 
@@ -342,6 +357,8 @@ impl World {
             Event::LeaderEnded { slot, leader, term, lives } => {
                 self.leader_ended(slot, (leader, term), lives)?
             }
+            Event::Round(slot, round, phase) => return self.round(slot, round, phase),
+            Event::DisturbFounding => self.disturb_founding(),
             Event::Intervene => self.intervene()?,
             Event::DiskWell(slot) => self.disk_well(slot),
             Event::NetworkWell(partition) => {
@@ -359,6 +376,7 @@ impl World {
         match event {
             Event::Member(slot, ..) | Event::Start(slot) | Event::LeaderEnded { slot, .. } => Some(*slot),
             Event::Deliver(message) | Event::Database(message, _) => self.by_id.get(&message.to).copied(),
+            Event::Round(slot, _, phase) if !matches!(phase, rounds::Phase::Arrive(_)) => Some(*slot),
             Event::Arrive(op) => self.ops.get(op).map(|op| op.slot),
             Event::Watcher(n) => self.watchers[*n].slot,
             _ => None,
@@ -438,6 +456,9 @@ impl World {
         if !matches!(self.slots[slot].state, State::Down | State::Absent) || self.slots[slot].node.is_some() {
             return Ok(());
         }
+        if !self.prepare_start(slot)? {
+            return Ok(());
+        }
         self.starts += 1;
         let start = self.starts;
         self.upgrade(slot);
@@ -455,6 +476,9 @@ impl World {
             Err(Trouble::Broken(what)) => return Err(what),
             Err(Trouble::Stopped(why)) => return self.stopped(slot, &why, true),
         };
+        if !self.finish_start(slot, &node)? {
+            return Ok(());
+        }
         let applied = node.applier().applied().index;
         self.trace.add(
             self.now,

@@ -54,7 +54,7 @@ impl World {
         !self.blocked.is_empty() && self.blocked.contains(&(from, to))
     }
 
-    fn delay(&mut self) -> u64 {
+    pub(super) fn delay(&mut self) -> u64 {
         let usual = 100 + self.network_random.below(900);
         if self.faulty(Fault::Delay) && self.network_random.chance(self.scenario.late) {
             return usual + self.network_random.below(self.scenario.delay_us);

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use stanchion_raft::Message;
 use stanchion_replica::member::OwnRequest;
 
+use super::rounds::Phase;
+
 /// Scheduled event. Events of a member carry the number of its process start and are ignored after a restart.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -31,6 +33,10 @@ pub(crate) enum Event {
     /// The member in `slot` gets evidence that the process that led `term` has ended. If it `lives`, the
     /// evidence is wrong.
     LeaderEnded { slot: usize, leader: u64, term: u64, lives: bool },
+    /// A part of a round of `--auto-join`: slot, number of the round, and the part.
+    Round(usize, u64, Phase),
+    /// A fault hits a machine while the cluster is founded.
+    DisturbFounding,
     /// The next intervention is due.
     Intervene,
     /// The faults of a disk end.

@@ -108,7 +108,9 @@ impl World {
             self.wake_writer(slot, node);
         }
         for op in outputs.confirmed {
-            self.answer_confirmed(slot, node, op)?;
+            if !self.passes_barrier(slot, op) {
+                self.answer_confirmed(slot, node, op)?;
+            }
         }
         for op in outputs.interrupted {
             self.refused(op)?;
