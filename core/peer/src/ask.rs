@@ -17,7 +17,7 @@ use crate::dialler::Dialler;
 use crate::handler::{HashKv, MemberInfo, VersionInfo};
 use crate::identity::CLUSTER_ID;
 use crate::idle::{Idle, Question};
-use crate::serve::{HashAnswer, parse_members};
+use crate::serve::{CARD, HashAnswer, parse_members};
 use crate::url::{PeerUrl, PeerUrlError};
 
 /// Largest response in bytes. The keys of a lease can be many.
@@ -123,6 +123,17 @@ impl Asker {
         const PATH: &str = "/members/status";
         let whole = self.ask(url, Method::GET, PATH, PATH, None, HeaderMap::new()).await?;
         MemberReport::decode(whole.body).map_err(|e| AskError::Garbled { path: PATH, what: e.to_string() })
+    }
+
+    /// The card of the process at `url`; see [`Endpoints::card`](crate::Endpoints::card). `None` for a member without one.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn card(&self, url: &str) -> Result<Option<Bytes>, AskError> {
+        match self.ask(url, Method::GET, CARD, CARD, None, HeaderMap::new()).await {
+            Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
+            asked => Ok(Some(asked?.body)),
+        }
     }
 
     /// Renews a lease at the leader. Returns its granted time to live in seconds. An unknown lease causes

@@ -9,6 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
 use stanchion_raft::Message;
@@ -234,6 +235,10 @@ pub trait Endpoints: Send + Sync + 'static {
     /// State of this member. Without it, other members get status 404, as from etcd.
     fn report(&self) -> Answer<MemberReport, String> {
         Box::pin(std::future::ready(Err("not supported".to_owned())))
+    }
+    /// The JSON that this member shows for automatic membership. Without it, other members get status 404, as from etcd.
+    fn card(&self) -> Option<Bytes> {
+        None
     }
 }
 

@@ -11,9 +11,11 @@ use crate::handler::{Endpoints, HashError, LeaseError, MemberInfo, PromoteError}
 use crate::identity::CLUSTER_ID;
 use crate::transport::Transport;
 
+/// Path of the card of a process.
+pub(crate) const CARD: &str = "/members/card";
 /// Largest request body in bytes.
 const BODY_LIMIT: usize = 64 << 10;
-const JSON: &str = "application/json";
+pub(super) const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/protobuf";
 
 /// Responds to a request with a valid method. Promotions are handled elsewhere.
@@ -38,6 +40,9 @@ pub(super) async fn answer(
             if answered { reply::of_cluster(response, identity) } else { response }
         }
         "/members/status" => reply::of_cluster(report(endpoints).await, identity),
+        CARD => endpoints
+            .card()
+            .map_or_else(reply::not_found, |card| reply::with_type(StatusCode::OK, JSON, card)),
         "/leases" => renew_lease(endpoints, request).await,
         "/leases/internal" => lease_time_to_live(endpoints, request).await,
         _ => match path.strip_prefix("/members/promote/") {

@@ -1,12 +1,15 @@
 //! Server for the peer port: accepts connections and routes HTTP/1.1 requests.
 //!
-//! `raft` handles streams, messages and snapshots. `cluster` handles all other requests.
+//! `raft` handles streams, messages and snapshots. `cluster` handles all other requests. `waiting` serves the port before
+//! the member runs.
 
 mod cluster;
 mod raft;
 mod reply;
+mod waiting;
 
-pub(crate) use cluster::{HashAnswer, parse_members};
+pub(crate) use cluster::{CARD, HashAnswer, parse_members};
+pub use waiting::WaitingPort;
 
 use std::convert::Infallible;
 use std::future::{Future, pending, poll_fn};
@@ -201,7 +204,7 @@ impl PeerServer {
             }
             "/raft/probing" => reply::with_type(StatusCode::OK, "text/plain; charset=utf-8", probe::answer()),
             "/raft/stream" => reply::redirect("/raft/stream/"),
-            "/version" | "/members" | "/members/status" | "/members/hashkv" | "/downgrade/enabled"
+            "/version" | "/members" | CARD | "/members/status" | "/members/hashkv" | "/downgrade/enabled"
                 if !is(&Method::GET) =>
             {
                 reply::not_allowed(Some("GET"))
