@@ -11,6 +11,7 @@ mod http;
 mod memory;
 mod memory_limit;
 mod services;
+mod waiting;
 
 use std::fmt;
 use std::pin::Pin;
@@ -40,6 +41,7 @@ pub use http::{HttpRequest, HttpResponse, text as http_response};
 pub use memory::Memory;
 pub use memory_limit::memory_limit;
 pub use services::passwords::Passwords;
+pub use waiting::serve_waiting;
 
 /// Configured limits and intervals.
 #[derive(Debug, Clone)]

@@ -27,7 +27,7 @@ pub type HttpResponse = http::Response<Body>;
 pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const HTML: &str = "text/html; charset=utf-8";
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+pub(crate) const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
 /// Serves a request on a client listener.
 pub(crate) async fn serve(front: Arc<Front>, mut request: HttpRequest) -> HttpResponse {
