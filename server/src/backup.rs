@@ -18,9 +18,10 @@ use stanchion_backup::archiver::{
 };
 use stanchion_backup::format::Keys;
 use stanchion_backup::lineage::LineageFile;
+use stanchion_backup::name::{BASES, SEGMENTS};
 use stanchion_backup::objects::Objects;
 use stanchion_backup::recent::Recent;
-use stanchion_backup::target::{self, Target, Variables, Watched};
+use stanchion_backup::target::{self, Target, TargetError, Variables, Watched};
 use stanchion_disk::RealDisk;
 use stanchion_node::runtime::AppliedObserver;
 use stanchion_node::unix_ms;
@@ -110,6 +111,35 @@ impl Backup {
     /// The observer for the member's runtime.
     pub(crate) fn observer(&self) -> Arc<dyn AppliedObserver> {
         Arc::new(Observer(self.recent.clone()))
+    }
+
+    /// Says why the archive forbids a new cluster: it has data, or cannot be read.
+    pub(crate) async fn traces(&self) -> Option<String> {
+        if self.target.running().is_some() {
+            return Some(format!("its --backup-to {} does not answer", self.to));
+        }
+        let target = self.target.clone();
+        let listing = tokio::task::spawn_blocking(move || {
+            let has_objects = |folder| target.list_part(folder, "").map(|listed| !listed.names.is_empty());
+            Ok::<_, TargetError>(has_objects(BASES)? || has_objects(SEGMENTS)?)
+        });
+        let cause = match tokio::time::timeout(SILENCE, listing).await {
+            Ok(Ok(Ok(false))) => return None,
+            Ok(Ok(Ok(true))) => {
+                return Some(format!(
+                    "all members are empty, but {0} has the archive of an earlier cluster. Restore it on one member, after \
+                     stopping it and deleting its directory: stanchion util restore --from {0} --data-dir DIR --name NAME \
+                     --initial-advertise-peer-urls URL --initial-cluster NAME=URL. The others then join it. For a new \
+                     cluster, choose another --backup-to",
+                    self.to
+                ));
+            }
+            Ok(Ok(Err(error))) => error.to_string(),
+            Ok(Err(_)) | Err(_) => "it does not answer".to_owned(),
+        };
+        Some(format!(
+            "its --backup-to may have the archive of an earlier cluster, and cannot be read: {cause}"
+        ))
     }
 
     /// Starts the backup of a member with these files. Must be called within a tokio runtime.

@@ -16,6 +16,7 @@
 //! crates, which are re-exported here.
 
 pub(crate) mod announce;
+mod auto_join;
 #[cfg(feature = "backup")]
 mod backup;
 #[cfg(feature = "tools")]

@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::announce;
 use crate::auto_compaction;
+use crate::auto_join::{self, AutoJoin};
 #[cfg(feature = "backup")]
 use crate::backup::Backup;
 use crate::config::{self, Config, ETCD_VERSION, GATES, Stage};
@@ -49,15 +50,36 @@ const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
 /// Runs a member on this thread until it has ended, and reports that to `host`. Returns when its threads, ports and locks are
 /// released, so the next call can start it again.
 pub(crate) fn run_member(config: &Config, host: &Host) {
-    let (tokio, mut event_loops) = match start_threads() {
-        Ok(started) => started,
-        Err(error) => return host.report_end(Err(error.into())),
-    };
-    let event_loop_threads = event_loops.take_threads();
-    host.report_end(tokio.block_on(serve_member(config, host, event_loops)));
-    // The end of the workers cancels all tasks of the member, and closes its listeners.
-    drop(tokio);
-    drop(event_loop_threads);
+    loop {
+        let (tokio, mut event_loops) = match start_threads() {
+            Ok(started) => started,
+            Err(error) => return host.report_end(Err(error.into())),
+        };
+        let event_loop_threads = event_loops.take_threads();
+        let ending = tokio.block_on(serve_member(config, host, event_loops));
+        let rejoins = ending == Ok(Ending::Rejoin);
+        if !rejoins {
+            host.report_end(ending.map(drop));
+        }
+        // The end of the workers cancels all tasks of the member, and closes its listeners.
+        drop(tokio);
+        drop(event_loop_threads);
+        if !rejoins {
+            return;
+        }
+        if let Err(error) = auto_join::retire(config) {
+            return host.report_end(Err(error.into()));
+        }
+    }
+}
+
+/// Regular end of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    /// The program has stopped it.
+    Stopped,
+    /// It was removed, and `--auto-join` starts it again with a new id.
+    Rejoin,
 }
 
 /// Starts the workers, and the event loops for clients.
@@ -70,7 +92,7 @@ fn start_threads() -> Result<(tokio::runtime::Runtime, EventLoops)> {
     Ok((tokio, event_loops.context("no serving threads")?))
 }
 
-async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> Result<(), Error> {
+async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> Result<Ending, Error> {
     let max_connections = max_connections()?;
     let token_provider = token_provider(config)?;
     // Bind before opening the data directory, so that a port in use is reported immediately.
@@ -86,17 +108,39 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     let observer = observers.reduce(|first, second| Arc::new(Both(first, second)));
     let tls = Tls::load(config, &metrics)?;
     let asker = tls.asker(config.request_timeout());
-    let not_serving =
-        futures_util::future::join_all(peer_listeners.iter().map(PeerListener::close_connections));
+    let auto_join = AutoJoin::start(config)?;
+    let removed = || match auto_join.as_ref().is_some_and(AutoJoin::is_listed) {
+        true => Ok(Ending::Rejoin),
+        false => Err(Error::Removed),
+    };
+    let archived = || async {
+        #[cfg(feature = "backup")]
+        if let Some(backup) = &backup {
+            return backup.traces().await;
+        }
+        None
+    };
+    let beginning = async {
+        if let Some(auto_join) = &auto_join {
+            return auto_join.begin(&peer_listeners, &tls, &metrics, archived).await;
+        }
+        let not_serving =
+            futures_util::future::join_all(peer_listeners.iter().map(PeerListener::close_connections));
+        tokio::select! {
+            begun = begin(config, &asker) => begun,
+            _ = not_serving, if !peer_listeners.is_empty() => unreachable!("it never ends"),
+        }
+    };
     let (bootstrap, initial_peers) = tokio::select! {
-        begun = begin(config, &asker) => begun?,
-        () = host.ordered_to_stop() => return Ok(()),
-        _ = not_serving, if !peer_listeners.is_empty() => unreachable!("it never ends"),
+        begun = beginning => begun?,
+        () = host.ordered_to_stop() => return Ok(Ending::Stopped),
+        never = auto_join::serve_probes(config, &listeners, &tls, &metrics) => match never? {},
     };
     let runtime = Runtime::start(
         RuntimeConfig {
             audit,
             observer,
+            steward: auto_join::steward(config, auto_join.as_ref()),
             ..runtime_config(config, &tls, bootstrap, initial_peers, token_provider)?
         },
         &metrics,
@@ -122,7 +166,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     let front = Front::new(
         member.clone(),
         limits(config, max_connections),
-        metrics,
+        metrics.clone(),
         event_loops,
         host.process_log.clone(),
         services,
@@ -145,10 +189,16 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
             always.clone(),
         ));
     }
+    let ready = async {
+        publish(&member, config).await?;
+        auto_join::await_vote(config, &member).await;
+        anyhow::Ok(())
+    };
     let stopped = tokio::select! {
-        published = publish(&member, config) => { published?; None }
-        () = host.ordered_to_stop() => Some(Ok(())),
-        () = runtime.removed() => Some(Err(Error::Removed)),
+        ready = ready => { ready?; None }
+        () = host.ordered_to_stop() => Some(Ok(Ending::Stopped)),
+        () = runtime.removed() => Some(removed()),
+        never = auto_join::serve_probes(config, &for_clients, &tls, &metrics) => match never? {},
         never = peers::report_other_clusters(&asker, &member) => match never {},
     };
     if let Some(stop) = stopped {
@@ -183,8 +233,8 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     }
     host.report_ready(&member);
     let ending = tokio::select! {
-        () = host.ordered_to_stop() => Ok(()),
-        () = runtime.removed() => Err(Error::Removed),
+        () = host.ordered_to_stop() => Ok(Ending::Stopped),
+        () = runtime.removed() => removed(),
     };
     drop(upkeep);
     // An error means that no listener is left, and the wait below ends as well.
@@ -193,7 +243,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     runtime.end_watches();
     let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
     // The others ignore a removed member.
-    let transfer = if ending == Err(Error::Removed) { None } else { runtime.transfer_leadership() };
+    let transfer = if ending == Ok(Ending::Stopped) { runtime.transfer_leadership() } else { None };
     if let Some(transfer) = transfer {
         // After a timeout the other members elect a leader anyway, only later.
         let handed = tokio::time::timeout(config.election_timeout, transfer).await;
@@ -361,6 +411,7 @@ fn runtime_config(
         simple_token_ttl: config.auth_token_ttl,
         audit: None,
         observer: None,
+        steward: None,
         peers: PeersConfig {
             advertised: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
             initial_peers,

@@ -84,6 +84,11 @@ impl Tls {
         Asker::with_dialler(limit, self.dialler.clone())
     }
 
+    /// Returns the configuration of the peer listeners, if one of them has TLS.
+    pub(crate) fn peer_acceptor(&self) -> Option<&Acceptor> {
+        self.peers.as_ref()
+    }
+
     /// Configures the TLS listeners of a peer server.
     pub(crate) fn for_peers(&self, server: PeerServer) -> PeerServer {
         match &self.peers {

@@ -214,9 +214,9 @@ flags! {
         /// Found, join and resize the cluster according to the list of members (not in etcd).
         flag("auto-join", Bool, "false");
         /// File with the value of --initial-cluster, which --auto-join follows without a restart (not in etcd).
-        flag("initial-cluster-file", Text, "").unavailable();
+        flag("initial-cluster-file", Text, "");
         /// Leadership moves to the current voter with the highest number (not in etcd).
-        flag("leader-priority", Uint(32), "0").unavailable();
+        flag("leader-priority", Uint(32), "0");
         /// Client URLs published in the member list.
         flag("advertise-client-urls", Urls, "http://localhost:2379");
         /// v3 discovery endpoints.

@@ -7,6 +7,7 @@
 
 mod advertise;
 mod args;
+mod auto_join;
 mod directory;
 mod env;
 mod file;
@@ -30,6 +31,7 @@ mod value;
 use std::fmt;
 use std::path::Path;
 
+pub use auto_join::read_member_list;
 pub use gates::{FeatureGates, GATES, Stage};
 pub use help::USAGE;
 pub use members::confirm_advertised;

@@ -95,6 +95,8 @@ fn each_flag_works_is_refused_or_says_why_not() {
         let expected: &[Outcome] = match (flag.name, flag.support) {
             // These flags select another source or end the process.
             ("config-file" | "version", _) => continue,
+            // The sample is no file. The tests of `auto_join` read one.
+            ("initial-cluster-file", _) => &[Outcome::Refused],
             // Only one value of these flags is supported.
             ("logger" | "discovery-fallback", _) | (_, Support::Unavailable) => &[Outcome::Refused],
             ("v2-deprecation", _) | (_, Support::NoEffect(_)) => &[Outcome::Warned],

@@ -131,6 +131,10 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// Whether the members found, join and resize their cluster by themselves.
     pub auto_join: bool,
+    /// File from which `initial_cluster` was read.
+    pub initial_cluster_file: Option<PathBuf>,
+    /// Priority of this member as the leader.
+    pub leader_priority: u32,
     /// Discovery service through which the initial members find each other.
     pub discovery: Option<Discovery>,
     /// DNS domain whose SRV records list the initial members.
@@ -268,7 +272,10 @@ impl Config {
         let data_dir = path(s, "data-dir").unwrap_or_else(|| format!("{name}.etcd").into());
         let wal_dir = path(s, "wal-dir");
         let advertised_peers = advertised_peers(s, &name, notices)?;
-        let initial_cluster = if s.is_set("initial-cluster") {
+        let initial_cluster_file = path(s, "initial-cluster-file");
+        let initial_cluster = if let Some(file) = &initial_cluster_file {
+            super::read_member_list(file).map_err(InvalidConfig::verify)?
+        } else if s.is_set("initial-cluster") {
             initial::normalize(&s.text("initial-cluster"))
         } else {
             advertised_peers.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
@@ -323,6 +330,8 @@ impl Config {
             join_existing: s.text("initial-cluster-state") == "existing",
             initial_cluster_token: s.text("initial-cluster-token"),
             auto_join: s.bool("auto-join"),
+            initial_cluster_file,
+            leader_priority: u32::try_from(s.uint("leader-priority")).unwrap_or(u32::MAX),
             discovery: s.is_set("discovery-endpoints").then(|| discovery(s, notices)),
             discovery_srv: Some(s.text("discovery-srv")).filter(|domain| !domain.is_empty()),
             discovery_srv_name: s.text("discovery-srv-name"),

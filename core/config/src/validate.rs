@@ -17,6 +17,7 @@ pub(crate) fn check(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Resu
     bindable(c)?;
     advertised(c, s)?;
     bootstrap_method(s)?;
+    super::auto_join::check(c, s)?;
     timers(c)?;
     checks(c, s)?;
     logging(c, s)?;

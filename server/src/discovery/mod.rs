@@ -17,10 +17,6 @@ fn own_entry(config: &Config) -> String {
 /// # Errors
 /// The list is not available or does not contain this member.
 pub async fn initial_cluster(config: &Config) -> anyhow::Result<(String, String)> {
-    anyhow::ensure!(
-        !config.auto_join,
-        "--auto-join is not supported by this version of stanchion; remove it"
-    );
     if let Some(discovery) = &config.discovery {
         // The cluster token must be unique, and the discovery token already is.
         return Ok((own_entry(config), discovery.token.clone()));
@@ -28,13 +24,7 @@ pub async fn initial_cluster(config: &Config) -> anyhow::Result<(String, String)
     let token = config.initial_cluster_token.clone();
     let Some(domain) = &config.discovery_srv else { return Ok((config.initial_cluster.clone(), token)) };
     let resolver = srv::system_resolver()?;
-    let wanted = srv::Wanted {
-        domain,
-        service_suffix: &config.discovery_srv_name,
-        name: &config.name,
-        advertised: &config.initial_advertise_peer_urls,
-    };
-    let list = srv::find(&resolver, &wanted).await?;
+    let list = srv::find(&resolver, &srv::Wanted::of(config, domain)).await?;
     for entry in &list {
         tracing::info!(node = entry, "got bootstrap from DNS for etcd-server");
     }

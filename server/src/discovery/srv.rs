@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::{RData, RecordType};
+use stanchion_replica::membership::auto::List;
 
-use crate::config::Endpoint;
+use crate::config::{Config, Endpoint};
 
 /// Parameters of the search.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +21,22 @@ pub struct Wanted<'a> {
     pub name: &'a str,
     /// Peer URLs that this member advertises.
     pub advertised: &'a [Endpoint],
+}
+
+impl<'a> Wanted<'a> {
+    /// Takes the parameters from the flags.
+    #[must_use]
+    pub fn of(config: &'a Config, domain: &'a str) -> Wanted<'a> {
+        let (service_suffix, name) = (&config.discovery_srv_name, &config.name);
+        Wanted { domain, service_suffix, name, advertised: &config.initial_advertise_peer_urls }
+    }
+
+    /// Returns the scheme and the name of both services.
+    fn services(&self) -> [(&'static str, String); 2] {
+        let dash = if self.service_suffix.is_empty() { "" } else { "-" };
+        [("https", "etcd-server-ssl"), ("http", "etcd-server")]
+            .map(|(scheme, service)| (scheme, format!("{service}{dash}{}", self.service_suffix)))
+    }
 }
 
 /// Reason why the members are unknown.
@@ -69,13 +86,8 @@ pub async fn find(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<Vec<S
             own.insert(address(resolver, host, port).await.map_err(failed)?, url);
         }
     }
-    let suffix = match wanted.service_suffix {
-        "" => String::new(),
-        suffix => format!("-{suffix}"),
-    };
     let (mut found, mut errors) = (Vec::new(), Vec::new());
-    for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
-        let service = format!("{service}{suffix}");
+    for (scheme, service) in wanted.services() {
         match of_service(resolver, wanted, &service, scheme, &own).await {
             Ok(entries) => found.extend(entries),
             Err(error) => errors.push(format!("error querying DNS SRV records for _{service} {error}")),
@@ -94,16 +106,56 @@ pub async fn find(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<Vec<S
     Ok(found)
 }
 
-/// Members in the records of one service.
-async fn of_service(
+/// Returns the list for `--auto-join`. It has every record, also if its host has no address now. A member that is down
+/// must not seem to have left the list.
+///
+/// # Errors
+/// A request has failed, or there is no record.
+pub async fn listed(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<List, String> {
+    let mut entries = Vec::new();
+    for (scheme, service) in wanted.services() {
+        let records = match records(resolver, wanted, &service).await {
+            Err(error) if error.is_no_records_found() => continue,
+            found => {
+                found.map_err(|error| format!("the DNS records of _{service} cannot be read: {error}"))?
+            }
+        };
+        for (_, target, port) in records {
+            let url = format!("{scheme}://{}:{port}", target.trim_end_matches('.'));
+            let is_own = is_advertised(resolver, wanted, &url, (&target, port)).await;
+            entries.push((if is_own { wanted.name.to_owned() } else { String::new() }, url));
+        }
+    }
+    List::new(entries).map_err(|cause| format!("the DNS records of {} are no list: {cause}", wanted.domain))
+}
+
+/// Whether a record has a URL or an address of this member.
+async fn is_advertised(
+    resolver: &TokioResolver,
+    wanted: &Wanted<'_>,
+    url: &str,
+    (target, port): (&str, u16),
+) -> bool {
+    if wanted.advertised.iter().any(|own| own.to_string().eq_ignore_ascii_case(url)) {
+        return true;
+    }
+    let Ok(recorded) = address(resolver, target, port).await else { return false };
+    for (host, port) in wanted.advertised.iter().filter_map(Endpoint::tcp_address) {
+        if address(resolver, host, port).await.is_ok_and(|own| own == recorded) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Priority, target and port of the records of one service.
+async fn records(
     resolver: &TokioResolver,
     wanted: &Wanted<'_>,
     service: &str,
-    scheme: &str,
-    own: &BTreeMap<SocketAddr, &Endpoint>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<(u16, String, u16)>, NetError> {
     let name = format!("_{service}._tcp.{}.", wanted.domain.trim_end_matches('.'));
-    let answer = resolver.lookup(name, RecordType::SRV).await.map_err(|error| error.to_string())?;
+    let answer = resolver.lookup(name, RecordType::SRV).await?;
     let mut records: Vec<_> = answer
         .answers()
         .iter()
@@ -114,6 +166,18 @@ async fn of_service(
         .collect();
     // Name servers vary the order of records. Sorting gives the members the same numbers everywhere.
     records.sort();
+    Ok(records)
+}
+
+/// Members in the records of one service.
+async fn of_service(
+    resolver: &TokioResolver,
+    wanted: &Wanted<'_>,
+    service: &str,
+    scheme: &str,
+    own: &BTreeMap<SocketAddr, &Endpoint>,
+) -> Result<Vec<String>, String> {
+    let records = records(resolver, wanted, service).await.map_err(|error| error.to_string())?;
     let (mut entries, mut unusable) = (Vec::new(), None);
     let mut number = 0;
     for (_, target, port) in records {

@@ -9,7 +9,10 @@ use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use stanchion_server::config::Endpoint;
-use stanchion_server::discovery::srv::{SrvError, Wanted, find};
+use stanchion_server::discovery::srv::{SrvError, Wanted, find, listed};
+
+/// Port of the records whose host has no address.
+const UNRESOLVED: u16 = 99;
 
 /// Starts a thread that answers SRV queries for one domain until the test ends.
 fn name_server(records: Vec<(&'static str, u16)>) -> SocketAddr {
@@ -25,7 +28,8 @@ fn name_server(records: Vec<(&'static str, u16)>) -> SocketAddr {
             for (service, port) in &records {
                 let name = Name::from_ascii(format!("_{service}._tcp.example.test.")).unwrap();
                 if query.query_type() == RecordType::SRV && *query.name() == name {
-                    let srv = SRV::new(0, 0, *port, Name::from_ascii("localhost.").unwrap());
+                    let host = if *port == UNRESOLVED { "down.example.test." } else { "localhost." };
+                    let srv = SRV::new(0, 0, *port, Name::from_ascii(host).unwrap());
                     answer.add_answer(Record::from_rdata(name, 60, RData::SRV(srv)));
                 }
             }
@@ -86,4 +90,14 @@ async fn srv_records_name_the_initial_members() {
     let nowhere = Wanted { domain: "other.test", ..wanted };
     let refused = find(&resolver, &nowhere).await.unwrap_err();
     assert!(refused.to_string().contains("error querying DNS SRV records for _etcd-server-ssl"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_list_of_auto_join_keeps_a_member_without_an_address() {
+    let resolver = resolver(name_server(vec![("etcd-server", 11), ("etcd-server", UNRESOLVED)]));
+    let advertised = [Endpoint::parse("http://127.0.0.1:11").unwrap()];
+    let wanted = Wanted { domain: "example.test", service_suffix: "", name: "own", advertised: &advertised };
+    assert_eq!(listed(&resolver, &wanted).await.unwrap().to_string(), "http://down.example.test:99, own");
+    let error = listed(&resolver, &Wanted { service_suffix: "other", ..wanted }).await.unwrap_err();
+    assert!(error.contains("it names no member"), "{error}");
 }

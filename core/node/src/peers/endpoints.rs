@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
 use stanchion_peer::{
@@ -123,6 +124,10 @@ impl Endpoints for Questions {
     fn report(&self) -> Answer<MemberReport, String> {
         let reporting = self.member.report(self.shared.identity.member_id);
         Box::pin(async { reporting.await.map_err(|error| error.to_string()) })
+    }
+
+    fn card(&self) -> Option<Bytes> {
+        self.shared.card.lock().clone()
     }
 
     fn hash_kv(&self, revision: i64) -> Answer<HashKv, HashError> {

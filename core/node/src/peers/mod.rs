@@ -4,6 +4,7 @@
 //! transport, bounds incoming messages, serves the peer port and sends requests to the leader. It does not
 //! interpret raft messages or membership changes.
 
+mod cards;
 mod compatibility;
 mod endpoints;
 mod inbox;
@@ -29,6 +30,8 @@ use crate::shared::Shared;
 use stanchion_member::ETCD_VERSION;
 
 pub use crate::inboxes::PeerMessage;
+pub use cards::{Admission, AdmissionError, MemberList, round_limit};
+pub(crate) use cards::{Waits, ask_cards};
 pub use compatibility::Joinable;
 pub(crate) use endpoints::Questions;
 pub use joining::{JoinError, Joined, check_new, join};

@@ -73,10 +73,12 @@ pub struct RuntimeConfig {
     pub token_provider: Arc<TokenProvider>,
     /// Lifetime of a simple token without use.
     pub simple_token_ttl: Duration,
-    /// Audit log for alarms that the member raises itself.
+    /// Audit log for the alarms and membership changes of the member itself.
     pub audit: Option<AuditLog>,
     /// Follows the applied log.
     pub observer: Option<Arc<dyn AppliedObserver>>,
+    /// Settings of `--auto-join` and `--leader-priority`; `None` without both.
+    pub steward: Option<super::StewardConfig>,
     /// Configuration of the peer layer.
     pub peers: PeersConfig,
 }

@@ -39,6 +39,7 @@ mod reads;
 mod reconfiguration;
 mod replies;
 mod report;
+mod steward;
 mod time_slices;
 mod transfer;
 mod versions;
@@ -53,6 +54,7 @@ use stanchion_member::refusal::RpcError;
 use stanchion_member::{Answer, MemberHandle};
 use stanchion_observe::metrics::Metrics;
 use stanchion_peer::{Asker, PeerServer};
+use tokio::task::JoinSet;
 
 use crate::peers::Questions;
 use assembly::{Threads, assemble};
@@ -61,12 +63,15 @@ use handle::Handle;
 pub use open::StartError;
 use open::open;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};
+pub use steward::StewardConfig;
 
 /// A running member.
 #[derive(Debug)]
 pub struct Runtime {
     handle: Arc<Handle>,
     threads: Threads,
+    /// Dropping the set ends the rounds of `steward`.
+    rounds: Option<JoinSet<()>>,
 }
 
 impl Runtime {
@@ -105,7 +110,8 @@ impl Runtime {
         tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&handle.shared.store)));
         tokio::spawn(disk_alarm::keep(Arc::downgrade(&handle)));
         tokio::spawn(quorum::report(Arc::downgrade(&handle), config.peers.election));
-        Ok(Runtime { handle, threads })
+        let rounds = config.steward.as_ref().map(|steward| steward::start(&handle, steward));
+        Ok(Runtime { handle, threads, rounds })
     }
 
     /// Handle of the member for the crates that serve clients.
@@ -182,6 +188,7 @@ impl Runtime {
     /// Stops the threads and commits the database, so that the next start replays fewer entries. Acknowledged
     /// writes are already in the WAL.
     pub fn stop(self) {
+        drop(self.rounds);
         self.threads.stop(&self.handle);
     }
 }

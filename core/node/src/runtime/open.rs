@@ -10,6 +10,7 @@ use stanchion_replica::boot::{BootError, Booted, Layout, boot};
 use stanchion_replica::consensus::ConsensusError;
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
+use stanchion_replica::membership::auto::void_ticket;
 use stanchion_replica::version::Version;
 
 use super::config::{RuntimeConfig, millis};
@@ -81,6 +82,9 @@ pub(super) fn open(disk: Arc<dyn Disk>, config: &RuntimeConfig) -> Result<Opened
         stanchion_wal::Options::default().sync(!config.unsafe_no_fsync).zero_fill(config.wal_zero_fill);
     let mut booted =
         boot(disk.clone(), &layout, apply_config, &store_options, wal_options, &config.bootstrap)?;
+    if config.steward.as_ref().is_some_and(|steward| steward.list.is_some()) {
+        void_ticket(&*disk, &layout)?;
+    }
     if let Some(repair) = booted.recovery.as_ref().and_then(|recovery| recovery.repair.as_ref()) {
         tracing::warn!(?repair, "the log's torn end was cut off");
     }

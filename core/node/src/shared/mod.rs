@@ -94,6 +94,8 @@ pub(crate) struct Shared {
     pub(crate) active_peers: tokio::sync::watch::Sender<usize>,
     /// Time at which this member last became leader.
     pub(crate) elected: Mutex<Option<Instant>>,
+    /// The card for the peer port. `None` without `--auto-join` and `--leader-priority`.
+    pub(crate) card: Mutex<Option<bytes::Bytes>>,
     /// Becomes true when this member is removed from its cluster.
     pub(crate) removed: tokio::sync::watch::Sender<bool>,
     /// Notified of each leadership change.
@@ -157,6 +159,7 @@ impl Shared {
             connected_since: Mutex::default(),
             active_peers: tokio::sync::watch::Sender::default(),
             elected: Mutex::default(),
+            card: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
             leader_changes: tokio::sync::watch::Sender::new(Leadership::default()),
         })

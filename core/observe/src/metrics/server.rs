@@ -62,6 +62,8 @@ families! {
         disk_free: gauge("stanchion_disk_free_bytes");
         /// Log entries that this leader has committed and a member has not acknowledged
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
+        /// 1 while --auto-join or --leader-priority waits for this member, for this reason
+        waiting_for: gauges("stanchion_waiting_for_member", &["member", "reason"]);
         /// Lines that the audit log lost because its target was slow
         audit_lost: counter("stanchion_audit_log_lost_lines_total");
         /// The state at this time can be restored from the backup, in seconds since 1970. 1 if none is verified, 0 without a backup.

@@ -2,6 +2,7 @@
 //!
 //! This module starts, stops and queries members. The submodules contain the tests by topic.
 
+mod auto_join;
 mod backup;
 mod backup_histories;
 mod basics;

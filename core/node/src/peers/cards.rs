@@ -1,0 +1,216 @@
+//! Rounds of `--auto-join` on the network: requests for cards, the wait of a process without a log, and the messages for
+//! operators. `stanchion_replica::membership::auto` decides.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use stanchion_observe::metrics::Metrics;
+use stanchion_peer::{Asker, MemberInfo, WaitingPort};
+use stanchion_replica::boot::{BootError, Bootstrap};
+use stanchion_replica::membership::Member;
+use stanchion_replica::membership::auto::{Answer, Answers, List, NEWCOMER_PAUSE, Newcomer, Next, Wait};
+use tokio::sync::watch;
+
+use super::compatibility;
+use super::joining::JoinError;
+
+/// Time after which the log repeats a wait as a warning.
+const REMINDER: Duration = Duration::from_secs(30);
+/// Time for which no member of a cluster may have called before a new one is founded. Members call at least once a second.
+const QUIET: Duration = Duration::from_millis(1500);
+/// Pause between two listings of the archive. Buckets charge for them.
+const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
+
+/// The newest list of members, or the reason why it is unknown.
+pub type MemberList = watch::Receiver<Result<List, String>>;
+
+/// Time limit of a request for a card, and of the barrier of a round.
+#[must_use]
+pub fn round_limit(election: Duration) -> Duration {
+    election.max(Duration::from_secs(1))
+}
+
+/// Requests the cards at all URLs at the same time.
+pub(crate) async fn ask_cards(asker: &Asker, urls: BTreeSet<String>) -> Answers {
+    let ask = async |url: String| {
+        let answer = match asker.card(&url).await {
+            Ok(Some(card)) => Answer::from_json(&card),
+            Ok(None) => Answer::Plain,
+            Err(error) => Answer::Silent(error.to_string()),
+        };
+        (url, answer)
+    };
+    join_all(urls.into_iter().map(ask)).await.into_iter().collect()
+}
+
+/// Shows in the log and in the metrics what a process waits for.
+#[derive(Debug)]
+pub(crate) struct Waits {
+    metrics: Arc<Metrics>,
+    /// The current waits, with the time of their last log line.
+    shown: Vec<(Wait, Instant)>,
+}
+
+impl Waits {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Waits {
+        Waits { metrics, shown: Vec::new() }
+    }
+
+    /// Replaces the current waits.
+    pub(crate) fn show(&mut self, waits: &[Wait]) {
+        let gauges = &self.metrics.server.waiting_for;
+        for (Wait { member, reason }, _) in self.shown.extract_if(.., |(wait, _)| !waits.contains(wait)) {
+            // It fails only for a series that does not exist.
+            let _ = gauges.remove_label_values(&[&member, &reason]);
+        }
+        for wait @ Wait { member, reason } in waits {
+            match self.shown.iter_mut().find(|(shown, _)| shown == wait) {
+                None => {
+                    tracing::info!(member, reason, "waiting for a member");
+                    gauges.with_label_values(&[member, reason]).set(1);
+                    self.shown.push((wait.clone(), Instant::now()));
+                }
+                Some((_, logged)) if logged.elapsed() >= REMINDER => {
+                    tracing::warn!(member, reason, "still waiting for a member");
+                    *logged = Instant::now();
+                }
+                Some(_) => {}
+            }
+        }
+    }
+}
+
+impl Drop for Waits {
+    fn drop(&mut self) {
+        self.show(&[]);
+    }
+}
+
+/// Reason why a process without a log stops waiting.
+#[derive(Debug, thiserror::Error)]
+pub enum AdmissionError {
+    /// Its directory cannot be used.
+    #[error(transparent)]
+    Files(#[from] BootError),
+    /// It does not fit the cluster.
+    #[error(transparent)]
+    Cluster(#[from] JoinError),
+}
+
+/// The wait of a process without a log.
+#[derive(Debug)]
+pub struct Admission {
+    /// Its decisions.
+    pub newcomer: Newcomer,
+    /// Its name.
+    pub name: String,
+    /// Who should be a member.
+    pub list: MemberList,
+    /// Its peer port.
+    pub port: WaitingPort,
+    /// Client for the other processes, with the [`round_limit`].
+    pub asker: Asker,
+    /// Shows the waits.
+    pub metrics: Arc<Metrics>,
+}
+
+impl Admission {
+    /// Runs rounds until the process founds or joins a cluster. Returns how it starts, and the members that it must know
+    /// before its log names them. `archived` says why the backup forbids a new cluster.
+    ///
+    /// # Errors
+    /// [`AdmissionError`].
+    pub async fn wait<F: Future<Output = Option<String>>>(
+        mut self,
+        archived: impl Fn() -> F,
+    ) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>), AdmissionError> {
+        let mut waits = Waits::new(self.metrics.clone());
+        let mut traces = Traces { port: self.port.clone(), began: Instant::now(), archived, archive: None };
+        loop {
+            let list = self.list.borrow().clone();
+            let next = match list {
+                Ok(list) => {
+                    self.port.show(self.newcomer.card(&list).to_json().into());
+                    let answers = ask_cards(&self.asker, self.newcomer.urls(&list)).await;
+                    let found = if self.newcomer.finds_all_empty(&list, &answers) {
+                        traces.find().await
+                    } else {
+                        None
+                    };
+                    let next = self.newcomer.decide(&list, &answers, found)?;
+                    self.port.show(self.newcomer.card(&list).to_json().into());
+                    next
+                }
+                Err(cause) => Next::Wait(vec![Wait::new(&self.name, cause)]),
+            };
+            match next {
+                Next::Wait(current) => waits.show(&current),
+                Next::Found(founding) => {
+                    tracing::info!(
+                        members = founding.members.len(),
+                        "all members are empty; founding a cluster"
+                    );
+                    return Ok((Bootstrap::New(founding), Vec::new()));
+                }
+                Next::Join { identity, others, has_set_aside } => {
+                    if has_set_aside {
+                        tracing::warn!(
+                            "the log was missing; the other files are now in member.former, which may be deleted"
+                        );
+                    }
+                    self.check_version(&others).await?;
+                    let id = format!("{:x}", identity.member_id);
+                    tracing::info!(
+                        local_member_id = id,
+                        members = others.len() + 1,
+                        "joining a running cluster"
+                    );
+                    let others = others.into_iter().map(|member| (member.id, member.peer_urls)).collect();
+                    return Ok((Bootstrap::Join(identity), others));
+                }
+            }
+            tokio::time::sleep(NEWCOMER_PAUSE).await;
+        }
+    }
+
+    /// A cluster without a version is new, so its members have the same settings as this one.
+    async fn check_version(&self, others: &[Member]) -> Result<(), JoinError> {
+        let info =
+            |it: &Member| MemberInfo { id: it.id, peer_urls: it.peer_urls.clone(), ..MemberInfo::default() };
+        let others: Vec<MemberInfo> = others.iter().map(info).collect();
+        match compatibility::check(&self.asker, &others.iter().collect::<Vec<_>>()).await {
+            Err(JoinError::NoVersion) => Ok(()),
+            checked => checked,
+        }
+    }
+}
+
+/// Evidence of a cluster that no listed process belongs to.
+struct Traces<A> {
+    port: WaitingPort,
+    began: Instant,
+    archived: A,
+    /// The last result of `archived`, with its time.
+    archive: Option<(Instant, Option<String>)>,
+}
+
+impl<A: Fn() -> F, F: Future<Output = Option<String>>> Traces<A> {
+    async fn find(&mut self) -> Option<String> {
+        if let Some((_, urls)) = self.port.last_caller().filter(|(time, _)| time.elapsed() < QUIET) {
+            let urls = urls.join(",");
+            return Some(format!(
+                "a member of a cluster calls it from {urls}; add this member to the list, or stop it for a new cluster"
+            ));
+        }
+        if self.began.elapsed() < QUIET {
+            return Some("it listens for calls of an existing cluster".to_owned());
+        }
+        if self.archive.as_ref().is_none_or(|(time, _)| time.elapsed() >= ARCHIVE_PAUSE) {
+            let found = (self.archived)().await;
+            self.archive = Some((Instant::now(), found));
+        }
+        self.archive.as_ref()?.1.clone()
+    }
+}

@@ -1,0 +1,182 @@
+//! `--auto-join` and `--leader-priority` in the server: the source of the list, the wait before a member has a log or a
+//! vote, and the next start of a removed member.
+//!
+//! `stanchion_replica::membership::auto` decides, and `stanchion-node` runs the rounds.
+
+use std::convert::Infallible;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use futures_util::future::join_all;
+use stanchion_disk::RealDisk;
+use stanchion_peer::{PeerListener, WaitingPort};
+use stanchion_replica::boot::{Bootstrap, Identity, Layout};
+use stanchion_replica::membership::auto::{List, Newcomer, Settings, set_aside, unfinished_founding};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::config::{self, Config};
+use crate::discovery::srv;
+use crate::front::serve_waiting;
+use crate::listeners::Bound;
+use crate::member::MemberHandle;
+use crate::metrics::Metrics;
+use crate::peers::{Admission, MemberList, round_limit};
+use crate::runtime::StewardConfig;
+use crate::tls::Tls;
+
+/// Pause between two reads of `--initial-cluster-file`.
+const FILE_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two requests to the DNS resolver, which has a cache.
+const DNS_PAUSE: Duration = Duration::from_secs(2);
+/// Pause between two checks whether a learner has been promoted.
+const VOTE_PAUSE: Duration = Duration::from_millis(20);
+
+/// The list of a member with `--auto-join`.
+#[derive(Debug)]
+pub(crate) struct AutoJoin<'a> {
+    config: &'a Config,
+    list: MemberList,
+    /// Dropping the set ends the task that follows the list.
+    _following: JoinSet<()>,
+}
+
+impl<'a> AutoJoin<'a> {
+    /// Begins to follow the list. Returns `None` without `--auto-join`.
+    pub(crate) fn start(config: &'a Config) -> Result<Option<AutoJoin<'a>>> {
+        if !config.auto_join {
+            return Ok(None);
+        }
+        let (sender, list) = watch::channel(List::parse(&config.initial_cluster));
+        let mut following = JoinSet::new();
+        if let Some(domain) = config.discovery_srv.clone() {
+            drop(sender.send_replace(Err(format!("it reads the DNS records of {domain}"))));
+            let (resolver, config) = (srv::system_resolver()?, config.clone());
+            following.spawn(async move {
+                let wanted = srv::Wanted::of(&config, &domain);
+                follow(&sender, DNS_PAUSE, || srv::listed(&resolver, &wanted)).await;
+            });
+        } else if let Some(path) = config.initial_cluster_file.clone() {
+            let read =
+                move || std::future::ready(config::read_member_list(&path).and_then(|it| List::parse(&it)));
+            following.spawn(async move { follow(&sender, FILE_PAUSE, read).await });
+        }
+        Ok(Some(AutoJoin { config, list, _following: following }))
+    }
+
+    /// Determines how the member starts, and the peers that it knows. Without a log, it waits until it founds or joins a
+    /// cluster. `archived` says why the backup forbids a new cluster.
+    pub(crate) async fn begin<F: Future<Output = Option<String>>>(
+        &self,
+        peer_listeners: &[PeerListener],
+        tls: &Tls,
+        metrics: &Arc<Metrics>,
+        archived: impl Fn() -> F,
+    ) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>)> {
+        let (config, layout) = (self.config, layout(self.config));
+        let has_log = stanchion_wal::exists(&RealDisk, &layout.wal);
+        if has_log.with_context(|| format!("the log {} cannot be read", layout.wal.display()))? {
+            // No log has these ids, so this start founds nothing.
+            let none = Bootstrap::Join(Identity { member_id: 0, cluster_id: 0 });
+            return Ok((unfinished_founding(&RealDisk, &layout)?.map_or(none, Bootstrap::New), Vec::new()));
+        }
+        let random = RandomState::new().hash_one(std::time::SystemTime::now());
+        let port = WaitingPort::default();
+        let admission = Admission {
+            newcomer: Newcomer::open(Arc::new(RealDisk), layout, settings(config), random)?,
+            name: config.name.clone(),
+            list: self.list.clone(),
+            port: port.clone(),
+            asker: tls.asker(round_limit(config.election_timeout)),
+            metrics: metrics.clone(),
+        };
+        let serving = join_all(peer_listeners.iter().map(|it| it.serve_waiting(tls.peer_acceptor(), &port)));
+        tokio::select! {
+            begun = admission.wait(archived) => Ok(begun?),
+            _ = serving, if !peer_listeners.is_empty() => unreachable!("it never ends"),
+        }
+    }
+
+    /// Whether the list names this member, so that it should join again after its removal. An unknown list may do so.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.list.borrow().as_ref().map_or(true, |list| list.names(&self.config.name))
+    }
+}
+
+/// Publishes each list that two reads in a row return. A file may be read while it is written.
+async fn follow<F: Future<Output = Result<List, String>>>(
+    sender: &watch::Sender<Result<List, String>>,
+    pause: Duration,
+    read: impl Fn() -> F,
+) {
+    let mut previous = None;
+    loop {
+        let list = read().await;
+        if previous.as_ref() == Some(&list) && *sender.borrow() != list {
+            match &list {
+                Ok(list) => tracing::info!(members = %list, "the list of members has changed"),
+                Err(error) => {
+                    tracing::warn!(error, "the list of members is unknown; this member changes nothing")
+                }
+            }
+            drop(sender.send_replace(list.clone()));
+        }
+        previous = Some(list);
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Returns the settings of the member's rounds, or `None` without both flags.
+pub(crate) fn steward(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Option<StewardConfig> {
+    let list = auto_join.map(|auto_join| auto_join.list.clone());
+    (list.is_some() || config.leader_priority > 0).then(|| StewardConfig { settings: settings(config), list })
+}
+
+/// With `--auto-join`, answers probes on `listeners` and turns clients away. It never ends.
+pub(crate) async fn serve_probes(
+    config: &Config,
+    listeners: &[Bound],
+    tls: &Tls,
+    metrics: &Arc<Metrics>,
+) -> Result<Infallible> {
+    let mut serving = Vec::new();
+    for bound in listeners.iter().filter(|_| config.auto_join) {
+        serving.push(serve_waiting(&bound.listener, tls.for_clients(bound)?, bound.offer, metrics.clone()));
+    }
+    join_all(serving).await;
+    std::future::pending().await
+}
+
+/// With `--auto-join`, waits until the member votes. A learner would refuse the calls of its clients.
+pub(crate) async fn await_vote(config: &Config, member: &MemberHandle) {
+    while config.auto_join && member.standing().is_learner {
+        tokio::time::sleep(VOTE_PAUSE).await;
+    }
+}
+
+/// Moves the files of a removed member aside, so that its next start joins with a new id.
+pub(crate) fn retire(config: &Config) -> Result<()> {
+    let layout = layout(config);
+    set_aside(&RealDisk, &layout).context("the files of the removed member cannot be moved")?;
+    tracing::warn!(
+        files = %layout.former.display(),
+        "this member was removed, but its list names it; it joins again with a new id, and the old files may be deleted"
+    );
+    Ok(())
+}
+
+fn layout(config: &Config) -> Layout {
+    Layout::new(&config.data_dir, Some(&config.wal_dir))
+}
+
+fn settings(config: &Config) -> Settings {
+    Settings {
+        name: config.name.clone(),
+        peer_urls: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        may_found: !config.join_existing,
+        priority: config.leader_priority,
+        max_learners: config.max_learners,
+    }
+}

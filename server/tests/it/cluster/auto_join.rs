@@ -1,0 +1,216 @@
+//! Tests of `--auto-join` and `--leader-priority`. The simulator has the faults, and the judge `mixed` the members of etcd.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use super::repairs::ctl;
+use super::*;
+
+/// Creates members that follow the list in one file, without starting them. The list names the first `listed`.
+fn machines(count: usize, listed: usize, dir: &Path, scheme: &str) -> Vec<Member> {
+    let ports = ports(2 * count);
+    let member = |n: usize| {
+        let (name, peer) = (format!("m{n}"), format!("{scheme}://127.0.0.1:{}", ports[n]));
+        let client = format!("http://127.0.0.1:{}", ports[count + n]);
+        let mut member = Member::new(&name, vec!["--auto-join".to_owned()], client.clone());
+        for (flag, value) in [
+            ("name", name.as_str()),
+            ("data-dir", dir.join(&name).to_str().unwrap()),
+            ("listen-peer-urls", &peer),
+            ("initial-advertise-peer-urls", &peer),
+            ("peer-auto-tls", if scheme == "https" { "true" } else { "false" }),
+            ("listen-client-urls", &client),
+            ("advertise-client-urls", &client),
+            ("initial-cluster-file", dir.join("members").to_str().unwrap()),
+            ("audit-log", "stderr"),
+            ("election-timeout", ELECTION),
+        ] {
+            member.set(flag, value);
+        }
+        member
+    };
+    let members: Vec<Member> = (0..count).map(member).collect();
+    write_list(&dir.join("members"), &members[..listed]);
+    members
+}
+
+fn write_list(path: &Path, members: &[Member]) {
+    let line = |member: &Member| format!("{}={}", member.name, flag(member, "initial-advertise-peer-urls"));
+    fs::write(path.with_extension("new"), members.iter().map(line).collect::<Vec<_>>().join("\n")).unwrap();
+    fs::rename(path.with_extension("new"), path).unwrap();
+}
+
+/// Returns the HTTP status of a page on the client port.
+fn probe(member: &Member, path: &str) -> Option<u16> {
+    let mut stream = TcpStream::connect(member.client.strip_prefix("http://")?).ok()?;
+    stream
+        .write_all(format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n").as_bytes())
+        .ok()?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.split(' ').nth(1)?.parse().ok()
+}
+
+/// Waits until exactly these members vote and are ready, and returns their ids.
+async fn whole(members: &[Member]) -> Vec<u64> {
+    let mut ids = Vec::new();
+    for member in members {
+        eventually("readiness", async || (probe(member, "/readyz")? == 200).then_some(())).await;
+        ids.push(id_of(member).await);
+    }
+    eventually("the listed voters", async || {
+        let all = listed(&members[0]).await;
+        (all.len() == ids.len() && all.iter().all(|it| ids.contains(&it.id) && !it.is_learner)).then_some(())
+    })
+    .await;
+    ids
+}
+
+async fn status_says(member: &Member, words: &str) {
+    eventually(words, async || ctl(member, "status").1.contains(words).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_founded_by_all_and_replaces_a_lost_disk_and_a_lost_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = machines(3, 3, dir.path(), "https");
+    members[..2].iter_mut().for_each(Member::start);
+    members[0].until_said("a new cluster needs all initial members").await;
+    assert_eq!((probe(&members[0], "/livez"), probe(&members[0], "/readyz")), (Some(200), Some(503)));
+    assert!(members[0].status().await.is_none());
+    status_says(&members[0], "waits   for m2: it does not answer").await;
+    members[1].stop().await;
+    members[1..].iter_mut().for_each(Member::start);
+    let mut ids = whole(&members).await;
+    put(&members[0], "k", "v").await;
+
+    for (n, lost) in [(0, "m0"), (1, "m1/member/wal")] {
+        members[n].kill();
+        fs::remove_dir_all(dir.path().join(lost)).unwrap();
+        members[n].start();
+        let former = std::mem::replace(&mut ids, whole(&members).await);
+        assert!((0..3).all(|other| (ids[other] != former[other]) == (other == n)), "{former:x?} {ids:x?}");
+        assert_eq!(get(&members[n], "k").await.as_deref(), Some("v"));
+        for (call, id) in [("MemberRemove", former[n]), ("MemberAdd", ids[n]), ("MemberPromote", ids[n])] {
+            let line = format!(r#"Cluster/{call}","member":"{id:x}","name":"m{n}""#);
+            eventually(call, async || members.iter().any(|member| member.said(&line)).then_some(())).await;
+        }
+    }
+    assert!(dir.path().join("m1/member.former/snap/db").exists());
+    assert!(!dir.path().join("m1/join-ticket").exists());
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_follows_its_list_and_meets_the_directories_of_removed_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, list) = (machines(5, 3, dir.path(), "http"), dir.path().join("members"));
+    members[..3].iter_mut().for_each(Member::start);
+    let first = whole(&members[..3]).await;
+    put(&members[0], "k", "v").await;
+    write_list(&list, &members);
+    status_says(&members[0], "waits   for m4: it is no member yet").await;
+    members[3..].iter_mut().for_each(Member::start);
+    let before = whole(&members).await;
+
+    // A stop removes nobody. The list then removes a member that is down, and one that runs.
+    members[4].stop().await;
+    assert_eq!(listed(&members[0]).await.len(), 5);
+    write_list(&list, &members[..3]);
+    assert_eq!(whole(&members[..3]).await, first);
+    assert!(members[3].ended().await.success());
+
+    write_list(&list, &members);
+    members[3..].iter_mut().for_each(Member::start);
+    let after = whole(&members).await;
+    assert!(
+        after[..3] == first && after[3..].iter().all(|id| !before.contains(id)),
+        "{before:x?} {after:x?}"
+    );
+    assert_eq!(get(&members[4], "k").await.as_deref(), Some("v"));
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strangers_namesakes_and_a_wrong_list_change_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = machines(6, 3, dir.path(), "http");
+    members[..3].iter_mut().for_each(Member::start);
+    let ids = whole(&members[..3]).await;
+    let own_list = |members: &mut [Member], n: usize, text: String| {
+        let path = dir.path().join(format!("list-{n}"));
+        fs::write(&path, text).unwrap();
+        members[n].set("initial-cluster-file", path.to_str().unwrap());
+        members[n].start();
+    };
+    let url = |members: &[Member], n: usize| flag(&members[n], "initial-advertise-peer-urls");
+    let [first, second, third, stranger, namesake] = [0, 1, 2, 3, 4].map(|n| url(&members, n));
+    own_list(&mut members, 3, format!("m0={first},m1={second},m2={third},m3={stranger}"));
+    members[4].set("name", "m2");
+    own_list(&mut members, 4, format!("m0={first},m1={second},m2={namesake}"));
+    members[5].set("name", "m2");
+    members[5].set("initial-advertise-peer-urls", &third);
+    members[5].start();
+    members[3].until_said("its list of members lacks m3").await;
+    members[4].until_said(&format!("it is refused, because the member at {third} has this name")).await;
+    members[5].until_said("it is refused, because another process answers at its peer URL").await;
+
+    // A machine is set up again with the list of a cluster of one.
+    members[0].kill();
+    fs::remove_dir_all(dir.path().join("m0")).unwrap();
+    own_list(&mut members, 0, format!("m0={first}"));
+    members[0].until_said("a member of a cluster calls it").await;
+    assert_eq!(probe(&members[0], "/readyz"), Some(503));
+    let all = listed(&members[1]).await;
+    assert!(ids[1..].iter().all(|id| all.iter().any(|member| member.id == *id && !member.is_learner)));
+    assert!(all.iter().all(|member| [&first, &second, &third].contains(&&member.peer_ur_ls[0])), "{all:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, archive) = (machines(2, 1, dir.path(), "http"), dir.path().join("archive"));
+    members.iter_mut().for_each(|member| member.set("backup-to", archive.to_str().unwrap()));
+    members[0].start();
+    members[0].until_said("may have the archive of an earlier cluster, and cannot be read").await;
+    fs::create_dir(&archive).unwrap();
+    whole(&members[..1]).await;
+    put(&members[0], "k", "v").await;
+    status_says(&members[0], "restorable").await;
+    members[0].stop().await;
+
+    fs::remove_dir_all(dir.path().join("m0")).unwrap();
+    write_list(&dir.path().join("members"), &members);
+    members.iter_mut().for_each(Member::start);
+    members[1].until_said("has the archive of an earlier cluster").await;
+    members[0].stop().await;
+    let url = flag(&members[0], "initial-advertise-peer-urls");
+    let advice = members[1].log.borrow().split("Restore it on one member, ").nth(1).unwrap().to_owned();
+    let advice = advice.split_once("stanchion ").unwrap().1.split(". ").next().unwrap();
+    let command =
+        advice.replace("DIR", &flag(&members[0], "data-dir")).replace("NAME", "m0").replace("URL", &url);
+    fs::remove_dir_all(dir.path().join("m0")).unwrap();
+    let restored = Command::new(env!("CARGO_BIN_EXE_stanchion")).args(command.split(' ')).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    members[0].start();
+    whole(&members).await;
+    assert_eq!(get(&members[1], "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_follows_the_priorities() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    let leader = agreed_leader(&members).await;
+    // The leader has neither flag at first.
+    for (n, priority) in [((leader + 1) % 3, "1"), ((leader + 2) % 3, "2")] {
+        members[n].stop().await;
+        members[n].set("leader-priority", priority);
+        members[n].start();
+        eventually("the transfer", async || (agreed_leader(&members).await == n).then_some(())).await;
+    }
+    members[(leader + 2) % 3].kill();
+    let second = (leader + 1) % 3;
+    eventually("the second priority", async || (agreed_leader(&members).await == second).then_some(())).await;
+}
