@@ -39,9 +39,11 @@ impl Metrics {
     /// are unavailable.
     pub async fn fetch(client: &Client, endpoint: &str, limit: Duration) -> Result<Metrics, String> {
         let read = async {
-            match client.page("/metrics").await? {
-                Some(page) => Metrics::from_page(&page),
-                None => Metrics::from_page(&plain_page(endpoint).await?),
+            match client.page("/metrics").await {
+                Ok(Some(page)) => Metrics::from_page(&page),
+                Err(error) if address(endpoint).is_err() => Err(error.into()),
+                // A process that is no voter yet closes connections for gRPC.
+                Ok(None) | Err(_) => Metrics::from_page(&plain_page(endpoint).await?),
             }
         };
         match tokio::time::timeout(limit, read).await {

@@ -7,10 +7,11 @@ use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Survey};
 use stanchion_client::Client;
 use stanchion_client::proto::MemberListRequest;
+use stanchion_replica::membership::auto::Wait;
 use stanchion_replica::space::disk::Room;
 
 use super::print::print;
-use super::unsurveyed;
+use super::{unsurveyed, waits};
 use crate::failure::{Failure, exit_code};
 use crate::output::size;
 
@@ -25,8 +26,23 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
     if let Some(standbys) = Standby::at(client).await {
         return report_standbys(&standbys, is_json);
     }
-    let cluster = Survey::new(client).ask().await.map_err(unsurveyed)?;
-    let report = Report::new(&cluster, has_quorum(client, &cluster).await);
+    let surveyed = Survey::new(client).ask().await;
+    let waits = waits::ask(client, surveyed.as_ref().ok()).await;
+    let cluster = match surveyed {
+        Ok(cluster) => cluster,
+        Err(error) if waits.is_empty() => return Err(unsurveyed(error)),
+        Err(_) => {
+            let text =
+                format!("WAITING: no process at these endpoints is a voter yet\n\n{}", waits::lines(&waits));
+            print(if is_json {
+                format!("{}\n", json!({"accepts_writes": false, "waits": waits}))
+            } else {
+                text
+            })?;
+            return Err(Failure::verbatim(exit_code::ERROR, ""));
+        }
+    };
+    let report = Report { waits, ..Report::new(&cluster, has_quorum(client, &cluster).await) };
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
 }
@@ -62,6 +78,8 @@ struct Report {
     members: Vec<Line>,
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<Backup>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    waits: Vec<Wait>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -135,6 +153,7 @@ impl Report {
             alarms,
             members,
             backup: Backup::of(cluster),
+            waits: Vec::new(),
         }
     }
 
@@ -216,11 +235,12 @@ impl Report {
             format!("{:width$}  {:9}  {rest}\n", line.name, line.role)
         });
         format!(
-            "{}\n\nleader  {}\nspace   {space}\ndisk    {disk}\nalarms  {}\n{}\n{}",
+            "{}\n\nleader  {}\nspace   {space}\ndisk    {disk}\nalarms  {}\n{}{}\n{}",
             self.verdict(),
             or_none(self.leader.clone().unwrap_or_default()),
             or_none(self.alarms.join(", ")),
             self.backup.as_ref().map(Backup::lines).unwrap_or_default(),
+            waits::lines(&self.waits),
             members.collect::<String>()
         )
     }
