@@ -1,5 +1,6 @@
 # Three members on one machine: docker compose -f examples/compose.yaml up -d
 # They serve clients on the ports 2379, 22379 and 32379 of this machine.
+# A member whose volume is lost joins again by itself. The first start needs all three.
 x-member: &member
   image: stanchion:0.1.0
   restart: unless-stopped
@@ -11,6 +12,7 @@ x-settings: &settings
   ETCD_DATA_DIR: /var/lib/etcd/data
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+  ETCD_AUTO_JOIN: "true"
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380
 
 services:
