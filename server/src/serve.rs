@@ -189,24 +189,36 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
             always.clone(),
         ));
     }
-    let ready = async {
-        publish(&member, config).await?;
-        auto_join::await_vote(config, &member).await;
+    let finish = |runtime: Runtime, ending: Result<Ending, Error>| {
+        #[cfg(feature = "backup")]
+        if let Some(backup) = backup {
+            backup.stop();
+        }
+        runtime.stop().map_err(Error::from).and(ending)
+    };
+    let prepare = async {
+        let ready = async {
+            publish(&member, config).await?;
+            auto_join::await_vote(config, &member).await;
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            ready = ready => ready?,
+            never = auto_join::serve_probes(config, &for_clients, &tls, &metrics) => match never? {},
+            never = peers::report_other_clusters(&asker, &member) => match never {},
+        }
+        if let Err(error) = runtime.keep_versions().await {
+            tracing::warn!(%error, "failed to update cluster version");
+        }
+        defragment_at_start(&member, config).await;
         anyhow::Ok(())
     };
-    let stopped = tokio::select! {
-        ready = ready => { ready?; None }
-        () = host.ordered_to_stop() => Some(Ok(Ending::Stopped)),
-        () = runtime.removed() => Some(removed()),
-        never = auto_join::serve_probes(config, &for_clients, &tls, &metrics) => match never? {},
-        never = peers::report_other_clusters(&asker, &member) => match never {},
+    let ended = tokio::select! {
+        prepared = prepare => { prepared?; None }
+        ending = await_end(host, &runtime, removed) => Some(ending),
     };
-    if let Some(stop) = stopped {
-        runtime.stop();
-        return stop;
-    }
-    if let Err(error) = runtime.keep_versions().await {
-        tracing::warn!(%error, "failed to update cluster version");
+    if let Some(ending) = ended {
+        return finish(runtime, ending);
     }
 
     if host.owns_process() {
@@ -214,7 +226,6 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     }
     runtime.keep_ending_downgrades(config.downgrade_check_time);
     runtime.keep_comparing(corruption_checks(config));
-    defragment_at_start(&member, config).await;
     let mut upkeep = JoinSet::new();
     upkeep.spawn(auto_compaction::run(config.auto_compaction, member.clone()));
     if config.auto_free_space {
@@ -232,10 +243,10 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
         announce::greeting(config, &addresses);
     }
     host.report_ready(&member);
-    let ending = tokio::select! {
-        () = host.ordered_to_stop() => Ok(Ending::Stopped),
-        () = runtime.removed() => removed(),
-    };
+    let ending = await_end(host, &runtime, removed).await;
+    if host.is_killed() || matches!(ending, Err(Error::Failed(_))) {
+        return finish(runtime, ending);
+    }
     drop(upkeep);
     // An error means that no listener is left, and the wait below ends as well.
     let _ = stop_serving.send(true);
@@ -255,11 +266,27 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
         () = async { while serving.join_next().await.is_some() {} } => {}
         () = clients_leave => tracing::warn!("clients were still connected at the end"),
     }
-    #[cfg(feature = "backup")]
-    if let Some(backup) = backup {
-        backup.stop();
+    finish(runtime, ending)
+}
+
+/// Waits for a reason to end the member. `removed` tells what follows its removal from the cluster.
+async fn await_end(
+    host: &Host,
+    runtime: &Runtime,
+    removed: impl Fn() -> Result<Ending, Error>,
+) -> Result<Ending, Error> {
+    let ending = tokio::select! {
+        () = host.ordered_to_stop() => Ok(Ending::Stopped),
+        () = runtime.removed() => removed(),
+        fatal = runtime.failed() => Err(fatal.into()),
+    };
+    if host.is_killed() {
+        runtime.halt();
     }
-    runtime.stop();
+    if matches!(ending, Err(Error::Failed(_))) {
+        // A thread may hang on the failed disk. The program must not wait for it.
+        host.report_end(ending.clone().map(drop));
+    }
     ending
 }
 

@@ -157,8 +157,13 @@ fn load(mut flags: Flags) -> Result<(Config, Vec<FreePort>), Error> {
     if flags.set_default("listen-client-urls", "") {
         flags.set_default("advertise-client-urls", "");
     }
-    let needs_peers =
-        ["initial-cluster", "initial-advertise-peer-urls", "discovery-srv", "discovery-endpoints"];
+    let needs_peers = [
+        "initial-cluster",
+        "initial-advertise-peer-urls",
+        "initial-cluster-file",
+        "discovery-srv",
+        "discovery-endpoints",
+    ];
     if flags.set_default("listen-peer-urls", "")
         && let Some(name) = needs_peers.into_iter().find(|name| flags.get(name).is_some())
     {
@@ -225,5 +230,45 @@ fn connect_locally(member: &mpsc::Sender<UnixStream>) -> Result<UnixStream, clie
             code: Code::FailedPrecondition,
             message: Error::Stopped.to_string(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
+
+    use stanchion_client::Kv as _;
+    use stanchion_raft::Entry;
+
+    use super::*;
+
+    /// Panics in the applier once it is armed.
+    #[derive(Debug, Default)]
+    struct Bug(AtomicBool);
+
+    impl AppliedObserver for Bug {
+        fn applied(&self, entries: &[Entry], _: i64) {
+            let is_trigger = |entry: &Entry| entry.data.windows(7).any(|part| part == b"trigger");
+            assert!(!(self.0.load(Ordering::SeqCst) && entries.iter().any(is_trigger)), "a bug");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_panic_ends_only_the_member() {
+        let (dir, bug) = (tempfile::tempdir().unwrap(), Arc::new(Bug::default()));
+        let builder = Builder { observer: Some(bug.clone()), ..Embedded::builder().data_dir(dir.path()) };
+        let client_of = |member: &Embedded| member.client().with_timeout(Duration::from_secs(120));
+        let member = builder.clone().start().await.unwrap();
+        bug.0.store(true, Ordering::SeqCst);
+        assert!(client_of(&member).put("trigger", "").await.unwrap_err().may_have_happened());
+        let failure = Err(Error::Failed("a thread has panicked: a bug".to_owned()));
+        assert_eq!(member.ended().await, failure);
+        assert_eq!(member.stop().await, failure);
+
+        bug.0.store(false, Ordering::SeqCst);
+        let member = builder.start().await.unwrap();
+        assert_eq!(client_of(&member).get("trigger").await.unwrap().kvs[0].version, 1);
+        member.stop().await.unwrap();
     }
 }

@@ -15,6 +15,8 @@ use crate::runtime::AppliedObserver;
 pub(crate) enum Order {
     Run,
     Stop,
+    /// End at once, as the end of the process would.
+    Kill,
 }
 
 /// Phase of a member.
@@ -22,7 +24,10 @@ pub(crate) enum Order {
 pub(crate) enum State {
     Starting,
     /// A strong reference would keep the data directory locked after the stop.
-    Serving(#[allow(dead_code, reason = "only faults need it")] Weak<dyn Member>),
+    Serving(
+        #[cfg_attr(not(feature = "test-cluster"), expect(dead_code, reason = "only faults need it"))]
+        Weak<dyn Member>,
+    ),
     Ended(Result<(), Error>),
 }
 
@@ -48,6 +53,10 @@ impl Host {
     /// Waits until the program stops the member or drops it.
     pub(crate) async fn ordered_to_stop(&self) {
         let _ = self.order.clone().wait_for(|order| *order != Order::Run).await;
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        *self.order.borrow() == Order::Kill
     }
 
     pub(crate) fn report_ready(&self, member: &MemberHandle) {

@@ -19,6 +19,7 @@ use host::{Order, State};
 pub use port::FreePort;
 
 use crate::config::{Config, Endpoint};
+use crate::runtime::Fatal;
 
 /// Reason why a member did not start, or has ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,6 +45,12 @@ pub enum Error {
 impl From<anyhow::Error> for Error {
     fn from(error: anyhow::Error) -> Error {
         Error::Start(format!("{error:#}"))
+    }
+}
+
+impl From<Fatal> for Error {
+    fn from(fatal: Fatal) -> Error {
+        Error::Failed(fatal.to_string())
     }
 }
 
@@ -128,7 +135,8 @@ impl Embedded {
         self.released().await
     }
 
-    async fn released(mut self) -> Result<(), Error> {
+    /// Waits until the member has ended and released everything.
+    pub(crate) async fn released(mut self) -> Result<(), Error> {
         let ending = self.ended().await;
         while self.state.changed().await.is_ok() {}
         // The thread has nothing left to do. `ended` has reported a panic.
@@ -139,5 +147,28 @@ impl Embedded {
     async fn wait_for(&self, is_awaited: impl Fn(&State) -> bool) -> State {
         let panicked = |_| State::Ended(Err(Error::Failed("the member's thread has panicked".to_owned())));
         self.state.clone().wait_for(is_awaited).await.map_or_else(panicked, |state| state.clone())
+    }
+}
+
+/// Access for the faults of a test cluster.
+#[cfg(feature = "test-cluster")]
+impl Embedded {
+    /// Returns the member if it serves clients, and an error if it has ended.
+    pub(crate) fn handle(&self) -> Result<Option<crate::member::MemberHandle>, Error> {
+        match &*self.state.borrow() {
+            State::Starting => Ok(None),
+            State::Serving(member) => Ok(member.upgrade()),
+            State::Ended(ending) => Err(ending.clone().err().unwrap_or(Error::Stopped)),
+        }
+    }
+
+    pub(crate) fn begin_kill(&self) {
+        self.order.send_replace(Order::Kill);
+    }
+
+    /// Blocks until the member has ended and released everything.
+    pub(crate) fn join(self) {
+        // The panic hook has reported a panic.
+        let _ = self.thread.join();
     }
 }

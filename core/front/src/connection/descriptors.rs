@@ -38,8 +38,8 @@ pub fn max_connections() -> Result<usize> {
     let current = getrlimit(Resource::Nofile).current;
     let Some(connections) = client_connections(current) else {
         bail!(
-            "the process may open {} files, and a member needs {RESERVED} for itself: raise the hard limit \
-             (LimitNOFILE in systemd, --ulimit nofile in docker, ulimit -Hn in a shell)",
+            "the process may open {} files, and a member needs {RESERVED} for itself: raise the limit \
+             (LimitNOFILE in systemd, --ulimit nofile in docker, ulimit -n in a shell)",
             current.unwrap_or_default()
         );
     };

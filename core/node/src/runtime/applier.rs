@@ -18,11 +18,11 @@ use stanchion_sync::pipeline::Second;
 use stanchion_sync::{Mutex, Queue};
 
 use super::config::{AppliedObserver, RuntimeConfig};
-use super::fatal::{EndsWithIt, fatal};
+use super::fatal::Guarded;
 use super::watch::WatchHub;
 use crate::inboxes::{Found, Inboxes, ToApplier, ToCommitter, ToRaft};
 use crate::peers::Peers;
-use crate::shared::{ApplyMetrics, Shared, View, own_version};
+use crate::shared::{ApplyMetrics, Fatal, Shared, View, own_version};
 
 /// Maximum number of entries that other threads apply at once. More entries keep two threads busy, and the
 /// log writer should start its next sync soon.
@@ -61,7 +61,7 @@ impl ApplierInbox {
     /// applier's thread.
     pub(super) fn ask(&self, question: ToApplier) {
         match self.applier.try_lock().filter(|applier| applier.is_idle()) {
-            Some(mut applier) => applier.handle(question),
+            Some(mut applier) => _ = applier.guarded(|applier| applier.handle(question)),
             None => self.send(question),
         }
     }
@@ -105,12 +105,18 @@ impl ApplierLoop {
             let mut applier = applier.lock();
             match inbox.try_pop() {
                 Some(ToApplier::Stop) => return,
-                Some(ToApplier::Work(work)) => applier.apply(work, |report| to_raft(ToRaft::Applied(report))),
-                Some(input) => applier.handle(input),
+                Some(ToApplier::Work(work)) => {
+                    applier.guarded(|applier| applier.apply(work, |report| to_raft(ToRaft::Applied(report))));
+                }
+                Some(ToApplier::Install { index, done }) => {
+                    applier.guarded(|applier| applier.install(index));
+                    done.push(());
+                }
+                Some(input) => _ = applier.guarded(|applier| applier.handle(input)),
                 None => {}
             }
             if next_round.is_none_or(|time| Instant::now() >= time) {
-                next_round = applier.propose_lease_changes();
+                next_round = applier.guarded(|applier| Ok(applier.propose_lease_changes())).flatten();
             }
         }
     }
@@ -119,12 +125,8 @@ impl ApplierLoop {
         u64::try_from(self.clock.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn handle(&mut self, input: ToApplier) {
+    fn handle(&mut self, input: ToApplier) -> Result<(), Fatal> {
         match input {
-            ToApplier::Install { index, done } => {
-                self.install(index);
-                done.push(());
-            }
             ToApplier::Leadership(leadership) => {
                 let now_ms = self.now_ms();
                 self.machine.handle_leadership(now_ms, leadership);
@@ -153,12 +155,13 @@ impl ApplierLoop {
             }
             // The round of expiry follows each input.
             ToApplier::ScheduleLeases => {}
-            ToApplier::Work(_) | ToApplier::Stop => unreachable!("taken before"),
+            ToApplier::Work(_) | ToApplier::Install { .. } | ToApplier::Stop => unreachable!("taken before"),
         }
+        Ok(())
     }
 
     /// Applies a batch of entries. `report_to_raft` passes the report to raft.
-    fn apply(&mut self, work: ApplyWork, report_to_raft: impl FnOnce(Report)) {
+    fn apply(&mut self, work: ApplyWork, report_to_raft: impl FnOnce(Report)) -> Result<(), Fatal> {
         let now_ms = self.now_ms();
         self.apply_metrics.begin();
         let (apply_metrics, access) = (&mut self.apply_metrics, &self.shared.access);
@@ -170,12 +173,12 @@ impl ApplierLoop {
             }
         });
         let AppliedBatch { mut effects, report, requests } =
-            applied.unwrap_or_else(|error| fatal("a committed entry cannot be applied", &error));
+            applied.map_err(|error| Fatal::new("a committed entry cannot be applied", error))?;
         if let Some(observer) = &self.observer {
             observer.applied(report.work.entries(), self.machine.applier().store().revision());
         }
         if self.machine.applier().settings_changed() != self.published_settings {
-            self.publish_settings();
+            self.publish_settings()?;
         }
         if !report.changes.is_empty() {
             self.peers.update_members(self.machine.applier().cluster());
@@ -205,20 +208,25 @@ impl ApplierLoop {
         if !self.leases_are_scheduled && self.leases_can_expire() {
             self.inboxes.applier.push(ToApplier::ScheduleLeases);
         }
+        Ok(())
     }
 
     /// Publishes members, alarms, versions and users to other threads. Called only after a change, so most
     /// batches copy nothing.
-    fn publish_settings(&mut self) {
+    fn publish_settings(&mut self) -> Result<(), Fatal> {
         let view = View::of(self.machine.applier());
         if let Some(cluster) = view.cluster_version.as_deref().and_then(Version::parse)
             && cluster > own_version()
         {
-            fatal("the cluster has gone on to a release that this one does not know", &cluster);
+            return Err(Fatal::new(
+                "the cluster has gone on to a release that this one does not know",
+                cluster,
+            ));
         }
         *self.shared.view.write() = view;
         self.shared.access.publish(self.machine.applier().auth(), None);
         self.published_settings = self.machine.applier().settings_changed();
+        Ok(())
     }
 
     /// Whether this member is the leader and has leases.
@@ -256,7 +264,7 @@ impl ApplierLoop {
     ///
     /// Entries that the snapshot covers give no results here. Requests from before its transfer therefore end with an
     /// error.
-    fn install(&mut self, index: u64) {
+    fn install(&mut self, index: u64) -> Result<(), Fatal> {
         tracing::info!(
             current_applied_index = self.machine.applier().applied().index,
             incoming_leader_snapshot_index = index,
@@ -265,11 +273,11 @@ impl ApplierLoop {
         self.shared.metrics.server.snapshot_apply_in_progress.set(1);
         let now_ms = self.now_ms();
         let store = self.machine.install(now_ms, &self.files, index);
-        let store = store.unwrap_or_else(|error| fatal("the leader's snapshot cannot be installed", &error));
+        let store = store.map_err(|error| Fatal::new("the leader's snapshot cannot be installed", error))?;
         tracing::info!("applySnapshot: opened snapshot backend");
         let revision = store.revision();
         self.shared.store.replace(store);
-        self.publish_settings();
+        self.publish_settings()?;
         self.peers.update_members(self.machine.applier().cluster());
         let applied = self.machine.applier().applied();
         self.shared.applied_term.store(applied.term, Ordering::Relaxed);
@@ -280,6 +288,7 @@ impl ApplierLoop {
         }
         self.shared.metrics.server.snapshot_apply_in_progress.set(0);
         tracing::info!(current_applied_index = applied.index, revision, "applied snapshot");
+        Ok(())
     }
 
     fn time_to_live(&self, id: i64, keys: bool) -> Found {
@@ -299,6 +308,12 @@ impl ApplierLoop {
     }
 }
 
+impl Guarded for ApplierLoop {
+    fn shared(&self) -> &Shared {
+        &self.shared
+    }
+}
+
 impl Second for ApplierLoop {
     type Work = Vec<ApplyWork>;
     type Report = ToRaft;
@@ -313,9 +328,8 @@ impl Second for ApplierLoop {
     }
 
     fn process(&mut self, works: Vec<ApplyWork>, mut report: impl FnMut(ToRaft)) {
-        let _guard = EndsWithIt;
         for work in works {
-            self.apply(work, |applied| report(ToRaft::Applied(applied)));
+            self.guarded(|applier| applier.apply(work, |applied| report(ToRaft::Applied(applied))));
         }
     }
 }

@@ -17,7 +17,7 @@ use super::checkpoints::{self, Checkpoints};
 use super::committer::Committer;
 use super::config::RuntimeConfig;
 use super::disk_space::DiskSpace;
-use super::fatal::EndsWithIt;
+use super::fatal::caught;
 use super::handle::Handle;
 use super::log_writer::LogThread;
 use super::open::{Opened, StartError};
@@ -25,9 +25,9 @@ use super::proposals::Proposer;
 use super::raft_loop::{RaftLoop, Reader};
 use super::raft_thread::{self, Network, RaftPipeline};
 use super::watch::{WatchHub, catch_up_loop};
-use crate::inboxes::{Inboxes, ToCommitter, ToRaft};
+use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
-use crate::shared::{Access, Shared};
+use crate::shared::{Access, Fatal, Shared};
 use crate::unix_ms;
 
 /// Replication rate for a lagging member that no quorum depends on, in bytes per second. Four times the bytes
@@ -86,12 +86,8 @@ pub(super) fn assemble(
     let applier = Arc::new(Mutex::new(applier));
     let raft = RaftLoop::new(consensus, inboxes.clone(), peers.clone(), shared.clone(), config.clone());
     let raft = Arc::new(RaftPipeline::new(raft, inboxes.raft.clone(), applier.clone()));
-    let log = LogThread {
-        writer,
-        raft: raft.clone(),
-        to_applier: inboxes.applier.clone(),
-        metrics: metrics.clone(),
-    };
+    let log =
+        LogThread { writer, raft: raft.clone(), to_applier: inboxes.applier.clone(), shared: shared.clone() };
     let committer = Committer::new(shared.clone(), disk.clone(), &inboxes, config.clone());
     let checkpoints = Checkpoints {
         store: shared.store.clone(),
@@ -105,15 +101,32 @@ pub(super) fn assemble(
     let handle = Handle::new(proposer, to_applier, inboxes.committer.clone(), watch.clone(), peers, disk);
 
     let (to_writer, reports) = (inboxes.writer.clone(), raft.clone());
-    let others = vec![
-        spawn("log-writer", Box::new(move || log.run(&to_writer)))?,
-        spawn("applier", Box::new(move || ApplierLoop::run(&applier, |report| reports.offer(report))))?,
-        spawn("committer", Box::new(move || committer.run()))?,
-        spawn("checkpoints", Box::new(move || checkpoints.run()))?,
-        spawn("catch-up", catch_up_loop(watch))?,
-    ];
-    let raft = spawn("raft", Box::new(move || raft_thread::run(raft, network)))?;
-    Ok((Arc::new(handle), Threads { inboxes, raft, others }, start_term))
+    let (handle, catch_up) = (Arc::new(handle), catch_up_loop(watch));
+    let apply = move || ApplierLoop::run(&applier, |report| reports.offer(report));
+    let mut threads = Threads { handle: handle.clone(), inboxes, running: Vec::new() };
+    threads.spawn("applier", |inboxes| inboxes.applier.push(ToApplier::Stop), infallible(apply))?;
+    threads.spawn(
+        "log-writer",
+        |inboxes| inboxes.writer.push(ToWriter::Stop),
+        Box::new(move || log.run(&to_writer)),
+    )?;
+    threads.spawn(
+        "committer",
+        |inboxes| inboxes.committer.push(ToCommitter::Stop),
+        Box::new(move || committer.run()),
+    )?;
+    threads.spawn(
+        "checkpoints",
+        |inboxes| inboxes.checkpoints.push(()),
+        infallible(move || checkpoints.run()),
+    )?;
+    threads.spawn("catch-up", |_| (), infallible(catch_up))?;
+    threads.spawn(
+        "raft",
+        |inboxes| inboxes.raft.push(ToRaft::Stop),
+        Box::new(move || raft_thread::run(raft, network)),
+    )?;
+    Ok((handle, threads, start_term))
 }
 
 /// Loads the log into raft.
@@ -144,42 +157,65 @@ fn pass_applied_entries(booted: &Booted, config: &RuntimeConfig) {
     }
 }
 
-fn spawn(name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
-    Builder::new().name(name.to_owned()).spawn(move || {
-        let _guard = EndsWithIt;
+/// Main loop of a thread.
+type Main = Box<dyn FnOnce() -> Result<(), Fatal> + Send>;
+/// Tells a thread to end.
+type End = fn(&Inboxes);
+
+fn infallible(run: impl FnOnce() + Send + 'static) -> Main {
+    Box::new(move || {
         run();
+        Ok(())
     })
 }
 
-/// The running threads of a member.
+/// The running threads of a member. Dropping them halts the member and waits for their end.
 #[derive(Debug)]
 pub(super) struct Threads {
+    handle: Arc<Handle>,
     inboxes: Inboxes,
-    raft: JoinHandle<()>,
-    others: Vec<JoinHandle<()>>,
+    /// A thread may wait for earlier ones, so they end in reverse order.
+    running: Vec<(End, JoinHandle<()>)>,
 }
 
 impl Threads {
-    /// Stops the threads and commits the database.
-    pub(super) fn stop(self, handle: &Handle) {
-        handle.peers.stop();
-        self.inboxes.checkpoints.push(());
-        self.inboxes.raft.push(ToRaft::Stop);
-        if self.raft.join().is_err() {
-            tracing::error!("the raft thread had panicked");
+    /// Starts a thread whose error or panic halts the member.
+    fn spawn(&mut self, name: &str, end: End, run: Main) -> io::Result<()> {
+        let shared = self.handle.shared.clone();
+        let thread = Builder::new().name(name.to_owned());
+        self.running
+            .push((end, thread.spawn(move || caught(run).unwrap_or_else(|fatal| shared.fail(fatal)))?));
+        Ok(())
+    }
+
+    /// Stops the threads. Commits the database unless the member is halted.
+    pub(super) fn stop(mut self) {
+        self.join();
+        if self.handle.shared.is_halted() {
+            return;
         }
-        handle.shared.waiters.close();
-        handle.watch.stop();
-        // The committer stops the log writer, which stops the applier.
-        self.inboxes.committer.push(ToCommitter::Stop);
-        for thread in self.others {
-            if thread.join().is_err() {
-                tracing::error!("a thread had panicked");
-            }
-        }
-        let store = handle.shared.store.now();
+        let store = self.handle.shared.store.now();
         if let Err(error) = store.commit().and_then(|_| checkpoints::finish(&store)) {
             tracing::error!(%error, "the last commit of the database failed");
         }
+    }
+
+    fn join(&mut self) {
+        self.handle.peers.stop();
+        self.handle.watch.stop();
+        while let Some((end, thread)) = self.running.pop() {
+            end(&self.inboxes);
+            // The thread has reported its panic.
+            let _ = thread.join();
+            // Raft ends first. No proposal is committed afterwards.
+            self.handle.shared.waiters.close();
+        }
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.handle.shared.halt();
+        self.join();
     }
 }

@@ -13,9 +13,8 @@ use tokio::sync::oneshot;
 
 use super::config::RuntimeConfig;
 use super::disk_space::{self, DiskSpace};
-use super::fatal::fatal;
 use crate::inboxes::{CommitterInbox, Inboxes, ToCommitter, ToWriter};
-use crate::shared::Shared;
+use crate::shared::{Fatal, Shared};
 
 /// Pause between two defragmentation steps. Commits and compactions run meanwhile.
 const DEFRAGMENTATION_PAUSE: Duration = Duration::from_millis(1);
@@ -79,12 +78,8 @@ impl Committer {
         }
     }
 
-    pub(super) fn run(mut self) {
-        if let Err(error) = self.work() {
-            self.serve_reads_only(&self.first_failure(error));
-        }
-        // The raft thread has ended, so the log writer can stop.
-        self.to_writer.push(ToWriter::Stop);
+    pub(super) fn run(mut self) -> Result<(), Fatal> {
+        self.work().or_else(|error| self.serve_reads_only(&self.first_failure(error)))
     }
 
     /// Returns the error that made the store refuse commits, if another thread has met it and reports it soon.
@@ -99,10 +94,13 @@ impl Committer {
         error
     }
 
-    /// Main loop. Returns after `Stop`, or when the database cannot be written.
+    /// Main loop. Returns after `Stop`, when the member is halted, or when the database cannot be written.
     fn work(&mut self) -> stanchion_mvcc::Result<()> {
         loop {
             self.sleep();
+            if self.shared.is_halted() {
+                return Ok(());
+            }
             // A failed commit cannot be repeated, so a full disk must get the reserve before.
             self.disk.measure(self.shared.store.now().size());
             match self.inbox.queue.try_pop() {
@@ -138,12 +136,12 @@ impl Committer {
     /// If the disk is full, the only voter continues to serve reads. It stops when there is space, and the next start
     /// applies the entries of the log that the database lacks. Every other member stops at once, so that its clients
     /// use the other members. Returns when the member is stopped.
-    fn serve_reads_only(&mut self, error: &stanchion_mvcc::Error) {
+    fn serve_reads_only(&mut self, error: &stanchion_mvcc::Error) -> Result<(), Fatal> {
         let path = self.shared.store.now().path().to_path_buf();
         let free = disk_space::free(&path).unwrap_or(0);
         let is_only_voter = self.shared.view.read().cluster.voters().count() == 1;
         if !is_only_voter || !disk_space::is_full(error) {
-            fatal("the database cannot be written", error);
+            return Err(Fatal::new("the database cannot be written", error));
         }
         self.shared.disk_is_full.store(true, Ordering::Relaxed);
         tracing::error!(%error, "the disk is full: writes are refused, reads continue; free some space");
@@ -153,13 +151,11 @@ impl Committer {
         loop {
             self.inbox.queue.wait_until(Instant::now() + SPACE_CHECK_INTERVAL);
             if let Some(ToCommitter::Stop) = self.inbox.queue.try_pop() {
-                return;
+                return Ok(());
             }
             if let Some(now) = disk_space::free(&path).filter(|now| *now >= free + ENOUGH_SPACE) {
-                fatal(
-                    "the disk has space again, and the member must restart",
-                    &format_args!("{now} bytes are free"),
-                );
+                let what = "the disk has space again, and the member must restart";
+                return Err(Fatal::new(what, format_args!("{now} bytes are free")));
             }
         }
     }

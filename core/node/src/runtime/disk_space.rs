@@ -182,7 +182,7 @@ mod tests {
             sent += piece.unwrap().len() as u64;
         }
         assert_eq!(sent, image.size, "the last commit can be saved");
-        runtime.stop();
+        runtime.stop().unwrap();
     }
 
     #[test]

@@ -4,49 +4,42 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::AppendWork;
 use stanchion_replica::member::{LogError, LogWriter};
 use stanchion_sync::Queue;
 
-use super::fatal::fatal;
 use super::raft_thread::RaftPipeline;
 use crate::inboxes::{ToApplier, ToRaft, ToWriter};
+use crate::shared::{Fatal, Shared};
 
 /// The log with the threads that wait for its results.
 pub(super) struct LogThread {
     pub(super) writer: LogWriter,
     pub(super) raft: Arc<RaftPipeline>,
     pub(super) to_applier: Arc<Queue<ToApplier>>,
-    pub(super) metrics: Arc<Metrics>,
+    pub(super) shared: Arc<Shared>,
 }
 
 /// Syncs that take longer are logged as a warning.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-/// Stops the process. After a failed sync, the content of the file is unknown.
-fn unusable(error: &LogError) -> ! {
-    fatal("the log cannot be written", error)
-}
-
 impl LogThread {
-    /// Main loop of the log writer's thread.
-    pub(super) fn run(mut self, inbox: &Queue<ToWriter>) {
+    /// Main loop of the log writer's thread. An error is fatal: after a failed sync, the content of the file is unknown.
+    pub(super) fn run(mut self, inbox: &Queue<ToWriter>) -> Result<(), Fatal> {
         loop {
             let first = inbox.pop();
             let gathered = std::iter::once(first).chain(std::iter::from_fn(|| inbox.try_pop()));
-            if !self.write(gathered).unwrap_or_else(|error| unusable(&error)) {
-                return self.close();
+            if self.shared.is_halted() {
+                return Ok(());
+            }
+            if !self.write(gathered).map_err(|error| Fatal::new("the log cannot be written", error))? {
+                break;
             }
         }
-    }
-
-    /// Closes the log and ends the applier. [`install`](Self::install) needs the applier until then.
-    fn close(self) {
         if let Err(error) = self.writer.close() {
             tracing::error!(%error, "the log could not be closed");
         }
-        self.to_applier.push(ToApplier::Stop);
+        Ok(())
     }
 
     /// Processes a batch of inputs. Returns `false` after `Stop`.
@@ -62,6 +55,10 @@ impl LogThread {
             }
         }
         let durable = self.make_durable(writes)?;
+        // A halted member may not have installed a snapshot among the writes, so no file may be removed.
+        if self.shared.is_halted() {
+            return Ok(go_on);
+        }
         self.report(durable);
         self.writer.cut_if_due()?;
         for truncation in truncations {
@@ -84,14 +81,14 @@ impl LogThread {
         if self.writer.written().is_empty() {
             return Ok(Vec::new());
         }
-        self.metrics.wal.write_duration.observe(began.elapsed().as_secs_f64());
+        self.shared.metrics.wal.write_duration.observe(began.elapsed().as_secs_f64());
         if self.writer.needs_sync() {
             self.sync()?;
         }
         if let (same, end) = self.writer.tail()
             && same == segment
         {
-            self.metrics.wal.write_bytes.add(end.saturating_sub(offset).cast_signed());
+            self.shared.metrics.wal.write_bytes.add(end.saturating_sub(offset).cast_signed());
         }
         let durable = self.writer.take_durable();
         durable.iter().for_each(|write| self.install(write));
@@ -108,7 +105,7 @@ impl LogThread {
         let began = Instant::now();
         self.writer.sync()?;
         let took = began.elapsed();
-        self.metrics.wal.fsync_duration.observe(took.as_secs_f64());
+        self.shared.metrics.wal.fsync_duration.observe(took.as_secs_f64());
         if took > SLOW_SYNC {
             tracing::warn!(?took, expected_duration = ?SLOW_SYNC, "slow fdatasync");
         }

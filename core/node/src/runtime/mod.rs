@@ -57,6 +57,7 @@ use stanchion_peer::{Asker, PeerServer};
 use tokio::task::JoinSet;
 
 use crate::peers::Questions;
+pub use crate::shared::Fatal;
 use assembly::{Threads, assemble};
 pub use config::{AppliedObserver, CorruptionChecks, RuntimeConfig};
 use handle::Handle;
@@ -65,7 +66,7 @@ use open::open;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};
 pub use steward::StewardConfig;
 
-/// A running member.
+/// A running member. Dropping it [halts](Self::halt) the member and waits for its threads.
 #[derive(Debug)]
 pub struct Runtime {
     handle: Arc<Handle>,
@@ -145,6 +146,19 @@ impl Runtime {
         }
     }
 
+    /// Resolves when a fatal error or a panic has halted the member. Its owner must then [`stop`](Self::stop) it.
+    pub async fn failed(&self) -> Fatal {
+        let mut failure = self.handle.shared.failure.subscribe();
+        let found = failure.wait_for(Option::is_some).await;
+        found.ok().and_then(|fatal| fatal.clone()).expect("the member has the sender")
+    }
+
+    /// Ends the work of the member as the end of its process would: it acknowledges nothing more, and [`stop`](Self::stop) writes
+    /// nothing.
+    pub fn halt(&self) {
+        self.handle.shared.halt();
+    }
+
     /// Checks the cluster version and the storage version once, then starts a background task that checks
     /// them periodically.
     ///
@@ -187,8 +201,12 @@ impl Runtime {
 
     /// Stops the threads and commits the database, so that the next start replays fewer entries. Acknowledged
     /// writes are already in the WAL.
-    pub fn stop(self) {
+    ///
+    /// # Errors
+    /// The error that has halted the member.
+    pub fn stop(self) -> Result<(), Fatal> {
         drop(self.rounds);
-        self.threads.stop(&self.handle);
+        self.threads.stop();
+        self.handle.shared.failure.borrow().clone().map_or(Ok(()), Err)
     }
 }

@@ -12,12 +12,12 @@ use stanchion_sync::pipeline::First;
 use tokio::sync::oneshot;
 
 use super::config::RuntimeConfig;
-use super::fatal::{EndsWithIt, fatal};
+use super::fatal::Guarded;
 use super::lost_proposals::LostProposals;
 use super::raft_metrics::RaftMetrics;
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
-use crate::shared::Shared;
+use crate::shared::{Fatal, Shared};
 
 /// Maximum number of inputs that one step processes as a batch.
 const BATCH_MAX: usize = 4096;
@@ -242,6 +242,18 @@ impl RaftLoop {
     }
 }
 
+impl Guarded for RaftLoop {
+    fn shared(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+impl From<ConsensusError> for Fatal {
+    fn from(error: ConsensusError) -> Fatal {
+        Fatal::new("raft", error)
+    }
+}
+
 impl First for RaftLoop {
     type Input = ToRaft;
     type Work = Vec<ApplyWork>;
@@ -251,9 +263,7 @@ impl First for RaftLoop {
     }
 
     fn step(&mut self, input: ToRaft) -> Vec<ApplyWork> {
-        let _guard = EndsWithIt;
-        let committed = self.handle(input).and_then(|()| self.distribute());
-        committed.unwrap_or_else(|error| fatal("raft", &error))
+        self.guarded(|raft| Ok(raft.handle(input).and_then(|()| raft.distribute())?)).unwrap_or_default()
     }
 
     fn hand_over(&self, work: Vec<ApplyWork>) {

@@ -25,16 +25,16 @@ use std::time::{Duration, Instant};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
-use stanchion_replica::consensus::ConsensusError;
 use stanchion_sync::pipeline::Pipeline;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::{Builder, Runtime};
 
 use super::applier::ApplierLoop;
-use super::fatal::{EndsWithIt, fatal};
+use super::fatal::Guarded as _;
 use super::raft_loop::RaftLoop;
 use crate::inboxes::RaftInbox;
+use crate::shared::Fatal;
 
 /// Raft and the applier, connected for all threads.
 pub(super) type RaftPipeline = Pipeline<RaftLoop, ApplierLoop, Arc<RaftInbox>>;
@@ -70,36 +70,28 @@ impl Drop for Network {
 
 /// Main loop of the raft thread. It also runs the tasks of `network`, which serve the connections to
 /// other members. So a message reaches raft, and the response is sent, without another thread.
-pub(super) fn run(pipeline: Arc<RaftPipeline>, network: Network) {
+pub(super) fn run(pipeline: Arc<RaftPipeline>, network: Network) -> Result<(), Fatal> {
     // The loop runs as a task, because waking the future in `block_on` costs a system call even on the
     // same thread.
-    let steps = network.spawn(async move {
-        let _guard = EndsWithIt;
-        let timer = Timer::new().unwrap_or_else(|error| fatal("no timer for raft", &error));
-        if let Err(error) = run_steps(&pipeline, timer).await {
-            fatal("raft", &error);
-        }
-    });
-    // `EndsWithIt` has already handled a panic.
-    let _ = network.block_on(steps);
+    let steps = network.spawn(async move { run_steps(&pipeline).await });
+    network.block_on(steps).map_err(|panic| Fatal::new("a thread has panicked", panic))?
 }
 
-/// Steps raft with all queued inputs, again and again. Returns after `Stop`.
-async fn run_steps(pipeline: &RaftPipeline, mut timer: Timer) -> Result<(), ConsensusError> {
-    pipeline.first().lock().start()?;
-    while let Some(deadline) = run_step(pipeline)? {
+/// Steps raft with all queued inputs, again and again. Returns after `Stop`, or when the member is halted.
+async fn run_steps(pipeline: &RaftPipeline) -> Result<(), Fatal> {
+    let mut timer = Timer::new().map_err(|error| Fatal::new("no timer for raft", error))?;
+    pipeline.first().lock().guarded(|raft| Ok(raft.start()?));
+    while let Some(deadline) = run_step(pipeline) {
         // The input stays in the queue until raft is locked. Otherwise later input could overtake it.
-        if let Err(error) = pipeline.inbox().wait_until(timer.wait_until(deadline)).await {
-            fatal("the timer of raft", &error);
-        }
+        let waited = pipeline.inbox().wait_until(timer.wait_until(deadline)).await;
+        waited.map_err(|error| Fatal::new("the timer of raft", error))?;
     }
     Ok(())
 }
 
 /// Returns the time of the next step if there is no input.
-fn run_step(pipeline: &RaftPipeline) -> Result<Option<Instant>, ConsensusError> {
-    let mut raft = pipeline.first().lock();
-    Ok(raft.step_with_queued()?.then(|| raft.deadline()))
+fn run_step(pipeline: &RaftPipeline) -> Option<Instant> {
+    pipeline.first().lock().guarded(|raft| Ok(raft.step_with_queued()?.then(|| raft.deadline())))?
 }
 
 /// Kernel timer for the next tick. Tokio's timer would wake the thread twice for each tick, because it first waits

@@ -1,6 +1,7 @@
 //! State that several threads read: log positions, leadership, members, and waiting requests.
 
 mod access;
+mod halt;
 mod request_metrics;
 mod waiters;
 
@@ -27,6 +28,7 @@ use stanchion_sync::{Mutex, RwLock};
 
 use crate::unix_ms;
 pub(crate) use access::Access;
+pub use halt::Fatal;
 use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
 use waiters::Waiters;
@@ -98,6 +100,9 @@ pub(crate) struct Shared {
     pub(crate) card: Mutex<Option<bytes::Bytes>>,
     /// Becomes true when this member is removed from its cluster.
     pub(crate) removed: tokio::sync::watch::Sender<bool>,
+    is_halted: AtomicBool,
+    /// The error that has halted the member.
+    pub(crate) failure: tokio::sync::watch::Sender<Option<Fatal>>,
     /// Notified of each leadership change.
     pub(crate) leader_changes: tokio::sync::watch::Sender<Leadership>,
 }
@@ -161,6 +166,8 @@ impl Shared {
             elected: Mutex::default(),
             card: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
+            is_halted: AtomicBool::new(false),
+            failure: tokio::sync::watch::Sender::new(None),
             leader_changes: tokio::sync::watch::Sender::new(Leadership::default()),
         })
     }

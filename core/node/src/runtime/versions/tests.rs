@@ -271,7 +271,7 @@ async fn the_log_is_truncated_before_the_storage_version_changes() {
         .unwrap();
     assert_eq!(runtime.handle.versions().cluster.as_deref(), Some("3.5.0"), "the log of 3.5 says so");
     check(&runtime.handle).await.unwrap();
-    runtime.stop();
+    runtime.stop().unwrap();
 
     let images: Vec<Image> = witness.images.lock().iter().map(|image| image.clone().unwrap()).collect();
     let named = |image: &&Image| image.storage.is_some();
@@ -315,5 +315,5 @@ async fn a_downgrade_ends_when_the_next_check_finds_all_members_at_its_target() 
         }
     };
     tokio::time::timeout(Duration::from_secs(120), ended).await.unwrap();
-    runtime.stop();
+    runtime.stop().unwrap();
 }
