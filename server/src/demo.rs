@@ -1,5 +1,7 @@
 //! `stanchion demo-cluster`: starts a cluster of three members on this machine for evaluation. Each member is
-//! a separate process, so users can kill and restart it.
+//! a separate process, so users can kill and restart it. `json` has the form for tests.
+
+mod json;
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -18,7 +20,7 @@ use stanchion_tls::Authority;
 
 use crate::lifecycle::{Signals, Stop};
 
-/// Start three members on this machine, for a first look
+/// Start three members on this machine, for a first look or for tests
 ///
 /// Ctrl-C stops them. The next start continues with their data.
 #[derive(Clone, Debug, Parser, PartialEq, Eq)]
@@ -36,6 +38,12 @@ pub struct Demo {
     /// Use mutual TLS with certificates that are generated in DIR/certificates
     #[arg(long)]
     pub tls: bool,
+    /// For tests: use free ports and a temporary directory, print the endpoints, read faults from the input, and end with it
+    #[arg(long, conflicts_with_all = ["data_dir", "client_port", "peer_port", "tls"])]
+    pub json: bool,
+    /// Time without a leader after which an election starts, in milliseconds
+    #[arg(long, value_name = "MS", default_value = "1000", requires = "json")]
+    pub election_timeout: u64,
 }
 
 /// Number of client ports, and of peer ports.
@@ -189,6 +197,9 @@ fn free_ports(taken: u16, other: u16) -> Result<u16> {
 pub fn run(demo: &Demo) -> Result<Stop> {
     let program = &std::env::current_exe()?;
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if demo.json {
+        return tokio.block_on(json::run(Duration::from_millis(demo.election_timeout)));
+    }
     tokio.block_on(async {
         let mut signals = Signals::install().context("signals cannot be handled")?;
         demo.check_ports()?;
@@ -306,7 +317,9 @@ mod tests {
     #[test]
     fn arguments_are_read_or_refused() {
         let demo = parse(&["--data-dir", "/x", "--client-port=4000"]).unwrap();
-        assert_eq!(demo, Demo { data_dir: "/x".into(), client_port: 4000, peer_port: 12380, tls: false });
+        assert_eq!((demo.data_dir.to_str(), demo.client_port, demo.peer_port), (Some("/x"), 4000, 12380));
+        assert!(!demo.tls && !demo.json);
+        assert!(parse(&["--json", "--tls"]).is_err() && parse(&["--election-timeout=2000"]).is_err());
         assert!(!parse(&["--help"]).unwrap_err().use_stderr());
         let overlap = ["--client-port=4000", "--peer-port=4002"];
         for wrong in
@@ -325,7 +338,7 @@ mod tests {
             data_dir: dir.path().into(),
             client_port: free_ports(1024, port).unwrap(),
             peer_port: port,
-            tls: false,
+            ..parse(&[]).unwrap()
         };
         let refused = demo.check_ports().unwrap_err().to_string();
         let (problem, remedy) = refused.split_once(" in use: ").unwrap();

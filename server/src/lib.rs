@@ -36,6 +36,8 @@ mod process;
 pub mod serve;
 #[cfg(feature = "tools")]
 pub mod standby;
+#[cfg(feature = "test-cluster")]
+pub mod test_cluster;
 pub(crate) mod tls;
 
 pub use embedded::Embedded;
@@ -47,3 +49,5 @@ pub use stanchion_member as member;
 pub use stanchion_member::refusal;
 pub use stanchion_node::{auto_compaction, free_space, peers, runtime};
 pub use stanchion_observe::{logging, metrics};
+#[cfg(feature = "test-cluster")]
+pub use test_cluster::TestCluster;

@@ -21,6 +21,8 @@ pub enum Stop {
     Terminate,
     /// The member was removed from its cluster.
     Removed,
+    /// The input that controls the process has ended.
+    EndOfInput,
 }
 
 impl Stop {
@@ -31,6 +33,7 @@ impl Stop {
             Self::Interrupt => "interrupt",
             Self::Terminate => "terminated",
             Self::Removed => "removed from the cluster",
+            Self::EndOfInput => "end of input",
         }
     }
 
@@ -38,13 +41,13 @@ impl Stop {
         match self {
             Self::Interrupt => Some(SignalKind::interrupt().as_raw_value()),
             Self::Terminate => Some(SignalKind::terminate().as_raw_value()),
-            Self::Removed => None,
+            Self::Removed | Self::EndOfInput => None,
         }
     }
 
     /// Exits after a regular shutdown by raising the received signal again, so the parent sees the cause (a
     /// shell shows 130 or 143). Process 1 exits with 0, because the kernel does not apply default actions to
-    /// it. A removed member also exits with 0.
+    /// it. Without a signal, the status is 0, too.
     pub fn exit(self) -> ! {
         let Some(number) = self.number().filter(|_| process::id() != 1) else { process::exit(0) };
         // This call returns only if the signal could not be raised.

@@ -23,8 +23,8 @@ pub const USAGE: &str = "Usage:
     provided, other command line flags and environment variables will be ignored.
 
   stanchion demo-cluster
-    Start three members on this machine, for a first look. With --help it shows
-    its own flags.
+    Start three members on this machine, for a first look or for tests. With
+    --help it shows its own flags.
 
   stanchion standby --from URL
     Keep a copy of a cluster up to date from its backup, and serve reads from

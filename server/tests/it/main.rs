@@ -13,4 +13,5 @@ mod layers;
 mod manual;
 mod srv_records;
 mod system;
+mod test_cluster;
 mod v2;
