@@ -5,15 +5,15 @@ use std::ops::Range;
 
 use stanchion_client::Kv as _;
 use stanchion_client::proto::{Event, EventType};
+use stanchion_server::TestCluster;
 
-use crate::cluster::Cluster;
-use crate::eventually;
 use crate::program::{Language, Program};
+use crate::{SOON, eventually, replace_leader, start_cluster};
 
 const EACH: [Language; 3] = [Language::Rust, Language::Go, Language::Python];
 
 async fn lock(languages: [Language; 3]) {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     let mut programs = languages.map(|language| Program::start(&cluster, language, "lock", &["counter.txt"]));
     for (i, program) in programs.iter_mut().enumerate() {
         if languages[..i].contains(&languages[i]) {
@@ -36,7 +36,7 @@ async fn lock(languages: [Language; 3]) {
             is_rejected = next.await.1;
         }
     }
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
     let before = history(&cluster).len();
     eventually(async || (history(&cluster).len() > before + 4).then_some(())).await;
 
@@ -48,8 +48,8 @@ async fn lock(languages: [Language; 3]) {
 }
 
 /// Returns the tokens and counts that the file has accepted.
-fn history(cluster: &Cluster) -> Vec<(i64, u64)> {
-    let text = std::fs::read_to_string(cluster.dir.path().join("counter.txt")).unwrap();
+fn history(cluster: &TestCluster) -> Vec<(i64, u64)> {
+    let text = std::fs::read_to_string(cluster.dir().join("counter.txt")).unwrap();
     // The last line may be incomplete.
     let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.split_once(' '));
     lines.map(|(token, count)| (token.parse().unwrap(), count.parse().unwrap())).collect()
@@ -68,8 +68,8 @@ async fn lock_in_three_languages() {
 
 async fn election(languages: [Language; 3]) {
     const NAMES: [&str; 3] = ["a", "b", "c"];
-    let mut cluster = Cluster::start().await;
-    let client = cluster.client();
+    let mut cluster = start_cluster().await;
+    let client = cluster.client().with_timeout(SOON);
     let mut watcher = client.watch("work").from_revision(1).open().await.unwrap();
     let mut programs = [0, 1, 2].map(|i| Program::start(&cluster, languages[i], "election", &[NAMES[i]]));
     let mut history: Vec<(i64, String, u64)> = Vec::new();
@@ -108,7 +108,7 @@ async fn election(languages: [Language; 3]) {
             is_killed = true;
             programs[leader].kill();
             cluster.cut_connections();
-            cluster.restart_member(true).await;
+            replace_leader(&mut cluster).await;
         } else {
             return;
         }
@@ -129,10 +129,10 @@ async fn election_in_three_languages() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_job_is_finished_once() {
     const JOBS: usize = 20;
-    let mut cluster = Cluster::start().await;
-    let client = cluster.client();
+    let mut cluster = start_cluster().await;
+    let client = cluster.client().with_timeout(SOON);
     let names = |range: Range<usize>| range.map(|n| format!("job-{n:02}")).collect::<Vec<_>>();
-    let start = |cluster: &Cluster, jobs: Range<usize>| {
+    let start = |cluster: &TestCluster, jobs: Range<usize>| {
         let names = names(jobs);
         Program::start(
             cluster,
@@ -150,7 +150,7 @@ async fn each_job_is_finished_once() {
     // Some of these jobs exist already.
     let _others = [start(&cluster, 4..JOBS), start(&cluster, 0..JOBS)];
     cluster.cut_connections();
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
 
     let count = async |prefix: &str| client.get(prefix).prefix().count_only().await.unwrap().count;
     eventually(async || (count("results/").await == JOBS as i64).then_some(())).await;

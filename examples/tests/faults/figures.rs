@@ -1,13 +1,14 @@
-//! Measures the figures of `docs/recipes.md`. The clients run in this process and share the machine with three members.
+//! Measures the figures of `docs/recipes.md`. The clients run in this process. `ETCDCTL_ENDPOINTS` names an empty cluster,
+//! because a test cluster does not sync its files.
 
 use std::time::{Duration, Instant};
 
 use stanchion_client::proto::Event;
 use stanchion_client::sync::{Election, Mutex, Queue};
-use stanchion_client::{Kv as _, op};
+use stanchion_client::{Client, Kv as _, op};
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
+use crate::SOON;
 use crate::program::{Language, Program};
 
 const ROUNDS: usize = 21;
@@ -15,10 +16,20 @@ const ROUNDS: usize = 21;
 const HOLD: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(600);
 
+/// The endpoints of the measured cluster.
+struct Cluster(Vec<String>);
+
+impl Cluster {
+    fn client(&self) -> Client {
+        Client::new(&self.0).unwrap().with_timeout(SOON)
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement"]
 async fn figures() {
-    let cluster = Cluster::start().await;
+    let endpoints = std::env::var("ETCDCTL_ENDPOINTS").expect("ETCDCTL_ENDPOINTS names the cluster");
+    let cluster = Cluster(endpoints.split(',').map(str::to_owned).collect());
     print("discovery: a new instance is in the lists of 100 others", to_watchers(&cluster, 100, 10).await);
     print("configuration: a change has reached 10,000 watchers", to_watchers(&cluster, 10_000, 100).await);
     print("notification: a message has reached 1,000 subscribers", to_watchers(&cluster, 1000, 100).await);
@@ -156,10 +167,12 @@ async fn jobs(cluster: &Cluster) -> Vec<Duration> {
 
 /// Measures the time from the end of a process until the monitor reports it.
 async fn failure(cluster: &Cluster) -> Vec<Duration> {
-    let mut monitor = Program::start(cluster, Language::Rust, "monitoring", &["a"]);
+    let start =
+        |name| Program::start_in(&std::env::temp_dir(), &cluster.0, Language::Rust, "monitoring", &[name]);
+    let mut monitor = start("a");
     let mut times = Vec::new();
     for _ in 0..5 {
-        let mut machine = Program::start(cluster, Language::Rust, "monitoring", &["b"]);
+        let mut machine = start("b");
         monitor.says("b: load").await;
         let killed = machine.kill();
         times.push(monitor.says("b: DOWN").await - killed);

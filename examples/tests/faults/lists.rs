@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use stanchion_client::{Kv as _, op};
 
-use crate::TTL;
-use crate::cluster::Cluster;
 use crate::program::{Language, Program};
+use crate::{SOON, TTL, replace_leader, start_cluster};
 
 /// Measures how long this machine delays processes, because such a delay also extends the measured times.
 struct Delays {
@@ -43,7 +42,7 @@ impl Delays {
 }
 
 async fn discovery(language: Language) {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     let mut observer = Program::start(&cluster, language, "discovery", &["a", "10.0.0.1:80"]);
     let mut instance = Program::start(&cluster, language, "discovery", &["b", "10.0.0.2:80"]);
     let alone = |line: &str| (line == "instances: a=10.0.0.1:80").then_some(());
@@ -60,10 +59,10 @@ async fn discovery(language: Language) {
     let delays = Delays::measure();
     let killed = instance.kill();
     cluster.cut_connections();
-    cluster.restart_member(false).await;
+    cluster.restart(cluster.follower().await.unwrap()).await.unwrap();
     delays.check(killed, observer.prints(alone).await.0);
 
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
     let _third = Program::start(&cluster, language, "discovery", &["c", "10.0.0.3:80"]);
     observer.says("instances: a=10.0.0.1:80 c=10.0.0.3:80").await;
 }
@@ -87,7 +86,7 @@ async fn discovery_in_python() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn monitoring_reports_machines_that_failed_before_its_start() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     let mut monitor = Program::start(&cluster, Language::Rust, "monitoring", &["a"]);
     let mut machine = Program::start(&cluster, Language::Rust, "monitoring", &["b"]);
     monitor.says("b: load").await;
@@ -102,16 +101,16 @@ async fn monitoring_reports_machines_that_failed_before_its_start() {
     let delays = Delays::measure();
     let killed = machine.kill();
     cluster.cut_connections();
-    cluster.restart_member(false).await;
+    cluster.restart(cluster.follower().await.unwrap()).await.unwrap();
     delays.check(killed, monitor.says("b: DOWN").await);
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
     let mut later = Program::start(&cluster, Language::Rust, "monitoring", &["c"]);
     later.says("b: DOWN").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn balancing_answers_every_request() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     let start = || Program::start(&cluster, Language::Rust, "balancing", &[]);
     let mut client = start();
     let (_, own) = client.prints(answer).await;
@@ -127,7 +126,7 @@ async fn balancing_answers_every_request() {
     second.kill();
     third.pause();
     cluster.cut_connections();
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
     // The others disappear from the list, so that the client asks only itself.
     let mut last = Vec::new();
     while last.len() < 10 || last.iter().any(|answer| *answer != own) {
@@ -148,11 +147,11 @@ fn answer(line: &str) -> Option<String> {
 async fn configuration_never_mixes_two_changes() {
     /// Changes between two faults.
     const CHANGES: u32 = 20;
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     let mut service = Program::start(&cluster, Language::Rust, "configuration", &["workers=0", "color=c0"]);
     service.says(r#"Settings { workers: 0, color: "c0" }"#).await;
 
-    let client = cluster.client();
+    let client = cluster.client().with_timeout(SOON);
     let change = async |from: u32| {
         for n in from..from + CHANGES {
             let put = |name: &str, value: String| op::put(format!("config/{name}"), value);
@@ -165,7 +164,7 @@ async fn configuration_never_mixes_two_changes() {
     change(1 + CHANGES).await;
     service.pause();
     change(1 + 2 * CHANGES).await;
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
     service.resume();
     change(1 + 3 * CHANGES).await;
     client.put("config/workers", "many").await.unwrap();
@@ -187,7 +186,7 @@ fn settings(line: &str) -> Option<(u32, u32)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn notifications_arrive_once_and_in_order() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     let subscriber = || Program::start(&cluster, Language::Rust, "notification", &[]);
     let (mut first, mut second) = (subscriber(), subscriber());
     let messages: Vec<String> = (0..100).map(|n| format!("message {n}")).collect();
@@ -200,7 +199,7 @@ async fn notifications_arrive_once_and_in_order() {
     cluster.cut_connections();
     receive(&mut first, &texts[20..50]).await;
     let _publisher = publish(&texts[50..]);
-    cluster.restart_member(true).await;
+    replace_leader(&mut cluster).await;
     second.resume();
     receive(&mut first, &texts[50..]).await;
     receive(&mut second, &texts).await;

@@ -5,12 +5,8 @@
 //!
 //!     cargo test --workspace --test faults -- --ignored _in_
 //!
-//! The figures of `docs/recipes.md` are measured with optimized programs:
-//!
-//!     cargo build --profile dist
-//!     cargo test --profile dist -p stanchion-examples --test faults -- --ignored --nocapture figures
+//! `docs/recipes.md` has the commands that measure its figures.
 
-mod cluster;
 mod exclusion;
 mod figures;
 mod leases;
@@ -19,10 +15,26 @@ mod program;
 
 use std::time::{Duration, Instant};
 
+use stanchion_server::TestCluster;
+
 /// Timeout for conditions that must become true. Only failing tests reach it.
 const SOON: Duration = Duration::from_secs(120);
 /// Lease duration of all programs.
 const TTL: Duration = Duration::from_secs(5);
+
+/// Starts a cluster with a long election timeout, because processes can stall on a busy machine. It then grants leases of at least
+/// [`TTL`].
+async fn start_cluster() -> TestCluster {
+    TestCluster::start_with(|member| member.election_timeout(Duration::from_secs(3))).await.unwrap()
+}
+
+/// Kills the leader, and starts it again when the others have a new one.
+async fn replace_leader(cluster: &mut TestCluster) {
+    let former = cluster.leader().await.unwrap();
+    cluster.kill(former).await.unwrap();
+    cluster.leader().await.unwrap();
+    cluster.restart(former).await.unwrap();
+}
 
 /// Repeats `check` until it returns a value.
 async fn eventually<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {

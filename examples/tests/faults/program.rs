@@ -1,14 +1,15 @@
 //! A running example program.
 
 use std::io::{BufRead as _, BufReader, Read};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
+use stanchion_server::TestCluster;
 use tokio::sync::mpsc;
 
 use crate::SOON;
-use crate::cluster::{Cluster, built};
 
 /// The language of a program. `tests/conformance/setup` provides the programs in Go and the packages for Python.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -27,7 +28,17 @@ pub(crate) struct Program {
 
 impl Program {
     /// Starts a program in the cluster's directory.
-    pub(crate) fn start(cluster: &Cluster, language: Language, program: &str, args: &[&str]) -> Program {
+    pub(crate) fn start(cluster: &TestCluster, language: Language, program: &str, args: &[&str]) -> Program {
+        Program::start_in(cluster.dir(), &cluster.endpoints(), language, program, args)
+    }
+
+    pub(crate) fn start_in(
+        dir: &Path,
+        endpoints: &[String],
+        language: Language,
+        program: &str,
+        args: &[&str],
+    ) -> Program {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
         let mut command = match language {
             Language::Rust => Command::new(built(program)),
@@ -38,7 +49,7 @@ impl Program {
                 command
             }
         };
-        command.args(args).env("ETCDCTL_ENDPOINTS", cluster.endpoints()).current_dir(cluster.dir.path());
+        command.args(args).env("ETCDCTL_ENDPOINTS", endpoints.join(",")).current_dir(dir);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let name = format!("{program} {}", args.first().unwrap_or(&""));
@@ -88,6 +99,11 @@ impl Drop for Program {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Returns the path of a program of this package. Tests are in the folder `deps` next to it.
+fn built(program: &str) -> PathBuf {
+    std::env::current_exe().unwrap().parent().and_then(Path::parent).unwrap().join(program)
 }
 
 /// Reads lines on a thread, so that their times do not depend on the test. A failed test shows them.
