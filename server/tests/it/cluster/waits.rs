@@ -142,7 +142,7 @@ async fn scheduling_follows_the_waiting_writes() {
     const WRITES: usize = 20;
     // Old kernels ignore the request or do not show the slice.
     let expected = std::thread::spawn(|| {
-        stanchion_disk::set_time_slices(Duration::from_micros(3200)).unwrap();
+        stanchion_system::scheduler::set_time_slices(Duration::from_micros(3200)).unwrap();
         time_slice(Path::new("/proc/thread-self"))
     });
     let expected = expected.join().unwrap();

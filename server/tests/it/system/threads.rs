@@ -67,7 +67,7 @@ fn threads_that_clients_wait_for_have_short_time_slices() {
     let server = Server::start(dir.path(), &[]);
     // Old kernels ignore the request or do not show the slice.
     let expected = std::thread::spawn(|| {
-        stanchion_disk::shorten_time_slices().unwrap();
+        stanchion_system::scheduler::shorten_time_slices().unwrap();
         time_slice(Path::new("/proc/thread-self"))
     });
     let expected = expected.join().unwrap();
