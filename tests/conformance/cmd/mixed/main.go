@@ -38,6 +38,11 @@ func main() {
 				return err
 			}
 		}
+		for _, release := range harness.Some(releases) {
+			if err := autoJoin(j, release); err != nil {
+				return err
+			}
+		}
 		return nil
 	})
 }
