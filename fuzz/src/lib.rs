@@ -15,6 +15,7 @@ mod mvcc_restore;
 mod peer_stream;
 mod raft_message;
 mod raft_step;
+mod replica_card;
 mod snap_load;
 mod tls_certificate;
 mod tls_files;
@@ -41,6 +42,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("peer_stream", peer_stream::run),
     ("raft_message", raft_message::run),
     ("raft_step", raft_step::run),
+    ("replica_card", replica_card::run),
     ("snap_load", snap_load::run),
     ("tls_certificate", tls_certificate::run),
     ("tls_files", tls_files::run),

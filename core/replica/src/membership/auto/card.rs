@@ -1,4 +1,4 @@
-//! What a process says about itself on its peer port, and the answers that it gets in one round.
+//! The card that a process shows on its peer port, and the answers that it gets in one round.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::{List, Wait};
 use crate::membership::Member;
 use crate::membership::replacement::overlap;
+
+/// Maximum size of a card in bytes. Each removed member adds 21.
+const SIZE_MAX: usize = 1 << 20;
 
 /// State of a process with `--auto-join` or `--leader-priority`. Other releases read it, so fields may only be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +91,9 @@ impl Answer {
     /// Decodes the body of a response.
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Answer {
+        if bytes.len() > SIZE_MAX {
+            return Answer::Silent(format!("its answer has {} bytes", bytes.len()));
+        }
         match serde_json::from_slice(bytes) {
             Ok(card) => Answer::Card(card),
             Err(error) => Answer::Silent(format!("its answer cannot be read: {error}")),
