@@ -125,7 +125,8 @@ impl Reader {
         let response = timeout(self.shared.timing.read, answering)
             .await
             .map_err(|_| timed_out("the stream's answer"))??;
-        if !streams_fit(response.headers()) {
+        // A process that waits to become a member names no release.
+        if response.status() != StatusCode::SERVICE_UNAVAILABLE && !streams_fit(response.headers()) {
             return Err(PeerError::Unsupported);
         }
         match response.status() {
