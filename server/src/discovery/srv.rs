@@ -110,7 +110,7 @@ pub async fn find(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<Vec<S
 /// must not seem to have left the list.
 ///
 /// # Errors
-/// A request has failed, or there is no record.
+/// A request has failed, or the list is empty.
 pub async fn listed(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<List, String> {
     let mut entries = Vec::new();
     for (scheme, service) in wanted.services() {

@@ -11,7 +11,7 @@ use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use stanchion_server::config::Endpoint;
 use stanchion_server::discovery::srv::{SrvError, Wanted, find, listed};
 
-/// Port of the records whose host has no address.
+/// Records with this port name a host without an address.
 const UNRESOLVED: u16 = 99;
 
 /// Starts a thread that answers SRV queries for one domain until the test ends.

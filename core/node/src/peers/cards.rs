@@ -45,7 +45,7 @@ pub(crate) async fn ask_cards(asker: &Asker, urls: BTreeSet<String>) -> Answers 
     join_all(urls.into_iter().map(ask)).await.into_iter().collect()
 }
 
-/// Shows in the log and in the metrics what a process waits for.
+/// Shows the waits of a process in the log and in the metrics.
 #[derive(Debug)]
 pub(crate) struct Waits {
     metrics: Arc<Metrics>,
@@ -106,7 +106,7 @@ pub struct Admission {
     pub newcomer: Newcomer,
     /// Its name.
     pub name: String,
-    /// Who should be a member.
+    /// The list of members.
     pub list: MemberList,
     /// Its peer port.
     pub port: WaitingPort,

@@ -23,7 +23,7 @@ const STEP_PAUSE: Duration = Duration::from_millis(100);
 pub struct StewardConfig {
     /// Name, URLs and priority of the member.
     pub settings: Settings,
-    /// Who should be a member. `None` without `--auto-join`.
+    /// The list of members. `None` without `--auto-join`.
     pub list: Option<MemberList>,
 }
 
@@ -60,7 +60,11 @@ impl Rounds {
             match step {
                 None => {}
                 Some(Step::Leave) => {
-                    self.member.shared.removed.send_replace(true);
+                    let shared = &self.member.shared;
+                    // A member that has applied its removal stops by itself, when the others know it too.
+                    if !shared.view.read().cluster.is_removed(shared.identity.member_id) {
+                        shared.removed.send_replace(true);
+                    }
                     return;
                 }
                 Some(Step::Transfer { to, reason }) => {
@@ -106,7 +110,7 @@ impl Rounds {
         *self.member.shared.card.lock() = Some(self.steward.card(view, list).to_json().into());
     }
 
-    /// Proposes a change, and records it in both logs. The next round shows what is left to do.
+    /// Proposes a change, and records it in both logs. The next round repeats a lost change.
     async fn change(&self, change: &Change, name: &str, reason: &'static str) {
         let (call, peer_urls) = match change {
             Change::Add(member) => ("/etcdserverpb.Cluster/MemberAdd", &member.peer_urls[..]),

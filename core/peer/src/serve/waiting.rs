@@ -1,4 +1,4 @@
-//! The peer port of a process that is no member yet. It serves only the card of this process.
+//! The peer port of a process that waits to become a member. It serves only the card of this process.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -22,7 +22,7 @@ use crate::client::Body;
 use crate::identity::sender_urls;
 use crate::io::{Stream, WriteTimeout};
 
-/// State of the peer port of a process that is no member yet. Clones share it.
+/// State of the peer port of a process that waits to become a member. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct WaitingPort(Arc<Mutex<Waiting>>);
 

@@ -151,7 +151,7 @@ impl Replacement<'_> {
     }
 
     /// Plans for a process without a log. It replaces the member that has one of its URLs, or else its name. Returns `None`
-    /// if there is no such member.
+    /// without such a member.
     ///
     /// # Errors
     /// Those of [`plan`](Self::plan), and [`ReplacementError::NameTaken`] if another running member has the name.

@@ -114,7 +114,7 @@ async fn a_cluster_follows_its_list_and_meets_the_directories_of_removed_members
     members[3..].iter_mut().for_each(Member::start);
     let before = whole(&members).await;
 
-    // A stop removes nobody. The list then removes a member that is down, and one that runs.
+    // A stop removes no member. The list then removes a member that is down, and one that runs.
     members[4].stop().await;
     assert_eq!(listed(&members[0]).await.len(), 5);
     write_list(&list, &members[..3]);

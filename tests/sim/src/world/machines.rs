@@ -48,7 +48,7 @@ pub(super) struct Machine {
     pub(super) life: Life,
 }
 
-/// What is known about the current slot of a machine.
+/// State of the current slot of a machine.
 #[derive(Debug, Default)]
 pub(super) struct Life {
     pub(super) process: Option<Process>,
@@ -281,7 +281,7 @@ impl World {
         self.machines.all.iter().enumerate().map(describe).collect::<Vec<_>>().concat()
     }
 
-    /// Returns what keeps the cluster from being whole: exactly the listed machines vote, and the priorities are met.
+    /// Returns the first unmet condition of a whole cluster: exactly the listed machines vote, and the priorities are met.
     pub(super) fn unwhole(&self) -> Option<String> {
         let listed = &self.machines.all[..self.machines.size];
         let highest = listed.iter().map(|machine| machine.priority).max()?;

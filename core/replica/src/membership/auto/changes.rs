@@ -44,7 +44,7 @@ impl<'a> Changes<'a> {
         self.listed().any(|listed| listed.id == member.id)
     }
 
-    /// Returns the next step if it is this member's turn. Adds what prevents other steps to `waits`.
+    /// Returns the next step if it is this member's turn. Adds the obstacles of other steps to `waits`.
     pub(super) fn next(&self, waits: &mut Vec<Wait>) -> Option<Step> {
         let mut possible = Vec::new();
         for (listed, member) in &self.entries {
@@ -179,7 +179,7 @@ impl<'a> Changes<'a> {
         })
     }
 
-    /// Checks that the listed members can do without `leaving`. The error says what must happen first.
+    /// Checks that the listed members can do without `leaving`. The error names the missing condition.
     fn check_rest(&self, leaving: &Member) -> Result<(), String> {
         let cluster = &self.round.view.cluster;
         let roles = |member: &Member| (member.id, member.is_learner);

@@ -44,7 +44,7 @@ impl List {
     /// Creates a list from names and URLs. A repeated name adds a URL to its member. An empty name accepts any.
     ///
     /// # Errors
-    /// There is no entry, or a URL occurs twice.
+    /// The list is empty, or a URL occurs twice.
     pub fn new(entries: impl IntoIterator<Item = (String, String)>) -> Result<List, String> {
         let mut members: Vec<Listed> = Vec::new();
         let mut urls = BTreeSet::new();

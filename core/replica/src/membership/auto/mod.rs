@@ -1,15 +1,15 @@
-//! Decisions of `--auto-join` and `--leader-priority`: who founds a cluster, who joins or leaves it, and who leads.
+//! Decisions of `--auto-join` and `--leader-priority`: the founding, changes of the members, and the leader.
 //!
 //! Each process shows a [`Card`] on its peer port and works in rounds: it asks the others for their cards, then decides.
 //! A round begins after the previous one has ended. No process sends a command to another one.
 //!
 //! | file | topic |
 //! |---|---|
-//! | `list` | who should be a member |
-//! | `card` | what a process says about itself, and the answers of one round |
+//! | `list` | the members that a cluster should have |
+//! | `card` | the state that a process shows, and the answers of one round |
 //! | `newcomer` | a process without a log: it founds a cluster, or takes the id that a cluster has added for it |
 //! | `ticket` | the files of such a process |
-//! | `steward` | a running member: who is current, and who takes the next step |
+//! | `steward` | a running member: it follows the cards of the others, and takes the next step |
 //! | `changes` | the next change of the membership |
 //! | `placement` | the next transfer of leadership |
 //!
@@ -17,7 +17,7 @@
 //!
 //! - An id belongs to one log. It derives from a random ticket, which is deleted before the member sends a message.
 //! - A cluster is founded only after all initial members have agreed to the same tickets.
-//! - A listed member is removed only if another process answers at its URL. Silence is no evidence.
+//! - A listed member is removed only if another process answers at its URL. Silence proves nothing.
 
 mod card;
 mod changes;

@@ -194,6 +194,10 @@ impl Newcomer {
             match founder(listed) {
                 Ok(founder) => founders.push(founder),
                 Err(_) if mutant!(SilenceMeansEmpty) => {}
+                Err(cause) if answers.is_plain(&listed.peer_urls) => {
+                    let reason = format!("{cause}; only a voter with this flag can add a member");
+                    waits.push(Wait::new(listed.called(), reason));
+                }
                 Err(cause) => {
                     let reason = format!("{cause}; a new cluster needs all initial members, empty");
                     waits.push(Wait::new(listed.called(), reason));

@@ -1,6 +1,6 @@
-//! A running member. It follows who is current, and decides the next step of the cluster.
+//! A running member. It follows which members are current, and decides the next step of the cluster.
 //!
-//! All members decide from their own list, so each can say what it waits for. Of those with the same list, only one acts.
+//! All members decide from their own list, so each can report the waits. Of those with the same list, only one acts.
 //! Safety does not depend on this: each step is an ordinary membership change with evidence of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use crate::boot::Identity;
 use crate::consensus::Leadership;
 use crate::membership::{Change, Cluster, Member};
 
-/// What a member knows by itself.
+/// The own state of a member.
 ///
 /// Take it after a read barrier and before the requests for cards. An empty process at the URL of a member then proves
 /// that this member has lost its log. In the other order, the process could have become that member meanwhile.
@@ -103,7 +103,7 @@ impl Steward {
         all.filter(|url| !own.contains(url)).cloned().collect()
     }
 
-    /// What the cluster waits for, as of the last round.
+    /// The waits of the last round.
     #[must_use]
     pub fn waits(&self) -> &[Wait] {
         &self.waits

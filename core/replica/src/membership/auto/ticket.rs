@@ -1,4 +1,4 @@
-//! Files of a process without a log: its ticket, and what remains of a former member in its directory.
+//! Files of a process without a log: its ticket, and the remains of a former member in its directory.
 //!
 //! The ticket outlasts a restart, because a cluster may already count on the ids that derive from it. It never
 //! outlasts the first message of the member. A process that has a ticket and no log has therefore never voted.
@@ -91,7 +91,7 @@ pub(super) fn remains(disk: &dyn Disk, layout: &Layout) -> Result<Option<PathBuf
     Ok(None)
 }
 
-/// Moves the files of a member whose id has ended to [`Layout::former`], in place of older ones. A log in a directory of
+/// Moves the files of a removed member to [`Layout::former`], in place of older ones. A log in a directory of
 /// its own gets the ending `.former`. Returns whether there were files.
 ///
 /// # Errors
