@@ -19,6 +19,8 @@ pub(crate) mod announce;
 mod auto_join;
 #[cfg(feature = "backup")]
 mod backup;
+#[cfg(feature = "console")]
+mod console;
 #[cfg(feature = "tools")]
 pub mod demo;
 pub mod discovery;

@@ -161,7 +161,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     });
     #[cfg(feature = "backup")]
     let backup = backup.transpose()?;
-    let mut services = http_services(config, &member, &metrics);
+    let mut services = http_services(config, &member, &metrics)?;
     services.extend(host.services.iter().cloned());
     let front = Front::new(
         member.clone(),
@@ -513,15 +513,11 @@ fn http_services(
     config: &Config,
     member: &MemberHandle,
     metrics: &Arc<Metrics>,
-) -> Vec<Arc<dyn HttpService>> {
+) -> Result<Vec<Arc<dyn HttpService>>> {
     let mut services: Vec<Arc<dyn HttpService>> = Vec::new();
     #[cfg(feature = "console")]
     if config.enable_console {
-        services.push(stanchion_console::Console::start(
-            member.clone(),
-            metrics.clone(),
-            config.console_writes,
-        ));
+        services.push(crate::console::start(config, member.clone(), metrics.clone())?);
     }
     #[cfg(feature = "v2")]
     if config.enable_v2 {
@@ -533,7 +529,7 @@ fn http_services(
         };
         services.push(Arc::new(stanchion_v2::V2::start(member.clone(), metrics.clone(), settings)));
     }
-    services
+    Ok(services)
 }
 
 /// Converts `--client-memory-percent` to bytes.

@@ -1,83 +1,90 @@
 // Leases with their remaining time and keys.
 
-import { change, data } from "./api.js";
-import { ask } from "./change.js";
-import { button, h, table } from "./dom.js";
-import { link } from "./keys.js";
-import { bytesOf, counted, duration, encode, etcdctl, keyText, number } from "./text.js";
+import { mayWrite } from "./access.js";
+import { call, change, data, repeat } from "./api.js";
+import { affected, ask } from "./change.js";
+import { etcdctl } from "./commands.js";
+import { bar, button, card, h, patch, weak } from "./dom.js";
+import { table } from "./table.js";
+import { bytesOf, counted, duration, encode, keyText, leaseId, link, number } from "./text.js";
 
-/** Interval between two requests, in milliseconds. */
+/** Shortest interval between two updates, in milliseconds. */
 const INTERVAL = 5000;
+/** Number of leases that are loaded without a request for more. Each needs a request to the leader. */
+const LEASES = 2000;
 /** Number of keys that are listed for a lease. */
-const KEYS = 5;
+const KEYS = 3;
 
-/** Loads leases in the order of their ids, at most `most`. Returns them and their total number. */
-export async function loadLeases(most) {
-  const leases = [];
-  for (;;) {
-    const answer = await data("leases", { after: leases.at(-1)?.id });
-    leases.push(...answer.leases);
-    if (!answer.more || !answer.leases.length || leases.length >= most) return { leases, total: answer.total };
-  }
-}
+export function leases(main, { argument, session, signal, fail }) {
+  const summary = h("p", { class: "weak" }, "Loading…");
+  const named = /^[0-9a-f]{1,16}$/.test(argument) ? argument : null;
+  let most = LEASES, isFirst = true;
 
-export function leases(main, { argument, session, fail }) {
-  const summary = h("p", null, "Loading…");
-  const list = h("div");
-  main.append(summary, list);
-  let most = 200, timer = null, closed = false;
+  const revoke = (lease) => ask({
+    title: `Revoke the lease ${lease.id}?`,
+    text: lease.key_count ? `This deletes ${counted(lease.key_count, "key")}:` : "It has no keys.",
+    content: lease.key_count > 0 && affected(lease.keys, lease.key_count),
+    command: etcdctl(session, ["lease", "revoke"], [encode(lease.id)]),
+    label: "Revoke",
+    dangerous: true,
+    act: () => change("lease/revoke", { ID: leaseId(lease.id) }),
+  }).then((changed) => changed && load());
 
-  function revoke(lease) {
-    const keys = lease.keys.map((key) => h("li", null, keyText(bytesOf(key))));
-    const rest = lease.key_count - lease.keys.length;
-    return ask({
-      title: `Revoke the lease ${lease.id}?`,
-      text: lease.key_count ? `This deletes ${counted(lease.key_count, "key")}:` : "It has no keys.",
-      content: [h("ul", { class: "plain affected", tabindex: "0", "aria-label": "Affected keys" }, keys, rest > 0 && h("li", null, `and ${number(rest)} more`))],
-      command: etcdctl(session.user, ["lease", "revoke"], [encode(lease.id)]),
-      label: "Revoke",
-      dangerous: true,
-      act: () => change("lease/revoke", { ID: BigInt.asIntN(64, BigInt(`0x${lease.id}`)).toString() }),
-    }).then((changed) => changed && load());
+  function keys(lease) {
+    if (lease.error) return weak(lease.error.replace(/^etcdserver: /, ""));
+    const items = lease.keys.slice(0, KEYS).map(bytesOf).map((key) => h("li", null, h("a", { href: link(key) }, keyText(key))));
+    return items.length ? h("ul", { class: "plain keys" }, items, lease.key_count > KEYS && h("li", { class: "weak" }, `and ${number(lease.key_count - KEYS)} more`)) : weak("no keys");
   }
 
-  function row(lease) {
-    const id = h("code", { id: `lease-${lease.id}`, class: lease.id === argument ? "marked" : null }, lease.id);
-    if (lease.error) return [id, "", h("span", { class: "weak" }, lease.error.replace(/^etcdserver: /, "")), ""];
-    const keys = lease.keys.slice(0, KEYS).map((key) => h("li", null, h("a", { href: link(bytesOf(key)) }, keyText(bytesOf(key)))));
-    const rest = lease.key_count - keys.length;
-    const share = Math.min(1, lease.seconds / lease.granted_seconds);
-    return [id,
-      [h("meter", { value: share, "aria-label": "Share of the granted time" }), ` ${duration(lease.seconds)} of ${duration(lease.granted_seconds)}`],
-      lease.key_count ? h("ul", { class: "plain" }, keys, rest > 0 && h("li", { class: "weak" }, `and ${number(rest)} more`)) : h("span", { class: "weak" }, "no keys"),
-      session.allows_changes ? button("Revoke", () => revoke(lease), { class: "small" }) : ""];
+  const mayRevoke = (lease) => lease.keys?.every((key) => mayWrite(session, { key }));
+  const list = table({
+    caption: "Leases",
+    id: (lease) => lease.id,
+    columns: [
+      { head: "Lease", value: (lease) => lease.id, cell: (lease) => h("code", null, lease.id) },
+      { head: "Keys", value: (lease) => (lease.keys ?? []).map((key) => keyText(bytesOf(key))).join(" "), cell: keys },
+      { head: "Granted", isNumber: true, value: (lease) => lease.granted_seconds, cell: (lease) => !lease.error && duration(lease.granted_seconds) },
+      { head: "Remaining", isNumber: true, value: (lease) => lease.seconds,
+        cell: (lease) => !lease.error && [duration(lease.seconds), bar(lease.seconds / lease.granted_seconds, "Share of the granted time")] },
+      ...mayWrite(session) ? [{ head: "Changes", cell: (lease) => mayRevoke(lease) && button("Revoke", () => revoke(lease), { class: "small" }) }] : [],
+    ],
+  });
+  main.append(card(named ? `Lease ${named}` : "All leases", named ? h("a", { href: "#leases" }, "All leases") : list.filter, summary, list.element));
+
+  /** Loads the lease of the address. This needs only the permission for its own keys. */
+  async function loadNamed() {
+    const { TTL, grantedTTL, keys = [] } = await call("lease/timetolive", { ID: leaseId(named), keys: true }, signal);
+    const exists = Number(TTL ?? 0) >= 0;
+    summary.textContent = exists ? "A lease deletes its keys when its time ends." : "This lease has ended.";
+    list.show(exists ? [{ id: named, seconds: Number(TTL ?? 0), granted_seconds: Number(grantedTTL), key_count: keys.length, keys: keys.slice(0, 100) }] : []);
   }
 
-  async function load() {
-    clearTimeout(timer);
-    try {
-      const { leases: found, total } = await loadLeases(most);
-      if (closed) return;
-      summary.textContent = total ? `${counted(total, "lease")}. A lease deletes its keys when its time ends.` : "The cluster has no leases.";
-      // A refresh must not take the focus away.
-      if (!list.contains(document.activeElement)) {
-        const first = !list.firstChild;
-        const heads = ["Lease", "Remaining time", "Keys", session.allows_changes ? "Change" : ""];
-        list.replaceChildren(found.length ? table("Leases", heads.filter(Boolean), found.map(row).map((cells) => cells.slice(0, heads.filter(Boolean).length)), { class: "stack" }) : "",
-          found.length < total ? button("Show more", () => { most += 200; document.activeElement.blur(); return load(); }) : "");
-        if (first && argument) document.getElementById(`lease-${argument}`)?.scrollIntoView({ block: "center" });
-      }
-    } catch (error) {
-      if (!closed) fail(error, summary);
+  async function loadAll() {
+    const found = [];
+    for (let after; ;) {
+      const { leases: part, total, next } = await data("leases", { after }, signal);
+      found.push(...part);
+      after = next;
+      const isEnough = !next || found.length >= most;
+      // A refresh replaces the rows at once, so that none disappears for a moment.
+      if (isFirst || isEnough) list.show([...found]);
+      if (!isEnough) continue;
+      isFirst = false;
+      const more = () => {
+        most += LEASES;
+        return load();
+      };
+      return patch(summary, total ? `${counted(total, "lease")}. A lease deletes its keys when its time ends.` : "The cluster has no leases.",
+        next && [` The table has the first ${number(found.length)}. `, button("Load more", more, { class: "small" })]);
     }
-    if (!closed) timer = setTimeout(load, INTERVAL);
   }
 
-  load();
-  return {
-    close: () => {
-      closed = true;
-      clearTimeout(timer);
-    },
-  };
+  const load = () => (named ? loadNamed() : loadAll()).catch((error) => {
+    if (!error.isDenied) return fail(error, summary);
+    summary.textContent = named ? "This lease has keys that your roles do not include."
+      : "The list of leases needs permission to read the keys of all leases. The page of each of your keys links to its lease.";
+  });
+
+  repeat(signal, INTERVAL, load);
+  return {};
 }

@@ -2,82 +2,74 @@
 //
 // Clients of etcd's concurrency packages write a key `NAME/LEASE`. The oldest key is that of the holder.
 
-import { call } from "./api.js";
-import { h, table } from "./dom.js";
-import { link } from "./keys.js";
-import { loadLeases } from "./leases.js";
-import { base64Of, bytesOf, counted, duration, keyText, number, prefixRange, utf8 } from "./text.js";
+import { limitation } from "./access.js";
+import { call, parts, repeat } from "./api.js";
+import { badge, card, h } from "./dom.js";
+import { table } from "./table.js";
+import { address, bytesOf, counted, duration, keyText, leaseId, number } from "./text.js";
 
-/** Interval between two searches, in milliseconds. Each asks the leader for all leases. */
-const INTERVAL = 15000;
-/** Number of leases that are searched. */
-const LEASES = 1000;
-/** Number of clients that are listed for each lock. */
-const CLIENTS = 50;
+/** Shortest interval between two searches, in milliseconds. */
+const INTERVAL = 5000;
+/** Number of holders whose leases are looked up. Each needs a request to the leader. */
+const HOLDERS = 100;
+const ALL = new Uint8Array();
 
-/** Returns the name of the lock, with its slash, if the key belongs to one. */
-function lockOf(key, lease) {
-  const slash = key.lastIndexOf(47);
-  return slash >= 0 && utf8(key.subarray(slash + 1)) === lease ? key.subarray(0, slash + 1) : null;
+/** Returns the clients with the name of their lock and their place in its queue, in this order. */
+function queues(clients) {
+  const named = clients.map((client) => {
+    const key = bytesOf(client.key), prefix = key.subarray(0, key.lastIndexOf(47) + 1);
+    return { ...client, prefix, name: keyText(prefix.subarray(0, -1)) };
+  });
+  return [...Map.groupBy(named, ({ name }) => name).values()].flatMap((queue) => {
+    const isElection = queue.some(({ value }) => value);
+    return queue.sort((a, b) => a.revision - b.revision)
+      .map((client, place) => ({ ...client, place, role: place ? `Waiting ${number(place)}` : isElection ? "Leader" : "Holder" }));
+  });
 }
 
-export function locks(main, { fail }) {
-  const summary = h("p", null, "Loading…");
-  const list = h("div");
-  main.append(summary, list);
-  let timer = null, closed = false, shown = "";
+export function locks(main, { session, signal, fail, hasLeader }) {
+  const summary = h("p", { class: "weak" }, "Searching…");
+  const list = table({
+    caption: "Locks and elections",
+    id: (client) => client.key,
+    columns: [
+      { head: "Name", value: ({ name }) => name, cell: ({ name, prefix }) => h("a", { class: "key", href: address("keys", prefix) }, name) },
+      { head: "Client", value: ({ role }) => role, cell: ({ role, place }) => badge(role, place ? null : "good") },
+      { head: "Value", value: ({ value }) => keyText(bytesOf(value)) },
+      { head: "Lease", value: ({ lease }) => lease, cell: ({ lease }) => h("a", { class: "key", href: `#leases/${lease}` }, lease) },
+      { head: "Lease ends in", isNumber: true, value: ({ seconds }) => seconds, cell: ({ seconds }) => seconds !== undefined && duration(seconds) },
+      { head: "Since revision", isNumber: true, value: ({ revision }) => revision, cell: ({ revision }) => number(revision) },
+    ],
+  });
+  main.append(card("Holders and waiting clients", list.filter, summary, list.element));
+  let isFirst = true;
 
-  async function describe(prefix, times) {
-    const { kvs = [], count = "0" } = await call("kv/range", { ...prefixRange(prefix), sort_target: "CREATE", sort_order: "ASCEND", limit: String(CLIENTS) });
-    const clients = kvs.map((kv) => ({ key: bytesOf(kv.key), value: bytesOf(kv.value), lease: BigInt.asUintN(64, BigInt(kv.lease ?? 0)).toString(16) }))
-      .filter(({ key, lease }) => lockOf(key, lease)?.length === prefix.length);
-    if (!clients.length) return null;
-    const isElection = clients.some(({ value }) => value.length > 0);
-    const name = keyText(prefix.subarray(0, -1));
-    const row = ({ key, value, lease }, place) => [
-      place ? `Waiting ${number(place)}` : isElection ? "Leader" : "Holder",
-      h("a", { href: `#leases/${lease}` }, lease),
-      times.has(lease) ? duration(times.get(lease)) : h("span", { class: "weak" }, "unknown"),
-      ...(isElection ? [keyText(value)] : []),
-    ];
-    const heads = ["Client", "Lease", "Lease ends in", ...(isElection ? ["Value"] : [])];
-    const rest = Number(count) - clients.length;
-    return h("section", { "aria-label": name }, h("h2", { class: "key" }, h("a", { href: link(prefix) }, name)),
-      h("p", { class: "weak" }, `${isElection ? "Election" : "Lock"}, ${clients.length > 1 ? `${counted(Number(count) - 1, "client")} waiting` : "nobody waits"}`),
-      table(name, heads, clients.map(row), { class: "locks" }), rest > 0 && h("p", { class: "weak" }, `and ${number(rest)} more`));
+  async function lookUp(client) {
+    const { TTL = 0 } = await call("lease/timetolive", { ID: leaseId(client.lease) }, signal);
+    client.seconds = Number(TTL);
   }
 
   async function load() {
+    const clients = [];
+    let read = 0;
     try {
-      const { leases, total } = await loadLeases(LEASES);
-      const names = new Map();
-      for (const lease of leases) {
-        for (const key of lease.keys ?? []) {
-          const prefix = lockOf(bytesOf(key), lease.id);
-          if (prefix) names.set(base64Of(prefix), prefix);
-        }
+      for await (const part of parts("locks", session, ALL, {}, signal)) {
+        clients.push(...part.clients);
+        read += part.read;
+        // The rows wait for the end, because a later part may contain the holder of a lock.
+        if (isFirst) summary.textContent = `Searching: ${number(read)} of ${counted(read + part.left, "key")}…`;
       }
-      const times = new Map(leases.map((lease) => [lease.id, lease.seconds]));
-      const sections = (await Promise.all([...names.values()].map((prefix) => describe(prefix, times)))).filter(Boolean);
-      if (closed) return;
-      const searched = total > leases.length ? ` Only ${number(leases.length)} of ${number(total)} leases were searched.` : "";
-      summary.textContent = (sections.length ? `${counted(sections.length, "lock or election", "locks and elections")}.` : "Nobody holds a lock or takes part in an election.") + searched;
-      const text = sections.map((section) => section.textContent).join();
-      if (text !== shown && !list.contains(document.activeElement)) {
-        shown = text;
-        list.replaceChildren(...sections);
-      }
+      const rows = queues(clients), holders = rows.filter(({ place }) => !place), count = holders.length;
+      if (hasLeader()) await Promise.all(holders.slice(0, HOLDERS).map(lookUp));
+      const found = count ? `${counted(count, "lock or election", "locks and elections")}.` : "No lock is held, and no election has a candidate.";
+      summary.textContent = found + limitation(session, ALL);
+      list.show(rows);
+      isFirst = false;
     } catch (error) {
-      if (!closed) fail(error, summary);
+      fail(error, summary);
     }
-    if (!closed) timer = setTimeout(load, INTERVAL);
   }
 
-  load();
-  return {
-    close: () => {
-      closed = true;
-      clearTimeout(timer);
-    },
-  };
+  repeat(signal, INTERVAL, load);
+  return {};
 }

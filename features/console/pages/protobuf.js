@@ -4,6 +4,7 @@
 // which is empty if its own fields belong to the object, and its type:
 // `*` list, `%` map, `~` absent if empty, `!` bytes, `?` boolean, `.` floating point, `@TYPE` message, otherwise text or whole number.
 
+import { Literal, parse } from "./json.js";
 import { base64Of, keyText, utf8 } from "./text.js";
 
 const MAGIC = [107, 56, 115, 0];
@@ -42,10 +43,10 @@ function fields(bytes) {
   return found;
 }
 
-/** Shows a whole number. JSON has no exact form for the largest ones. */
+/** Shows a whole number. JavaScript would round the largest ones. */
 function whole(value) {
   const signed = BigInt.asIntN(64, value);
-  return Number.isSafeInteger(Number(signed)) ? Number(signed) : signed.toString();
+  return Number.isSafeInteger(Number(signed)) ? Number(signed) : new Literal(signed.toString());
 }
 const isText = (text) => text !== null && !/[\u0000-\u0008\u000b-\u001f\u007f]/.test(text);
 
@@ -113,11 +114,7 @@ const SPECIAL = {
 /** Shows JSON inside of an object. */
 function raw(found) {
   const text = string(first(found, 1) ?? "");
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
-  }
+  return parse(text) ?? text;
 }
 
 /** Converts one value of a field. */

@@ -1,84 +1,98 @@
 // The largest prefixes.
 
-import { data } from "./api.js";
-import { button, h, table } from "./dom.js";
-import { link } from "./keys.js";
-import { base64Of, bytesOf, counted, keyBytes, keyText, number, size } from "./text.js";
+import { limitation } from "./access.js";
+import { parts } from "./api.js";
+import { bar, card, h, patch } from "./dom.js";
+import { table } from "./table.js";
+import { address, bytesOf, counted, keyBytes, keyText, link, number, size } from "./text.js";
 
-/** Number of prefixes in the table. */
-const SHOWN = 50;
+/** Number of prefixes that the table keeps. */
+const KEPT = 2000;
+/** Most keys whose sizes are measured without a request. */
+const FEW = 20000;
 
-export function space(main, { argument, fail }) {
+const share = (part) => [`${(100 * part).toFixed(1)} %`, bar(part, "Share", { class: "wide" })];
+
+export function space(main, { argument, session, signal, fail }) {
   const prefix = keyBytes(argument);
-  const summary = h("p", { role: "status" });
-  const list = h("div");
-  const progress = h("progress", { max: "1", value: "0", "aria-label": "Progress", hidden: true });
-  const start = button("Measure sizes", () => measure());
-  const stop = button("Stop", () => { stopped = true; }, { hidden: true });
-  main.append(argument ? h("p", { class: "up" }, h("a", { href: "#space" }, "All keys"), ` / ${keyText(prefix)}`) : "",
-    summary, h("p", { class: "actions" }, start, stop, progress), list);
-  let stopped = false, total = 0;
+  const summary = h("p", { role: "status", class: "weak" }, "Counting…");
+  const controls = h("div", { class: "actions" });
+  /** Sum of the keys, or of their sizes once these are measured. */
+  let total = 0;
+  const weight = (sum) => sum.bytes ?? sum.keys;
+  const target = (key) => key.at(-1) === 47 && key.length > prefix.length ? address("space", key) : link(key);
+  const list = table({
+    caption: "Prefixes",
+    name: "space",
+    id: ({ name }) => name,
+    order: "Share",
+    columns: [
+      { head: "Prefix", value: ({ text }) => text, cell: ({ name, text }) => h("a", { class: "key", href: target(bytesOf(name)) }, text) },
+      { head: "Keys", isNumber: true, value: ({ keys }) => keys, cell: ({ keys }) => number(keys) },
+      { head: "Size", isNumber: true, value: ({ bytes }) => bytes, cell: ({ bytes }) => bytes === undefined ? "–" : size(bytes) },
+      { head: "Share", isNumber: true, value: weight, cell: (sum) => share(weight(sum) / total) },
+    ],
+  });
+  main.append(argument && h("p", { class: "up" }, h("a", { href: "#space" }, "All keys"), ` / ${keyText(prefix)}`),
+    card("Largest prefixes", list.filter, h("div", { class: "progress" }, summary, controls), list.element));
 
-  function show(sums, hasSizes) {
-    const weight = ([, sum]) => hasSizes ? sum.bytes : sum.keys;
-    const sorted = [...sums].sort((a, b) => weight(b) - weight(a)).slice(0, SHOWN);
-    const largest = Math.max(1, ...sorted.map(weight));
-    const row = ([name, sum]) => {
-      const key = bytesOf(name);
-      const text = keyText(key);
-      return [h("a", { href: sum.isKey ? link(key) : `#space/${encodeURIComponent(text)}` }, text), number(sum.keys),
-        ...(hasSizes ? [size(sum.bytes)] : []), h("meter", { value: weight([name, sum]) / largest, "aria-label": "Share of the largest" })];
-    };
-    list.replaceChildren(sorted.length ? table("Largest prefixes", ["Prefix", "Keys", ...(hasSizes ? ["Size"] : []), "Share"], sorted.map(row), { class: hasSizes ? "space sized" : "space" }) : "",
-      sums.size > SHOWN ? h("p", { class: "weak" }, `and ${counted(sums.size - SHOWN, "smaller prefix", "smaller prefixes")}`) : "");
+  /** Adds a part of the children to `sums`, and shows them. The parts are in the order of their keys. */
+  function add(sums, children) {
+    if (!sums.length) total = 0;
+    for (const { name, keys, bytes } of children) {
+      total += bytes ?? keys;
+      const last = sums.at(-1);
+      if (last?.name === name) Object.assign(last, { keys: last.keys + keys, bytes: bytes && last.bytes + bytes });
+      else sums.push({ name, keys, bytes, text: keyText(bytesOf(name)) });
+    }
+    if (sums.length > KEPT) {
+      // The last child may continue in the next part.
+      const last = sums.pop();
+      sums.sort((a, b) => weight(b) - weight(a)).splice(KEPT - 1, Infinity, last);
+    }
+    list.show(sums);
   }
+
+  const offer = (label, action) => h("button", { type: "button", class: "small", onclick: action }, label);
 
   /** Counts keys. This reads only one key for each child. */
   async function count() {
-    const sums = new Map();
-    let from;
-    try {
-      do {
-        const answer = await data("keys", { prefix: base64Of(prefix), from });
-        if (!from) total = answer.total;
-        for (const child of answer.children) sums.set(child.name, { keys: child.keys, isKey: child.is_key });
-        from = answer.next;
-      } while (from && !stopped && sums.size < 2000);
-      if (stopped) return;
-      summary.textContent = `${counted(total, "key")}. Sizes need a read of all values, which you can stop.${from ? " Only the first 2,000 prefixes are counted." : ""}`;
-      show(sums, false);
-    } catch (error) {
-      if (!stopped) fail(error, summary);
+    const sums = [];
+    let isComplete = true;
+    for await (const { children, isLast } of parts("keys", session, prefix, {}, signal)) {
+      add(sums, children);
+      isComplete = isLast;
+      if (sums.length >= KEPT) break;
     }
+    if (isComplete && total <= FEW) return measure();
+    const counts = isComplete ? `${counted(total, "key")}.` : `Only the first ${number(KEPT)} prefixes are counted.`;
+    summary.textContent = `${counts}${limitation(session, prefix)} Sizes need a read of all values, which you can stop.`;
+    patch(controls, offer("Measure sizes", measure));
   }
 
   /** Reads all values in parts. */
   async function measure() {
-    const sums = new Map();
-    let from, read = 0, bytes = 0;
-    stopped = false;
-    [start.hidden, stop.hidden, progress.hidden] = [true, false, false];
+    const sums = [];
+    let read = 0, isStopped = false, isComplete = true;
+    const report = (share) => patch(controls, offer("Stop", () => { isStopped = true; }), h("progress", { value: share, "aria-label": "Progress" }));
     try {
-      do {
-        const answer = await data("usage", { prefix: base64Of(prefix), from });
-        for (const { name, keys, bytes: more } of answer.prefixes) {
-          const sum = sums.get(name) ?? { keys: 0, bytes: 0, isKey: bytesOf(name).at(-1) !== 47 };
-          sums.set(name, { ...sum, keys: sum.keys + keys, bytes: sum.bytes + more });
-          read += keys;
-          bytes += more;
-        }
-        from = answer.next;
-        progress.value = total ? read / total : 1;
-        summary.textContent = `${counted(read, "key")} with ${size(bytes)} read.`;
-        show(sums, true);
-      } while (from && !stopped);
-      if (!from) summary.textContent = `${counted(read, "key")} with ${size(bytes)}, without older revisions.`;
+      report(0);
+      for await (const part of parts("usage", session, prefix, {}, signal)) {
+        add(sums, part.prefixes);
+        read += part.read;
+        summary.textContent = `${counted(read, "key")} with ${size(total)} read…`;
+        report(read / (read + part.left || 1));
+        isComplete = part.isLast;
+        if (isStopped) break;
+      }
+      const found = `${counted(read, "key")} with ${size(total)}`;
+      summary.textContent = (isComplete ? `${found}, without older revisions.` : `Stopped after ${found}.`) + limitation(session, prefix);
     } catch (error) {
       fail(error, summary);
     }
-    [start.hidden, stop.hidden, progress.hidden] = [false, true, true];
+    patch(controls, offer("Measure again", measure));
   }
 
-  count();
-  return { close: () => { stopped = true; } };
+  count().catch((error) => fail(error, summary));
+  return {};
 }

@@ -2,7 +2,24 @@
 
 import { counted, time } from "./text.js";
 
-const names = (members) => members.map((member) => member.name || member.id).join(" and ");
+/** Number of log entries from which a member counts as behind. The server then refuses its clients' writes. */
+export const BEHIND = 5000;
+
+export const nameOf = (member) => member.name || member.id;
+export const byName = (members) => members.toSorted((a, b) => nameOf(a).localeCompare(nameOf(b), "en", { numeric: true }));
+const names = (members) => members.map(nameOf).join(" and ");
+const isDamaged = (member) => member.facts?.errors?.some((error) => error.includes("is damaged"));
+
+/** Returns the state of a member in a few words, with its `level`. */
+export function condition(member, cluster) {
+  const alarm = cluster.alarms?.find((raised) => raised.member === member.id);
+  if (!member.is_connected) return { level: "bad", text: member.name ? "Not connected" : "Not started" };
+  if (alarm) return { level: "bad", text: `Alarm ${alarm.type}` };
+  if (isDamaged(member)) return { level: "bad", text: "Damaged" };
+  if (member.is_leader) return { level: "accent", text: "Leader" };
+  if (!cluster.leader) return { level: "warning", text: "No leader" };
+  return { level: member.lag > BEHIND ? "warning" : "good", text: member.is_learner ? "Learner" : "Follower" };
+}
 
 /**
  * Returns the state of the cluster as the member sees it: `level` is `good`, `warning` or `bad`.
@@ -25,10 +42,11 @@ export function assess(cluster) {
     });
     return { level: "bad", text: `The cluster refuses writes: ${causes.join(", and ")}.` };
   }
-  const behind = cluster.members.find((member) => member.lag > 5000);
+  const behind = cluster.members.find((member) => member.lag > BEHIND);
   const share = ({ facts }) => facts.db_size_quota > 0 ? facts.db_size / facts.db_size_quota : 0;
   const fullest = cluster.members.reduce((a, b) => share(b) > share(a) ? b : a);
   const more = [
+    cluster.members.some(isDamaged) && `The database of ${names(cluster.members.filter(isDamaged))} is damaged.`,
     behind && `${names([behind])} is ${counted(behind.lag, "entry", "entries")} behind.`,
     share(fullest) > 0.8 && `The database of ${names([fullest])} fills ${Math.floor(100 * share(fullest))} % of its quota.`,
   ].filter(Boolean).join(" ");
@@ -36,8 +54,8 @@ export function assess(cluster) {
   if (voters.length === 1) text = "The cluster works. It has one member, so it stops if that member fails.";
   else if (spare <= 0) text = `The cluster works, but no ${lost.length ? "further " : ""}member may fail. ${without}`;
   else if (lost.length) text = `The cluster works. ${without}${counted(spare, "further member")} may fail.`;
-  else text = `The cluster works. All ${cluster.members.length} members are connected, and ${spare} may fail.`;
-  const level = lost.length || more || spare <= 0 ? "warning" : "good";
+  else text = `The cluster works. All ${voters.length} ${voters.length < cluster.members.length ? "voters" : "members"} are connected, and ${spare} may fail.`;
+  const level = lost.length || more || (spare <= 0 && voters.length > 1) ? "warning" : "good";
   return { level, text: `${text.trim()} ${more}`.trim() };
 }
 

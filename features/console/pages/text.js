@@ -1,4 +1,4 @@
-// Converts bytes, numbers and commands to text.
+// Converts bytes and numbers to text.
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
@@ -21,10 +21,10 @@ export function utf8(bytes) {
   }
 }
 
-const hex = (byte) => byte.toString(16).padStart(2, "0");
-// Control characters, and characters that change the direction or are invisible.
-const INVISIBLE = "\\u0000-\\u001f\\u007f-\\u009f\\u200b-\\u200f\\u2028-\\u202e\\u2060-\\u206f\\ufeff";
-const HIDDEN = new RegExp(`[${INVISIBLE}]`);
+const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+export const hex = (byte) => DIGITS[byte];
+/** Control characters, and characters that change the direction or are invisible. */
+export const INVISIBLE = "\\u0000-\\u001f\\u007f-\\u009f\\u200b-\\u200f\\u2028-\\u202e\\u2060-\\u206f\\ufeff";
 // A backslash that looks like the start of `\x00` is written as such a code itself.
 const ESCAPED = new RegExp(`[${INVISIBLE}]|\\\\(?=x[0-9a-fA-F]{2})`, "g");
 const codes = (bytes) => Array.from(bytes, (byte) => `\\x${hex(byte)}`).join("");
@@ -41,6 +41,19 @@ export function keyBytes(text) {
   const parts = text.split(/(\\x[0-9a-fA-F]{2})/).map((part, place) =>
     place % 2 ? [parseInt(part.slice(2), 16)] : Array.from(encode(part)));
   return Uint8Array.from(parts.flat());
+}
+
+/**
+ * Returns the text for a field that edits a value, a function that reads the field, and a note for the user. A field turns
+ * each line end into LF, so it never gets a CR.
+ */
+export function editable(text) {
+  if (!text.includes("\r")) return { text, read: encode };
+  if (!/\r(?!\n)|(?<!\r)\n/.test(text)) {
+    return { text: text.replaceAll("\r", ""), read: (typed) => encode(typed.replaceAll("\n", "\r\n")), note: "Lines end with CR LF, also new ones." };
+  }
+  const escaped = text.replace(/\r|\\(?=x[0-9a-fA-F]{2})/g, (letter) => codes(encode(letter)));
+  return { text: escaped, read: keyBytes, note: "The value has different line ends. \\x0d stands for CR, and \\x5c for a backslash." };
 }
 
 /** Returns the end of the range of all keys with a prefix. */
@@ -63,15 +76,19 @@ export const prefixRange = (prefix) => ({
 export function hexDump(bytes, width) {
   const lines = [];
   for (let at = 0; at < bytes.length; at += width) {
-    const row = bytes.subarray(at, at + width);
-    const digits = Array.from(row, hex).join(" ").padEnd(3 * width - 1);
-    const letters = Array.from(row, (byte) => byte > 31 && byte < 127 ? String.fromCharCode(byte) : ".").join("");
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${digits}  ${letters}`);
+    let digits = "", letters = "";
+    for (const byte of bytes.subarray(at, at + width)) {
+      digits += `${hex(byte)} `;
+      letters += byte > 31 && byte < 127 ? String.fromCharCode(byte) : ".";
+    }
+    lines.push(`${at.toString(16).padStart(6, "0")}  ${digits.padEnd(3 * width)} ${letters}`);
   }
   return lines.join("\n");
 }
 
-export const number = (value) => Number(value).toLocaleString("en-US");
+const NUMBERS = new Intl.NumberFormat("en-US");
+export const number = (value) => NUMBERS.format(value);
+export const rate = (value) => number(value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
 export const counted = (value, one, many = `${one}s`) => `${number(value)} ${Number(value) === 1 ? one : many}`;
 
 export function size(bytes) {
@@ -84,34 +101,24 @@ export function size(bytes) {
 export function duration(seconds) {
   const whole = Math.max(0, Math.round(seconds));
   if (whole < 100) return `${whole} s`;
-  if (whole < 6000) return `${Math.floor(whole / 60)} min ${whole % 60} s`;
-  if (whole < 172800) return `${Math.floor(whole / 3600)} h ${Math.floor(whole / 60) % 60} min`;
-  return `${Math.floor(whole / 86400)} days ${Math.floor(whole / 3600) % 24} h`;
+  const [large, small] = whole < 6000 ? [`${Math.floor(whole / 60)} min`, `${whole % 60} s`]
+    : whole < 172800 ? [`${Math.floor(whole / 3600)} h`, `${Math.floor(whole / 60) % 60} min`]
+      : [`${Math.floor(whole / 86400)} days`, `${Math.floor(whole / 3600) % 24} h`];
+  return small.startsWith("0") ? large : `${large} ${small}`;
 }
 
 export const time = (date) => date.toLocaleTimeString("en-GB");
+/** Shows a local date and time as `2026-12-22 09:00:00`. */
+export const moment = (date) => date.toLocaleString("sv-SE");
 
-/** Longest argument that Linux accepts, less some room. */
-const ARGUMENT_MAX = 120000;
+/** Converts the id of a lease from the decimal digits of the API to the hexadecimal ones of the tools, and back. */
+export const leaseText = (id) => BigInt.asUintN(64, BigInt(id)).toString(16);
+export const leaseId = (text) => BigInt.asIntN(64, BigInt(`0x${text}`)).toString();
 
-/** Quotes an argument for a POSIX shell. Other bytes need `$'…'` of bash or zsh. Returns null if that is impossible. */
-export function quote(bytes) {
-  if (bytes.includes(0) || bytes.length > ARGUMENT_MAX) return null;
-  const text = utf8(bytes);
-  if (text !== null && /^[A-Za-z0-9_@%+=:,.\/-]+$/.test(text)) return text;
-  if (text !== null && !HIDDEN.test(text.replaceAll("\n", ""))) return `'${text.replaceAll("'", "'\\''")}'`;
-  const letter = (byte) => byte > 31 && byte < 127 && byte !== 39 && byte !== 92 ? String.fromCharCode(byte) : `\\x${hex(byte)}`;
-  return `$'${Array.from(bytes, letter).join("")}'`;
-}
+/** Returns the address of a page for a key or a prefix. */
+export const address = (page, key) => `#${page}/${encodeURIComponent(keyText(key))}`;
+/** Returns the address of a key. A slash at its end is written as a code, because it would mean a prefix. */
+export const link = (key) => address("keys", key).replace(/%2F$/, "%5Cx2f");
 
-/** Creates an `etcdctl` command. `flags` are safe words, `args` are bytes. */
-export function etcdctl(user, words, args = [], input = "") {
-  const quoted = args.map(quote);
-  if (quoted.includes(null)) {
-    return "# A shell cannot pass these bytes as an argument, because they contain the byte 0 or are too many.";
-  }
-  const global = [`--endpoints=${quote(encode(location.origin))}`];
-  if (user) global.push(`--user=${quote(encode(user))}`);
-  const end = args.some((arg) => arg[0] === 45 || !arg.length) ? ["--"] : [];
-  return ["etcdctl", ...global, ...words, ...end, ...quoted].join(" ") + input;
-}
+/** Begins a text with a capital letter. */
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,6 +1,7 @@
 //! The cluster as this member sees it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus::core::Collector;
 use serde_json::{Value, json};
@@ -10,30 +11,26 @@ use stanchion_member::refusal::RpcError;
 
 use crate::{Shared, unix_seconds};
 
+/// Longest wait for members without a current report.
+const WAIT: Duration = Duration::from_millis(300);
+
 impl Shared {
-    /// Returns the members and the status of this one. Works without a leader, and waits for no other member.
+    /// Returns the members and the status of this one. Works without a leader, and waits at most a moment for others.
     pub(crate) async fn cluster(self: &Arc<Self>) -> Result<Value, RpcError> {
         let members = self.member.members(false).await?;
-        let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
-        self.ask_members(&ids).await;
+        self.ask_members(&members, WAIT).await;
         let (standing, status) = (self.member.standing(), self.member.status().await?);
         let connected = self.connected();
         let raft = self.member.raft_status();
         let versions = self.member.versions();
         let describe = |member: &pb::Member| {
-            let is_own = member.id == standing.member_id;
-            json!({
-                "id": format!("{:x}", member.id),
-                "name": member.name,
-                "is_own": is_own,
-                "is_leader": member.id == standing.leader,
-                "is_learner": member.is_learner,
-                "is_connected": is_own || connected.contains(&member.id),
-                "lag": self.reports.lag(member.id, standing.leader),
-                "facts": self.reports.facts(member.id),
-                "client_urls": member.client_ur_ls,
-                "peer_urls": member.peer_ur_ls,
-            })
+            let mut described = outline(member, standing.member_id, &connected);
+            described["is_leader"] = json!(member.id == standing.leader);
+            described["lag"] = json!(self.reports.lag(member.id, standing.leader));
+            described["facts"] = self.reports.facts(member.id);
+            described["client_urls"] = json!(member.client_ur_ls);
+            described["peer_urls"] = json!(member.peer_ur_ls);
+            described
         };
         let alarm = |alarm: pb::AlarmMember| {
             let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
@@ -45,6 +42,7 @@ impl Shared {
             "leader": (standing.leader != 0).then(|| format!("{:x}", standing.leader)),
             "term": raft.term,
             "revision": standing.revision,
+            "auth_revision": self.member.auth().revision(),
             "cluster_version": versions.cluster,
             "version": status.version,
             "storage_version": status.storage_version,
@@ -54,6 +52,17 @@ impl Shared {
             "alarms": self.member.alarms().into_iter().map(alarm).collect::<Vec<_>>(),
             "members": members.iter().map(describe).collect::<Vec<_>>(),
         }))
+    }
+
+    /// Returns the members and their connections while the cluster lacks a leader. Logins fail then, so this needs
+    /// no token. It has no addresses, and `/metrics` shows the same connections.
+    pub(crate) async fn members_without_leader(&self) -> Result<Option<Vec<Value>>, RpcError> {
+        let (standing, connected) = (self.member.standing(), self.connected());
+        if standing.leader != 0 {
+            return Ok(None);
+        }
+        let describe = |member: &pb::Member| outline(member, standing.member_id, &connected);
+        Ok(Some(self.member.members(false).await?.iter().map(describe).collect()))
     }
 
     /// Returns the findings of `ctl doctor` that need no other member.
@@ -81,4 +90,14 @@ impl Shared {
         };
         families.iter().flat_map(|family| family.get_metric()).filter_map(id).collect()
     }
+}
+
+fn outline(member: &pb::Member, own: u64, connected: &[u64]) -> Value {
+    json!({
+        "id": format!("{:x}", member.id),
+        "name": member.name,
+        "is_own": member.id == own,
+        "is_learner": member.is_learner,
+        "is_connected": member.id == own || connected.contains(&member.id),
+    })
 }

@@ -28,34 +28,53 @@ struct File {
 }
 
 macro_rules! files {
-    ($($name:literal $file:literal $kind:ident,)*) => {
-        &[$(File { name: $name, kind: $kind, content: include_bytes!(concat!("../pages/", $file)) },)*]
+    ($($script:literal,)*) => {
+        &[
+            File { name: "", kind: HTML, content: include_bytes!("../pages/index.html") },
+            File { name: "style.css", kind: CSS, content: include_bytes!("../pages/style.css") },
+            File { name: "icon.svg", kind: SVG, content: include_bytes!("../pages/icon.svg") },
+            $(File { name: $script, kind: SCRIPT, content: include_bytes!(concat!("../pages/", $script)) },)*
+        ]
     };
 }
 
 const FILES: &[File] = files! {
-    "" "index.html" HTML,
-    "style.css" "style.css" CSS,
-    "icon.svg" "icon.svg" SVG,
-    "main.js" "main.js" SCRIPT,
-    "api.js" "api.js" SCRIPT,
-    "dom.js" "dom.js" SCRIPT,
-    "text.js" "text.js" SCRIPT,
-    "chart.js" "chart.js" SCRIPT,
-    "change.js" "change.js" SCRIPT,
-    "status.js" "status.js" SCRIPT,
-    "overview.js" "overview.js" SCRIPT,
-    "keys.js" "keys.js" SCRIPT,
-    "value.js" "value.js" SCRIPT,
-    "protobuf.js" "protobuf.js" SCRIPT,
-    "kubernetes.js" "kubernetes.js" SCRIPT,
-    "yaml.js" "yaml.js" SCRIPT,
-    "diff.js" "diff.js" SCRIPT,
-    "watching.js" "watching.js" SCRIPT,
-    "leases.js" "leases.js" SCRIPT,
-    "locks.js" "locks.js" SCRIPT,
-    "space.js" "space.js" SCRIPT,
-    "checks.js" "checks.js" SCRIPT,
+    "access.js",
+    "api.js",
+    "backup.js",
+    "change.js",
+    "chart.js",
+    "checks.js",
+    "code.js",
+    "commands.js",
+    "diff.js",
+    "dom.js",
+    "edit.js",
+    "forms.js",
+    "history.js",
+    "json.js",
+    "keys.js",
+    "kubernetes.js",
+    "leases.js",
+    "load.js",
+    "locks.js",
+    "login.js",
+    "main.js",
+    "maintenance.js",
+    "overview.js",
+    "protobuf.js",
+    "search.js",
+    "space.js",
+    "status.js",
+    "table.js",
+    "text.js",
+    "topology.js",
+    "tree.js",
+    "undo.js",
+    "users.js",
+    "value.js",
+    "watching.js",
+    "yaml.js",
 };
 
 /// Entity tags in the order of [`FILES`].
@@ -115,9 +134,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_files_fit_into_300_kilobytes() {
+    fn all_files_fit_into_400_kilobytes() {
         let size: usize = FILES.iter().map(|file| file.content.len()).sum();
-        assert!(size <= 300_000, "{size}");
+        assert!(size <= 400_000, "{size}");
     }
 
     #[test]

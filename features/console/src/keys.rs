@@ -15,27 +15,40 @@ const SEPARATOR: u8 = b'/';
 /// Most children in one answer.
 const CHILDREN_MAX: usize = 200;
 
-/// Question for the children of a prefix, or for their sizes.
+/// Question about the keys below a prefix.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Question {
     /// The prefix. Empty means all keys.
     #[serde(default, deserialize_with = "decode")]
     pub(crate) prefix: Bytes,
-    /// The value of `next` in the previous answer; empty for the first part.
+    /// The first key: the start of a permission, or the value of `next` in the previous answer.
     #[serde(default, deserialize_with = "decode")]
     from: Bytes,
+    /// The end of a permission. Empty or the byte 0 means none.
+    #[serde(default, deserialize_with = "decode")]
+    end: Bytes,
 }
 
 impl Question {
     /// Returns the first key to read.
     pub(crate) fn start(&self) -> Bytes {
-        let start = [&self.from, &self.prefix].into_iter().find(|key| !key.is_empty());
-        start.cloned().unwrap_or(Bytes::from_static(&[0]))
+        (&self.from).max(&self.prefix).max(&Bytes::from_static(&[0])).clone()
+    }
+
+    /// Returns the end of the range. All keys from the start up to it begin with the prefix.
+    pub(crate) fn end(&self) -> Bytes {
+        let ends = [prefix_end(&self.prefix), self.end.clone()];
+        ends.into_iter().filter(|end| end[..] > [0][..]).min().unwrap_or(Bytes::from_static(&[0]))
     }
 }
 
+/// Returns the smallest key behind a key.
+pub(crate) fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
 /// Reads bytes in Base64.
-fn decode<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+pub(crate) fn decode<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     let text = String::deserialize(from)?;
     STANDARD.decode(text).map(Bytes::from).map_err(serde::de::Error::custom)
 }
@@ -83,9 +96,8 @@ pub(crate) async fn list(
     caller: &Caller,
     question: Question,
 ) -> Result<Value, RpcError> {
-    let start = question.start();
+    let (start, range_end) = (question.start(), question.end());
     let prefix = question.prefix;
-    let range_end = prefix_end(&prefix);
     let mut children = Vec::new();
     let mut at = first(
         member,
@@ -100,16 +112,13 @@ pub(crate) async fn list(
     let total = at.as_ref().map_or(0, |(_, count)| *count);
     let mut next = None;
     while let Some((key, count)) = at {
-        if !key.starts_with(&prefix) {
-            return Err(RpcError::fixed(tonic::Code::InvalidArgument, "`from` is not below `prefix`"));
-        }
         if children.len() == CHILDREN_MAX {
             next = Some(encode(&key));
             break;
         }
         let child = key.slice(..child(&prefix, &key).len());
         let is_key = child == key;
-        let behind = if is_key { Bytes::from([&key[..], &[0]].concat()) } else { prefix_end(&child) };
+        let behind = if is_key { after(&key) } else { prefix_end(&child) };
         // After the last possible prefix, the end is the byte 0, which is below all keys.
         let is_last = behind == [0][..] || (range_end != [0][..] && behind >= range_end);
         at = if is_last { None } else { first(member, caller, &behind, &range_end, true).await? };
@@ -123,6 +132,20 @@ pub(crate) async fn list(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_stays_below_its_prefix() {
+        for (prefix, from, end, expected) in [
+            ("", "", "", ("\0", "\0")),
+            ("", "a", "c", ("a", "c")),
+            ("b/", "a", "\0", ("b/", "b0")),
+            ("b/", "b/1", "c", ("b/1", "b0")),
+            ("b/", "", "b/5", ("b/", "b/5")),
+        ] {
+            let question = Question { prefix: prefix.into(), from: from.into(), end: end.into() };
+            assert_eq!((question.start(), question.end()), (expected.0.into(), expected.1.into()));
+        }
+    }
 
     #[test]
     fn a_child_ends_with_the_next_separator() {

@@ -19,7 +19,7 @@ const KEYS_MAX: usize = 100;
 /// Question for leases.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Question {
-    /// The last lease of the previous answer.
+    /// The value of `next` in the previous answer.
     #[serde(default)]
     after: Option<String>,
 }
@@ -41,7 +41,7 @@ pub(crate) async fn list(
     ids.sort_unstable();
     let total = ids.len();
     ids.retain(|id| after.is_none_or(|after| *id > after));
-    let more = ids.len() > LEASES_MAX;
+    let next = (ids.len() > LEASES_MAX).then(|| format!("{:x}", ids[LEASES_MAX - 1]));
     ids.truncate(LEASES_MAX);
     let mut leases = Vec::new();
     for ids in ids.chunks(REQUESTS) {
@@ -53,7 +53,7 @@ pub(crate) async fn list(
             leases.extend(describe(*id, found));
         }
     }
-    Ok(json!({"leases": leases, "total": total, "more": more}))
+    Ok(json!({"leases": leases, "total": total, "next": next}))
 }
 
 /// Returns `None` for a lease that has expired meanwhile.

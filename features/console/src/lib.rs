@@ -4,14 +4,19 @@
 //! files and answers questions that the JSON API has no call for. `--console-writes` adds paths that forward changes to the JSON API.
 //! Permissions are therefore those of the API.
 
+mod backup;
 mod cluster;
 mod files;
 mod keys;
 mod leases;
 mod load;
+mod locks;
 mod origin;
 mod reports;
+mod scan;
+mod search;
 mod usage;
+mod users;
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,8 +27,7 @@ use http::{Method, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use stanchion_auth::PermissionType;
-use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Need};
+use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Need, Pass};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, Identity, MemberHandle};
 use stanchion_observe::audit::{Effect, Facts};
@@ -32,24 +36,46 @@ use tokio::runtime::Handle;
 use tonic::Code;
 use tonic::body::Body;
 
+pub use crate::backup::Backup;
 use crate::load::Load;
 use crate::reports::Reports;
+use crate::scan::Pacer;
 
 /// Path of the first page.
 const ROOT: &str = "/console/";
 /// Prefix of the endpoints that answer the pages.
 const DATA: &str = "/console/data/";
 /// Paths of the JSON API that the pages use for changes.
-const CHANGING: [&str; 6] = [
+const CHANGING: [&str; 15] = [
     "/v3/kv/txn",
     "/v3/kv/deleterange",
     "/v3/lease/revoke",
     "/v3/maintenance/transfer-leadership",
     "/v3/maintenance/defragment",
     "/v3/maintenance/snapshot",
+    "/v3/auth/user/add",
+    "/v3/auth/user/changepw",
+    "/v3/auth/user/delete",
+    "/v3/auth/user/grant",
+    "/v3/auth/user/revoke",
+    "/v3/auth/role/add",
+    "/v3/auth/role/delete",
+    "/v3/auth/role/grant",
+    "/v3/auth/role/revoke",
 ];
-/// Largest request for data in bytes: two keys in Base64. It limits the memory of clients that do not finish.
+/// Largest request for data in bytes: three keys and a text in Base64. It limits the memory of clients that do not finish.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// Settings of a [`Console`].
+#[derive(Debug, Default)]
+pub struct Settings {
+    /// Whether the paths for changes exist.
+    pub allows_changes: bool,
+    /// Whether clients need a certificate. The commands on the pages then have flags for it.
+    pub needs_certificate: bool,
+    /// The member's continuous backup.
+    pub backup: Option<Backup>,
+}
 
 /// The console of one member.
 pub struct Console {
@@ -61,22 +87,24 @@ pub struct Console {
 struct Shared {
     member: MemberHandle,
     metrics: Arc<Metrics>,
-    allows_changes: bool,
+    settings: Settings,
     load: Load,
     reports: Reports,
+    pacer: Pacer,
 }
 
 impl Console {
-    /// Creates the console and starts to record the member's load. `allows_changes` adds the paths for changes. Must
-    /// be called on the tokio runtime for long computations.
+    /// Creates the console and starts to record the cluster's load. Must be called
+    /// on the tokio runtime for long computations.
     #[must_use]
-    pub fn start(member: MemberHandle, metrics: Arc<Metrics>, allows_changes: bool) -> Arc<Console> {
+    pub fn start(member: MemberHandle, metrics: Arc<Metrics>, settings: Settings) -> Arc<Console> {
         let shared = Arc::new(Shared {
             member,
             metrics,
-            allows_changes,
+            settings,
             load: Load::default(),
             reports: Reports::default(),
+            pacer: Pacer::default(),
         });
         tokio::spawn(load::record(Arc::downgrade(&shared)));
         Arc::new(Console { shared, workers: Handle::current() })
@@ -96,7 +124,7 @@ impl HttpService for Console {
     fn forwards(&self, request: &HttpRequest) -> Option<Uri> {
         let path = changing(request.uri().path())?;
         let path = CHANGING.into_iter().find(|known| *known == path)?;
-        (self.shared.allows_changes && origin::is_own(request)).then(|| Uri::from_static(path))
+        (self.shared.settings.allows_changes && origin::is_own(request)).then(|| Uri::from_static(path))
     }
 
     fn answer(&self, request: HttpRequest, entrance: Entrance) -> HttpAnswer {
@@ -136,17 +164,18 @@ impl Shared {
             facts.add("path", &path);
             facts
         };
-        let admitted = entrance.admit(Ok(caller.clone()), Need::Identity, Effect::Nothing, facts).await;
+        let need = if name == "backup" { Need::Root } else { Need::Identity };
+        let admitted = entrance.admit(Ok(caller.clone()), need, Effect::Nothing, facts).await;
         if name == "session" {
             let user = admitted.ok().and_then(|pass| {
                 let user = pass.identity().ok().flatten();
                 pass.end(Code::Ok);
                 user
             });
-            return Ok(self.session(user, entrance.certified()));
+            return self.session(user, entrance.certified()).await;
         }
-        let pass = admitted?;
-        let answer = self.read(name, &caller, request).await;
+        let mut pass = admitted?;
+        let answer = self.read(name, &caller, &mut pass, request).await;
         pass.end(answer.as_ref().map_or_else(|error| error.code, |_| Code::Ok));
         answer
     }
@@ -156,6 +185,7 @@ impl Shared {
         self: &Arc<Self>,
         name: &str,
         caller: &Caller,
+        pass: &mut Pass,
         request: HttpRequest,
     ) -> Result<Value, RpcError> {
         let body = receive(request.into_body()).await?;
@@ -163,7 +193,11 @@ impl Shared {
             "cluster" => self.cluster().await,
             "load" => Ok(self.load.since(parse(&body)?)),
             "keys" => keys::list(&self.member, caller, parse(&body)?).await,
-            "usage" => usage::measure(&self.member, caller, parse(&body)?).await,
+            "usage" => usage::measure(&self.pacer, pass, parse(&body)?).await,
+            "search" => search::find(&self.pacer, pass, parse(&body)?).await,
+            "locks" => locks::list(&self.member, &self.pacer, pass, parse(&body)?).await,
+            "users" => Ok(users::list(&self.member.auth(), pass.identity()?.as_ref())),
+            "backup" => self.backup().await,
             "leases" => leases::list(&self.member, caller, parse(&body)?).await,
             "checks" => self.checks().await,
             _ => Err(RpcError::fixed(Code::NotFound, "the console has no such path")),
@@ -171,29 +205,23 @@ impl Shared {
     }
 
     /// Returns the user with its permissions, and the settings of the console. Needs no token.
-    fn session(&self, user: Option<Identity>, certified: &Caller) -> Value {
-        let auth = self.member.auth();
-        let mut readable = Vec::new();
-        if let Some(user) = user.as_ref().and_then(|identity| auth.user(&identity.username)) {
-            let roles = user.roles.iter().filter_map(|role| auth.role(role));
-            for permission in roles.flat_map(|role| &role.permissions) {
-                if matches!(permission.kind, PermissionType::Read | PermissionType::ReadWrite) {
-                    readable.push(json!({"key": keys::encode(&permission.key)}));
-                }
-            }
-        }
+    async fn session(&self, user: Option<Identity>, certified: &Caller) -> Result<Value, RpcError> {
+        let members_without_leader = self.members_without_leader().await?;
+        let access_control = self.member.auth_is_enabled();
         let certificate = match certified {
             Caller::CommonName(name) if !name.is_empty() => Some(name.to_string()),
             _ => None,
         };
-        json!({
-            "access_control": self.member.auth_is_enabled(),
+        Ok(json!({
+            "access_control": access_control,
             "user": user.as_ref().map(|identity| identity.username.to_string()),
-            "is_root": user.is_none_or(|identity| identity.check_root().is_ok()),
-            "readable": readable,
+            "is_root": user.as_ref().map_or(!access_control, |identity| identity.check_root().is_ok()),
+            "permissions": user.as_ref().map(users::permissions).unwrap_or_default(),
             "certificate": certificate,
-            "allows_changes": self.allows_changes,
-        })
+            "needs_certificate": self.settings.needs_certificate,
+            "allows_changes": self.settings.allows_changes,
+            "members_without_leader": members_without_leader,
+        }))
     }
 }
 

@@ -1,7 +1,7 @@
-//! Request rates and latencies of the last hour.
+//! The load of the last day: rates, sizes and lags of all members, latencies of this one, elections and compactions.
 
-use std::collections::VecDeque;
-use std::sync::Weak;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use prometheus::core::Collector;
@@ -13,28 +13,71 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::reports::Moment;
 use crate::{Shared, unix_seconds};
 
 /// Interval between two samples.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Number of samples in an hour.
+/// Number of intervals in a sample of the last hour, and in one of the last day.
+const STEPS: [u32; 2] = [1, 24];
+/// Number of samples of each of these periods.
 const SAMPLES: usize = 360;
+/// Most elections and compactions that are kept.
+const MARKS_MAX: usize = 1000;
+/// Longest wait for the reports of the members.
+const WAIT: Duration = Duration::from_secs(2);
 
-/// Samples of the last hour, oldest first.
+/// The recorded load.
 #[derive(Debug, Default)]
-pub(crate) struct Load(Mutex<VecDeque<Sample>>);
+pub(crate) struct Load(Mutex<Record>);
+
+#[derive(Debug, Default)]
+struct Record {
+    /// Samples of the last hour and of the last day.
+    tracks: [Track; 2],
+    marks: VecDeque<Mark>,
+    /// The term of the last known leader, and the Unix time of the last compaction.
+    term: Option<u64>,
+    compacted: i64,
+}
+
+/// Samples of one length, oldest first.
+#[derive(Debug, Default)]
+struct Track {
+    samples: VecDeque<Sample>,
+    /// The totals at the start of the next sample, and the number of intervals since.
+    before: Option<Totals>,
+    intervals: u32,
+}
 
 /// Load between two moments.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Sample {
     /// Unix time of the end, in seconds.
-    at: f64,
-    reads_per_second: f64,
-    writes_per_second: f64,
-    /// 99th percentiles in seconds; `None` without a request.
+    at: u64,
+    /// 99th percentiles of this member in seconds; `None` without a request.
     read_p99: Option<f64>,
     write_p99: Option<f64>,
     sync_p99: Option<f64>,
+    /// By hexadecimal member id.
+    members: BTreeMap<String, MemberSample>,
+}
+
+/// Load of one member. Unknown values are `None`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+struct MemberSample {
+    reads_per_second: Option<f64>,
+    writes_per_second: Option<f64>,
+    db_size: Option<i64>,
+    lag: Option<u64>,
+}
+
+/// An event, at a Unix time in seconds.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+enum Mark {
+    Election { at: u64, leader: String },
+    Compaction { at: i64 },
 }
 
 /// Question for samples.
@@ -46,51 +89,97 @@ pub(crate) struct Question {
 }
 
 impl Load {
-    /// Returns the samples after a moment.
+    /// Returns the samples after a moment, and all marks.
     pub(crate) fn since(&self, question: Question) -> Value {
-        let samples = self.0.lock();
-        let new: Vec<&Sample> = samples.iter().filter(|sample| sample.at > question.after).collect();
-        json!({"samples": new, "interval_seconds": INTERVAL.as_secs()})
+        let record = self.0.lock();
+        let [hour, day] = record.tracks.each_ref().map(|track| &track.samples);
+        let older = day.iter().take_while(|sample| hour.front().is_some_and(|first| sample.at < first.at));
+        let new: Vec<&Sample> =
+            older.chain(hour).filter(|sample| sample.at as f64 > question.after).collect();
+        json!({
+            "samples": new,
+            "marks": record.marks,
+            "now": unix_seconds(),
+            "interval_seconds": INTERVAL.as_secs(),
+        })
     }
 
-    fn push(&self, sample: Sample) {
-        let mut samples = self.0.lock();
-        if samples.len() == SAMPLES {
-            samples.pop_front();
+    /// Takes the totals at the end of an interval.
+    fn push(&self, totals: &Totals) {
+        let mut record = self.0.lock();
+        for (track, step) in record.tracks.iter_mut().zip(STEPS) {
+            track.intervals += 1;
+            if track.before.is_some() && track.intervals < step {
+                continue;
+            }
+            track.intervals = 0;
+            if let Some(before) = track.before.replace(totals.clone()) {
+                push_within(&mut track.samples, totals.since(&before), SAMPLES);
+            }
         }
-        samples.push_back(sample);
+        if totals.leader != 0 && record.term.replace(totals.term).is_some_and(|term| term != totals.term) {
+            let mark = Mark::Election { at: totals.at, leader: format!("{:x}", totals.leader) };
+            push_within(&mut record.marks, mark, MARKS_MAX);
+        }
+        if std::mem::replace(&mut record.compacted, totals.compacted) != totals.compacted {
+            push_within(&mut record.marks, Mark::Compaction { at: totals.compacted }, MARKS_MAX);
+        }
     }
+}
+
+fn push_within<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
+    if queue.len() == most {
+        queue.pop_front();
+    }
+    queue.push_back(item);
 }
 
 /// Records samples until the console is dropped.
 pub(crate) async fn record(console: Weak<Shared>) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut before: Option<(f64, Totals)> = None;
     loop {
         ticks.tick().await;
         let Some(console) = console.upgrade() else { return };
-        let (at, totals) = (unix_seconds(), Totals::of(&console.metrics));
-        if let Some((earlier, before)) = before {
-            // The wall clock may have been set back.
-            let seconds = (at - earlier).max(1.0);
-            console.load.push(totals.since(&before, at, seconds));
-        }
-        before = Some((at, totals));
+        console.load.push(&Totals::of_cluster(&console).await);
     }
 }
 
-/// Durations since the start of the process.
+/// State at one moment, with the durations since the start of the process.
 #[derive(Clone, Debug, Default)]
 struct Totals {
+    /// Unix time in seconds.
+    at: u64,
     reads: Histogram,
     writes: Histogram,
     syncs: Histogram,
+    /// The report and the lag of each member.
+    members: BTreeMap<u64, (Option<Moment>, Option<u64>)>,
+    /// The leader, or 0, and its term.
+    leader: u64,
+    term: u64,
+    /// Unix time of the last compaction in seconds, or 0.
+    compacted: i64,
 }
 
 impl Totals {
+    async fn of_cluster(console: &Arc<Shared>) -> Totals {
+        // Only a member that stops has no list.
+        let members = console.member.members(false).await.unwrap_or_default();
+        console.ask_members(&members, WAIT).await;
+        let (leader, reports) = (console.member.standing().leader, &console.reports);
+        let known = |id| (id, (reports.current(id), reports.lag(id, leader)));
+        Totals {
+            at: unix_seconds() as u64,
+            members: members.iter().map(|member| known(member.id)).collect(),
+            leader,
+            term: console.member.raft_status().term,
+            ..Totals::of(&console.metrics)
+        }
+    }
+
     fn of(metrics: &Metrics) -> Totals {
-        let mut totals = Totals::default();
+        let mut totals = Totals { compacted: metrics.debugging.compaction_last.get(), ..Totals::default() };
         for metric in metrics.server.request_duration.collect().iter().flat_map(|family| family.get_metric())
         {
             let kind = metric.get_label().iter().find(|label| label.name() == "type");
@@ -103,16 +192,24 @@ impl Totals {
         totals
     }
 
-    fn since(&self, before: &Totals, at: f64, seconds: f64) -> Sample {
-        let reads = self.reads.clone().since(&before.reads);
-        let writes = self.writes.clone().since(&before.writes);
+    fn since(&self, before: &Totals) -> Sample {
+        let member = |(id, (report, lag)): (&u64, &(Option<Moment>, Option<u64>))| {
+            let earlier = before.members.get(id).and_then(|(report, _)| report.as_ref());
+            let rates = report.as_ref().zip(earlier).and_then(|(report, earlier)| report.rates(earlier));
+            let sample = MemberSample {
+                reads_per_second: rates.map(|(reads, _)| reads),
+                writes_per_second: rates.map(|(_, writes)| writes),
+                db_size: report.as_ref().and_then(Moment::status).map(|status| status.db_size),
+                lag: *lag,
+            };
+            (format!("{id:x}"), sample)
+        };
         Sample {
-            at,
-            reads_per_second: reads.count() / seconds,
-            writes_per_second: writes.count() / seconds,
-            read_p99: reads.quantile(0.99),
-            write_p99: writes.quantile(0.99),
+            at: self.at,
+            read_p99: self.reads.clone().since(&before.reads).quantile(0.99),
+            write_p99: self.writes.clone().since(&before.writes).quantile(0.99),
             sync_p99: self.syncs.clone().since(&before.syncs).quantile(0.99),
+            members: self.members.iter().map(member).collect(),
         }
     }
 }
@@ -131,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_have_rates_and_percentiles() {
+    fn samples_have_percentiles() {
         let metrics = Metrics::new(false).unwrap();
         let observe = |kind: &str, seconds| {
             metrics.server.request_duration.with_label_values(&[kind, "true"]).observe(seconds);
@@ -140,21 +237,39 @@ mod tests {
         let before = Totals::of(&metrics);
         (0..200).for_each(|_| observe("Range", 0.0015));
         (0..100).for_each(|_| observe("Put", 0.003));
-        let sample = Totals::of(&metrics).since(&before, 5.0, 10.0);
-        assert_eq!((sample.reads_per_second, sample.writes_per_second), (20.0, 10.0));
+        let sample = Totals::of(&metrics).since(&before);
         assert!(sample.read_p99.is_some_and(|time| (0.001..0.002).contains(&time)), "{sample:?}");
         assert!(sample.write_p99.is_some_and(|time| (0.002..0.004).contains(&time)), "{sample:?}");
         assert_eq!(sample.sync_p99, None);
     }
 
     #[test]
-    fn an_hour_of_samples_is_kept() {
+    fn an_hour_is_kept_in_detail_and_a_day_in_outline() {
         let load = Load::default();
-        for at in 0..500 {
-            let at = f64::from(at);
-            load.push(Totals::default().since(&Totals::default(), at, 1.0));
+        (0..=10_008).for_each(|interval| load.push(&Totals { at: 10 * interval, ..Totals::default() }));
+        let times = |after| -> Vec<u64> {
+            let answer = load.since(Question { after });
+            answer["samples"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|sample| sample["at"].as_u64().unwrap())
+                .collect()
+        };
+        let expected = (13_920..=96_480).step_by(240).chain((96_490..=100_080).step_by(10));
+        assert_eq!(times(0.0), expected.collect::<Vec<_>>());
+        assert_eq!(times(100_060.0), [100_070, 100_080]);
+    }
+
+    #[test]
+    fn elections_and_compactions_are_marked() {
+        let load = Load::default();
+        let states = [(0, 1, 0), (10, 2, 0), (10, 2, 15), (0, 3, 15), (11, 4, 15), (11, 4, 15)];
+        for (at, (leader, term, compacted)) in (0..).step_by(10).zip(states) {
+            load.push(&Totals { at, leader, term, compacted, ..Totals::default() });
         }
-        let count = |after| load.since(Question { after })["samples"].as_array().unwrap().len();
-        assert_eq!((count(0.0), count(490.0)), (360, 9));
+        let expected =
+            json!([{"kind": "compaction", "at": 15}, {"kind": "election", "at": 40, "leader": "b"}]);
+        assert_eq!(load.since(Question { after: 0.0 })["marks"], expected);
     }
 }

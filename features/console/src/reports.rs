@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
 use stanchion_sync::Mutex;
 use tokio::time::timeout;
@@ -14,8 +15,8 @@ use crate::Shared;
 
 /// Shortest time between two questions to a member.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest wait for the first answers. Later ones arrive without a waiting page.
-const FIRST: Duration = Duration::from_millis(200);
+/// Age from which a report is not current. An open page asks more often, and does not wait for the answers.
+const CURRENT: Duration = Duration::from_secs(4);
 /// Time over which request rates are computed, if there are reports from it.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Age at which a report is too old for a request rate.
@@ -31,20 +32,40 @@ struct Known {
     /// Time of the last question.
     asked: Option<Instant>,
     is_asking: bool,
+    /// Whether the last question had no answer.
+    has_failed: bool,
     /// The last report. `None` if the last question had no answer.
     latest: Option<Moment>,
     /// An earlier report, from which the request rates are computed.
     before: Option<Moment>,
 }
 
+/// A report with the time of its arrival.
 #[derive(Clone, Debug)]
-struct Moment {
+pub(crate) struct Moment {
     at: Instant,
     report: Arc<MemberReport>,
 }
 
+impl Moment {
+    /// Returns the status, unless the member runs etcd and reports only its versions.
+    pub(crate) fn status(&self) -> Option<&pb::StatusResponse> {
+        self.report.status.as_ref().filter(|status| status.header.is_some())
+    }
+
+    /// Returns reads and writes per second since an earlier report. `None` if the member has restarted since.
+    pub(crate) fn rates(&self, before: &Moment) -> Option<(f64, f64)> {
+        self.status()?;
+        let seconds = (self.at - before.at).as_secs_f64();
+        let reads = self.report.reads.checked_sub(before.report.reads)?;
+        let writes = self.report.writes.checked_sub(before.report.writes)?;
+        (seconds > 0.0).then(|| (reads as f64 / seconds, writes as f64 / seconds))
+    }
+}
+
 impl Known {
     fn learn(&mut self, at: Instant, report: Option<MemberReport>) {
+        self.has_failed = report.is_none();
         let new = report.map(|report| Moment { at, report: Arc::new(report) });
         let last = std::mem::replace(&mut self.latest, new).filter(|last| at - last.at < OLD);
         if last.is_none() || self.before.as_ref().is_none_or(|before| at - before.at > WINDOW) {
@@ -52,23 +73,29 @@ impl Known {
         }
     }
 
+    /// Whether the member has failed to answer, or lets a question wait.
+    fn is_silent(&self) -> bool {
+        self.has_failed || (self.is_asking && self.asked.is_some_and(|asked| asked.elapsed() > CURRENT))
+    }
+
+    /// Returns the last report, unless the member is silent.
+    fn current(&self) -> Option<&Moment> {
+        self.latest.as_ref().filter(|_| !self.is_silent())
+    }
+
     /// Returns reads and writes per second. `None` until there are two reports since the member's start.
     fn rates(&self) -> Option<(f64, f64)> {
-        let (before, latest) = (self.before.as_ref()?, self.latest.as_ref()?);
-        let seconds = (latest.at - before.at).as_secs_f64();
-        let reads = latest.report.reads.checked_sub(before.report.reads)?;
-        let writes = latest.report.writes.checked_sub(before.report.writes)?;
-        (seconds > 0.0).then(|| (reads as f64 / seconds, writes as f64 / seconds))
+        self.current()?.rates(self.before.as_ref()?)
     }
 
     /// Returns the facts about a member. Unknown values are null.
     fn facts(&self) -> Value {
-        let status = self.latest.as_ref().and_then(|latest| latest.report.status.as_ref());
-        // Members that run etcd report only their versions.
-        let complete = status.filter(|status| status.header.is_some());
-        let rates = complete.and_then(|_| self.rates());
+        let status = self.current().and_then(|latest| latest.report.status.as_ref());
+        let (complete, rates) = (self.current().and_then(Moment::status), self.rates());
         json!({
+            "is_silent": self.is_silent(),
             "version": status.map(|status| &status.version),
+            "errors": status.map(|status| &status.errors),
             "db_size": complete.map(|status| status.db_size),
             "db_size_in_use": complete.map(|status| status.db_size_in_use),
             "db_size_quota": complete.map(|status| status.db_size_quota),
@@ -84,19 +111,21 @@ impl Reports {
         self.0.lock().get(&id).map_or_else(|| Known::default().facts(), Known::facts)
     }
 
-    /// Returns how many log entries a member lacks: those that the leader has not sent or that are not applied.
-    pub(crate) fn lag(&self, id: u64, leader: u64) -> Option<u64> {
-        let reports = self.0.lock();
-        let report = |id| reports.get(&id)?.latest.as_ref().map(|latest| &latest.report);
-        let unapplied = || {
-            let status = report(id)?.status.as_ref().filter(|status| status.header.is_some())?;
-            Some(status.raft_index.saturating_sub(status.raft_applied_index))
-        };
-        let unsent = if id == leader { Some(0) } else { report(leader)?.lags.get(&id).copied() };
-        Some(unsent?.max(unapplied().unwrap_or(0)))
+    /// Returns the last report of a member that answers.
+    pub(crate) fn current(&self, id: u64) -> Option<Moment> {
+        self.0.lock().get(&id)?.current().cloned()
     }
 
-    /// Whether to ask a member, and whether this is the first time.
+    /// Returns how many log entries a member lacks: those that the leader has not sent or that are not applied.
+    pub(crate) fn lag(&self, id: u64, leader: u64) -> Option<u64> {
+        let behind =
+            |status: &pb::StatusResponse| status.raft_index.saturating_sub(status.raft_applied_index);
+        let unapplied = self.current(id).and_then(|own| own.status().map(behind));
+        let unsent = if id == leader { 0 } else { *self.current(leader)?.report.lags.get(&id)? };
+        Some(unsent.max(unapplied.unwrap_or(0)))
+    }
+
+    /// Whether to ask a member, and whether the last question is too old for its answer to be current.
     fn begin(&self, id: u64) -> Option<bool> {
         let mut reports = self.0.lock();
         let known = reports.entry(id).or_default();
@@ -104,7 +133,7 @@ impl Reports {
             return None;
         }
         known.is_asking = true;
-        Some(known.asked.replace(Instant::now()).is_none())
+        Some(known.asked.replace(Instant::now()).is_none_or(|asked| asked.elapsed() > CURRENT))
     }
 
     fn end(&self, id: u64, report: Option<MemberReport>) {
@@ -116,22 +145,22 @@ impl Reports {
 }
 
 impl Shared {
-    /// Asks members for their states. Waits only for those that were never asked, and only for a moment.
-    pub(crate) async fn ask_members(self: &Arc<Self>, ids: &[u64]) {
-        self.reports.0.lock().retain(|id, _| ids.contains(id));
-        let mut first = Vec::new();
-        for id in ids.iter().copied() {
-            let Some(is_first) = self.reports.begin(id) else { continue };
+    /// Asks members for their states. Waits only for those without a current report, and at most for `wait`.
+    pub(crate) async fn ask_members(self: &Arc<Self>, members: &[pb::Member], wait: Duration) {
+        self.reports.0.lock().retain(|id, _| members.iter().any(|member| member.id == *id));
+        let mut needed = Vec::new();
+        for id in members.iter().map(|member| member.id) {
+            let Some(is_old) = self.reports.begin(id) else { continue };
             let shared = self.clone();
             let asking = tokio::spawn(async move {
                 let report = shared.member.report(id).await.ok();
                 shared.reports.end(id, report);
             });
-            if is_first {
-                first.push(asking);
+            if is_old {
+                needed.push(asking);
             }
         }
-        let _ = timeout(FIRST, join_all(first)).await;
+        let _ = timeout(wait, join_all(needed)).await;
     }
 }
 
@@ -167,7 +196,7 @@ mod tests {
         assert_eq!(learn(6, None), None);
         assert_eq!(learn(7, Some(10)), None, "there was no answer before");
         assert_eq!(learn(8, Some(20)), Some(10.0));
-        assert_eq!(learn(100, Some(2000)), None, "the page was closed");
+        assert_eq!(learn(100, Some(2000)), None, "the process was paused");
     }
 
     #[test]
@@ -180,6 +209,30 @@ mod tests {
         assert_eq!((&facts["version"], &facts["db_size"]), (&json!("3.5.0"), &Value::Null));
         known.learn(Instant::now(), report(0));
         assert_eq!(known.facts()["db_size"], 5);
+    }
+
+    #[test]
+    fn only_a_member_that_does_not_answer_is_silent() {
+        let mut known = Known { is_asking: true, asked: Some(Instant::now()), ..Known::default() };
+        assert!(!known.is_silent(), "its first answer is on the way");
+        known.learn(Instant::now(), report(0));
+        assert!(!known.is_silent() && known.rates().is_none());
+        known.asked = Instant::now().checked_sub(2 * CURRENT);
+        assert!(known.is_silent() && known.current().is_none(), "its last report is old");
+        known.is_asking = false;
+        known.learn(Instant::now(), None);
+        assert!(known.is_silent());
+    }
+
+    #[test]
+    fn a_new_visit_waits_for_new_reports() {
+        let reports = Reports::default();
+        assert_eq!((reports.begin(1), reports.begin(1)), (Some(true), None));
+        for (age, waits) in [(2 * PAUSE, false), (2 * CURRENT, true)] {
+            reports.end(1, report(0));
+            reports.0.lock().get_mut(&1).unwrap().asked = Instant::now().checked_sub(age);
+            assert_eq!(reports.begin(1), Some(waits));
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 #[path = "../../../../core/front/tests/it/fake.rs"]
 mod fake;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -11,8 +12,8 @@ use base64::engine::general_purpose::STANDARD;
 use fake::Fake;
 use serde_json::{Value, json};
 use stanchion_api::mvccpb::KeyValue;
-use stanchion_auth::AuthStore;
-use stanchion_console::Console;
+use stanchion_auth::{AuthStore, Permission, PermissionType};
+use stanchion_console::{Console, Settings};
 use stanchion_front::{EventLoops, Front, Limits, Listener, Offer, serve};
 use stanchion_observe::metrics::Metrics;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -27,7 +28,8 @@ struct Running {
 async fn start(allows_changes: bool) -> Running {
     let fake = Fake::new();
     let metrics = Arc::new(Metrics::new(false).unwrap());
-    let console = Console::start(Arc::new(fake.clone()), metrics.clone(), allows_changes);
+    let settings = Settings { allows_changes, ..Settings::default() };
+    let console = Console::start(Arc::new(fake.clone()), metrics.clone(), settings);
     let member = Arc::new(fake.clone());
     let front = Front::new(
         stanchion_member::Backend::Member(member),
@@ -66,12 +68,39 @@ impl Running {
         serde_json::from_str(&body).unwrap()
     }
 
-    fn fill(&self, keys: impl IntoIterator<Item = String>) {
-        let mut state = self.fake.0.lock().unwrap();
-        for key in keys {
-            let pair = KeyValue { key: key.clone().into(), value: "12345".into(), ..Default::default() };
-            state.keys.insert(key.into(), pair);
+    /// Asks for all parts of a scan. Returns the results with this name, and the number of parts.
+    async fn scan(&self, path: &str, name: &str, mut question: Value) -> (Vec<Value>, usize) {
+        let (mut results, mut parts) = (Vec::new(), 0);
+        while parts == 0 || !question["from"].is_null() {
+            let answer = self.data(path, question.clone()).await;
+            results.extend_from_slice(answer[name].as_array().unwrap());
+            (question["from"], parts) = (answer["next"].clone(), parts + 1);
         }
+        (results, parts)
+    }
+
+    fn put(&self, key: &str, value: &str, lease: i64) {
+        let (key, value) = (key.to_owned(), value.to_owned());
+        let pair = KeyValue { key: key.clone().into(), value: value.into(), lease, ..Default::default() };
+        self.fake.0.lock().unwrap().keys.insert(key.into(), pair);
+    }
+
+    /// Enables access control. The user `reader` may read the key `a`.
+    fn restrict(&self) {
+        let mut auth = AuthStore::default();
+        for name in ["root", "reader"] {
+            auth.add_user(name, "hash".into(), false).unwrap();
+            auth.add_role(name).unwrap();
+            auth.grant_role(name, name).unwrap();
+        }
+        let permission = Permission { kind: PermissionType::Read, key: "a".into(), range_end: "".into() };
+        auth.grant_permission("reader", permission).unwrap();
+        auth.enable().unwrap();
+        self.fake.0.lock().unwrap().auth = Arc::new(auth);
+    }
+
+    fn fill(&self, keys: impl IntoIterator<Item = String>) {
+        keys.into_iter().for_each(|key| self.put(&key, "12345", 0));
     }
 }
 
@@ -119,12 +148,92 @@ async fn many_children_arrive_in_parts() {
 async fn sizes_are_summed_by_prefix() {
     let server = start(false).await;
     server.fill((0..100).map(|number| format!("a/{number:02}")).chain(["b".to_owned()]));
-    let answer = server.data("usage", json!({})).await;
-    let expected = json!([
-        {"name": base64("a/"), "keys": 100, "bytes": 900},
-        {"name": base64("b"), "keys": 1, "bytes": 6},
-    ]);
-    assert_eq!(answer, json!({"prefixes": expected, "next": null}));
+    let mut sums = BTreeMap::<String, (u64, u64)>::new();
+    // A prefix continues in the next part if the time of a part ends within it.
+    for part in server.scan("usage", "prefixes", json!({})).await.0 {
+        let (keys, bytes) = sums.entry(part["name"].as_str().unwrap().to_owned()).or_default();
+        *keys += part["keys"].as_u64().unwrap();
+        *bytes += part["bytes"].as_u64().unwrap();
+    }
+    assert_eq!(sums, BTreeMap::from([(base64("a/"), (100, 900)), (base64("b"), (1, 6))]));
+}
+
+#[tokio::test]
+async fn a_search_finds_parts_of_keys_and_on_request_of_values() {
+    let server = start(false).await;
+    for (key, value) in [("a/Needle", ""), ("b/1", "the NEEDLE here"), ("b/2", "hay"), ("b/needles", "")] {
+        server.put(key, value, 0);
+    }
+    let found = |key, excerpt: Option<&str>| json!({"key": base64(key), "excerpt": excerpt.map(base64)});
+    let (first, last) = (found("a/Needle", None), found("b/needles", None));
+    let in_value = found("b/1", Some("the NEEDLE here"));
+    for (mut question, expected) in [
+        (json!({}), vec![&first, &last]),
+        (json!({"values": true}), vec![&first, &in_value, &last]),
+        (json!({"prefix": base64("b/")}), vec![&last]),
+        (json!({"values": true, "from": base64("b"), "end": base64("b/3")}), vec![&in_value]),
+    ] {
+        question["text"] = base64("neeDle").into();
+        let (matches, _) = server.scan("search", "matches", question.clone()).await;
+        assert_eq!(matches.iter().collect::<Vec<_>>(), expected, "{question}");
+    }
+}
+
+#[tokio::test]
+async fn matches_arrive_in_parts_without_gaps() {
+    let server = start(false).await;
+    let keys = || (0..3500).map(|number| format!("key{number:04}"));
+    server.fill(keys());
+    let (matches, parts) = server.scan("search", "matches", json!({"text": base64("key")})).await;
+    assert!(matches.iter().map(|found| found["key"].as_str().unwrap()).eq(keys().map(|key| base64(&key))));
+    assert!(parts > 1);
+}
+
+#[tokio::test]
+async fn a_lock_has_a_key_with_the_name_of_its_lease() {
+    let server = start(false).await;
+    server.fill((0..2500).map(|number| format!("before/{number}")));
+    server.put("lock/7", "me", 7);
+    server.put("service/a", "", 7);
+    let expected = json!({"key": base64("lock/7"), "lease": "7", "revision": 0, "value": base64("me")});
+    assert_eq!(server.scan("locks", "clients", json!({})).await.0, [expected]);
+}
+
+#[tokio::test]
+async fn only_root_sees_other_users_and_the_backup() {
+    let server = start(false).await;
+    server.restrict();
+    let ask = async |user, name| {
+        let (path, token) = (format!("/console/data/{name}"), format!("Authorization: {user}\r\n"));
+        let (status, _, body) = server.send("POST", &path, &token, "").await;
+        (status, serde_json::from_str::<Value>(&body).unwrap())
+    };
+    let permissions = json!([{"key": base64("a"), "range_end": "", "read": true, "write": false}]);
+    let own = json!({
+        "users": [{"name": "reader", "roles": ["reader"], "has_password": true}],
+        "roles": [{"name": "reader", "permissions": permissions}],
+    });
+    assert_eq!(ask("reader", "users").await, (200, own));
+    assert_eq!(ask("reader", "session").await.1["permissions"], permissions);
+    assert_eq!(ask("root", "users").await.1["users"][1]["name"], "root");
+    assert_eq!(ask("reader", "backup").await.0, 403);
+    assert_eq!(ask("root", "backup").await, (200, json!({"to": null})));
+}
+
+#[tokio::test]
+async fn members_are_shown_before_the_login_only_without_a_leader() {
+    let server = start(false).await;
+    server.restrict();
+    let lead = |leader| {
+        let standing = &mut server.fake.0.lock().unwrap().standing;
+        (standing.member_id, standing.leader) = (1, leader);
+    };
+    lead(2);
+    assert_eq!(server.data("session", json!({})).await["members_without_leader"], Value::Null);
+    lead(0);
+    let expected =
+        json!([{"id": "2", "name": "", "is_own": false, "is_learner": false, "is_connected": false}]);
+    assert_eq!(server.data("session", json!({})).await["members_without_leader"], expected);
 }
 
 #[tokio::test]
@@ -157,13 +266,9 @@ async fn changes_need_their_own_flag() {
 #[tokio::test]
 async fn data_needs_a_user_while_access_control_is_enabled() {
     let server = start(false).await;
-    let mut auth = AuthStore::default();
-    auth.add_user("root", "hash".into(), false).unwrap();
-    auth.add_role("root").unwrap();
-    auth.grant_role("root", "root").unwrap();
-    auth.enable().unwrap();
-    server.fake.0.lock().unwrap().auth = Arc::new(auth);
-    for name in ["cluster", "load", "keys", "usage", "leases", "checks"] {
+    server.restrict();
+    for name in ["cluster", "load", "keys", "usage", "search", "locks", "leases", "users", "backup", "checks"]
+    {
         let (status, _, body) = server.send("POST", &format!("/console/data/{name}"), "", "{}").await;
         assert_eq!(status, 400, "{name}");
         assert!(body.contains("user name is empty"), "{name}: {body}");

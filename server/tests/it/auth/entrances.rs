@@ -14,7 +14,20 @@ use super::*;
 use crate::system::process::TIMEOUT;
 
 /// Paths of the JSON API that the console forwards.
-const CONSOLE: [&str; 3] = ["kv/txn", "kv/deleterange", "lease/revoke"];
+const CONSOLE: [&str; 12] = [
+    "kv/txn",
+    "kv/deleterange",
+    "lease/revoke",
+    "auth/user/add",
+    "auth/user/changepw",
+    "auth/user/delete",
+    "auth/user/grant",
+    "auth/user/revoke",
+    "auth/role/add",
+    "auth/role/delete",
+    "auth/role/grant",
+    "auth/role/revoke",
+];
 const PEER_URL: &str = "http://127.0.0.1:1";
 const LEASE: i64 = 7;
 
@@ -364,5 +377,18 @@ async fn reads_of_v2_and_the_console_are_recorded_as_calls() {
     ] {
         member.send("admin", &way).await.unwrap();
         assert_eq!(member.line().await, (call.into(), "admin".into(), "OK".into()));
+    }
+}
+
+#[tokio::test]
+async fn scans_of_the_console_need_the_permission_of_a_range_and_are_recorded() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Entrances::start(dir.path()).await;
+    for name in ["search", "usage", "locks"] {
+        let way = Way::Json(format!("/console/data/{name}"), r#"{"text":"YQ=="}"#.into());
+        for (user, result) in [("nobody", "PermissionDenied"), ("admin", "OK")] {
+            assert_eq!(member.send(user, &way).await.is_ok(), result == "OK", "{name}");
+            assert_eq!(member.line().await, ("/etcdserverpb.KV/Range".into(), user.into(), result.into()));
+        }
     }
 }

@@ -1,7 +1,7 @@
 // Tests the changes of the console: each button has the effect of the command that its dialog shows. etcdctl runs that command.
 'use strict';
 const { execFileSync } = require('child_process');
-const { rmSync } = require('fs');
+const { copyFileSync, rmSync } = require('fs');
 const path = require('path');
 
 /** Paths for changes, with a request that root may send. */
@@ -12,26 +12,20 @@ const CHANGES = {
   'maintenance/transfer-leadership': {},
   'maintenance/defragment': {},
   'maintenance/snapshot': {},
+  'auth/user/grant': { user: 'reader', role: 'root' },
 };
 
 /** Runs the checks. `tools` are the functions of console.js, and `settings` are its settings. */
 exports.judge = async (page, browser, settings, tools) => {
-  const { check, open, api, put, get, encode, same } = tools;
+  const { check, open, api, put, get, encode, same, until } = tools;
   const [first, second, third] = settings.members;
   const dialog = page.getByRole('dialog');
-  const environment = { ...process.env, ETCDCTL_CACERT: settings.ca, ETCDCTL_PASSWORD: settings.password };
+  const environment = { ...process.env, ETCDCTL_PASSWORD: settings.password, PROGRAM: settings.program };
+  copyFileSync(settings.ca, path.join(settings.dir, 'ca.crt'));
 
-  /** Runs a command of etcdctl in a shell. */
-  const run = (command, tool = settings.etcdctl) =>
-    execFileSync('bash', ['-c', `etcdctl() { "$TOOL" "$@"; }\n${command}`], { env: { ...environment, TOOL: tool }, cwd: settings.dir, stdio: ['ignore', 'pipe', 'pipe'] })
-      .toString();
-  const until = async (read, expected) => {
-    for (let tries = 100; ; tries -= 1) {
-      const found = await read();
-      if (found === expected || !tries) return same(found, expected);
-      await new Promise((resolve) => setTimeout(resolve, 100));
-    }
-  };
+  /** Runs a command of etcdctl or stanchion in a shell. */
+  const run = (command, tool = settings.etcdctl) => execFileSync('bash', ['-c', `etcdctl() { "$TOOL" "$@"; }\nstanchion() { "$PROGRAM" "$@"; }\n${command}`],
+    { env: { ...environment, TOOL: tool }, cwd: settings.dir, stdio: ['ignore', 'pipe', 'pipe'] }).toString();
 
   /** Makes a change with the command of a dialog, and then with its button. `prepare` restores the state before and opens the dialog. */
   async function both(prepare, label, read, expected) {
@@ -59,6 +53,7 @@ exports.judge = async (page, browser, settings, tools) => {
     await put(page, '/app/restored', 'earlier');
     await put(page, '/app/restored', 'later');
     await open(page, first, 'keys/%2Fapp%2Frestored');
+    await page.getByRole('tab', { name: 'Text' }).click();
     await page.getByRole('tabpanel').getByText('later').waitFor();
     await page.getByRole('tab', { name: 'History' }).click();
     await page.getByRole('button', { name: 'Restore' }).first().click();
@@ -74,6 +69,50 @@ exports.judge = async (page, browser, settings, tools) => {
     same(await dialog.getByRole('listitem').allInnerTexts().then((texts) => texts.join()), '/app/deleted/a,/app/deleted/b,/app/deleted/c');
   }, 'Delete', () => count('/app/deleted/'), 0));
 
+  await check('a deletion is undone as by its command', () => both(async () => {
+    for (const name of ['a', 'b', 'c']) await put(page, `/app/undone/${name}`, `old ${name}`);
+    const { header } = await api(page, 'kv/deleterange', { key: encode('/app/undone/'), range_end: encode('/app/undone0') });
+    await put(page, '/app/undone/b', 'new');
+    await open(page, first, 'backup/%2Fapp%2Fundone%2F');
+    await page.getByRole('button', { name: 'Find deletions' }).click();
+    await page.getByRole('row', { name: `/app/undone/a 3 ${Number(header.revision).toLocaleString('en-US')}` }).getByRole('button', { name: 'Undo' }).click();
+    await dialog.getByText('Restore 2 keys?').waitFor();
+  }, 'Restore', async () => (await Promise.all(['a', 'b', 'c'].map((name) => get(page, `/app/undone/${name}`)))).join(), 'old a,new,old c'));
+
+  /** Makes a change of users or roles in both ways. `reverse` is the call that takes it back, and `read` returns its effect. */
+  const administer = (name, { reverse, row, action, fill, label, read, expected }) => check(`${name} as by its command`, () => both(async () => {
+    if (await read() === expected) await api(page, ...reverse);
+    await open(page, first, 'checks');
+    await open(page, first, 'users');
+    const line = row && page.getByRole('row').filter({ has: page.getByRole('rowheader', { name: row, exact: true }) });
+    await (line ?? page).getByRole('button', { name: action }).click();
+    await fill?.();
+  }, label, read, expected));
+  const list = (call, body, field) => async () => JSON.stringify((await api(page, call, body))[field] ?? []);
+  const [roles, users] = [list('auth/role/list', {}, 'roles'), list('auth/user/list', {}, 'users')];
+  const [granted, permitted] = [list('auth/user/get', { name: 'ann' }, 'roles'), list('auth/role/get', { role: 'team' }, 'perm')];
+  const range = { key: encode('/team/'), range_end: encode('/team0') }, perm = { permType: 'READWRITE', ...range };
+  const named = (name) => () => dialog.getByLabel('Name').fill(name);
+  await administer('a role is added', { reverse: ['auth/role/delete', { role: 'team' }], action: 'New role', fill: named('team'), label: 'Add', read: roles, expected: '["reader","root","team"]' });
+  await administer('a user is added', { reverse: ['auth/user/delete', { name: 'ann' }], action: 'New user', fill: named('ann'), label: 'Add', read: users, expected: '["ann","reader","root"]' });
+  await administer('a role is granted', {
+    reverse: ['auth/user/revoke', { name: 'ann', role: 'team' }], row: 'ann', action: 'Grant a role', label: 'Grant', read: granted, expected: '["team"]',
+    fill: () => dialog.getByRole('combobox').selectOption('team'),
+  });
+  await administer('a permission is granted', {
+    reverse: ['auth/role/revoke', { role: 'team', ...range }], row: 'team', action: 'Grant a permission', label: 'Grant', read: permitted, expected: JSON.stringify([perm]),
+    fill: async () => {
+      await dialog.getByLabel('Key', { exact: true }).fill('/team/');
+      await dialog.getByLabel('Access').selectOption('readwrite');
+    },
+  });
+  await administer('a permission is revoked', { reverse: ['auth/role/grant', { name: 'team', perm }], row: 'team', action: 'Revoke the', label: 'Revoke', read: permitted, expected: '[]' });
+  await administer('a role is revoked', { reverse: ['auth/user/grant', { user: 'ann', role: 'team' }], row: 'ann', action: 'Revoke the', label: 'Revoke', read: granted, expected: '[]' });
+  await administer('a user is deleted', {
+    reverse: ['auth/user/add', { name: 'ann', options: { no_password: true } }], row: 'ann', action: 'Delete', label: 'Delete', read: users, expected: '["reader","root"]',
+  });
+  await administer('a role is deleted', { reverse: ['auth/role/add', { name: 'team' }], row: 'team', action: 'Delete', label: 'Delete', read: roles, expected: '["reader","root"]' });
+
   await check('a lease is revoked as by its command', () => both(async () => {
     await api(page, 'lease/grant', { ID: '4660', TTL: 600 });
     await put(page, '/app/leased', 'value', { lease: '4660' });
@@ -87,7 +126,7 @@ exports.judge = async (page, browser, settings, tools) => {
   const { members } = await api(page, 'cluster/member/list', {});
   const id = (member) => BigInt(members.find(({ name }) => name === member.name).ID).toString(16);
   const lead = async () => {
-    if (await leader() !== id(first)) run(`etcdctl --endpoints=${second.url},${third.url} --user=root move-leader ${id(first)}`);
+    if (await leader() !== id(first)) run(`etcdctl --endpoints=${second.url},${third.url} --cacert=ca.crt --user=root move-leader ${id(first)}`);
     await until(leader, id(first));
   };
   await check('leadership is transferred as by its command', () => both(async () => {
@@ -203,13 +242,10 @@ exports.judge = async (page, browser, settings, tools) => {
     const context = await browser.newContext({ ignoreHTTPSErrors: true });
     const limited = await context.newPage();
     await open(limited, first, 'keys/%2Fapp%2Fkept', 'reader');
-    await limited.getByRole('button', { name: 'Edit' }).click();
-    await limited.getByLabel('/app/kept').fill('changed');
-    await limited.getByRole('button', { name: 'Put' }).click();
-    await limited.getByRole('dialog').getByText('permission denied').waitFor();
+    await limited.getByRole('button', { name: 'Copy the value' }).waitFor();
+    same(await limited.getByRole('button', { name: /New key|Edit|Delete/ }).count(), 0);
     same(await attempt(limited), expected('refused'));
     same(`${await get(page, '/app/kept')} ${await get(page, '/app/leased')} ${await leader()}`, `kept kept ${id(first)}`);
-    await limited.getByRole('button', { name: 'Cancel' }).click();
     await open(limited, first, 'overview', 'reader');
     await limited.getByRole('row', { name: second.name }).waitFor();
     same(await limited.getByRole('button', { name: /Make leader|Defragment|snapshot/ }).count(), 0);
@@ -219,10 +255,10 @@ exports.judge = async (page, browser, settings, tools) => {
   await check('changes are refused without --console-writes', async () => {
     const context = await browser.newContext({ ignoreHTTPSErrors: true });
     const other = await context.newPage();
-    for (const [name, content] of [['keys/%2Fapp%2Fkept', 'Copy the value'], ['leases', '1235'], ['overview', 'Slowest 1 % of requests']]) {
+    for (const [name, content] of [['keys/%2Fapp%2Fkept', 'Copy the value'], ['leases', '1235'], ['users', 'reader'], ['overview', 'Slowest 1 % of requests']]) {
       await open(other, third, name);
       await other.locator('main').getByText(content).first().waitFor();
-      same(await other.getByRole('button', { name: /New key|Edit|Delete|Revoke|Make leader|Defragment|snapshot/ }).count(), 0);
+      same(await other.getByRole('button', { name: /New |Grant a|Edit|Delete|Revoke|Make leader|Defragment|snapshot/ }).count(), 0);
     }
     same(await attempt(other), expected('absent'));
     same(await get(page, '/app/kept'), 'kept');

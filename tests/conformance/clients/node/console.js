@@ -1,12 +1,14 @@
 // Uses the console in headless Chromium: console.js SETTINGS
-// SETTINGS is JSON with the members (name, url, pid), the number of keys below /million/, the users' password, a folder for files, and the paths of
-// the CA's certificate, etcdctl and etcdutl.
+// SETTINGS is JSON with the members (name, url, pid), the number of keys below /million/, the users' password, a folder for files, the paths of
+// the CA's certificate, etcdctl, etcdutl and the server's program, and a seed.
 // Prints a line of JSON for each check. The first member must lead.
 'use strict';
 const { execFileSync } = require('child_process');
 const { readFileSync } = require('fs');
 const { chromium } = require('playwright-core');
 const changes = require('./console-changes.js');
+const tasks = require('./console-tasks.js');
+const values = require('./console-values.js');
 
 const settings = JSON.parse(process.argv[2]);
 const { members, keys, password } = settings;
@@ -21,6 +23,8 @@ const PAGES = {
   leases: '1 lease.',
   locks: 'Holder',
   space: '/million/',
+  backup: 'Sound',
+  users: '/app/*',
   checks: /mistakes|warning/,
 };
 const MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>';
@@ -48,14 +52,23 @@ async function check(name, action) {
   console.log(JSON.stringify({ name, error }));
 }
 
+/** Waits until a function returns a value. */
+async function until(read, expected) {
+  for (let tries = 300; ; tries -= 1) {
+    const found = await read();
+    if (found === expected || !tries) return same(found, expected);
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+}
+
 /** Opens a page of a member's console, and logs in if it asks for a user. */
-async function open(page, member, name, user = 'root') {
+async function open(page, member, name, user = 'root', secret = password) {
   await page.goto(`${member.url}/console/#${name}`);
   const field = page.getByLabel('User', { exact: true });
   await field.or(page.locator('#health[data-level=good], #health[data-level=warning]')).first().waitFor();
   if (!(await field.isVisible())) return;
   await field.fill(user);
-  await page.getByLabel('Password').fill(password);
+  await page.getByLabel('Password').fill(secret);
   await page.getByRole('button', { name: 'Log in' }).click();
   await field.waitFor({ state: 'detached' });
 }
@@ -88,15 +101,15 @@ async function judge(browser) {
   // The snapshot and the history of a million keys take time.
   context.setDefaultTimeout(60000);
   const page = await context.newPage();
-  const errors = [];
-  page.on('pageerror', (error) => errors.push(error.message));
+  const errors = [], crashes = [];
+  page.on('pageerror', (error) => [errors, crashes].forEach((list) => list.push(error.message)));
   page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
 
   await check('a user logs in', async () => {
     await open(page, first, 'overview');
     await page.getByText('All 3 members are connected, and 1 may fail.').waitFor();
   });
-  const { ID: lease } = await api(page, 'lease/grant', { TTL: 600 });
+  const { ID: lease } = await api(page, 'lease/grant', { TTL: 6000 });
   await put(page, '/app/json', '{"a":1}');
   await put(page, '/app/json', '{"a":2}');
   await put(page, '/app/markup', MARKUP);
@@ -193,8 +206,7 @@ async function judge(browser) {
 
   await check('locks show their holder', async () => {
     await open(page, first, 'locks');
-    await page.getByRole('heading', { name: '/app/lock' }).waitFor();
-    await page.getByRole('rowheader', { name: 'Holder' }).waitFor();
+    await page.getByRole('row', { name: '/app/lock Holder' }).waitFor();
   });
 
   await check('a value is changed, and the command is the same', async () => {
@@ -202,7 +214,7 @@ async function judge(browser) {
     await page.getByRole('button', { name: 'Edit' }).click();
     await page.getByLabel('/app/json').fill(AWKWARD);
     const command = await page.getByRole('dialog').getByRole('region', { name: 'Command' }).innerText();
-    const flags = [`--endpoints=${first.url}`, '--user=root', 'put', '--ignore-lease', '--'];
+    const flags = [`--endpoints=${first.url}`, '--cacert=ca.crt', '--user=root', 'put', '--ignore-lease', '--'];
     same(argumentsOf(command).join('\0'), [...flags, '/app/json', AWKWARD].join('\0'));
     await page.getByRole('button', { name: 'Put' }).click();
     await page.getByRole('dialog').waitFor({ state: 'detached' });
@@ -213,11 +225,11 @@ async function judge(browser) {
     // A digit after an escape must not become part of it.
     const texts = Array.from({ length: 255 }, (_, byte) => [Buffer.of(byte + 1), Buffer.of(byte + 1, 48, 92, 39)]).flat();
     const commands = await page.evaluate(async (values) => {
-      const { bytesOf, etcdctl } = await import('/console/text.js');
-      return values.map((value) => etcdctl('', ['put'], [bytesOf(value)])).join('\n');
+      const [{ bytesOf }, { etcdctl }] = [await import('/console/text.js'), await import('/console/commands.js')];
+      return values.map((value) => etcdctl({}, ['put'], [bytesOf(value)])).join('\n');
     }, texts.map((text) => text.toString('base64')));
     const hex = (all) => all.map((bytes) => bytes.toString('hex')).join();
-    const flags = [`--endpoints=${first.url}`, 'put', '--'];
+    const flags = [`--endpoints=${first.url}`, '--cacert=ca.crt', 'put', '--'];
     const args = argumentsOf(commands).filter((argument) => !flags.includes(argument.toString()));
     same(hex(args), hex(texts));
   });
@@ -247,20 +259,14 @@ async function judge(browser) {
     await page.getByRole('link', { name: '/app/new' }).waitFor();
   });
 
-  await changes.judge(page, browser, settings, { check, open, api, put, get, encode, same });
+  const tools = { check, open, api, put, get, encode, same, until };
+  await values.judge(page, settings, tools);
+  await changes.judge(page, browser, settings, tools);
 
   await check('the pages cause no error', () => same(errors.join(), ''));
 
-  await check('a user sees only what the role permits', async () => {
-    const other = await browser.newContext({ ignoreHTTPSErrors: true });
-    const limited = await other.newPage();
-    await open(limited, second, 'keys', 'reader');
-    await limited.getByRole('link', { name: '/app/' }).click();
-    await limited.getByRole('link', { name: 'markup' }).waitFor();
-    await open(limited, second, 'keys/%2Fmillion%2F000%2F0000000');
-    await limited.getByText('permission denied').first().waitFor();
-    await other.close();
-  });
+  // These checks cause refusals, which the browser logs as errors.
+  await tasks.judge(page, browser, settings, tools);
 
   await check('a killed member is named', async () => {
     process.kill(third.pid, 'SIGKILL');
@@ -272,6 +278,17 @@ async function judge(browser) {
     await page.getByText('This member has not answered since').waitFor();
     same(await page.locator('#health').getByRole('link', { name: second.name }).getAttribute('href'), `${second.url}/console/`);
   });
+
+  await check('without a quorum, the login names the missing members', async () => {
+    const other = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage();
+    await other.goto(`${second.url}/console/`);
+    await other.getByText(/m[02] and m[02] are not connected. 2 of 3 members are needed./).waitFor();
+    await other.getByLabel('User', { exact: true }).fill('root');
+    await other.getByRole('button', { name: 'Log in' }).click();
+    await other.getByRole('alert').getByText('Logging in needs a majority of the members.').waitFor();
+  });
+
+  await check('no script has failed', () => same(crashes.join(), ''));
 }
 
 (async () => {

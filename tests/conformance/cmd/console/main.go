@@ -37,9 +37,13 @@ func main() {
 		}
 		c := &members.Cluster{Dir: j.Temp()}
 		defer c.End()
+		archive := j.Temp("archive")
+		if err := os.Mkdir(archive, 0o700); err != nil {
+			return err
+		}
 		for i := range 3 {
 			// The last member does not allow changes.
-			if err := add(a, c, fmt.Sprintf("m%d", i), i < 2); err != nil {
+			if err := add(a, c, fmt.Sprintf("m%d", i), archive, i < 2); err != nil {
 				return err
 			}
 		}
@@ -63,8 +67,8 @@ func main() {
 	})
 }
 
-// add creates a member with TLS and the console.
-func add(a *pki.Authority, c *members.Cluster, name string, allowsChanges bool) error {
+// add creates a member with TLS, a backup and the console.
+func add(a *pki.Authority, c *members.Cluster, name, archive string, allowsChanges bool) error {
 	m, err := members.New(c.Dir, name, harness.Ours)
 	if err != nil {
 		return err
@@ -78,7 +82,7 @@ func add(a *pki.Authority, c *members.Cluster, name string, allowsChanges bool) 
 		return err
 	}
 	m.Secure(config, "--cert-file="+own.Cert, "--key-file="+own.Key, "--peer-cert-file="+own.Cert, "--peer-key-file="+own.Key,
-		"--peer-trusted-ca-file="+a.CA(), "--peer-client-cert-auth", "--enable-console",
+		"--peer-trusted-ca-file="+a.CA(), "--peer-client-cert-auth", "--enable-console", "--backup-to="+archive,
 		fmt.Sprintf("--console-writes=%t", allowsChanges), fmt.Sprintf("--max-txn-ops=%d", batch))
 	c.Append(m)
 	return nil
@@ -137,7 +141,12 @@ func browse(j *harness.Judge, c *members.Cluster, ca string, keys int) error {
 		CA       string   `json:"ca"`
 		Etcdctl  string   `json:"etcdctl"`
 		Etcdutl  string   `json:"etcdutl"`
-	}{Keys: keys, Password: password, Dir: j.Temp(), CA: ca, Etcdctl: harness.Tool("3.7", "etcdctl"), Etcdutl: harness.Tool("3.7", "etcdutl")}
+		Program  string   `json:"program"`
+		Seed     uint64   `json:"seed"`
+	}{
+		Keys: keys, Password: password, Dir: j.Temp(), CA: ca, Etcdctl: harness.Tool("3.7", "etcdctl"), Etcdutl: harness.Tool("3.7", "etcdutl"),
+		Program: harness.Binary(), Seed: harness.Seed(),
+	}
 	for _, m := range c.Members() {
 		settings.Members = append(settings.Members, member{m.Name, m.Client, m.PID()})
 	}

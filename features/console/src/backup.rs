@@ -1,0 +1,124 @@
+//! State of the continuous backup: a listing of its archive, and the result of this member's checks.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use stanchion_backup::archive::{Archive, Period};
+use stanchion_backup::archiver::Refusal;
+use stanchion_backup::objects::Objects;
+use stanchion_member::refusal::RpcError;
+use stanchion_sync::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::{Shared, unix_seconds};
+
+/// Shortest pause between two listings. A slow listing makes it ten times as long as itself.
+const PAUSE: Duration = Duration::from_secs(10);
+/// Longest wait for a listing. A later result is there for the next request.
+const WAIT: Duration = Duration::from_secs(1);
+/// Number of concurrent requests to the target.
+const REQUESTS: usize = 8;
+/// Most unusable objects that are named.
+const PROBLEMS_MAX: usize = 20;
+
+/// The archive that the console shows. It is listed only while a user looks at it.
+#[derive(Debug)]
+pub struct Backup {
+    address: String,
+    objects: Objects,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Start of the running listing.
+    running: Option<Instant>,
+    /// The last listing, and the time at which the next one is due.
+    last: Option<(Value, Instant)>,
+}
+
+impl Backup {
+    /// Takes the value of `--backup-to`, and the access to its objects.
+    #[must_use]
+    pub fn new(address: String, objects: Objects) -> Backup {
+        Backup { address, objects: objects.with_requests(REQUESTS), state: Arc::default() }
+    }
+
+    /// Begins a listing if one is due. Returns a receiver that is closed at its end.
+    fn begin(&self, cluster_id: u64) -> Result<Option<oneshot::Receiver<()>>, RpcError> {
+        let (mut state, began) = (self.state.lock(), Instant::now());
+        if state.running.is_some() || state.last.as_ref().is_some_and(|(_, due)| began < *due) {
+            return Ok(None);
+        }
+        // The listing of an earlier visit says nothing about the present.
+        state.last.take_if(|(_, due)| *due + PAUSE < began);
+        let (objects, shared, (done, is_done)) =
+            (self.objects.clone(), self.state.clone(), oneshot::channel());
+        let list = move || {
+            let listing = list(&objects, cluster_id);
+            let due = Instant::now() + PAUSE.max(10 * began.elapsed());
+            *shared.lock() = State { running: None, last: Some((listing, due)) };
+            drop(done);
+        };
+        // A target can hang, and a blocking task of tokio would then delay the end of the process.
+        thread::Builder::new().name("console-backup".to_owned()).spawn(list).map_err(RpcError::unknown)?;
+        state.running = Some(began);
+        Ok(Some(is_done))
+    }
+}
+
+fn list(objects: &Objects, cluster_id: u64) -> Value {
+    let at_ms = 1000.0 * unix_seconds();
+    let archive = match Archive::read(objects) {
+        Ok(archive) => archive,
+        Err(error) => return json!({"error": error.to_string()}),
+    };
+    let describe = |period: &Period| {
+        json!({
+            "history": period.history.to_string(),
+            "origin": archive.origin(period.history).map_or("unknown", |(cause, _)| cause.word()),
+            "is_own": period.history.cluster_id == cluster_id,
+            "from_ms": period.from.time_ms,
+            "to_ms": period.to.time_ms,
+            "first_revision": period.from.revision,
+            "last_revision": period.to.revision,
+            "bases": period.bases,
+            "segments": period.segments,
+        })
+    };
+    json!({
+        "at_ms": at_ms,
+        "periods": archive.periods().iter().map(describe).collect::<Vec<_>>(),
+        "problems": archive.problems().take(PROBLEMS_MAX).collect::<Vec<_>>(),
+    })
+}
+
+impl Shared {
+    /// Returns the state of the backup. Waits only a moment for its target.
+    pub(crate) async fn backup(&self) -> Result<Value, RpcError> {
+        let Some(backup) = &self.settings.backup else { return Ok(json!({"to": null})) };
+        let standing = self.member.standing();
+        if let Some(is_done) = backup.begin(standing.cluster_id)? {
+            let _ = timeout(WAIT, is_done).await;
+        }
+        let metrics = &self.metrics.server;
+        let is_set =
+            |refusal: &Refusal| metrics.backup_refused.with_label_values(&[refusal.word()]).get() == 1;
+        let refusal = Refusal::ALL.into_iter().find(is_set);
+        // The value 1 means that no state is verified.
+        let verified = Some(metrics.backup_archived.get()).filter(|time| *time > 1);
+        let state = backup.state.lock();
+        Ok(json!({
+            "to": backup.address,
+            "listing": state.last.as_ref().map(|(listing, _)| listing),
+            "listing_seconds": state.running.map(|began| began.elapsed().as_secs()),
+            "leads": standing.leader == standing.member_id,
+            "verified_seconds": verified.map(|time| (unix_seconds() - time as f64).max(0.0)),
+            "refusal": refusal.map(|refusal| json!({"fact": refusal.fact(), "remedy": refusal.remedy()})),
+            "is_elsewhere": metrics.backup_elsewhere.get() == 1,
+        }))
+    }
+}

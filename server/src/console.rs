@@ -1,0 +1,27 @@
+//! Starts the console with the member's settings (`--enable-console`).
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use stanchion_backup::objects::Objects;
+use stanchion_console::{Backup, Console, Settings};
+
+use crate::backup::open_archive;
+use crate::config::{self, Config};
+use crate::member::MemberHandle;
+use crate::metrics::Metrics;
+
+pub(crate) fn start(config: &Config, member: MemberHandle, metrics: Arc<Metrics>) -> Result<Arc<Console>> {
+    let tls = &config.client_tls;
+    let settings = Settings {
+        allows_changes: config.console_writes,
+        needs_certificate: tls.client_cert_auth || !tls.trusted_ca_file.as_os_str().is_empty(),
+        backup: config.backup.as_ref().map(backup).transpose()?,
+    };
+    Ok(Console::start(member, metrics, settings))
+}
+
+fn backup(config::Backup { to, key_file, credentials_file, .. }: &config::Backup) -> Result<Backup> {
+    let (target, keys) = open_archive("--backup-to", to, key_file.as_deref(), credentials_file.as_deref())?;
+    Ok(Backup::new(to.clone(), Objects::new(target, keys)))
+}
