@@ -28,6 +28,11 @@ fuzz *arguments:
 bench *filter:
     bench/all {{ filter }}
 
+# Make the picture of the console in docs/console.png. It takes five minutes.
+screenshot:
+    cargo build --release
+    features/console/screenshot
+
 # Build the program, its packages and the image in target/dist/.
 dist *what:
     ./dist {{ what }}
