@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::format::{FLAG_FREELIST, HEADER_SIZE, Header, NO_FREELIST, u64_at};
 use crate::page::Page;
 use crate::read::ReadTx;
-use crate::scan::PageSet;
+use crate::scan::{PAGES_PER_CALL, PageSet};
 use crate::snapshot::Snapshot;
 use crate::tree::{MAX_DEPTH, bucket_root};
 
@@ -41,7 +41,7 @@ impl ReadTx {
     pub fn check(&self) -> Vec<Finding> {
         let snapshot = self.snapshot();
         let mut check = Check::new(snapshot);
-        check.bucket(snapshot.meta.root);
+        check.bucket(snapshot.meta.root, &mut || true);
         if snapshot.meta.freelist != NO_FREELIST {
             check.unreachable();
         }
@@ -52,8 +52,15 @@ impl ReadTx {
     #[must_use]
     pub fn check_from(&self, page: u64) -> Vec<Finding> {
         let mut check = Check::new(self.snapshot());
-        check.bucket(page);
+        check.bucket(page, &mut || true);
         check.finish()
+    }
+
+    /// Verifies the whole tree like [`check_from`](Self::check_from). Calls `go_on` regularly, which may sleep to limit the
+    /// load. Returns `None` if it returns false.
+    pub fn check_while(&self, go_on: &mut dyn FnMut() -> bool) -> Option<Vec<Finding>> {
+        let mut check = Check::new(self.snapshot());
+        check.bucket(self.snapshot().meta.root, go_on).then(|| check.finish())
     }
 }
 
@@ -147,10 +154,15 @@ impl<'a> Check<'a> {
         new
     }
 
-    /// Checks a bucket with all nested buckets.
-    fn bucket(&mut self, root: u64) {
+    /// Checks a bucket with all nested buckets. Returns false if `go_on` did.
+    fn bucket(&mut self, root: u64, go_on: &mut dyn FnMut() -> bool) -> bool {
+        let mut visited = 0_usize;
         let mut visits = vec![Visit { page: root, depth: 0, from: None, below: None }];
         while let Some(visit) = visits.pop() {
+            visited += 1;
+            if visited.is_multiple_of(PAGES_PER_CALL) && !go_on() {
+                return false;
+            }
             let page = match self.snapshot.page(visit.page) {
                 Ok(page) => page,
                 Err(e) => {
@@ -179,6 +191,7 @@ impl<'a> Check<'a> {
                 visits.push(Visit { page: page.child(i), depth, from: page.key(i).ok(), below });
             }
         }
+        true
     }
 
     /// Checks the order of the keys in a page and its bounds.

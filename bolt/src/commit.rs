@@ -61,7 +61,7 @@ impl WriteTx {
         meta.freelist = self.write_freelist(out)?;
         meta.high_water = out.high_water();
         out.finish()?;
-        self.seal(&meta)?;
+        self.write_meta(&meta)?;
         Ok(meta)
     }
 
@@ -140,7 +140,7 @@ impl WriteTx {
     }
 
     /// Makes the pages durable, and then the meta page that refers to them.
-    fn seal(&self, meta: &Meta) -> Result<()> {
+    fn write_meta(&self, meta: &Meta) -> Result<()> {
         let shared = &self.shared;
         #[cfg(feature = "mutants")]
         let pages_first = !crate::mutant::active(crate::mutant::Mutant::MetaBeforePages);

@@ -148,6 +148,25 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the contents of the file are invalid, or the disk cannot read them.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        /// The error number of a failed device.
+        const EIO: i32 = 5;
+        match self {
+            Self::Io { operation, source, .. } => {
+                *operation == "read"
+                    && (source.raw_os_error() == Some(EIO) || source.kind() == io::ErrorKind::UnexpectedEof)
+            }
+            Self::NotBolt { .. }
+            | Self::Checksum { .. }
+            | Self::PageSize { .. }
+            | Self::TooShort { .. }
+            | Self::Corrupt { .. } => true,
+            _ => false,
+        }
+    }
+
     pub(crate) fn corrupt(page: u64, what: impl Into<String>) -> Self {
         Self::Corrupt { page, what: what.into() }
     }

@@ -89,7 +89,7 @@ pub struct Meta {
     pub page_size: u32,
     /// Root page of the top-level tree. Its leaf elements are buckets.
     pub root: u64,
-    /// Sequence number of the top level. It is unused but preserved.
+    /// Sequence number of the top level. It contains the [seal](crate::WriteTx::set_seal), if there is one.
     pub sequence: u64,
     /// First page of the stored freelist; `u64::MAX` if none is stored.
     pub freelist: u64,

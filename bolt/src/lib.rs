@@ -32,6 +32,7 @@ mod raw;
 mod read;
 mod relocate;
 mod scan;
+mod seal;
 mod search;
 mod shrink;
 mod snapshot;

@@ -10,7 +10,7 @@ use crate::snapshot::Snapshot;
 use crate::tree::bucket_root;
 
 /// Number of pages after which the search asks whether to go on. Reading them takes about a millisecond.
-const PAGES_PER_CALL: usize = 256;
+pub(crate) const PAGES_PER_CALL: usize = 256;
 
 /// A set of pages with one bit per page.
 #[derive(Debug)]
