@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::buffer::Buffer;
 use crate::checkpoint::ROW_MIN;
+use crate::checksums::Checksums;
 use crate::file::FileTxn;
 use crate::schema::{self, Applied, RecordSink};
 use crate::store::Store;
@@ -64,17 +65,29 @@ impl Store {
         };
         // Until the frozen rows are known to be in the file, no later commit may start.
         committing.poisoned = true;
-        let changes = self.write_out(&frozen, also)?;
-        self.publish_image()?;
+        // The frozen rows may have been computed from an incomplete index.
+        self.file.reports.check_index()?;
+        let written = self.write_out(&frozen, also);
+        let (changes, checksums) = written.map_err(|error| self.file.reports.note(error))?;
+        self.publish_image(checksums)?;
         drop(frozen.buffer);
         committing.poisoned = false;
         Ok(Some(Committed { applied: frozen.applied, changes }))
     }
 
+    /// The checksums of the last commit. The caller must hold the committer's lock.
+    pub(crate) fn checksums(&self) -> Option<Checksums> {
+        let image = self.published.read().rows.image.clone();
+        image.checksums().cloned()
+    }
+
     /// Switches readers to the current state of the file, which contains the frozen buffer. The caller must hold the
     /// committer's lock.
-    pub(crate) fn publish_image(&self) -> Result<()> {
-        let image = Arc::new(self.file.image()?);
+    pub(crate) fn publish_image(&self, checksums: Option<Checksums>) -> Result<()> {
+        let image = Arc::new(self.file.image().map_err(|error| self.file.reports.note(error))?);
+        if let Some(checksums) = checksums {
+            image.set_checksums(checksums);
+        }
         let mut published = self.published.write();
         let old = (std::mem::replace(&mut published.rows.image, image), published.rows.frozen.take());
         drop(published);
@@ -103,25 +116,33 @@ impl Store {
         &self,
         frozen: &Frozen,
         also: Option<impl FnOnce(&mut FileTxn<'_>) -> Result<()>>,
-    ) -> Result<usize> {
+    ) -> Result<(usize, Option<Checksums>)> {
+        let mut checksums = self.checksums();
         let mut txn = self.file.write()?;
         let changes = frozen.buffer.len();
         let mut rows = txn.rows()?;
         let mut bytes = 0;
         frozen.buffer.for_each_row(|row| {
             bytes += row.value.len().max(ROW_MIN) as u64;
+            if let Some(checksums) = &mut checksums {
+                checksums.add_row(row.key, &row.value);
+            }
             rows.put(&row.key.encode(), &row.value)
         })?;
+        txn.checksums = checksums;
         frozen.buffer.records().write_to(&mut txn)?;
         put_all(&mut txn, |put| schema::put_applied(put, frozen.applied))?;
         if let Some(also) = also {
             also(&mut txn)?;
         }
-        txn.commit()?;
+        if self.is_verified() {
+            txn.seal()?;
+        }
+        let checksums = txn.commit()?;
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.count(bytes);
         }
-        Ok(changes)
+        Ok((changes, checksums))
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use crate::checksums::RowSums;
 use crate::commit::put_all;
 use crate::file::FileTxn;
 use crate::hash::{Kept, KvHash, KvHasher};
@@ -71,8 +72,21 @@ pub(crate) struct Running {
 enum Phase {
     /// Removes old revisions from the index, from this key on.
     Index { cursor: Vec<u8>, kept: Vec<Revision> },
-    /// Removes old rows from the file, from this revision on.
-    Rows { next: Revision, kept: Kept, hasher: Box<KvHasher> },
+    /// Removes old rows from the file.
+    Rows(Box<Removal>),
+    /// A step has failed. The next one would continue at an unknown row, so only the next opening goes on.
+    Stopped,
+}
+
+/// The state of the removal of rows.
+#[derive(Debug)]
+struct Removal {
+    next: Revision,
+    kept: Kept,
+    hasher: KvHasher,
+    /// The checksums of the kept rows below `boundary`. They replace the others at the end.
+    kept_sums: RowSums,
+    boundary: Revision,
 }
 
 impl Queue {
@@ -102,6 +116,8 @@ impl Queue {
 /// Result of examining some rows of the file.
 struct Found {
     stale: Vec<RowKey>,
+    /// Sum of their checksums.
+    stale_sum: u32,
     scanned: usize,
     next: Option<Revision>,
 }
@@ -134,7 +150,7 @@ impl Store {
     /// continue meanwhile. The caller chooses the pause between steps.
     ///
     /// # Errors
-    /// Those of [`commit`](Self::commit).
+    /// Those of [`commit`](Self::commit). After an error, later steps remove nothing until the store is opened again.
     pub fn compaction_step(&self, rows: usize) -> Result<CompactionStep> {
         let rows = rows.max(1);
         let keys = rows.saturating_mul(KEYS_PER_ROW);
@@ -157,22 +173,27 @@ impl Store {
                 {
                     *cursor = next;
                 } else {
-                    running.phase = Phase::Rows {
+                    let Job { revision, previous, .. } = running.job;
+                    let image = self.published.read().rows.image.clone();
+                    running.phase = Phase::Rows(Box::new(Removal {
                         next: Revision::default(),
                         kept: Kept::new(std::mem::take(kept)),
-                        hasher: Box::new(KvHasher::new(running.job.revision, running.job.previous)),
-                    };
+                        hasher: KvHasher::new(revision, previous),
+                        kept_sums: RowSums::default(),
+                        boundary: image
+                            .checksums()
+                            .map(|sums| sums.rows.boundary(revision))
+                            .unwrap_or_default(),
+                    }));
                 }
                 None
             }
-            // Rows must not be removed before a checkpoint includes them.
-            Phase::Rows { .. }
-                if !self.prepare_removal()? || !self.checkpoint_before_removal(running.job.revision)? =>
-            {
-                None
-            }
-            Phase::Rows { next, kept, hasher } => {
-                self.compact_rows(running.job, next, kept, hasher, rows, &mut running.progress)?
+            Phase::Rows(removal) => self
+                .compact_rows(running.job, removal, rows, &mut running.progress)
+                .inspect_err(|_| running.phase = Phase::Stopped)?,
+            Phase::Stopped => {
+                self.compactions.lock().unfinished = false;
+                return Ok(CompactionStep::Idle);
             }
         };
         let progress = running.progress;
@@ -215,19 +236,29 @@ impl Store {
     fn compact_rows(
         &self,
         job: Job,
-        next: &mut Revision,
-        kept: &mut Kept,
-        hasher: &mut KvHasher,
+        removal: &mut Removal,
         rows: usize,
         progress: &mut CompactionProgress,
     ) -> Result<Option<KvHash>> {
-        let found = self.find_stale(job, *next, kept, hasher, rows)?;
+        // Rows must not be removed before a checkpoint includes them.
+        if !self.prepare_removal()? || !self.checkpoint_before_removal(job.revision)? {
+            return Ok(None);
+        }
+        let found = self.find_stale(job, removal, rows)?;
         let last = found.next.is_none();
         if last || !found.stale.is_empty() {
             self.commit_with(Some(|txn: &mut FileTxn<'_>| {
                 let mut rows = txn.rows()?;
                 for row in &found.stale {
                     rows.delete(&row.encode())?;
+                }
+                if let Some(checksums) = &mut txn.checksums {
+                    checksums.remove_rows(job.revision, found.stale_sum);
+                    if last {
+                        checksums
+                            .rows
+                            .replace_below(removal.boundary, std::mem::take(&mut removal.kept_sums));
+                    }
                 }
                 if last {
                     put_all(txn, |put| schema::put_finished_compaction(put, job.revision))
@@ -240,25 +271,19 @@ impl Store {
         progress.rows_removed += found.stale.len() as u64;
         match found.next {
             Some(at) => {
-                *next = at;
+                removal.next = at;
                 Ok(None)
             }
-            None => Ok(Some(hasher.finish())),
+            None => Ok(Some(removal.hasher.finish())),
         }
     }
 
-    fn find_stale(
-        &self,
-        job: Job,
-        from: Revision,
-        kept: &mut Kept,
-        hasher: &mut KvHasher,
-        rows: usize,
-    ) -> Result<Found> {
+    fn find_stale(&self, job: Job, removal: &mut Removal, rows: usize) -> Result<Found> {
+        let Removal { next: from, kept, hasher, kept_sums, boundary } = removal;
         let image = self.published.read().rows.image.clone();
-        let mut found = Found { stale: Vec::new(), scanned: 0, next: None };
+        let mut found = Found { stale: Vec::new(), stale_sum: 0, scanned: 0, next: None };
         let nothing_kept = kept.is_empty();
-        let mut scan = image.rows_from(from)?;
+        let mut scan = image.rows_from(*from)?;
         while let Some((row, value)) = scan.next_until(job.revision)? {
             if found.stale.len() == rows || found.scanned == rows.saturating_mul(EXAMINED_PER_REMOVED) {
                 found.next = Some(row.revision);
@@ -273,6 +298,9 @@ impl Store {
             hasher.row(row, value, || nothing_kept || is_kept);
             if !is_kept {
                 found.stale.push(row);
+                found.stale_sum = found.stale_sum.wrapping_add(scan.sum());
+            } else if row.revision < *boundary {
+                kept_sums.push(row.revision, scan.sum());
             }
         }
         // If a kept row is missing, a row that seems stale may be that one with a damaged revision. Only tombstones at the
@@ -280,7 +308,7 @@ impl Store {
         let scanned_until = found.next.unwrap_or(Revision::new(job.revision, 0));
         match kept.first_unseen() {
             Some(revision) if revision < scanned_until && revision.main < job.revision => {
-                Err(Error::MissingRow { revision })
+                Err(image.note(Error::MissingRow { revision }))
             }
             _ => Ok(found),
         }

@@ -69,11 +69,23 @@ pub enum Error {
         /// Revision of the row.
         revision: Revision,
     },
-    /// The revision of a row contradicts its value or its position in the file.
+    /// A row contradicts its checksum, its revision or its position in the file.
     DamagedRow {
         /// Revision in the key of the row.
         revision: Revision,
         /// Description of the contradiction.
+        what: String,
+    },
+    /// A row of this key is damaged or missing.
+    DamagedKey {
+        /// The key.
+        key: Bytes,
+        /// The error of the row.
+        cause: Box<Error>,
+    },
+    /// The file is damaged in an unknown row, in its records or in its tree.
+    Damaged {
+        /// Description of the damage.
         what: String,
     },
     /// A record of a bucket cannot be decoded.
@@ -128,10 +140,11 @@ impl fmt::Display for Error {
             Self::MissingRow { revision } => {
                 write!(f, "the row of revision {revision} is in the key index but not in the file")
             }
-            Self::DamagedRow { revision, what } => write!(
-                f,
-                "the database is damaged at the row of revision {revision}: {what}; replace the member, or restore a backup"
-            ),
+            Self::DamagedRow { revision, what } => {
+                write!(f, "the database is damaged at the row of revision {revision}: {what}")
+            }
+            Self::DamagedKey { key, cause } => write!(f, "key \"{}\": {cause}", key.escape_ascii()),
+            Self::Damaged { what } => write!(f, "the database is damaged: {what}"),
             Self::Record { bucket, key, what } => {
                 write!(f, "record {} of bucket {bucket}: {what}", key.escape_ascii())
             }
@@ -165,6 +178,21 @@ impl From<crate::file::FileError> for Error {
 }
 
 impl Error {
+    /// Whether the contents of the file are invalid, or the disk cannot read them.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::RevisionRange { .. }
+            | Self::MissingRow { .. }
+            | Self::DamagedRow { .. }
+            | Self::DamagedKey { .. }
+            | Self::Damaged { .. }
+            | Self::Record { .. } => true,
+            Self::File(error) => error.is_damage(),
+            _ => false,
+        }
+    }
+
     /// Creates an error about a record.
     pub(crate) fn record(bucket: &'static str, key: &[u8], what: impl ToString) -> Self {
         Self::Record { bucket, key: Bytes::copy_from_slice(key), what: what.to_string() }

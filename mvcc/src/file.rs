@@ -4,14 +4,16 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use stanchion_bolt::{Bucket, BucketMut, Db, Entry, Finder, Options, ReadTx, WriteTx};
 use stanchion_disk::Disk;
 
+use crate::checksums::{Checksums, Reports, TOTALS, record_sum};
 use crate::schema::Table;
 use crate::shrink::ShrinkStep;
+use crate::{Error, RowKey};
 
 /// Fill factor for split pages. Rows are added in ascending order, so the lower page of a split needs little free
 /// space.
@@ -35,6 +37,19 @@ pub enum FileError {
         /// Name of the nested bucket.
         key: Vec<u8>,
     },
+}
+
+impl FileError {
+    pub(crate) fn is_damage(&self) -> bool {
+        use stanchion_bolt::Error::{BucketNotFound, IncompatibleValue};
+        match self {
+            // The store creates its buckets when it opens the file.
+            Self::Bolt { source, .. } => {
+                source.is_damage() || matches!(source, BucketNotFound { .. } | IncompatibleValue { .. })
+            }
+            Self::NestedBucket { .. } => true,
+        }
+    }
 }
 
 impl fmt::Display for FileError {
@@ -77,6 +92,7 @@ pub(crate) struct FileOptions {
 #[derive(Debug)]
 pub(crate) struct File {
     db: Db,
+    pub(crate) reports: Arc<Reports>,
 }
 
 /// A read-only image of the file after a commit.
@@ -84,6 +100,9 @@ pub(crate) struct File {
 pub(crate) struct Image {
     tx: ReadTx,
     path: PathBuf,
+    /// Set before the store uses the image, if it has checksums.
+    checksums: OnceLock<Checksums>,
+    reports: Arc<Reports>,
 }
 
 /// A write transaction on the file.
@@ -91,6 +110,8 @@ pub(crate) struct Image {
 pub(crate) struct FileTxn<'f> {
     tx: WriteTx,
     file: &'f File,
+    /// The checksums with the changes of this transaction.
+    pub(crate) checksums: Option<Checksums>,
 }
 
 fn fault(path: &Path) -> impl Fn(stanchion_bolt::Error) -> FileError {
@@ -105,7 +126,7 @@ impl File {
         bolt.no_sync = !options.sync;
         bolt.lock_timeout = options.lock_timeout;
         bolt.defer_free_pages = options.defer_free_pages;
-        let file = Self { db: Db::open(disk, path, bolt).map_err(fault(path))? };
+        let file = Self { db: Db::open(disk, path, bolt).map_err(fault(path))?, reports: Arc::default() };
         if !options.read_only {
             file.create_buckets()?;
         }
@@ -121,10 +142,12 @@ impl File {
                 missing.push(table);
             }
         }
-        drop(tx);
-        if missing.is_empty() {
-            return Ok(());
+        let Some(first) = missing.first() else { return Ok(()) };
+        if tx.seal().is_some() {
+            // The sealed commit had all buckets.
+            return Err(fault(stanchion_bolt::Error::BucketNotFound { name: first.name().into() }));
         }
+        drop(tx);
         let mut tx = self.db.begin_write().map_err(&fault)?;
         for table in missing {
             tx.create_bucket(table.name()).map_err(&fault)?;
@@ -138,12 +161,12 @@ impl File {
         let tx = self.db.begin_read().map_err(fault(&path))?;
         // A transaction caches the first bucket that it looks up. Make that the bucket of rows.
         tx.bucket(Table::Key.name()).map_err(fault(&path))?;
-        Ok(Image { tx, path })
+        Ok(Image { tx, path, checksums: OnceLock::new(), reports: self.reports.clone() })
     }
 
     pub(crate) fn write(&self) -> Result<FileTxn<'_>, FileError> {
         let tx = self.db.begin_write().map_err(fault(self.db.path()))?;
-        Ok(FileTxn { tx, file: self })
+        Ok(FileTxn { tx, file: self, checksums: None })
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
@@ -180,6 +203,85 @@ impl File {
 }
 
 impl Image {
+    #[inline]
+    pub(crate) fn checksums(&self) -> Option<&Checksums> {
+        self.checksums.get()
+    }
+
+    pub(crate) fn set_checksums(&self, checksums: Checksums) {
+        assert!(self.checksums.set(checksums).is_ok(), "an image gets its checksums once");
+    }
+
+    pub(crate) fn seal(&self) -> Option<u32> {
+        self.tx.seal()
+    }
+
+    #[inline]
+    pub(crate) fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    /// Reports an error if it is damage.
+    pub(crate) fn note(&self, error: impl Into<Error>) -> Error {
+        self.reports.note(error)
+    }
+
+    /// Checks the result of the lookup of a row that must exist.
+    #[inline]
+    pub(crate) fn checked<'a>(
+        &self,
+        key: RowKey,
+        found: Result<Option<&'a [u8]>, FileError>,
+    ) -> Result<&'a [u8], Error> {
+        let revision = key.revision;
+        let error = match found {
+            Ok(Some(value)) => {
+                match self.checksums().map_or(Ok(()), |checksums| checksums.check_row(key, value)) {
+                    Ok(()) => return Ok(value),
+                    Err(error) => error,
+                }
+            }
+            Ok(None) => Error::MissingRow { revision },
+            Err(error) if error.is_damage() => Error::DamagedRow { revision, what: error.to_string() },
+            Err(error) => error.into(),
+        };
+        Err(self.note(error))
+    }
+
+    /// Visits all records of a table. They are right unless this method fails afterwards.
+    pub(crate) fn each_checked_record<'a>(
+        &'a self,
+        table: Table,
+        mut visit: impl FnMut(&'a [u8], &'a [u8]),
+    ) -> Result<(), Error> {
+        let (checksums, mut sum) = (self.checksums().filter(|_| table != Table::Key), 0u32);
+        let visited = self.each_record(table.name().as_bytes(), |key, value| {
+            sum = sum.wrapping_add(checksums.map_or(0, |_| record_sum(key, value)));
+            visit(key, value);
+        });
+        visited.map_err(|error| self.note(error))?;
+        checksums
+            .map_or(Ok(()), |checksums| checksums.check_records(table, sum))
+            .map_err(|error| self.note(error))
+    }
+
+    /// Checks the structure of the tree. Returns false if `go_on` did.
+    pub(crate) fn verify_tree(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool, Error> {
+        let Some(findings) = self.tx.check_while(go_on) else { return Ok(false) };
+        match findings.first() {
+            Some(finding) => Err(Error::Damaged { what: finding.to_string() }),
+            None if self.checksums().is_some_and(|checksums| !checksums.has_totals_of(self)) => {
+                Err(Error::Damaged { what: "the sums of its checksums are wrong".to_owned() })
+            }
+            None => Ok(true),
+        }
+    }
+
+    /// The error for a failed write of a copy.
+    pub(crate) fn copy_failed(&self, error: std::io::Error) -> FileError {
+        fault(&self.path)(stanchion_bolt::Error::Copy(error))
+    }
+
     /// The bucket of a table; `None` if it is missing in a read-only file.
     #[inline]
     pub(crate) fn bucket(&self, table: Table) -> Result<Option<Bucket<'_>>, FileError> {
@@ -310,6 +412,7 @@ impl FileTxn<'_> {
     }
 
     pub(crate) fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), FileError> {
+        self.count_change(table, key, Some(value))?;
         let put = |tx: &mut WriteTx| tx.bucket_mut(table.name())?.put(key, value);
         put(&mut self.tx).map_err(fault(self.file.db.path()))
     }
@@ -320,12 +423,33 @@ impl FileTxn<'_> {
     }
 
     pub(crate) fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), FileError> {
+        self.count_change(table, key, None)?;
         let delete = |tx: &mut WriteTx| tx.bucket_mut(table.name())?.delete(key).map(drop);
         delete(&mut self.tx).map_err(fault(self.file.db.path()))
     }
 
-    pub(crate) fn commit(self) -> Result<(), FileError> {
-        self.tx.commit().map_err(fault(self.file.db.path()))
+    /// Updates the checksums before a record gets a new value, or none.
+    fn count_change(&mut self, table: Table, key: &[u8], new: Option<&[u8]>) -> Result<(), FileError> {
+        let Some(checksums) = &mut self.checksums else { return Ok(()) };
+        let fault = fault(self.file.db.path());
+        let bucket = self.tx.bucket(table.name()).map_err(&fault)?;
+        let old = bucket.map_or(Ok(None), |bucket| bucket.get(key)).map_err(&fault)?;
+        checksums.change_record(table, key, old, new);
+        Ok(())
+    }
+
+    /// Stores the sums of the checksums, and a seal. Call this after all changes.
+    pub(crate) fn seal(&mut self) -> Result<(), FileError> {
+        let Some(checksums) = &self.checksums else { return Ok(()) };
+        let (totals, seal) = (checksums.totals.encode(), checksums.seal());
+        self.tx.set_seal(seal);
+        self.set_sequence(TOTALS, totals)
+    }
+
+    /// Commits, and returns the checksums of the new state.
+    pub(crate) fn commit(self) -> Result<Option<Checksums>, FileError> {
+        self.tx.commit().map_err(fault(self.file.db.path()))?;
+        Ok(self.checksums)
     }
 }
 

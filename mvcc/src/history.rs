@@ -45,9 +45,9 @@ impl ReadTxn {
                 if piece.is_full(key) {
                     break;
                 }
-                piece.push(event(key, rows.row_of(key)?)?);
+                piece.push(event(key, self.checked(range, rows.row_of(key))?)?);
             }
-            return Ok(piece.history);
+            return self.check_index().map(|()| piece.history);
         }
         self.rows.scan(from, self.current, |key, value| match wanted(range, key, value, &mut piece) {
             Ok(flow) => flow,

@@ -9,6 +9,7 @@
 //! - `range_cache`: results of long ranges, for the next read of the same keys
 //! - `watch`: history for watchers
 //! - `checkpoint`: copy of the index that shortens the next start
+//! - `checksums`: detection of damage
 //! - `compact`, `shrink`, `restore`, `hash`: operations on all rows
 //! - `schema`: the other buckets; `records` changes them in a file that no store uses
 //! - `store`: the shared state and its locks
@@ -16,6 +17,7 @@
 mod buffer;
 mod changes;
 mod checkpoint;
+mod checksums;
 mod commit;
 mod compact;
 mod error;
@@ -45,6 +47,7 @@ mod write;
 pub use stanchion_disk as disk;
 
 pub use crate::checkpoint::{CheckpointExtent, CheckpointSizes};
+pub use crate::checksums::DamageHandler;
 pub use crate::commit::{CommitSchedule, Committed};
 pub use crate::compact::{CompactionProgress, CompactionStep};
 pub use crate::error::{Error, Result};

@@ -347,11 +347,11 @@ pub(crate) fn row_of<'a>(
     main: i64,
 ) -> Result<Option<RowBytes<'a>>> {
     // Try the approximate lookup first, because most requested keys exist.
-    if let Some(at) = index.guess(key, main) {
-        let row = rows.row(at)?;
-        if user_key(&row) == Ok(key) {
-            return Ok(Some(row));
-        }
+    // A damaged row may belong to another key.
+    if let Some(Ok(row)) = index.guess(key, main).map(|at| rows.row(at))
+        && user_key(&row) == Ok(key)
+    {
+        return Ok(Some(row));
     }
     index.get(key, main).map(|at| rows.row(at)).transpose()
 }

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use stanchion_bolt::Finder;
 
 use crate::buffer::{Buffer, Row};
+use crate::checksums::named;
 use crate::file::Image;
 use crate::hash::{Crc, Kept, KvHash, KvHasher};
 use crate::index::KeyIndex;
@@ -60,7 +61,7 @@ impl RowImage {
         while let Some((row, value)) = rows.next()? {
             if row.revision.main >= buffered_from {
                 let what = format!("the file ends before revision {buffered_from}");
-                return Err(Error::DamagedRow { revision: row.revision, what });
+                return Err(self.image.note(Error::DamagedRow { revision: row.revision, what }));
             }
             if row.revision.main > to || visit(row, RowBytes::Mapped(value)).is_break() {
                 return Ok(());
@@ -108,8 +109,13 @@ impl RowImage {
             }
             let keys = run.iter().map(|&revision| RowKey::put(revision).encode());
             let keys: SmallVec<[_; ROWS_TOGETHER]> = keys.collect();
-            for (row, &revision) in self.image.get_each(Table::Key, &keys)?.into_iter().zip(run) {
-                visit(RowBytes::Mapped(row.ok_or_else(|| Error::MissingRow { revision })?));
+            let rows = self.image.get_each(Table::Key, &keys).map_err(|error| {
+                // Single lookups tell which row is damaged.
+                let failed = run.iter().find_map(|&revision| self.image.row(RowKey::put(revision)).err());
+                failed.unwrap_or_else(|| self.image.note(error))
+            })?;
+            for (row, &revision) in rows.into_iter().zip(run) {
+                visit(RowBytes::Mapped(self.image.checked(RowKey::put(revision), Ok(row))?));
             }
         }
         Ok(())
@@ -137,8 +143,8 @@ impl<'a> RowReader<'a> {
             return Ok(RowBytes::Buffered(buffered));
         }
         let image = &*self.rows.image;
-        let found = self.finder.as_ref().map_or(Ok(None), |finder| image.find(finder, &key.encode()))?;
-        found.map(RowBytes::Mapped).ok_or(Error::MissingRow { revision: key.revision })
+        let found = self.finder.as_ref().map_or(Ok(None), |finder| image.find(finder, &key.encode()));
+        image.checked(key, found).map(RowBytes::Mapped)
     }
 }
 
@@ -146,7 +152,7 @@ impl Image {
     /// The value of a row in the file.
     #[inline]
     pub(crate) fn row(&self, key: RowKey) -> Result<&[u8]> {
-        self.get(Table::Key, &key.encode())?.ok_or(Error::MissingRow { revision: key.revision })
+        self.checked(key, self.get(Table::Key, &key.encode()))
     }
 }
 
@@ -184,12 +190,22 @@ pub struct FileRecords<'a> {
 
 impl ReadRecords for FileRecords<'_> {
     fn record(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.image.get(table, key)?.map(Bytes::copy_from_slice))
+        if self.image.checksums().is_none() {
+            return Ok(self.image.get(table, key)?.map(Bytes::copy_from_slice));
+        }
+        // A checksum covers the whole bucket.
+        let mut found = None;
+        self.image.each_checked_record(table, |other, value| {
+            if other == key {
+                found = Some(Bytes::copy_from_slice(value));
+            }
+        })?;
+        Ok(found)
     }
 
     fn records(&self, table: Table) -> Result<Vec<(Bytes, Bytes)>> {
         let mut all = Vec::new();
-        self.image.each_record(table.name().as_bytes(), |key, value| {
+        self.image.each_checked_record(table, |key, value| {
             all.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         })?;
         Ok(all)
@@ -255,8 +271,8 @@ impl ReadTxn {
     pub fn get(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>> {
         let main = readable(revision, self.current, self.compacted)?;
         let reader = self.rows.reader()?;
-        let row = range::row_of(&self.index, &reader, key, main)?;
-        Ok(row.map(Bytes::from))
+        let row = range::row_of(&self.index, &reader, key, main);
+        self.checked(KeyRange::single(key), row.map(|row| row.map(Bytes::from)))
     }
 
     /// Reads the pairs of a range.
@@ -265,7 +281,17 @@ impl ReadTxn {
     /// [`Error::Future`], [`Error::Compacted`], or an error of the file.
     pub fn range(&self, range: KeyRange<'_>, options: &RangeOptions) -> Result<RangeResult> {
         let main = readable(options.revision, self.current, self.compacted)?;
-        range::read(&self.index, &self.rows.reader()?, range, main, self.current, options)
+        self.checked(
+            range,
+            range::read(&self.index, &self.rows.reader()?, range, main, self.current, options),
+        )
+    }
+
+    /// Completes a read of `range`: checks that the index was complete, and names the key of a damaged row.
+    #[inline]
+    pub(crate) fn checked<T>(&self, range: KeyRange<'_>, read: Result<T>) -> Result<T> {
+        self.check_index()?;
+        read.map_err(|error| named(error, &self.index, range))
     }
 
     /// An upper bound for the number of pairs in the result of a range read, in O(log n). Returns `None` if this would
@@ -328,6 +354,13 @@ impl ReadTxn {
             hasher.row(key, &value, || !any || kept.contains(key.revision));
             ControlFlow::Continue(())
         })?;
+        self.check_index()?;
+        // A scan accepts gaps up to the compact revision.
+        if let Some(revision) = kept.first_unseen().filter(|revision| revision.main < compacted)
+            && self.rows.image.checksums().is_some()
+        {
+            return Err(self.rows.image.note(Error::MissingRow { revision }));
+        }
         Ok(hasher.finish())
     }
 
@@ -350,12 +383,13 @@ impl ReadTxn {
 
     /// Writes a copy of the file to `out`, for another member or as a backup. Returns its length in bytes. The copy
     /// contains the last commit before this snapshot was taken, so call [commit](crate::Store::commit) first. Writers
-    /// are not blocked.
+    /// are not blocked. With checksums, the copy is complete only if the file [is right](Self::verify).
     ///
     /// # Errors
     /// An error of the file or of `out`.
     pub fn write_file_to(&self, out: &mut dyn std::io::Write) -> Result<u64> {
-        Ok(self.rows.image.write_to(out)?)
+        let image = &self.rows.image;
+        if image.checksums().is_some() { image.write_checked_to(out) } else { Ok(image.write_to(out)?) }
     }
 
     /// The records of the file without uncommitted changes, as [`write_file_to`](Self::write_file_to) copies them.
@@ -380,6 +414,9 @@ impl ReadTxn {
                     crc.update(value);
                 }
             })?;
+        }
+        if self.rows.image.checksums().is_some() {
+            self.verify(&mut || true)?;
         }
         Ok(crc.finish())
     }

@@ -98,7 +98,8 @@ impl RecordEditor {
     pub fn commit(self) -> Result<()> {
         let mut txn = self.file.write()?;
         self.changes.write_to(&mut txn)?;
-        Ok(txn.commit()?)
+        txn.commit()?;
+        Ok(())
     }
 }
 

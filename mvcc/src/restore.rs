@@ -194,7 +194,7 @@ pub(crate) fn changes(
 }
 
 /// Decodes a row. Checks that its numbers are low enough to be incremented without overflow.
-fn change_of(row: RowKey, value: &[u8]) -> Result<StoredChange<'_>> {
+pub(crate) fn change_of(row: RowKey, value: &[u8]) -> Result<StoredChange<'_>> {
     let invalid = |what: String| Error::record(Table::Key.name(), &row.encode(), what);
     let KeyValueRef { key, create_revision: create, version, lease, .. } =
         KeyValueRef::decode(value).map_err(|e| Error::row(&row.encode(), e))?;

@@ -1,9 +1,11 @@
 //! Reads the rows of the file in order, and checks that order.
 //!
-//! The file has no checksums. A damaged revision can mislead the search for the first row of a scan, or look like the end
+//! A damaged revision can mislead the search for the first row of a scan, or look like the end
 //! of the wanted revisions. The scan would then lack sound rows. Therefore a row is returned only if its revision is between
-//! those of its neighbours, and equal to the one in its value. The row before the first one passes the same checks.
+//! those of its neighbours, and equal to the one in its value. The row before the first one passes the same checks. If the image
+//! has checksums, each returned row is also compared with them.
 
+use crate::checksums::Sequence;
 use crate::file::{Cursor, Image, Record};
 use crate::schema::Table;
 use crate::{Error, Result, Revision, RowKey, kv};
@@ -14,7 +16,9 @@ pub(crate) type FileRow<'a> = (RowKey, &'a [u8]);
 /// The rows from some revision on.
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
+    image: &'a Image,
     cursor: Cursor<'a>,
+    sequence: Option<Sequence<'a>>,
     /// The row at the cursor. It has not been compared with its successor yet.
     ahead: Option<FileRow<'a>>,
 }
@@ -22,6 +26,10 @@ pub(crate) struct Scan<'a> {
 impl Image {
     /// Starts a scan at the first row with a revision of at least `from`.
     pub(crate) fn rows_from(&self, from: Revision) -> Result<Scan<'_>> {
+        self.seek(from).map_err(|error| self.note(error))
+    }
+
+    fn seek(&self, from: Revision) -> Result<Scan<'_>> {
         let mut cursor = self.cursor(Table::Key)?;
         let first = decode(cursor.seek(&RowKey::put(from).encode())?)?;
         // A cursor behind the last row moves back to it.
@@ -33,7 +41,8 @@ impl Image {
                 format!("the search for revision {from} leads to the wrong side of it"),
             ));
         }
-        Ok(Scan { cursor, ahead: first })
+        let sequence = self.checksums().map(|checksums| checksums.sequence(from));
+        Ok(Scan { image: self, cursor, sequence, ahead: first })
     }
 
     /// Main revision of the newest row; 0 if there is none. `compacted` is the compact revision.
@@ -55,7 +64,22 @@ impl<'a> Scan<'a> {
     /// Returns the next row, or `None` after the last one of the file.
     #[inline]
     pub(crate) fn next(&mut self) -> Result<Option<FileRow<'a>>> {
-        let Some(row) = self.ahead else { return Ok(None) };
+        self.advance().map_err(|error| self.image.note(error))
+    }
+
+    /// The checksum of the last returned row; 0 without checksums.
+    pub(crate) fn sum(&self) -> u32 {
+        self.sequence.as_ref().map_or(0, Sequence::sum)
+    }
+
+    #[inline]
+    fn advance(&mut self) -> Result<Option<FileRow<'a>>> {
+        let Some(row) = self.ahead else {
+            return self.sequence.as_ref().map_or(Ok(()), Sequence::end).map(|()| None);
+        };
+        if let Some(sequence) = &mut self.sequence {
+            sequence.check(row.0, row.1)?;
+        }
         self.ahead = decode(self.cursor.next()?)?;
         check_order(Some(row), self.ahead)?;
         Ok(Some(row))

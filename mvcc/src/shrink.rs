@@ -42,9 +42,9 @@ impl Store {
             return Err(Error::ReadOnly { path: self.path.clone() });
         }
         committing.poisoned = true;
-        let step = self.file.shrink_step(pages)?;
+        let step = self.file.shrink_step(pages).map_err(|error| self.file.reports.note(error))?;
         // Replace the published image, because it would prevent the reuse of the moved pages.
-        self.publish_image()?;
+        self.publish_image(self.checksums())?;
         committing.poisoned = false;
         Ok(step)
     }

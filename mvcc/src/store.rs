@@ -17,6 +17,7 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +26,7 @@ use stanchion_sync::{Mutex, RwLock};
 
 use crate::buffer::{Buffer, RowArena};
 use crate::checkpoint::{CheckpointSizes, Checkpoints, Facts};
+use crate::checksums::{DamageHandler, Opening};
 use crate::compact::{Queue, Running};
 use crate::file::{File, FileOptions};
 use crate::hash::KvHash;
@@ -60,6 +62,10 @@ pub struct StoreOptions {
     pub checkpoint: Option<PathBuf>,
     /// Sizes within the checkpoint.
     pub checkpoint_sizes: CheckpointSizes,
+    /// Check all data that is read against checksums, and report damage to this function; `None`, the default, checks
+    /// nothing. The checksums take 4 bytes of memory per row. Without a checkpoint, the store computes them from the whole
+    /// file when it opens.
+    pub checksums: Option<DamageHandler>,
 }
 
 impl Default for StoreOptions {
@@ -71,6 +77,7 @@ impl Default for StoreOptions {
             sync: true,
             checkpoint: None,
             checkpoint_sizes: CheckpointSizes::default(),
+            checksums: None,
         }
     }
 }
@@ -116,6 +123,7 @@ pub struct Store {
     pub(crate) compactor: Mutex<Option<Running>>,
     pub(crate) hashes: Mutex<VecDeque<KvHash>>,
     pub(crate) checkpoints: Option<Checkpoints>,
+    pub(crate) is_verified: AtomicBool,
     ranges: RangeCache,
     /// Held while the rest of the index is loaded and free pages are searched. True after that.
     opening: Mutex<bool>,
@@ -164,6 +172,7 @@ impl Store {
         };
         let file = File::open(disk.clone(), path, &file_options)?;
         let image = Arc::new(file.image()?);
+        let opening = options.checksums.as_ref().map(|_| Opening::begin(&image)).transpose()?;
         let mut rows = RowImage { image, frozen: None, active: Arc::new(Buffer::new(i64::MAX)) };
         schema::check_storage_version(&rows, path)?;
         let applied = schema::applied(&rows)?;
@@ -175,9 +184,16 @@ impl Store {
             return Err(Error::RevisionRange { found: revision, max: restore::REVISION_MAX });
         }
         let from = options.checkpoint.as_deref().filter(|_| !options.read_only);
-        let facts = Facts { compacted: compact_revision, revision };
-        let loaded =
+        let facts =
+            Facts { compacted: compact_revision, revision, added: opening.as_ref().and_then(Opening::added) };
+        let mut loaded =
             from.map(|path| Checkpoints::load(&disk, path, &rows.image, facts, options)).transpose()?;
+        let is_new = revision == 1 && applied.index == 0;
+        let is_verified = opening.is_some() && (facts.added.is_some() || is_new);
+        if let Some(opening) = opening {
+            let sums = loaded.as_mut().and_then(|loaded| loaded.as_mut().ok()?.sums.take());
+            rows.image.set_checksums(opening.finish(&rows.image, sums, compact_revision, revision)?);
+        }
         let (index, lease_keys, checkpoints, unused_checkpoint) = match (from, loaded) {
             (Some(path), Some(Ok(loaded))) => {
                 let checkpoints = Checkpoints::continued(disk, path, options.checkpoint_sizes, &loaded);
@@ -203,6 +219,9 @@ impl Store {
             lease_keys,
             unused_checkpoint,
         };
+        if let Some(handler) = &options.checksums {
+            file.reports.handler.get_or_init(|| handler.clone());
+        }
         let store = Self {
             path: path.to_path_buf(),
             file,
@@ -214,6 +233,7 @@ impl Store {
             compactor: Mutex::default(),
             hashes: Mutex::default(),
             checkpoints,
+            is_verified: is_verified.into(),
             ranges: RangeCache::default(),
             opening: Mutex::default(),
         };
@@ -228,10 +248,8 @@ impl Store {
     /// and this method returns false.
     ///
     /// # Errors
-    /// The file contains a page that is used twice. Do not write to the store any more.
-    ///
-    /// # Panics
-    /// If a part of the index can be loaded neither from the checkpoint nor from the rows, because the database is damaged.
+    /// The file contains a page that is used twice, or a part of the index can be loaded neither from the checkpoint nor from
+    /// the rows. Do not write to the store any more.
     pub fn finish_opening(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool> {
         self.open_rest(&mut self.opening.lock(), go_on)
     }
@@ -246,6 +264,7 @@ impl Store {
             let Some(loaded) = index.load_next(&cursor) else { break };
             // The writer would copy nodes that this snapshot shares.
             drop(index);
+            self.file.reports.check_index()?;
             let writer = self.writer.lock();
             self.published.write().index.settle(&loaded);
             drop(writer);
@@ -255,7 +274,7 @@ impl Store {
                 return Ok(false);
             }
         }
-        *is_finished = self.file.find_free_pages(go_on)?;
+        *is_finished = self.file.find_free_pages(go_on).map_err(|error| self.file.reports.note(error))?;
         Ok(*is_finished)
     }
 
@@ -296,11 +315,15 @@ impl Store {
     /// [`Error::Future`], [`Error::Compacted`], or an error of the file.
     pub fn get(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>> {
         // Try the approximate lookup first, because most requested keys exist.
-        let guessed = self.row(revision, |index, main| index.guess(key, main))?;
-        if guessed.as_ref().is_some_and(|row| kv::user_key(row) == Ok(key)) {
-            return Ok(guessed);
+        if let Ok(Some(row)) = self.row(revision, |index, main| index.guess(key, main))
+            && kv::user_key(&row) == Ok(key)
+        {
+            return Ok(Some(row));
         }
-        self.row(revision, |index, main| index.get(key, main))
+        match self.row(revision, |index, main| index.get(key, main)) {
+            Ok(row) => self.file.reports.check_index().map(|()| row),
+            failed => self.read().checked(KeyRange::single(key), failed),
+        }
     }
 
     /// Returns the row for the revision that `find` returns from the index.
@@ -335,7 +358,7 @@ impl Store {
     /// [`Error::Future`], [`Error::Compacted`], or an error of the file.
     pub fn range(&self, range: KeyRange<'_>, options: &RangeOptions) -> Result<(RangeResult, i64)> {
         let txn = self.read();
-        Ok((self.ranges.read(&txn, range, options)?, txn.current))
+        Ok((txn.checked(range, self.ranges.read(&txn, range, options))?, txn.current))
     }
 
     /// Estimates the size of a result of [`range`](Self::range) without visiting its keys. Returns `None` unless the read

@@ -6,6 +6,7 @@ use stanchion_sync::MutexGuard;
 
 use crate::buffer::Row;
 use crate::changes::RecordChanges;
+use crate::checksums::named;
 use crate::index::{Change, KeyIndex};
 use crate::kv::key_span;
 use crate::range::{self, RowBytes, RowSource, RowsBuilder};
@@ -161,9 +162,10 @@ impl<'s> WriteTxn<'s> {
             return Err(Error::EmptyKey);
         }
         let before = self.meta(put.key);
+        self.check_index()?;
         let reads = put.prev_kv || put.value.is_none() || put.lease.is_none();
         let prev = match before {
-            Some(meta) if reads => Some(self.stored(meta.revision)?),
+            Some(meta) if reads => Some(self.stored(put.key, meta.revision)?),
             _ => None,
         };
         let kept = match &prev {
@@ -215,10 +217,11 @@ impl<'s> WriteTxn<'s> {
             return Err(Error::EmptyKey);
         }
         let keys = self.live_keys(range);
+        self.check_index()?;
         let mut prev_kvs = RowsBuilder::expecting(if prev_kv { keys.len() } else { 0 });
         for (key, at) in &keys {
             if prev_kv {
-                prev_kvs.push(&self.stored(*at)?);
+                prev_kvs.push(&self.stored(key, *at)?);
             }
             self.delete(key)?;
         }
@@ -257,7 +260,18 @@ impl<'s> WriteTxn<'s> {
             Changes::Many(index) => index,
             Changes::Few(_) => &self.view.as_ref().expect("taken above").index,
         };
-        range::read(index, &self.rows()?, range, main, current, options)
+        let read = range::read(index, &self.rows()?, range, main, current, options);
+        self.check_index()?;
+        read.map_err(|error| named(error, index, range))
+    }
+
+    /// Fails if a part of the key index is lost. Call this after [`meta`](Self::meta), which has no errors.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`].
+    #[inline]
+    pub fn check_index(&self) -> Result<()> {
+        self.store.file.reports.check_index()
     }
 
     /// Metadata of a key in the current state of the transaction; `None` if the key does not exist.
@@ -280,7 +294,9 @@ impl<'s> WriteTxn<'s> {
     /// # Errors
     /// An error of the file.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.meta(key).map(|meta| self.stored(meta.revision)).transpose()
+        let meta = self.meta(key);
+        self.check_index()?;
+        meta.map(|meta| self.stored(key, meta.revision)).transpose()
     }
 
     /// Sets the raft entry that this transaction applies. Its index and term are written to the file in the same
@@ -415,10 +431,11 @@ impl<'s> WriteTxn<'s> {
         Ok(TxnRows { base: self.base, events: &self.events, stored: view.rows.reader()? })
     }
 
-    /// The stored bytes of a row, including rows of the transaction.
-    fn stored(&mut self, revision: Revision) -> Result<Bytes> {
+    /// The stored bytes of a row of `key`, including rows of the transaction.
+    fn stored(&mut self, key: &[u8], revision: Revision) -> Result<Bytes> {
         self.view();
-        Ok(self.rows()?.row(revision)?.into())
+        let row = self.rows()?.row(revision).map(Bytes::from);
+        self.view().checked(KeyRange::single(key), row)
     }
 }
 

@@ -7,6 +7,9 @@
 //! | table | the state: its ID and revision; first key, length and checksum of each part; all keys with leases |
 //! | changes, repeated | the changes since the previous state, with the ID and revision of the new one |
 //!
+//! Format 2 is that of a store with checksums. Each state has the sum over all added rows. The table has the checksums of all
+//! rows, and each section of changes has those of its rows. A store uses only the format that it writes.
+//!
 //! The header and the parts never change. New changes are appended. Each section has a CRC-32C, and each section of
 //! changes names the state that it continues.
 
@@ -17,9 +20,14 @@ use bytes::Bytes;
 use stanchion_disk::File;
 
 use crate::LeaseKey;
+use crate::checksums::{RowSums, put_sums, take_sums};
 use crate::index::stored::{EncodedPart, Invalid, put_bytes, put_number, take_bytes, take_number};
 
-const MAGIC: &[u8; 8] = b"stanidx1";
+/// The magic number, which ends with the number of the format.
+fn magic(has_checksums: bool) -> &'static [u8; 8] {
+    if has_checksums { b"stanidx2" } else { b"stanidx1" }
+}
+
 const HEADER_LEN: u64 = 32;
 /// Length and checksum of a section of changes.
 const PREFIX_LEN: u64 = 12;
@@ -33,6 +41,8 @@ pub(super) struct State {
     pub(super) id: u64,
     /// Current revision of the store.
     pub(super) revision: i64,
+    /// Sum of the checksums of all rows that were added up to this revision; `None` in format 1.
+    pub(super) added: Option<u32>,
 }
 
 /// Position of a stored part.
@@ -50,6 +60,7 @@ pub(super) struct PartEntry {
 pub(super) struct TableOfParts {
     pub(super) state: State,
     pub(super) parts: Vec<PartEntry>,
+    pub(super) sums: RowSums,
     pub(super) leases: Vec<LeaseKey>,
 }
 
@@ -58,6 +69,8 @@ pub(super) struct TableOfParts {
 pub(super) struct Changes {
     pub(super) state: State,
     pub(super) bytes: Vec<u8>,
+    /// The checksum of each changed row.
+    pub(super) sums: Vec<u32>,
     /// Position of the end of the section.
     pub(super) end: u64,
 }
@@ -105,18 +118,22 @@ fn number_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 /// Reads the table. Also returns the position of the first section of changes.
-pub(super) fn read_table(file: &dyn File) -> Result<(TableOfParts, u64), Fault> {
+pub(super) fn read_table(file: &dyn File, has_checksums: bool) -> Result<(TableOfParts, u64), Fault> {
     let mut header = [0; HEADER_LEN as usize];
     file.read_exact_at(&mut header, 0)?;
-    if &header[..8] != MAGIC || crc32c::crc32c(&header[..28]) != u32::from_le_bytes(number_at(&header, 28)) {
+    if crc32c::crc32c(&header[..28]) != u32::from_le_bytes(number_at(&header, 28)) {
         return Err(Fault::Invalid("the header is invalid"));
+    }
+    if &header[..8] != magic(has_checksums) {
+        return Err(Fault::Invalid("it has another format"));
     }
     let (offset, len) =
         (u64::from_le_bytes(number_at(&header, 8)), u64::from_le_bytes(number_at(&header, 16)));
     let bytes = read_section(file, offset, len, u32::from_le_bytes(number_at(&header, 24)))?;
     let mut rest = &bytes[..];
-    let state = take_state(&mut rest)?;
-    let mut table = TableOfParts { state, ..TableOfParts::default() };
+    let state = take_state(&mut rest, has_checksums)?;
+    let sums = if has_checksums { RowSums::take(&mut rest)? } else { RowSums::default() };
+    let mut table = TableOfParts { state, sums, ..TableOfParts::default() };
     let mut at = HEADER_LEN;
     for _ in 0..take_number(&mut rest)? {
         let first = take_bytes(&mut rest)?.to_vec();
@@ -138,13 +155,18 @@ pub(super) fn read_table(file: &dyn File) -> Result<(TableOfParts, u64), Fault> 
     Ok((table, offset + len))
 }
 
-fn take_state(from: &mut &[u8]) -> Result<State, Invalid> {
-    Ok(State { id: take_number(from)?, revision: take_number(from)?.cast_signed() })
+fn take_state(from: &mut &[u8], has_checksums: bool) -> Result<State, Invalid> {
+    let (id, revision) = (take_number(from)?, take_number(from)?.cast_signed());
+    let added = if has_checksums { Some(take_number(from)? as u32) } else { None };
+    Ok(State { id, revision, added })
 }
 
 fn put_state(out: &mut Vec<u8>, state: State) {
     put_number(out, state.id);
     put_number(out, state.revision.cast_unsigned());
+    if let Some(added) = state.added {
+        put_number(out, added.into());
+    }
 }
 
 /// Reads the changes at `offset` that continue the state `before`. Returns `None` if there are none, or if they were not
@@ -161,9 +183,10 @@ pub(super) fn read_changes(file: &dyn File, offset: u64, before: State) -> Resul
         return Ok(None);
     };
     let mut rest = &bytes[..];
-    let (continued, state) = (take_number(&mut rest)?, take_state(&mut rest)?);
+    let (continued, state) = (take_number(&mut rest)?, take_state(&mut rest, before.added.is_some())?);
+    let sums = if state.added.is_some() { take_sums(&mut rest)? } else { Vec::new() };
     let bytes = rest.to_vec();
-    Ok((continued == before.id).then_some(Changes { state, bytes, end: offset + PREFIX_LEN + len }))
+    Ok((continued == before.id).then_some(Changes { state, bytes, sums, end: offset + PREFIX_LEN + len }))
 }
 
 /// Appends changes at `offset` and syncs them. Returns the position of their end.
@@ -173,10 +196,14 @@ pub(super) fn write_changes(
     before: State,
     state: State,
     changes: &[u8],
+    sums: &[u32],
 ) -> io::Result<u64> {
     let mut section = vec![0; PREFIX_LEN as usize];
     put_number(&mut section, before.id);
     put_state(&mut section, state);
+    if state.added.is_some() {
+        put_sums(&mut section, sums);
+    }
     section.extend_from_slice(changes);
     let body = &section[PREFIX_LEN as usize..];
     let (len, checksum) = (body.len() as u64, crc32c::crc32c(body));
@@ -227,10 +254,14 @@ impl Writer {
     pub(super) fn finish<'a>(
         mut self,
         state: State,
+        sums: Option<&RowSums>,
         leases: impl IntoIterator<Item = (&'a Bytes, &'a i64)>,
     ) -> io::Result<u64> {
         let mut table = Vec::new();
         put_state(&mut table, state);
+        if let Some(sums) = sums {
+            sums.encode(&mut table);
+        }
         put_number(&mut table, self.parts);
         table.append(&mut self.table);
         for (key, lease) in leases {
@@ -238,7 +269,7 @@ impl Writer {
             put_number(&mut table, lease.cast_unsigned());
         }
         let offset = self.offset + self.buffer.len() as u64;
-        let mut header = MAGIC.to_vec();
+        let mut header = magic(sums.is_some()).to_vec();
         header.extend(offset.to_le_bytes());
         header.extend((table.len() as u64).to_le_bytes());
         header.extend(crc32c::crc32c(&table).to_le_bytes());

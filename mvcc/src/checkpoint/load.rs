@@ -9,10 +9,11 @@ use stanchion_disk::{File, OpenOptions};
 use super::format::{self, Changes, Fault, PartEntry, State};
 use super::part::{Source, StoredPart};
 use super::{Damage, Files, SLOTS};
+use crate::checksums::{RowSums, row_sum};
 use crate::file::Image;
 use crate::index::stored::{Outline, StoredChange};
 use crate::index::{IndexBuilder, KeyIndex, Part};
-use crate::{LeaseKey, Result, StoreOptions, restore};
+use crate::{LeaseKey, Result, Revision, StoreOptions, restore};
 
 /// The leases of all keys that have one.
 pub(super) type Leases = BTreeMap<Bytes, i64>;
@@ -27,12 +28,16 @@ pub(super) struct Chain {
     pub(super) slot: usize,
     /// Bytes of all changes in the file.
     pub(super) changes: u64,
+    /// Number of their sections.
+    pub(super) sections: usize,
 }
 
 /// An index from a checkpoint.
 pub(crate) struct Loaded {
     pub(crate) index: KeyIndex,
     pub(crate) lease_keys: Vec<LeaseKey>,
+    /// The checksums of all rows, if the store has checksums.
+    pub(crate) sums: Option<RowSums>,
     pub(super) chain: Chain,
     pub(super) damage: Damage,
 }
@@ -42,6 +47,8 @@ pub(crate) struct Loaded {
 pub(crate) struct Facts {
     pub(crate) compacted: i64,
     pub(crate) revision: i64,
+    /// Sum of the checksums of all added rows, if the database has a seal.
+    pub(crate) added: Option<u32>,
 }
 
 /// A part of the index while later changes are assigned to it.
@@ -56,13 +63,18 @@ struct Pending {
 /// The table and the valid changes of a checkpoint that the database knows.
 struct Contents {
     parts: Vec<PartEntry>,
+    sums: RowSums,
     leases: Leases,
     changes: Vec<Changes>,
     chain: Chain,
 }
 
-fn read(file: Arc<dyn File>, known: [u64; SLOTS.len()]) -> std::result::Result<Contents, Fault> {
-    let (table, start) = format::read_table(&*file)?;
+fn read(
+    file: Arc<dyn File>,
+    known: [u64; SLOTS.len()],
+    has_checksums: bool,
+) -> std::result::Result<Contents, Fault> {
+    let (table, start) = format::read_table(&*file, has_checksums)?;
     let slot_of = |state: State| known.iter().position(|id| *id == state.id && *id != 0);
     let (mut all, mut last, mut end) = (Vec::new(), table.state, start);
     while let Some(changes) = format::read_changes(&*file, end, last)? {
@@ -78,8 +90,8 @@ fn read(file: Arc<dyn File>, known: [u64; SLOTS.len()]) -> std::result::Result<C
         return Err(Fault::Invalid("it belongs to another database, or to another state of this one"));
     };
     let leases = table.leases.into_iter().map(|LeaseKey { lease, key }| (key, lease)).collect();
-    let chain = Chain { file, end, state, slot, changes: end - start };
-    Ok(Contents { parts: table.parts, leases, changes: all, chain })
+    let chain = Chain { file, end, state, slot, changes: end - start, sections: all.len() };
+    Ok(Contents { parts: table.parts, sums: table.sums, leases, changes: all, chain })
 }
 
 /// Follows a change of a key.
@@ -91,11 +103,24 @@ pub(super) fn follow_lease(leases: &mut Leases, changed: &StoredChange<'_>) {
     }
 }
 
-/// Returns the leases at the last state of the file.
-pub(super) fn read_leases(chain: &Chain) -> std::result::Result<Leases, Fault> {
+/// Reads the file of a store again, up to its last state.
+fn read_again(chain: &Chain) -> std::result::Result<Contents, Fault> {
     let mut ids = [0; SLOTS.len()];
     ids[chain.slot] = chain.state.id;
-    let Contents { mut leases, changes, .. } = read(chain.file.clone(), ids)?;
+    read(chain.file.clone(), ids, chain.state.added.is_some())
+}
+
+/// Checks all sections of the file until `go_on` returns false.
+pub(super) fn verify(chain: &Chain, go_on: &mut dyn FnMut() -> bool) -> std::result::Result<(), Fault> {
+    for part in read_again(chain)?.parts.iter().take_while(|_| go_on()) {
+        format::read_section(&*chain.file, part.offset, part.len, part.checksum)?;
+    }
+    Ok(())
+}
+
+/// Returns the leases at the last state of the file.
+pub(super) fn read_leases(chain: &Chain) -> std::result::Result<Leases, Fault> {
+    let Contents { mut leases, changes, .. } = read_again(chain)?;
     changes.iter().try_for_each(|changes| follow_leases(&mut leases, &changes.bytes))?;
     Ok(leases)
 }
@@ -120,11 +145,15 @@ pub(super) fn load(
         *id = image.sequence(table)?;
     }
     let opened = files.disk.open(&files.path, OpenOptions::write());
-    let contents = match opened.map_err(Fault::Io).and_then(|file| read(file, known)) {
-        Ok(contents) => contents,
-        Err(fault) => return Ok(Err(fault)),
-    };
-    let State { revision, .. } = contents.chain.state;
+    let contents =
+        match opened.map_err(Fault::Io).and_then(|file| read(file, known, options.checksums.is_some())) {
+            Ok(contents) => contents,
+            Err(fault) => return Ok(Err(fault)),
+        };
+    let State { revision, mut added, .. } = contents.chain.state;
+    if added.is_some() && facts.added.is_none() {
+        return Ok(Err(Fault::Invalid("another program has changed the database")));
+    }
     if facts.compacted > revision {
         return Ok(Err(Fault::Invalid("rows have been compacted that it lacks")));
     }
@@ -135,11 +164,23 @@ pub(super) fn load(
         Ok(loading) => loading,
         Err(fault) => return Ok(Err(fault)),
     };
-    restore::changes(image, revision + 1, facts.revision, |changed| {
-        let mut bytes = Vec::new();
+    let mut rows = image.rows_from(Revision::new(revision + 1, 0))?;
+    while let Some((row, value)) = rows.next_until(facts.revision)? {
+        let (changed, mut bytes) = (restore::change_of(row, value)?, Vec::new());
         changed.encode(&mut bytes);
         loading.assign(&changed, &bytes);
-    })?;
+        if let Some(added) = &mut added {
+            let sum = row_sum(row, value);
+            *added = added.wrapping_add(sum);
+            loading.sums.push(row.revision, sum);
+        }
+    }
+    let is_wrong = added != facts.added;
+    #[cfg(feature = "mutants")]
+    let is_wrong = is_wrong && !crate::mutant::active(crate::mutant::Mutant::NewRowsNotChecked);
+    if is_wrong {
+        return Ok(Err(Fault::Invalid("the checksum of the newer rows is wrong")));
+    }
     let source = Source {
         files,
         file: loading.chain.file.clone(),
@@ -154,29 +195,33 @@ pub(super) fn load(
 /// The parts of a checkpoint while later changes are assigned to them.
 struct Loading {
     parts: Vec<Pending>,
+    sums: RowSums,
     leases: Leases,
     chain: Chain,
 }
 
 impl Loading {
     fn new(contents: Contents) -> std::result::Result<Self, Fault> {
-        let Contents { parts, leases, changes, chain } = contents;
+        let Contents { parts, sums, leases, changes, chain } = contents;
         let pending = |entry: PartEntry| Pending {
             live: entry.live.cast_signed(),
             entry,
             new_keys: 0,
             later: Vec::new(),
         };
-        let mut loading = Self { parts: parts.into_iter().map(pending).collect(), leases, chain };
+        let mut loading = Self { parts: parts.into_iter().map(pending).collect(), sums, leases, chain };
         if !loading.parts.is_sorted_by(|a, b| a.entry.first < b.entry.first) {
             return Err(Fault::Invalid("the parts are not in order"));
         }
         for changes in changes {
-            let mut rest = &changes.bytes[..];
+            let (mut rest, mut sums) = (&changes.bytes[..], changes.sums.iter());
             while !rest.is_empty() {
                 let before = rest;
                 let changed = StoredChange::take(&mut rest)?;
                 loading.assign(&changed, &before[..before.len() - rest.len()]);
+                if let Some(sum) = sums.next() {
+                    loading.sums.push(changed.change.revision(), *sum);
+                }
             }
         }
         Ok(loading)
@@ -207,7 +252,7 @@ impl Loading {
         facts: Facts,
         new_keys_max: u64,
     ) -> std::result::Result<Loaded, Fault> {
-        let Facts { compacted, revision } = facts;
+        let Facts { compacted, revision, added } = facts;
         let mut parts = Vec::with_capacity(self.parts.len());
         let mut all = self.parts.into_iter().peekable();
         while let Some(Pending { mut entry, live, new_keys, later }) = all.next() {
@@ -228,6 +273,12 @@ impl Loading {
         } else {
             IndexBuilder::join(parts, facts.revision)
         };
-        Ok(Loaded { index, lease_keys, chain: self.chain, damage: source.damage.clone() })
+        Ok(Loaded {
+            index,
+            lease_keys,
+            sums: added.map(|_| self.sums),
+            chain: self.chain,
+            damage: source.damage.clone(),
+        })
     }
 }

@@ -42,6 +42,9 @@
 //! | changes | at the start | the checkpoint ends before them; it is used if the database still has the ID of that state |
 //! | part | when it is first needed, at the latest in [`Store::finish_opening`] | the part is built from all rows while its readers wait, and a new checkpoint is due |
 //! | table or changes, after the start | when the whole index is written | the leases of the new file come from the rows |
+//! | any | by [`Store::verify_checkpoint`] | a new checkpoint is due |
+//!
+//! If the rows cannot replace a part because they are damaged too, all further operations of the store fail.
 
 mod format;
 mod load;
@@ -61,10 +64,11 @@ pub(crate) use self::load::{Facts, Loaded};
 
 use self::format::{Fault, State};
 use self::load::{Chain, Leases};
+use crate::checksums::RowSums;
 use crate::file::{FileTxn, Image};
 use crate::index::KeyIndex;
 use crate::schema::Table;
-use crate::{Error, LeaseKey, Result, Store, StoreOptions, restore};
+use crate::{Error, LeaseKey, Result, Revision, Store, StoreOptions, restore};
 
 /// The buckets whose sequence numbers contain the IDs of the last two checkpoints.
 const SLOTS: [Table; 2] = [Table::Key, Table::Meta];
@@ -75,6 +79,8 @@ const ROWS_DUE: u64 = 64 << 20;
 pub(crate) const ROW_MIN: usize = 512;
 /// The changes in the file may always take one part in this many of the size of the index.
 const CHANGES_SHARE: u64 = 4;
+/// Number of sections of changes at which the whole index is written. A start reads each with its own calls.
+const SECTIONS_MAX: usize = 4096;
 
 /// Sizes within a checkpoint. A store reads checkpoints of any sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -247,6 +253,21 @@ impl Store {
         self.checkpoints.as_ref()?.damage.lock().clone()
     }
 
+    /// Reads the whole checkpoint and checks it; [`checkpoint_damage`](Self::checkpoint_damage) has the result. Calls `go_on`
+    /// regularly, which may sleep, and ends early if it returns false.
+    pub fn verify_checkpoint(&self, go_on: &mut dyn FnMut() -> bool) {
+        let Some(checkpoints) = &self.checkpoints else { return };
+        // Compactions need the lock meanwhile.
+        let chain = match &*checkpoints.state.lock() {
+            Last::Written(chain) => chain.clone(),
+            _ => return,
+        };
+        let exists = checkpoints.files.disk.metadata(&checkpoints.files.path);
+        if let Err(fault) = exists.map_err(Fault::Io).and_then(|_| load::verify(&chain, go_on)) {
+            *checkpoints.damage.lock() = Some(fault.to_string());
+        }
+    }
+
     /// Writes a checkpoint of the key index, from which the next [`open`](Self::open) starts. Reads, write transactions
     /// and commits continue meanwhile.
     ///
@@ -318,17 +339,18 @@ impl Store {
             Last::Written(chain) => 1 - chain.slot,
         };
         let since = checkpoints.since.load(Ordering::Relaxed);
-        let state = State { id: random_id(), revision };
+        let id = random_id();
         // This commit includes all rows up to the revision of the index.
-        self.commit_with(Some(|txn: &mut FileTxn<'_>| Ok(txn.set_sequence(SLOTS[slot], state.id)?)))?;
-        let mut changes = Vec::new();
+        self.commit_with(Some(|txn: &mut FileTxn<'_>| Ok(txn.set_sequence(SLOTS[slot], id)?)))?;
         let (image, _) = self.committed();
-        restore::changes(&image, before + 1, revision, |changed| changed.encode(&mut changes))?;
+        let NewRows { changes, sums, added, table } = NewRows::read(&image, before, revision)?;
+        let state = State { id, revision, added };
 
         let is_long = |chain: &Chain| {
             let index_bytes = chain.end - chain.changes;
-            chain.changes + changes.len() as u64
-                > checkpoints.sizes.changes_max.max(index_bytes / CHANGES_SHARE)
+            chain.sections >= SECTIONS_MAX
+                || chain.changes + changes.len() as u64
+                    > checkpoints.sizes.changes_max.max(index_bytes / CHANGES_SHARE)
         };
         let written = match last {
             Last::Written(chain)
@@ -336,16 +358,18 @@ impl Store {
                     || extent == CheckpointExtent::Usual && !is_long(chain) =>
             {
                 drop((index, image));
-                append(chain, state, slot, &changes).map(Written::Complete)
+                append(chain, state, slot, &changes, &sums).map(Written::Complete)
             }
             _ => {
                 let leases = leases_at(revision, last, &changes, &image)?;
                 drop(image);
-                checkpoints.rewrite(&index, &leases, state, slot, go_on)
+                // An index that has lost a part must not be written.
+                let go_on = &mut || go_on() && self.file.reports.lost_index.get().is_none();
+                checkpoints.rewrite(&index, table.as_ref(), &leases, state, slot, go_on)
             }
         };
         match written {
-            Ok(Written::Interrupted) => return Ok(()),
+            Ok(Written::Interrupted) => return self.file.reports.check_index(),
             Ok(Written::Complete(chain)) => {
                 *last = Last::Written(chain);
                 checkpoints.revision.store(revision, Ordering::Relaxed);
@@ -364,10 +388,43 @@ impl Store {
     }
 }
 
+/// The rows between two checkpoints, and the checksums at the later one if the store has some.
+struct NewRows {
+    changes: Vec<u8>,
+    /// The checksum of each change.
+    sums: Vec<u32>,
+    added: Option<u32>,
+    table: Option<RowSums>,
+}
+
+impl NewRows {
+    /// Reads the rows above `before` up to `revision`. The image may have newer ones.
+    fn read(image: &Image, before: i64, revision: i64) -> Result<Self> {
+        let mut new = Self {
+            changes: Vec::new(),
+            sums: Vec::new(),
+            added: image.checksums().map(|checksums| checksums.totals.added),
+            table: image.checksums().map(|checksums| checksums.rows.clone()),
+        };
+        let mut rows = image.rows_from(Revision::new(before + 1, 0))?;
+        while let Some((row, value)) = rows.next()? {
+            if row.revision.main <= revision {
+                restore::change_of(row, value)?.encode(&mut new.changes);
+                new.sums.push(rows.sum());
+            } else if let (Some(added), Some(table)) = (&mut new.added, &mut new.table) {
+                *added = added.wrapping_sub(rows.sum());
+                table.pop();
+            }
+        }
+        Ok(new)
+    }
+}
+
 /// Appends the changes of a new state to the file.
-fn append(chain: &Chain, state: State, slot: usize, changes: &[u8]) -> io::Result<Chain> {
-    let end = format::write_changes(&*chain.file, chain.end, chain.state, state, changes)?;
-    Ok(Chain { end, state, slot, changes: chain.changes + (end - chain.end), ..chain.clone() })
+fn append(chain: &Chain, state: State, slot: usize, changes: &[u8], sums: &[u32]) -> io::Result<Chain> {
+    let end = format::write_changes(&*chain.file, chain.end, chain.state, state, changes, sums)?;
+    let (changes, sections) = (chain.changes + (end - chain.end), chain.sections + 1);
+    Ok(Chain { end, state, slot, changes, sections, ..chain.clone() })
 }
 
 /// Returns the leases at `revision`: those of the last checkpoint after `changes`. Reads all rows if it is damaged.
@@ -379,6 +436,7 @@ fn leases_at(revision: i64, last: &Last, changes: &[u8], image: &Image) -> Resul
     };
     stored.and_then(|mut leases| load::follow_leases(&mut leases, changes).map(|()| leases)).or_else(|_| {
         let mut leases = Leases::new();
+        image.verify_rows(&mut || true)?;
         restore::changes(image, 1, revision, |changed| load::follow_lease(&mut leases, &changed))?;
         Ok(leases)
     })
@@ -389,6 +447,7 @@ impl Checkpoints {
     fn rewrite(
         &self,
         index: &KeyIndex,
+        sums: Option<&RowSums>,
         leases: &Leases,
         state: State,
         slot: usize,
@@ -400,7 +459,7 @@ impl Checkpoints {
             writer.part(part).map_err(Some)?;
             if go_on() { Ok(()) } else { Err(None) }
         });
-        match done {
+        match done.and_then(|()| if go_on() { Ok(()) } else { Err(None) }) {
             Ok(()) => {}
             Err(Some(error)) => return Err(error),
             Err(None) => {
@@ -408,10 +467,10 @@ impl Checkpoints {
                 return Ok(Written::Interrupted);
             }
         }
-        let end = writer.finish(state, leases)?;
+        let end = writer.finish(state, sums, leases)?;
         self.files.install()?;
         *self.damage.lock() = None;
-        Ok(Written::Complete(Chain { file, end, state, slot, changes: 0 }))
+        Ok(Written::Complete(Chain { file, end, state, slot, changes: 0, sections: 0 }))
     }
 }
 

@@ -43,8 +43,10 @@ impl StoredPart {
 
     fn rebuild(&self) -> Result<Merged, String> {
         let (source, revision) = (&*self.source, self.outline.revision);
-        let build =
-            || Ok(restore::restore(&source.image, revision, source.restore_threads)?.index.finish(revision));
+        let build = || {
+            source.image.verify_rows(&mut || true)?;
+            Ok(restore::restore(&source.image, revision, source.restore_threads)?.index.finish(revision))
+        };
         let index = source.rebuilt.get_or_init(build).as_ref().map_err(ToString::to_string)?;
         index.extract(&self.outline).map_err(|invalid| invalid.0.to_owned())
     }
@@ -59,12 +61,11 @@ impl LoadPart for StoredPart {
         let merged = merged.unwrap_or_else(|cause| {
             let Files { disk, path } = &self.source.files;
             // Without the checkpoint, the next start reads all rows and names the damaged one.
-            let removed = disk.remove_file(path);
-            panic!(
-                "the database is damaged: its rows cannot replace a part of the checkpoint {}: {cause}. (Removal of the \
-                 checkpoint: {removed:?})",
-                path.display()
-            )
+            let _ = disk.remove_file(path);
+            let what =
+                || format!("its rows cannot replace a part of the checkpoint {}: {cause}", path.display());
+            self.source.image.reports().lost_index.get_or_init(what);
+            Merged::default()
         });
         merged.into_part(&self.outline)
     }

@@ -23,10 +23,7 @@ impl Part {
 
 /// Source of a deferred part.
 pub(crate) trait LoadPart: fmt::Debug + Send + Sync {
-    /// Loads the part.
-    ///
-    /// # Panics
-    /// If the part cannot be loaded. An index without it would give wrong answers.
+    /// Loads the part. If that fails, the part is empty, and the source makes the store refuse all results of the index.
     fn load(&self) -> Part;
 }
 

@@ -3,6 +3,7 @@
 mod bad_files;
 mod beside;
 mod checkpoint;
+mod checksums;
 mod crash;
 mod damaged_rows;
 mod model;

@@ -1,0 +1,335 @@
+//! Checksums of rows and records, so that the store never returns damaged data.
+//!
+//! | checksum | place | proves |
+//! |---|---|---|
+//! | of each row | in memory, and in the checkpoint | a row that is read is right, and a scan lacks none |
+//! | sum over all rows that were ever added | sequence number of the bucket `alarm` | the rows since the checkpoint are right |
+//! | sum over the rows of the file | the same number | all rows are right, so lost checksums can be computed again |
+//! | of that number and of all records | the [seal](stanchion_bolt::WriteTx::set_seal) of the commit | the sums and the records are right |
+//!
+//! The sums change in the same transaction as the data, and every copy of the file contains them. etcd preserves both numbers
+//! and never reads them. Its commits remove the seal. The store accepts a file without a seal, but does not seal it before
+//! [`Store::mark_verified`].
+//!
+//! The table in memory may contain rows that a compaction has removed. A scan therefore accepts gaps up to the compact revision.
+//! There, the index and the sum over the file reveal missing rows.
+
+mod table;
+mod verify;
+
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+pub(crate) use self::table::{RowSums, put_sums, take_sums};
+
+use self::table::Place;
+use crate::file::{FileTxn, Image};
+use crate::index::KeyIndex;
+use crate::schema::Table;
+use crate::{Error, KeyRange, Result, Revision, RowKey, Store};
+
+/// The bucket with the [`Totals`] as its sequence number. It is small, so a change of it writes no further page.
+pub(crate) const TOTALS: Table = Table::Alarm;
+
+/// A function that the store calls with each [damage](Error::is_damage) that it finds after its opening. It runs on the
+/// thread that has found the damage, and must not call the store.
+#[derive(Clone)]
+pub struct DamageHandler(Arc<dyn Fn(&Error) + Send + Sync>);
+
+impl DamageHandler {
+    /// Wraps a function.
+    pub fn new(handle: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(handle))
+    }
+}
+
+impl fmt::Debug for DamageHandler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DamageHandler")
+    }
+}
+
+/// The damage of one store.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    pub(crate) handler: OnceLock<DamageHandler>,
+    /// Why the index lacks a part. All results of the index are then errors.
+    pub(crate) lost_index: OnceLock<String>,
+}
+
+impl Reports {
+    /// Passes an error to the handler if it is damage.
+    #[cold]
+    pub(crate) fn note(&self, error: impl Into<Error>) -> Error {
+        let error = error.into();
+        if let Some(DamageHandler(handle)) = self.handler.get().filter(|_| error.is_damage()) {
+            handle(&error);
+        }
+        error
+    }
+
+    /// Fails if the index is incomplete. Call this after its use.
+    #[inline]
+    pub(crate) fn check_index(&self) -> Result<()> {
+        match self.lost_index.get() {
+            Some(what) => Err(self.note(Error::Damaged { what: what.clone() })),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Adds the key to an error about a row of `range`.
+#[cold]
+pub(crate) fn named(error: Error, index: &KeyIndex, range: KeyRange<'_>) -> Error {
+    let (Error::DamagedRow { revision, .. } | Error::MissingRow { revision }) = error else { return error };
+    let mut found = None;
+    index.walk(range, revision.main, false, |key, at| {
+        found = (at == revision).then(|| bytes::Bytes::copy_from_slice(key));
+        if found.is_some() { std::ops::ControlFlow::Break(()) } else { std::ops::ControlFlow::Continue(()) }
+    });
+    match found {
+        Some(key) => Error::DamagedKey { key, cause: Box::new(error) },
+        None => error,
+    }
+}
+
+/// CRC-32C of a row. Its initial value depends on the row's key.
+#[inline]
+pub(crate) fn row_sum(key: RowKey, value: &[u8]) -> u32 {
+    let Revision { main, sub } = key.revision;
+    let mix = |n: u64| (n ^ n >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mixed = mix(mix(main.cast_unsigned()) ^ (sub.cast_unsigned() << 1 | u64::from(key.tombstone)));
+    crc32c::crc32c_append((mixed >> 32) as u32, value)
+}
+
+pub(crate) fn record_sum(key: &[u8], value: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c_append(key.len() as u32, key), value)
+}
+
+/// Sums of checksums, modulo 2^32.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    /// Over the rows of the file.
+    pub(crate) present: u32,
+    /// Over all rows that were added. A compaction does not change it.
+    pub(crate) added: u32,
+}
+
+impl Totals {
+    fn decode(number: u64) -> Self {
+        Self { present: (number >> 32) as u32, added: number as u32 }
+    }
+
+    pub(crate) fn encode(self) -> u64 {
+        u64::from(self.present) << 32 | u64::from(self.added)
+    }
+}
+
+/// The checksums of one image of the file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Checksums {
+    pub(crate) rows: RowSums,
+    pub(crate) totals: Totals,
+    /// Sum over the records of each bucket.
+    records: [u32; Table::ALL.len()],
+    /// Rows up to this main revision may have been removed.
+    compacted: i64,
+    /// Main revision of the newest row.
+    newest: i64,
+}
+
+impl Checksums {
+    pub(crate) fn seal(&self) -> u32 {
+        let totals = crc32c::crc32c(&self.totals.encode().to_le_bytes());
+        self.records.iter().fold(totals, |crc, sum| crc32c::crc32c_append(crc, &sum.to_le_bytes()))
+    }
+
+    /// Whether a sealed image contains these totals.
+    pub(crate) fn has_totals_of(&self, image: &Image) -> bool {
+        image.seal().is_none() || image.sequence(TOTALS).is_ok_and(|stored| stored == self.totals.encode())
+    }
+
+    pub(crate) fn add_row(&mut self, key: RowKey, value: &[u8]) {
+        let sum = row_sum(key, value);
+        self.rows.push(key.revision, sum);
+        let Totals { present, added } = self.totals;
+        self.totals = Totals { present: present.wrapping_add(sum), added: added.wrapping_add(sum) };
+        self.newest = key.revision.main;
+    }
+
+    /// Records that the compaction at `main` has removed rows with this sum of checksums.
+    pub(crate) fn remove_rows(&mut self, main: i64, sum: u32) {
+        self.totals.present = self.totals.present.wrapping_sub(sum);
+        self.compacted = self.compacted.max(main);
+    }
+
+    /// Records a change of a record. If the old value is damaged, the sum stays wrong, and the next check fails.
+    pub(crate) fn change_record(&mut self, table: Table, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
+        let sum = |value: Option<&[u8]>| value.map_or(0, |value| record_sum(key, value));
+        let total = &mut self.records[table as usize];
+        *total = total.wrapping_sub(sum(old)).wrapping_add(sum(new));
+    }
+
+    #[inline]
+    pub(crate) fn check_row(&self, key: RowKey, value: &[u8]) -> Result<()> {
+        #[cfg(feature = "mutants")]
+        if crate::mutant::active(crate::mutant::Mutant::LookupNotChecked) {
+            return Ok(());
+        }
+        if self.rows.contains(key.revision, row_sum(key, value)) { Ok(()) } else { Err(wrong_row(key)) }
+    }
+
+    pub(crate) fn check_records(&self, table: Table, sum: u32) -> Result<()> {
+        #[cfg(feature = "mutants")]
+        if crate::mutant::active(crate::mutant::Mutant::RecordsNotChecked) {
+            return Ok(());
+        }
+        if self.records[table as usize] == sum {
+            return Ok(());
+        }
+        Err(Error::Damaged { what: format!("the checksum of the bucket {} is wrong", table.name()) })
+    }
+
+    /// Begins the check of a scan that starts at `from`.
+    pub(crate) fn sequence(&self, from: Revision) -> Sequence<'_> {
+        Sequence { checksums: self, from, previous: None }
+    }
+}
+
+#[cold]
+fn wrong_row(key: RowKey) -> Error {
+    Error::DamagedRow { revision: key.revision, what: "its checksum is wrong".to_owned() }
+}
+
+/// Compares the rows of a scan with the table.
+#[derive(Debug)]
+pub(crate) struct Sequence<'a> {
+    checksums: &'a Checksums,
+    from: Revision,
+    /// Place and checksum of the last row.
+    previous: Option<(Place, u32)>,
+}
+
+impl Sequence<'_> {
+    /// The checksum of the last row.
+    pub(crate) fn sum(&self) -> u32 {
+        self.previous.map_or(0, |(_, sum)| sum)
+    }
+
+    /// Checks a row, and that no row is missing before it.
+    #[inline]
+    pub(crate) fn check(&mut self, key: RowKey, value: &[u8]) -> Result<()> {
+        let sum = row_sum(key, value);
+        let next = self.previous.and_then(|(place, _)| self.checksums.rows.after(place));
+        self.previous = Some(match next.filter(|(_, expected)| *expected == sum) {
+            Some(next) => next,
+            None => (self.find(key, sum)?, sum),
+        });
+        Ok(())
+    }
+
+    /// Finds the place of the first row, or of one that does not follow the previous place.
+    fn find(&self, key: RowKey, sum: u32) -> Result<Place> {
+        let Checksums { rows, compacted, .. } = self.checksums;
+        #[cfg(feature = "mutants")]
+        if crate::mutant::active(crate::mutant::Mutant::ScanNotChecked) {
+            return Ok(rows.places(key.revision, sum).next().unwrap_or_default());
+        }
+        let first = rows.places(key.revision, sum).next().ok_or_else(|| wrong_row(key))?;
+        // The revisions above the compact revision have no gaps, and a new store begins with 2.
+        let is_after_gap = key.revision <= Revision::new((*compacted).max(1) + 1, 0);
+        let found = match self.previous {
+            _ if is_after_gap => Some(first),
+            None => (key.revision == self.from).then_some(first),
+            Some((_, before)) => {
+                rows.places(key.revision, sum).find(|place| rows.before(*place) == Some(before))
+            }
+        };
+        let what = "rows before it are missing".to_owned();
+        found.ok_or(Error::DamagedRow { revision: key.revision, what })
+    }
+
+    /// Checks that no row is missing at the end of the file.
+    pub(crate) fn end(&self) -> Result<()> {
+        let Checksums { rows, compacted, newest, .. } = self.checksums;
+        if newest <= compacted || *newest < self.from.main || rows.last() == self.previous.map(|(_, sum)| sum)
+        {
+            return Ok(());
+        }
+        Err(Error::Damaged { what: format!("the newest rows, up to revision {newest}, are missing") })
+    }
+}
+
+/// The checksums of a file while it is opened. Those of the single rows are still unknown.
+#[derive(Debug)]
+pub(crate) struct Opening {
+    checksums: Checksums,
+    is_sealed: bool,
+}
+
+impl Opening {
+    /// Reads the records, and compares them with the seal.
+    pub(crate) fn begin(image: &Image) -> Result<Self> {
+        let totals = Totals::decode(image.sequence(TOTALS)?);
+        let mut checksums = Checksums { totals, ..Checksums::default() };
+        for table in Table::ALL.into_iter().filter(|table| *table != Table::Key) {
+            image.each_record(table.name().as_bytes(), |key, value| {
+                checksums.change_record(table, key, None, Some(value));
+            })?;
+        }
+        let is_wrong = image.seal().is_some_and(|seal| seal != checksums.seal());
+        #[cfg(feature = "mutants")]
+        let is_wrong = is_wrong && !crate::mutant::active(crate::mutant::Mutant::SealNotChecked);
+        if is_wrong {
+            return Err(Error::Damaged { what: "the checksum of its records is wrong".to_owned() });
+        }
+        Ok(Self { checksums, is_sealed: image.seal().is_some() })
+    }
+
+    /// The sum over all added rows; `None` if the file has no seal.
+    pub(crate) fn added(&self) -> Option<u32> {
+        self.is_sealed.then_some(self.checksums.totals.added)
+    }
+
+    /// Completes the checksums with those of the rows. Without `rows` from a checkpoint, computes them from the file.
+    pub(crate) fn finish(
+        self,
+        image: &Image,
+        rows: Option<RowSums>,
+        compacted: i64,
+        newest: i64,
+    ) -> Result<Checksums> {
+        let checksums = Checksums { compacted, newest, ..self.checksums };
+        if let Some(rows) = rows {
+            return Ok(Checksums { rows, ..checksums });
+        }
+        let (mut computed, mut scan) = (Checksums::default(), image.rows_from(Revision::default())?);
+        while let Some((key, value)) = scan.next()? {
+            computed.add_row(key, value);
+        }
+        if !self.is_sealed {
+            return Ok(Checksums { rows: computed.rows, totals: computed.totals, ..checksums });
+        }
+        checksums.check_total(computed.totals.present)?;
+        Ok(Checksums { rows: computed.rows, ..checksums })
+    }
+}
+
+impl Store {
+    /// Whether the contents are known to be right. They are not if another program has written the file last, or if there are no
+    /// [checksums](crate::StoreOptions::checksums). Damage before the opening is then undetected.
+    #[must_use]
+    pub fn is_verified(&self) -> bool {
+        self.is_verified.load(Ordering::Relaxed)
+    }
+
+    /// Accepts the contents as right, for example after a comparison with another copy.
+    ///
+    /// # Errors
+    /// Those of [`commit`](Self::commit).
+    pub fn mark_verified(&self) -> Result<()> {
+        self.is_verified.store(true, Ordering::Relaxed);
+        self.commit_with(Some(|_: &mut FileTxn<'_>| Ok(()))).map(drop)
+    }
+}

@@ -1,0 +1,309 @@
+//! Stores with checksums. After any damage, each operation fails or gives the result of the sound file. Without damage, none
+//! fails.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use rand_xoshiro::Xoshiro256PlusPlus;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
+use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
+use stanchion_mvcc::schema::{self, LeaseRecord};
+use stanchion_mvcc::{
+    CheckpointExtent, CheckpointSizes, CompactionStep, DamageHandler, Error, KeyRange, Put, RangeOptions,
+    RecordEditor, Recovered, Store, StoreOptions,
+};
+
+const DB: &str = "db";
+const CHECKPOINT: &str = "checkpoint";
+const PAGE: usize = 4096;
+const KEYS: u64 = 60;
+
+fn options(reports: &Arc<AtomicUsize>) -> StoreOptions {
+    let reports = reports.clone();
+    StoreOptions {
+        restore_threads: 1,
+        checkpoint: Some(CHECKPOINT.into()),
+        checkpoint_sizes: CheckpointSizes::SMALL,
+        checksums: Some(DamageHandler::new(move |_| _ = reports.fetch_add(1, Ordering::Relaxed))),
+        ..StoreOptions::default()
+    }
+}
+
+fn open_with(disk: &SimDisk, options: &StoreOptions) -> Result<(Store, Recovered), Error> {
+    Store::open(Arc::new(disk.clone()), Path::new(DB), options)
+}
+
+fn open(disk: &SimDisk) -> Result<Store, Error> {
+    open_with(disk, &options(&Arc::default())).map(|(store, _)| store)
+}
+
+fn overwrite(disk: &SimDisk, name: &str, at: usize, bytes: &[u8]) {
+    disk.open(name.as_ref(), OpenOptions::write()).unwrap().write_all_at(bytes, at as u64).unwrap();
+}
+
+/// Changes one byte of each copy of `text` in the database.
+fn damage(disk: &SimDisk, text: &[u8]) {
+    let file = disk.read(DB.as_ref()).unwrap();
+    (0..file.len()).filter(|at| file[*at..].starts_with(text)).for_each(|at| overwrite(disk, DB, at, b"9"));
+}
+
+fn put(store: &Store, key: &str, value: &str) {
+    let mut txn = store.write();
+    txn.put(Put::new(key.as_bytes(), value.as_bytes())).unwrap();
+    drop(txn.end());
+}
+
+/// Writes revisions with one to three changes, and some leases.
+fn write(store: &Store, random: &mut Xoshiro256PlusPlus, revisions: u64) {
+    for _ in 0..revisions {
+        let (mut txn, first) = (store.write(), random.next_u64() % KEYS);
+        for number in first..=first + random.next_u64() % 3 {
+            let key = format!("k{number}");
+            match random.next_u64() % 8 {
+                0 => _ = txn.delete_range(KeyRange::single(key.as_bytes()), false).unwrap(),
+                1 => schema::put_lease(&mut txn, LeaseRecord { id: number as i64, ttl: 9, remaining_ttl: 0 }),
+                2 => schema::delete_lease(&mut txn, number as i64),
+                size => _ = txn.put(Put::new(key.as_bytes(), &vec![b'v'; 20 * size as usize])).unwrap(),
+            }
+        }
+        drop(txn.end());
+    }
+}
+
+/// The result of each kind of read as text; `None` for damage.
+fn results(store: &Store) -> Vec<Option<String>> {
+    let (view, compacted) = (store.read(), store.compact_revision().max(1));
+    let range = |revision| {
+        let found = view.range(KeyRange::ALL, &RangeOptions { revision, ..RangeOptions::default() })?;
+        Ok(format!("{} {}", found.count, crc32c::crc32c(found.rows.framed())))
+    };
+    let history = |mut next: i64| {
+        let mut sum = 0;
+        while next <= view.revision() {
+            let piece = view.history(KeyRange::ALL, next, 1000)?;
+            sum = piece.events.iter().fold(sum, |sum, event| crc32c::crc32c_append(sum, &event.kv));
+            next = piece.next;
+        }
+        Ok(sum.to_string())
+    };
+    let mut all: Vec<Result<String, Error>> = vec![range(0), range(compacted), history(compacted + 1)];
+    all.push(history(view.revision()));
+    all.push(view.hash_kv(0).map(|hash| format!("{hash:?}")));
+    all.push(schema::leases(&view).map(|leases| format!("{leases:?}")));
+    all.extend(
+        (0..KEYS).step_by(7).map(|n| store.get(format!("k{n}").as_bytes(), 0).map(|row| format!("{row:?}"))),
+    );
+    all.into_iter()
+        .map(|result| result.inspect_err(|error| assert!(error.is_damage(), "{error}")).ok())
+        .collect()
+}
+
+#[test]
+fn a_sound_store_reports_no_damage() {
+    crate::seeds::each_seed(4, |seed| {
+        let (mut random, reports) = (Xoshiro256PlusPlus::seed_from_u64(seed), Arc::default());
+        let mut disk = SimDisk::new(seed);
+        for _ in 0..12 {
+            let (store, _) = open_with(&disk, &options(&reports)).unwrap();
+            assert!(store.is_verified(), "seed {seed}");
+            for _ in 0..20 {
+                match random.next_u64() % 8 {
+                    0 => _ = store.compact(store.revision() - (random.next_u64() % 40) as i64),
+                    1 | 2 => (0..4).for_each(|_| _ = store.compaction_step(30).unwrap()),
+                    3 => store.checkpoint(CheckpointExtent::Usual, &mut || true).unwrap(),
+                    4 => _ = store.shrink_step(8).unwrap(),
+                    5 => _ = store.commit().unwrap(),
+                    _ => write(&store, &mut random, 40),
+                }
+                assert!(results(&store).iter().all(Option::is_some), "seed {seed}");
+                assert!(store.read().verify(&mut || true).unwrap());
+            }
+            store.verify_checkpoint(&mut || true);
+            assert_eq!(store.checkpoint_damage(), None);
+            disk = disk.after_power_cut(random.next_u64());
+        }
+        assert_eq!(reports.load(Ordering::Relaxed), 0, "seed {seed}");
+    });
+}
+
+/// Returns a closed store with a compaction and rows after its checkpoint, and its file some commits earlier.
+fn sample(random: &mut Xoshiro256PlusPlus) -> (SimDisk, Vec<u8>) {
+    let disk = SimDisk::new(1);
+    let store = open(&disk).unwrap();
+    write(&store, random, 200);
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    let earlier = disk.read(DB.as_ref()).unwrap();
+    store.compact(120).unwrap();
+    while store.compaction_step(50).unwrap() != CompactionStep::Idle {}
+    for _ in 0..4 {
+        write(&store, random, 15);
+        store.commit().unwrap();
+    }
+    (disk, earlier)
+}
+
+#[test]
+fn damage_never_gives_a_wrong_result() {
+    crate::seeds::each_seed(1, |seed| {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let (sample, earlier) = sample(&mut random);
+        let (file, sound) =
+            (sample.read(DB.as_ref()).unwrap(), results(&open(&sample.fork(1).unwrap()).unwrap()));
+        let pages = open(&sample.fork(1).unwrap()).unwrap().size() as usize / PAGE;
+        let mut noticed = 0;
+        for case in 0..1200 {
+            let (disk, reports) = (sample.fork(1).unwrap(), Arc::default());
+            let mut below = |n: usize| random.next_u64() as usize % n;
+            if case % 3 == 1 {
+                disk.remove_file(CHECKPOINT.as_ref()).unwrap();
+            }
+            let running = (case % 3 == 0).then(|| open_with(&disk, &options(&reports)));
+            // A damaged meta page gives the previous commit, as after a power cut.
+            let at = (2 + below(pages - 2)) * PAGE;
+            match below(6) {
+                0 => overwrite(&disk, DB, at, &[0; PAGE]),
+                1 => overwrite(&disk, DB, at, &file[below(pages) * PAGE..][..PAGE]),
+                2 => overwrite(&disk, DB, at, earlier.get(at..at + PAGE).unwrap_or(&[0; PAGE])),
+                3 => disk.flip_bit(DB.as_ref(), (at + below(200)) as u64, below(8) as u32).unwrap(),
+                _ => disk.flip_bit(DB.as_ref(), (at + below(PAGE)) as u64, below(8) as u32).unwrap(),
+            }
+            let store = match running.unwrap_or_else(|| open_with(&disk, &options(&reports))) {
+                Ok((store, _)) => store,
+                Err(error) => {
+                    assert!(error.is_damage(), "seed {seed}, case {case}: {error}");
+                    noticed += 1;
+                    continue;
+                }
+            };
+            let found = results(&store);
+            for (found, sound) in found.iter().zip(&sound) {
+                assert!(
+                    found.is_none() || found == sound,
+                    "seed {seed}, case {case}: {found:?}, not {sound:?}"
+                );
+            }
+            assert!(found == sound || reports.load(Ordering::Relaxed) > 0, "seed {seed}, case {case}");
+            let mut copy = Vec::new();
+            if store.read().write_file_to(&mut copy).is_err() {
+                assert!((copy.len() as u64) < store.size(), "seed {seed}, case {case}: the copy is complete");
+                noticed += 1;
+                continue;
+            }
+            let other = SimDisk::new(1);
+            other.open(DB.as_ref(), OpenOptions::create()).unwrap().write_all_at(&copy, 0).unwrap();
+            let copied = open(&other).unwrap_or_else(|error| panic!("seed {seed}, case {case}: {error}"));
+            assert!(copied.is_verified() && results(&copied) == sound, "seed {seed}, case {case}");
+        }
+        assert!(noticed > 300, "{noticed}");
+    });
+}
+
+#[test]
+fn only_the_damaged_key_is_refused_and_named() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk).unwrap();
+    ["a", "balance", "balances"]
+        .iter()
+        .zip(["1", "1000", "2"])
+        .for_each(|(key, value)| put(&store, key, value));
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    drop(store);
+    damage(&disk, b"1000");
+
+    let store = open(&disk).unwrap();
+    let expected =
+        "key \"balance\": the database is damaged at the row of revision 3.0: its checksum is wrong";
+    let errors = [
+        store.get(b"balance", 0).unwrap_err(),
+        store.range(KeyRange::ALL, &RangeOptions::default()).unwrap_err(),
+        store.write().get(b"balance").unwrap_err(),
+        store.read().verify(&mut || true).unwrap_err(),
+    ];
+    assert_eq!(errors.map(|error| error.to_string()), [expected; 4]);
+    assert!(store.get(b"balances", 0).unwrap().is_some());
+
+    // A compaction stops at the row, and removes nothing afterwards.
+    put(&store, "balance", "7");
+    store.compact(5).unwrap();
+    let steps: Vec<_> = (0..9).map(|_| store.compaction_step(1)).collect();
+    assert_eq!(steps.iter().filter(|step| step.is_err()).count(), 1);
+    assert_eq!(store.range(KeyRange::ALL, &RangeOptions::default()).unwrap().0.count, 3);
+}
+
+#[test]
+fn a_file_of_another_program_is_sealed_only_after_its_verification() {
+    let (disk, _) = sample(&mut Xoshiro256PlusPlus::seed_from_u64(1));
+    let mut editor = RecordEditor::open(Arc::new(disk.clone()), DB.as_ref(), None).unwrap();
+    schema::put_storage_version(&mut editor, Some("3.6.0"));
+    editor.commit().unwrap();
+    for is_marked in [false, false, true] {
+        let store = open(&disk).unwrap();
+        assert!(!store.is_verified());
+        put(&store, "k", "v");
+        store.checkpoint(CheckpointExtent::Usual, &mut || true).unwrap();
+        if is_marked {
+            store.mark_verified().unwrap();
+        }
+    }
+    let (store, recovered) = open_with(&disk, &options(&Arc::default())).unwrap();
+    assert!(store.is_verified() && store.read().verify(&mut || true).unwrap());
+    assert_eq!(recovered.unused_checkpoint, None);
+}
+
+#[test]
+fn a_checkpoint_of_the_other_format_is_rebuilt() {
+    let disk = SimDisk::new(1);
+    let second = options(&Arc::default());
+    let first = StoreOptions { checksums: None, ..second.clone() };
+    let mut expected = ["there is none"].into_iter().chain(std::iter::repeat("it has another format"));
+    for (count, (options, magic)) in
+        (0..).zip([(&first, b"stanidx1"), (&second, b"stanidx2"), (&first, b"stanidx1")])
+    {
+        let (store, recovered) = open_with(&disk, options).unwrap();
+        assert_eq!((recovered.keys, recovered.unused_checkpoint.as_deref()), (count, expected.next()));
+        put(&store, &format!("k{count}"), "v");
+        store.checkpoint(CheckpointExtent::Usual, &mut || true).unwrap();
+        assert!(disk.read(CHECKPOINT.as_ref()).unwrap().starts_with(magic));
+    }
+}
+
+#[test]
+fn a_damaged_checkpoint_is_found_and_replaced_while_the_store_runs() {
+    let (disk, _) = sample(&mut Xoshiro256PlusPlus::seed_from_u64(1));
+    let store = open(&disk).unwrap();
+    store.finish_opening(&mut || true).unwrap();
+    for share in [0, 1, 5, 9] {
+        let len = disk.metadata(CHECKPOINT.as_ref()).unwrap().len;
+        disk.flip_bit(CHECKPOINT.as_ref(), len * share / 10, 0).unwrap();
+        store.verify_checkpoint(&mut || true);
+        assert!(store.is_checkpoint_due());
+        store.checkpoint(CheckpointExtent::Usual, &mut || true).unwrap();
+        store.verify_checkpoint(&mut || true);
+        assert_eq!(store.checkpoint_damage(), None);
+    }
+}
+
+#[test]
+fn a_part_that_the_rows_cannot_replace_is_an_error() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk).unwrap();
+    (0..100).for_each(|number| put(&store, &format!("k{number:02}"), &format!("value{number:02}")));
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    drop(store);
+    damage(&disk, b"value50");
+    overwrite(&disk, CHECKPOINT, 40, &[0xff]);
+
+    let store = open(&disk).unwrap();
+    let written = store.write().put(Put::new(b"k01", b"")).unwrap_err();
+    let errors = [
+        written,
+        store.get(b"k00", 0).unwrap_err(),
+        store.range(KeyRange::ALL, &RangeOptions::default()).unwrap_err(),
+        store.finish_opening(&mut || true).unwrap_err(),
+        store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap_err(),
+    ];
+    for error in errors {
+        assert!(error.is_damage() && error.to_string().contains("cannot replace a part"), "{error}");
+    }
+}
