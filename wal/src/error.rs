@@ -172,6 +172,24 @@ impl Error {
         }
     }
 
+    /// Whether the contents of the log are invalid or incomplete, or the disk cannot read them.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        /// The error number of a failed device.
+        const EIO: i32 = 5;
+        match self {
+            Self::Io { op, source, .. } => *op == "read" && source.raw_os_error() == Some(EIO),
+            Self::MissingSegments { .. }
+            | Self::SnapshotNotCovered { .. }
+            | Self::SnapshotNotFound { .. }
+            | Self::SnapshotMismatch { .. }
+            | Self::EmptySegment { .. }
+            | Self::UnknownRecordType { .. }
+            | Self::Damaged { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Whether the call can succeed after freeing space.
     #[must_use]
     pub fn is_no_space(&self) -> bool {
@@ -213,6 +231,11 @@ pub enum Damage {
     Torn(Torn),
     /// The index or term of the entry does not fit its position.
     Order(OrderError),
+    /// The log ends before its [durable end](crate::DurableEnd).
+    Lost {
+        /// Index of the last entry at that end.
+        last_index: u64,
+    },
 }
 
 impl fmt::Display for Damage {
@@ -229,6 +252,9 @@ impl fmt::Display for Damage {
             Self::Metadata => f.write_str("metadata differs from that at the head of the log"),
             Self::Torn(torn) => write!(f, "{torn}, but more segments follow"),
             Self::Order(error) => error.fmt(f),
+            Self::Lost { last_index } => {
+                write!(f, "the log ends here, but later records up to entry {last_index} were durable")
+            }
         }
     }
 }

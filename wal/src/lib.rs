@@ -10,6 +10,7 @@
 
 mod committer;
 mod dir;
+mod end;
 mod entry;
 mod error;
 mod frame;
@@ -28,6 +29,7 @@ mod record;
 mod records;
 mod repair;
 mod replay;
+mod salvage;
 mod segment;
 mod torn;
 mod wal;
@@ -38,6 +40,7 @@ pub use stanchion_disk::SnapshotId;
 
 pub use committer::Committer;
 pub use dir::{exists, purge};
+pub use end::DurableEnd;
 pub use entry::{ENTRY_NORMAL, Entry, EntryRef};
 pub use error::{Damage, Error, Result, Torn};
 pub use name::SegmentName;
@@ -49,4 +52,5 @@ pub use record::{HardState, Record, SnapshotMark};
 pub use records::{End, Position, Records};
 pub use repair::Repair;
 pub use replay::{Recovery, Replay, newest_snapshot, valid_snapshots, verify};
+pub use salvage::Salvaged;
 pub use wal::{SyncDone, SyncJob, Wal};

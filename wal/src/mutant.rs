@@ -10,4 +10,6 @@ stanchion_mutants::mutants! {
     VoteNeedsNoSync,
     /// A snapshot record is not synced.
     MarkNotSynced,
+    /// A salvage drops the entries after the snapshot, and does not ask whether some are lost.
+    SalvageDropsEntries,
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use stanchion_disk::{Disk, File, OpenOptions, SnapshotId};
 
 use crate::dir;
+use crate::end::DurableEnd;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::frame::{FRAME_ALIGNMENT, put_frame};
@@ -165,7 +166,7 @@ impl Wal {
             held.push_back(HeldSegment { name, file });
         }
         let replay = Replay::new(Arc::clone(&disk), dir.clone(), names, index, term)?;
-        Ok(Opening { disk, dir, options, held, unwritten, replay })
+        Ok(Opening { disk, dir, options, held, unwritten, replay, end: None })
     }
 }
 
@@ -183,6 +184,7 @@ pub struct Opening {
     /// An unwritten newest segment, which is not part of the log.
     unwritten: Option<SegmentName>,
     replay: Replay,
+    end: Option<DurableEnd>,
 }
 
 impl Iterator for Opening {
@@ -194,6 +196,11 @@ impl Iterator for Opening {
 }
 
 impl Opening {
+    /// Requires that the log reaches an earlier [`Wal::end`]. Otherwise it is damaged, and stays unchanged.
+    pub fn reaching(self, end: DurableEnd) -> Self {
+        Self { end: Some(end), ..self }
+    }
+
     /// Reads all valid entries and opens the log.
     ///
     /// # Errors
@@ -214,6 +221,9 @@ impl Opening {
     /// system.
     pub fn finish(mut self) -> Result<(Wal, Recovery)> {
         while self.replay.next_entry()?.is_some() {}
+        if let Some(end) = &self.end {
+            end.check_reached(self.replay.records())?;
+        }
         let mut recovery = self.replay.recovery()?;
         let (records, order) = self.replay.into_parts();
         let tail = records.into_tail();

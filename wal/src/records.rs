@@ -160,6 +160,11 @@ impl Records {
         }
     }
 
+    /// The position after the last record.
+    pub(crate) fn next_position(&self) -> Position {
+        self.position(self.reader.offset())
+    }
+
     fn position(&self, offset: u64) -> Position {
         Position { segment: self.segments[self.current], offset }
     }

@@ -137,6 +137,10 @@ impl Replay {
         })
     }
 
+    pub(crate) fn records(&self) -> &Records {
+        &self.records
+    }
+
     pub(crate) fn into_parts(self) -> (Records, Order) {
         (self.records, self.order)
     }

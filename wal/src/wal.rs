@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stanchion_disk::{Disk, File, LockKind};
 
+use crate::end::DurableEnd;
 use crate::entry::EntryRef;
 use crate::error::{Error, Result};
 use crate::frame::put_frame;
@@ -158,6 +159,14 @@ impl Wal {
     #[must_use]
     pub fn tail(&self) -> (SegmentName, u64) {
         (self.tail_segment().name, self.written + self.pending.len() as u64)
+    }
+
+    /// The end of the appended records. It is durable after a [`sync`](Wal::sync), and after the opening.
+    #[must_use]
+    pub fn end(&self) -> DurableEnd {
+        let (name, offset) = self.tail();
+        let (crc, state, metadata) = (self.crc, self.state, self.metadata.clone());
+        DurableEnd { place: (name.seq, offset), crc, last_index: self.last_index(), state, metadata }
     }
 
     /// Whether unsynced records must be durable before other nodes or clients rely on them: an entry, a snapshot

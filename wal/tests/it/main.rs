@@ -8,6 +8,7 @@ mod edits;
 mod journal;
 mod random;
 mod roundtrip;
+mod salvage;
 #[path = "../../../libs/disk/tests/it/seeds.rs"]
 mod seeds;
 mod stale;
