@@ -2,18 +2,24 @@
 
 use std::fmt;
 
+use stanchion_system::mapped::Registered;
+
 /// A read-only, shared memory map of a file. It stays valid after the file handle is dropped.
 ///
 /// The map provides a raw pointer instead of a slice, because writes to the file change the mapped memory. Only the
 /// user of the map knows which bytes do not change and may be borrowed as `&[u8]`. In `bolt`, these are pages that the
 /// writer does not reuse while a reader can see them.
 pub struct Map {
+    /// Dropped before the map.
+    _registered: Registered,
     inner: memmap2::MmapRaw,
 }
 
 impl Map {
+    #[expect(unsafe_code, reason = "the handler of SIGBUS may replace pages of the map")]
     pub(crate) fn new(inner: memmap2::MmapRaw) -> Self {
-        Self { inner }
+        // SAFETY: the map is read-only, and outlives its registration.
+        Self { _registered: unsafe { Registered::new(inner.as_ptr(), inner.len()) }, inner }
     }
 
     /// Address of the first byte. Reads of [`Map::len`] bytes are valid up to the end of the file.
