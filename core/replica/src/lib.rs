@@ -13,6 +13,7 @@ pub mod membership;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 pub mod older;
+pub mod repair;
 pub mod snapshot;
 pub mod space;
 pub mod version;

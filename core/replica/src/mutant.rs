@@ -3,6 +3,14 @@
 stanchion_mutants::mutants! {
     /// A revoked lease remains in the file and returns with a restart.
     RevokedLeaseStays,
+    /// A start does not compare the log with its recorded durable end.
+    LogEndNotChecked,
+    /// A damaged member fetches a database although the others are no majority.
+    RepairWithoutMajority,
+    /// A fetched database is installed without a snapshot record in the log.
+    FetchedWithoutRecord,
+    /// A member forgets its term and vote when it installs a fetched database.
+    FetchForgetsVote,
     /// Entries at or below the applied index are applied again.
     AppliedAgain,
     /// The log gets a snapshot record for an entry that no hard state covers.

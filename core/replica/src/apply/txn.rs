@@ -22,7 +22,7 @@ use pb::response_op::Response;
 trait View {
     fn read(&mut self, range: KeyRange<'_>, options: &RangeOptions) -> stanchion_mvcc::Result<RangeResult>;
     /// Revisions and version of a key in the current state.
-    fn meta(&self, key: &[u8]) -> Option<KeyMeta>;
+    fn meta(&self, key: &[u8]) -> stanchion_mvcc::Result<Option<KeyMeta>>;
 }
 
 impl View for WriteTxn<'_> {
@@ -30,8 +30,9 @@ impl View for WriteTxn<'_> {
         self.range(range, options)
     }
 
-    fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
-        self.meta(key)
+    fn meta(&self, key: &[u8]) -> stanchion_mvcc::Result<Option<KeyMeta>> {
+        let meta = self.meta(key);
+        self.check_index().map(|()| meta)
     }
 }
 
@@ -41,8 +42,9 @@ impl View for ReadTxn {
         self.range(range, &RangeOptions { revision, ..options.clone() })
     }
 
-    fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
-        self.meta(key)
+    fn meta(&self, key: &[u8]) -> stanchion_mvcc::Result<Option<KeyMeta>> {
+        let meta = self.meta(key);
+        self.check_index().map(|()| meta)
     }
 }
 
@@ -254,7 +256,7 @@ fn holds(txn: &mut impl View, compare: &pb::Compare) -> Result<bool, Failure> {
     let is_single = !compare.key.is_empty() && compare.range_end.is_empty();
     if is_single && matches!(CompareTarget::try_from(compare.target), Ok(Create | Mod | Version)) {
         // The index has these numbers, so the pair need not be read.
-        let numbers = txn.meta(&compare.key).map(|meta| mvccpb::KeyValue {
+        let numbers = txn.meta(&compare.key)?.map(|meta| mvccpb::KeyValue {
             create_revision: meta.create_revision,
             mod_revision: meta.revision.main,
             version: meta.version,

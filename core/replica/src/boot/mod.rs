@@ -23,6 +23,7 @@ use stanchion_wal::{
 use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
 use crate::older;
+use crate::repair::read_log_end;
 use crate::snapshot::conf_state;
 
 mod base;
@@ -31,6 +32,7 @@ mod founding;
 mod restored;
 
 pub use error::BootError;
+pub(crate) use error::WAYS_BACK;
 pub use founding::{Bootstrap, Identity, NewCluster};
 pub(crate) use founding::{ENTRY_CONF_CHANGE, append_changes};
 pub use restored::restore_member;
@@ -38,6 +40,12 @@ pub use restored::restore_member;
 /// Paths of a member's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// Path of the copy of the log's durable end. etcd ignores this file. It may be deleted while the member is stopped.
+    pub log_end: PathBuf,
+    /// Path of the journal of damage and repairs. etcd ignores this file.
+    pub repairs: PathBuf,
     /// Directory of the log.
     pub wal: PathBuf,
     /// Directory of snapshot files and of the database.
@@ -61,6 +69,9 @@ impl Layout {
         let member = data_dir.join("member");
         let snap = member.join("snap");
         Layout {
+            data_dir: data_dir.to_path_buf(),
+            log_end: data_dir.join("log-end"),
+            repairs: data_dir.join("repairs"),
             wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf),
             db: snap.join("db"),
             snap,
@@ -181,6 +192,14 @@ impl Boot<'_> {
             let (db, applied) = (self.layout.db.display(), recovered.applied.index);
             return Err(without_log(format!("the database {db} with entries up to {applied}")));
         }
+        if self.options.checksums.is_some() && exists(&*self.disk, &self.layout.log_end)? {
+            // It belongs to a former log, which may have had the same ids.
+            let removed = self
+                .disk
+                .remove_file(&self.layout.log_end)
+                .and_then(|()| self.disk.sync_dir(&self.layout.data_dir));
+            removed.map_err(|source| BootError::Io { path: self.layout.log_end.clone(), source })?;
+        }
         let snapshots = self.open_snapshots()?;
         let metadata = Metadata { node_id: Some(identity.member_id), cluster_id: Some(identity.cluster_id) };
         let metadata = metadata.encode_to_vec();
@@ -213,6 +232,13 @@ impl Boot<'_> {
         if mark != newest {
             drop(log);
             log = open_log(&mark)?;
+        }
+        // A program that has changed the database may have replaced the log too.
+        let is_own = store.is_verified();
+        #[cfg(feature = "mutants")]
+        let is_own = is_own && !crate::mutant::active(crate::mutant::Mutant::LogEndNotChecked);
+        if is_own && let Some(end) = read_log_end(&*self.disk, self.layout) {
+            log = log.reaching(end);
         }
         let applied = recovered.applied.index;
         let (mut wal, mut recovery, mut entries) = log.read_all()?;
@@ -345,6 +371,12 @@ fn is_foreign(
     Ok(at_mark.contains(own) || members.member(own).is_some())
 }
 
+/// Whether the log has all entries after `applied`.
+pub(crate) fn log_continues(disk: &Arc<dyn Disk>, layout: &Layout, applied: u64) -> Result<bool, BootError> {
+    let marks = valid_snapshots(disk.clone(), &layout.wal)?;
+    Ok(base::for_replay(disk.clone(), &layout.wal, &marks, applied).is_some())
+}
+
 /// Replaces the member's database with the one received for a snapshot. Open read transactions keep the old
 /// file.
 ///
@@ -376,7 +408,7 @@ fn raft_start(recovery: &Recovery, mark: SnapshotMark, entries: Vec<Entry>, appl
     }
 }
 
-fn identity(wal: &Path, metadata: &[u8]) -> Result<Identity, BootError> {
+pub(crate) fn identity(wal: &Path, metadata: &[u8]) -> Result<Identity, BootError> {
     let wrong = |what: String| BootError::Metadata { wal: wal.to_path_buf(), what };
     let metadata = Metadata::decode(metadata).map_err(|e| wrong(e.to_string()))?;
     match (metadata.node_id(), metadata.cluster_id()) {

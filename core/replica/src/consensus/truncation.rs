@@ -89,6 +89,12 @@ impl<R> Consensus<R> {
         }
     }
 
+    /// Keeps the entries that a damaged member lacks for some ticks, while it fetches a database and starts. Otherwise it
+    /// would need a second database afterwards.
+    pub fn keep_entries_for(&mut self, member_id: u64, ticks: u32) {
+        self.repairing = Some((member_id, ticks));
+    }
+
     /// Whether a truncation is requested and not done.
     #[must_use]
     pub fn is_truncating(&self) -> bool {
@@ -155,7 +161,9 @@ impl<R> Consensus<R> {
     fn needed_from(&mut self) -> u64 {
         let (node, election_ticks) = (&self.node, self.election_ticks);
         let enough = self.snapshot_index.saturating_sub(self.truncation.catch_up_entries);
-        let mut needed = u64::MAX;
+        let repairing =
+            self.repairing.filter(|_| node.is_leader()).and_then(|(member_id, _)| node.peer(member_id));
+        let mut needed = repairing.map_or(u64::MAX, |peer| peer.match_index + 1);
         self.catching_up.retain(|member_id, laggard| {
             let Some(peer) = node.peer(*member_id) else { return false };
             let needs = peer.match_index < enough && laggard.silent < election_ticks;

@@ -11,6 +11,7 @@ use stanchion_snap::Snapshotter;
 use stanchion_wal::{EntryRef, HardState, SnapshotMark, Wal};
 
 use crate::consensus::{AppendWork, Truncation};
+use crate::repair::LogEnd;
 use crate::snapshot::of_image;
 
 impl Truncation {
@@ -62,6 +63,7 @@ pub struct LogWriter {
     snapshot_index: u64,
     /// Writes that are in the log and may not be durable.
     written: Vec<AppendWork>,
+    end: Option<LogEnd>,
 }
 
 impl LogWriter {
@@ -73,7 +75,13 @@ impl LogWriter {
         snapshots: Arc<Snapshotter>,
         retention: Retention,
     ) -> LogWriter {
-        LogWriter { disk, wal, snapshots, retention, snapshot_index: 0, written: Vec::new() }
+        LogWriter { disk, wal, snapshots, retention, snapshot_index: 0, written: Vec::new(), end: None }
+    }
+
+    /// Records the end of the log after each sync.
+    #[must_use]
+    pub fn with_end(self, end: Option<LogEnd>) -> LogWriter {
+        LogWriter { end, ..self }
     }
 
     /// Appends writes to the log.
@@ -104,7 +112,7 @@ impl LogWriter {
         if write.snapshot().is_some() {
             // A hard state that only raises the commit index requests no sync. Here it must be durable,
             // because the response tells the leader that the snapshot is safe.
-            self.wal.sync()?;
+            self.sync()?;
         }
         Ok(())
     }
@@ -117,7 +125,16 @@ impl LogWriter {
 
     /// Makes all writes durable.
     pub fn sync(&mut self) -> Result<(), LogError> {
-        Ok(self.wal.sync()?)
+        self.wal.sync()?;
+        self.record_end();
+        Ok(())
+    }
+
+    /// Records the end of the log, which must be durable.
+    fn record_end(&self) {
+        if let Some(end) = &self.end {
+            end.record(&self.wal);
+        }
     }
 
     /// Writes that are in the log and not taken yet.
@@ -171,8 +188,20 @@ impl LogWriter {
         Ok(Some(removed))
     }
 
+    /// Writes a snapshot file in place of a damaged one, with its record. `snapshot` describes the committed database.
+    pub fn renew_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), LogError> {
+        if snapshot.metadata.index < self.snapshot_index {
+            return Ok(());
+        }
+        self.record_commit(snapshot.metadata.index)?;
+        self.save_snapshot(snapshot)
+    }
+
     /// Closes the log.
-    pub fn close(self) -> Result<(), LogError> {
+    pub fn close(mut self) -> Result<(), LogError> {
+        if self.end.is_some() {
+            self.sync()?;
+        }
         Ok(self.wal.close()?)
     }
 
@@ -196,6 +225,7 @@ impl LogWriter {
         let metadata = &snapshot.metadata;
         self.snapshots.save(metadata.term, metadata.index, &snapshot.encode())?;
         self.wal.save_snapshot(&SnapshotMark::from(metadata))?;
+        self.record_end();
         self.snapshot_index = metadata.index;
         Ok(())
     }

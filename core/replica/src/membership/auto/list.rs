@@ -71,6 +71,13 @@ impl List {
         self.named(name).is_some()
     }
 
+    /// The peer URLs of all members but the one at `own`.
+    #[must_use]
+    pub fn urls_without(&self, own: &[String]) -> Vec<String> {
+        let others = self.members().filter(|member| !overlap(&member.peer_urls, own));
+        others.flat_map(|member| member.peer_urls.clone()).collect()
+    }
+
     pub(super) fn members(&self) -> impl Iterator<Item = &Listed> {
         self.0.iter()
     }

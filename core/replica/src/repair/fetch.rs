@@ -1,0 +1,159 @@
+//! Replacement of a damaged database by that of a peer.
+//!
+//! The log takes the database like a leader's snapshot: it keeps its later entries if it contains the database's last one, and
+//! otherwise continues from there. The repair stays pending until its end, so a crash repeats it.
+
+use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_raft::{ConfState, Snapshot};
+use stanchion_snap::{Receiver, Snapshotter};
+use stanchion_wal::{Entry, HardState, SnapshotMark, Wal, newest_snapshot};
+
+use super::{
+    Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, peers_can_repair, read_log_end,
+    set_database_aside,
+};
+use crate::apply::stored_cluster;
+use crate::boot::{BootError, Identity, identity, install_database};
+use crate::membership::{Cluster, Member};
+use crate::older;
+use crate::snapshot::of_image;
+
+/// The index under which the database is received. No snapshot has it.
+const RECEIVED: u64 = 0;
+
+/// A member with a sound log and a damaged database. It holds the lock of the log.
+#[derive(Debug)]
+pub struct Patient {
+    start: Start,
+    identity: Identity,
+    wal: Wal,
+    snapshots: Snapshotter,
+    /// Index of the newest snapshot record.
+    base: u64,
+    /// The members according to the log; empty if it does not name them.
+    cluster: Cluster,
+    peer_urls: Vec<String>,
+}
+
+impl Patient {
+    pub(super) fn open(start: &Start, journal: &Journal) -> Result<Patient, BootError> {
+        let Start { disk, layout, .. } = start;
+        let mark = newest_snapshot(disk, &layout.wal)?;
+        let mut log = Wal::open_at(disk.clone(), &layout.wal, mark.id(), start.wal_options)?;
+        if let Some(end) = read_log_end(&**disk, layout) {
+            log = log.reaching(end);
+        }
+        let (wal, recovery, entries) = log.read_all()?;
+        let identity = identity(&layout.wal, &recovery.metadata)?;
+        let (snapshots, _) = Snapshotter::open(disk.clone(), &layout.snap)?;
+        let cluster = members_of_log(&snapshots, &mark, &entries, recovery.hard_state.commit);
+        let others = cluster.members().filter(|member| member.id != identity.member_id);
+        let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
+        Ok(Patient { start: start.clone(), identity, wal, snapshots, base: mark.index, cluster, peer_urls })
+    }
+
+    /// Whether the cluster can repair this member. A new member may not know its cluster yet.
+    pub(super) fn has_peers(&self) -> bool {
+        let own = self.identity.member_id;
+        self.cluster.member(own).is_none() || peers_can_repair(&self.cluster, own)
+    }
+
+    /// Ids of the member and its cluster.
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        self.identity
+    }
+
+    /// URLs at which other members have been. They know the current members.
+    #[must_use]
+    pub fn peer_urls(&self) -> &[String] {
+        &self.peer_urls
+    }
+
+    /// Begins to receive a database of `size` bytes. Removes the damaged one if the disk lacks room for both, so call this only
+    /// after a donor has confirmed its majority.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn receive(&self, size: u64, now: Now) -> Result<Receiver, BootError> {
+        let keep = now.free >= size.saturating_mul(2).saturating_add(SPACE_LEFT);
+        set_database_aside(&*self.start.disk, &self.start.layout, keep)?;
+        Ok(self.snapshots.receive_database(RECEIVED)?)
+    }
+
+    /// Checks and installs the database that the receiver has finished, and ends the repair.
+    ///
+    /// # Errors
+    /// After [`RepairError::Unfit`], receive another database.
+    pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
+        let snapshot = self.check()?;
+        #[cfg(feature = "mutants")]
+        let snapshot = match crate::mutant::active(crate::mutant::Mutant::FetchedWithoutRecord) {
+            true => Snapshot::default(),
+            false => snapshot,
+        };
+        if snapshot.metadata.index > self.base {
+            self.record(&snapshot)?;
+        }
+        install_database(&self.snapshots, &self.start.layout, RECEIVED).map_err(BootError::from)?;
+        Ok(journal.close(Part::Database, Remedy::Fetched)?)
+    }
+
+    /// Compares the whole database with its checksums, and returns its description.
+    fn check(&self) -> Result<Snapshot, RepairError> {
+        let path = self.snapshots.database(RECEIVED).map_err(BootError::from)?;
+        let options = StoreOptions { read_only: true, ..self.start.options.clone() };
+        let read = || {
+            let (store, _) = Store::open(self.start.disk.clone(), &path, &options)?;
+            Ok::<_, stanchion_mvcc::Error>((
+                store.is_verified(),
+                stored_cluster(&store.read())?,
+                of_image(&store.read())?,
+            ))
+        };
+        let (is_verified, cluster, snapshot) =
+            read().map_err(|error| RepairError::Unfit(error.to_string()))?;
+        let own = self.identity.member_id;
+        let fault = match () {
+            () if !is_verified => "it has no checksums",
+            () if cluster.member(own).is_none() && !cluster.is_removed(own) => "it does not know this member",
+            () if snapshot.metadata.index < self.base => "it is older than the log",
+            () => return Ok(snapshot),
+        };
+        Err(RepairError::Unfit(fault.to_owned()))
+    }
+
+    /// Writes the snapshot file, its record, and the hard state that makes the record valid.
+    fn record(&mut self, snapshot: &Snapshot) -> Result<(), BootError> {
+        let mark = SnapshotMark::from(&snapshot.metadata);
+        self.snapshots.save(mark.term, mark.index, &snapshot.encode())?;
+        self.wal.save_snapshot(&mark)?;
+        let HardState { term, vote, commit } = self.wal.hard_state();
+        // A later term has no vote yet, as after any message of that term.
+        let (term, vote) = if mark.term > term { (mark.term, 0) } else { (term, vote) };
+        #[cfg(feature = "mutants")]
+        let (term, vote) = match crate::mutant::active(crate::mutant::Mutant::FetchForgetsVote) {
+            true => (mark.term, 0),
+            false => (term, vote),
+        };
+        self.wal.append(&HardState { term, vote, commit: commit.max(mark.index) }, &[])?;
+        Ok(self.wal.sync()?)
+    }
+}
+
+/// The members at the commit index. If the snapshot file is lost, those of its record have no URLs.
+fn members_of_log(snapshots: &Snapshotter, mark: &SnapshotMark, entries: &[Entry], commit: u64) -> Cluster {
+    let in_file = older::members_at(snapshots, mark)
+        .ok()
+        .flatten()
+        .filter(|cluster| cluster.members().next().is_some());
+    let mut cluster = in_file.unwrap_or_else(|| {
+        let ids = mark.conf_state.clone().and_then(|bytes| ConfState::decode(bytes).ok()).unwrap_or_default();
+        let member =
+            |id: &u64| Member { id: *id, is_learner: ids.learners.contains(id), ..Member::default() };
+        Cluster::new(ids.voters.iter().chain(&ids.learners).map(member), [])
+    });
+    // An unreadable entry stops the member later. The members before it are a sufficient hint.
+    let _ = older::follow(&mut cluster, entries, commit, usize::MAX);
+    cluster
+}

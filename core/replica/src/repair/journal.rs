@@ -1,0 +1,239 @@
+//! The journal of a member's damage and repairs: a file next to `member/` that survives them.
+//!
+//! The file has one line of JSON and one with its SHA-1. A damaged journal counts as empty, because the checks find
+//! unrepaired damage again.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha1::{Digest as _, Sha1};
+use stanchion_disk::{Disk, OpenOptions};
+use stanchion_wal::Entry;
+
+use crate::boot::{BootError, Layout};
+
+/// Number of the file's format.
+const FORMAT: u32 = 1;
+/// Number of events that are kept.
+const EVENTS_MAX: usize = 100;
+/// Maximum length of the description of damage, in characters.
+const WHAT_MAX: usize = 500;
+/// Size of a file in bytes beyond which it is invalid.
+const FILE_MAX: u64 = 16 << 20;
+const DAY_SECONDS: u64 = 24 * 60 * 60;
+
+/// A part of the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Part {
+    /// The write-ahead log. It is repaired first, because the repair of the database writes to it.
+    Log,
+    /// The database.
+    Database,
+    /// The checkpoint with the checksums.
+    Checkpoint,
+    /// A snapshot file.
+    Snapshot,
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Part::Log => "log",
+            Part::Database => "database",
+            Part::Checkpoint => "checkpoint",
+            Part::Snapshot => "snapshot",
+        })
+    }
+}
+
+/// The response to damage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Remedy {
+    /// The database of a peer has replaced the own one.
+    Fetched,
+    /// The database was built from the log.
+    Replayed,
+    /// The database was built from an archive and the log.
+    Restored,
+    /// The log has dropped entries that the database has.
+    DroppedEntries,
+    /// The member has begun again without data.
+    NewId,
+    /// The file was written again from the member's state.
+    Rewritten,
+    /// No majority can repair the member.
+    None,
+}
+
+impl fmt::Display for Remedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Remedy::Fetched => "fetched the database of a peer",
+            Remedy::Replayed => "rebuilt the database from the log",
+            Remedy::Restored => "rebuilt the database from the archive and the log",
+            Remedy::DroppedEntries => "dropped log entries that the database has",
+            Remedy::NewId => "began again with a new id",
+            Remedy::Rewritten => "wrote the file again",
+            Remedy::None => "refuses the requests that need damaged rows",
+        })
+    }
+}
+
+/// One finding of damage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// Time of the finding, in seconds since 1970.
+    pub at: u64,
+    /// The damaged part.
+    pub part: Part,
+    /// Description of the damage.
+    pub what: String,
+    /// The response; `None` while the repair is pending.
+    pub remedy: Option<Remedy>,
+}
+
+impl Event {
+    /// Creates a pending event.
+    #[must_use]
+    pub fn new(at: u64, part: Part, what: impl fmt::Display) -> Event {
+        Event { at, part, what: what.to_string().chars().take(WHAT_MAX).collect(), remedy: None }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Contents {
+    format: u32,
+    events: Vec<Event>,
+    /// Indexes of log entries that had no effect, because they needed damaged rows.
+    refused: Vec<u64>,
+    /// Peer URLs of the other members at the last finding.
+    peers: Vec<String>,
+}
+
+/// The journal. Each change is durable when its method returns. The default one has no file.
+///
+/// # Errors
+/// The methods fail with [`BootError::Io`] if the file cannot be written.
+#[derive(Clone, Debug, Default)]
+pub struct Journal {
+    files: Option<(Arc<dyn Disk>, Layout)>,
+    contents: Contents,
+}
+
+fn checksum(json: &str) -> String {
+    Sha1::digest(json).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Journal {
+    /// Reads the journal. A member without damage has no file.
+    #[must_use]
+    pub fn open(disk: Arc<dyn Disk>, layout: &Layout) -> Journal {
+        let read = || {
+            disk.metadata(&layout.repairs).ok().filter(|file| file.len <= FILE_MAX)?;
+            let text = String::from_utf8(disk.read(&layout.repairs).ok()?).ok()?;
+            let (json, _) = text.split_once('\n').filter(|(json, sum)| sum.trim_end() == checksum(json))?;
+            serde_json::from_str(json).ok().filter(|contents: &Contents| contents.format == FORMAT)
+        };
+        let contents = read().unwrap_or(Contents { format: FORMAT, ..Contents::default() });
+        Journal { files: Some((disk, layout.clone())), contents }
+    }
+
+    /// The last events, oldest first.
+    #[must_use]
+    pub fn events(&self) -> &[Event] {
+        &self.contents.events
+    }
+
+    /// The damage to repair next.
+    #[must_use]
+    pub fn pending(&self) -> Option<&Event> {
+        self.events().iter().filter(|event| event.remedy.is_none()).min_by_key(|event| event.part)
+    }
+
+    /// Number of repairs of the database and the log in the day before `seconds`.
+    #[must_use]
+    pub fn repairs_within_a_day(&self, seconds: u64) -> usize {
+        let counts = |event: &&Event| !matches!(event.remedy, None | Some(Remedy::None | Remedy::Rewritten));
+        self.events().iter().filter(counts).filter(|event| seconds.abs_diff(event.at) < DAY_SECONDS).count()
+    }
+
+    /// Peer URLs of the other members at the last finding.
+    #[must_use]
+    pub fn peers(&self) -> &[String] {
+        &self.contents.peers
+    }
+
+    /// Sets the peer URLs of the other members. The next change stores them.
+    pub fn set_peers(&mut self, urls: Vec<String>) {
+        self.contents.peers = urls;
+    }
+
+    /// Adds an event, unless the repair of its part is pending.
+    pub fn record(&mut self, event: Event) -> Result<(), BootError> {
+        let events = &mut self.contents.events;
+        if !events.iter().any(|other| other.part == event.part && other.remedy.is_none()) {
+            events.push(event);
+            events.drain(..events.len().saturating_sub(EVENTS_MAX));
+        }
+        self.save()
+    }
+
+    /// Ends the pending repair of a part.
+    pub fn close(&mut self, part: Part, remedy: Remedy) -> Result<(), BootError> {
+        let is_pending = |event: &&mut Event| event.part == part && event.remedy.is_none();
+        let Some(event) = self.contents.events.iter_mut().find(is_pending) else { return Ok(()) };
+        event.remedy = Some(remedy);
+        self.save()
+    }
+
+    /// Records that an entry had no effect, because it needed a damaged row. Call this before its client gets the error.
+    pub fn refuse(&mut self, index: u64) -> Result<(), BootError> {
+        self.contents.refused.push(index);
+        self.save()
+    }
+
+    /// Empties the refused entries, so that they have no effect on a repaired database either.
+    pub fn blank_refused(&self, entries: &mut [Entry]) {
+        for entry in entries.iter_mut().filter(|entry| self.contents.refused.contains(&entry.index)) {
+            entry.data.clear();
+        }
+    }
+
+    /// Index of the last refused entry; 0 if there is none.
+    pub(super) fn last_refused(&self) -> u64 {
+        self.contents.refused.iter().copied().max().unwrap_or(0)
+    }
+
+    /// Forgets the refused entries. Their indexes have no meaning for another log.
+    pub(super) fn forget_refused(&mut self) -> Result<(), BootError> {
+        if std::mem::take(&mut self.contents.refused).is_empty() { Ok(()) } else { self.save() }
+    }
+
+    /// Ends all repairs, because the directory has a new member.
+    pub(super) fn begin_member(&mut self) -> Result<(), BootError> {
+        while let Some(part) = self.pending().map(|event| event.part) {
+            self.close(part, Remedy::NewId)?;
+        }
+        self.forget_refused()
+    }
+
+    fn save(&self) -> Result<(), BootError> {
+        let Some((disk, Layout { repairs: path, data_dir, .. })) = &self.files else { return Ok(()) };
+        let temp = path.with_extension("tmp");
+        let write = || {
+            let json = serde_json::to_string(&self.contents)?;
+            let file = disk.open(&temp, OpenOptions::create().truncate())?;
+            file.write_all_at(format!("{json}\n{}\n", checksum(&json)).as_bytes(), 0)?;
+            file.sync_data()?;
+            disk.rename(&temp, path)?;
+            disk.sync_dir(data_dir)
+        };
+        write().map_err(|source| {
+            let _ = disk.remove_file(&temp);
+            BootError::Io { path: path.clone(), source }
+        })
+    }
+}

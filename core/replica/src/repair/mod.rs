@@ -1,0 +1,312 @@
+//! Repair of a member's damaged files.
+//!
+//! A running member that finds damage records it in the [`Journal`] and stops. Every repair happens at the next start, in
+//! [`Start::open`], before the member takes part in its cluster.
+//!
+//! | damage | condition | repair |
+//! |---|---|---|
+//! | database | the other voters are a majority | the database of a peer replaces it; id, term and vote stay |
+//! | database | they are not, and the log has all entries | the log is applied again |
+//! | database | otherwise | none: the member refuses the requests that need damaged rows |
+//! | log | it has lost only entries that the database has | the log drops them |
+//! | log | otherwise | the member may have voted or acknowledged, so it needs a new id |
+//!
+//! The running member writes a damaged checkpoint or snapshot file again.
+
+mod decide;
+mod fetch;
+mod journal;
+mod log_end;
+mod rebuild;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use stanchion_disk::Disk;
+use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_snap::Snapshotter;
+use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark};
+
+pub use decide::{PeerState, Plan, Verdict, is_comparable, judge, peers_can_repair, plan};
+pub use fetch::Patient;
+pub use journal::{Event, Journal, Part, Remedy};
+pub use log_end::{LogEnd, read_log_end};
+pub use rebuild::Rebuild;
+
+use crate::apply::Config;
+use crate::boot::{BootError, Booted, Bootstrap, Layout, boot};
+use crate::snapshot::of_image;
+
+/// Free space in bytes that damaged files leave, if they are kept.
+const SPACE_LEFT: u64 = 4 * SEGMENT_SIZE;
+
+/// Reason why a damaged member does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum RepairError {
+    /// An error other than damage.
+    #[error(transparent)]
+    Boot(#[from] BootError),
+    /// The flag forbids repairs.
+    #[error(
+        "{what}; repairs are off: start with --max-repairs-per-day=1, or replace the member. If you have replaced the damaged \
+         files, remove {}",
+        journal.display()
+    )]
+    Off {
+        /// The damage.
+        what: String,
+        /// Path of the journal.
+        journal: PathBuf,
+    },
+    /// The member has been repaired too often.
+    #[error(
+        "{what}; this member was repaired {repairs} times within a day, so its disk is bad: replace the disk, or raise \
+         --max-repairs-per-day"
+    )]
+    BadDisk {
+        /// The damage.
+        what: String,
+        /// Number of repairs.
+        repairs: usize,
+    },
+    /// The log has lost entries or votes.
+    #[error(
+        "{what}; the member may have voted or acknowledged entries that are now lost, so it needs a new id"
+    )]
+    NeedsNewId {
+        /// The damage.
+        what: String,
+    },
+    /// The database is damaged, and the peers run etcd or an older release.
+    #[error("the database is damaged, and no other member can send its own, so this one needs a new id")]
+    NoDonor,
+    /// The database cannot be opened, and neither the peers nor the log can replace it.
+    #[error(
+        "{what}; no majority of other members can replace the database. With an archive, `stanchion util rebuild --data-dir \
+         {0} --from ARCHIVE` loses no write. Otherwise restore a snapshot. `stanchion util snapshot restore \
+         {0}/member/snap/db --skip-hash-check` accepts the damaged data",
+        data_dir.display()
+    )]
+    Alone {
+        /// The damage.
+        what: String,
+        /// The data directory.
+        data_dir: PathBuf,
+    },
+    /// A received database does not fit. Another attempt may succeed.
+    #[error("the new database is refused: {0}")]
+    Unfit(String),
+}
+
+/// The arguments of [`boot`], and the limits of repairs.
+#[derive(Clone, Debug)]
+pub struct Start {
+    /// The disk.
+    pub disk: Arc<dyn Disk>,
+    /// Paths of the member's files.
+    pub layout: Layout,
+    /// Settings of the applier.
+    pub config: Config,
+    /// Options of the store, with checksums.
+    pub options: StoreOptions,
+    /// Options of the log.
+    pub wal_options: Options,
+    /// How a member without a log begins.
+    pub bootstrap: Bootstrap,
+    /// Number of repairs within a day after which the member stops; 0 = no repairs.
+    pub repairs_per_day: usize,
+}
+
+/// The time and the free space at a step of a repair.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Seconds since 1970.
+    pub seconds: u64,
+    /// Free bytes of the disk.
+    pub free: u64,
+}
+
+/// Result of [`Start::open`].
+#[derive(Debug)]
+pub enum Opened {
+    /// The member can run.
+    Sound(Box<Booted>),
+    /// The member needs the database of a peer. Open it again after [`Patient::install`].
+    Damaged(Box<Patient>),
+}
+
+impl Start {
+    /// Opens the member like [`boot`], and does the repairs that need no other member. `journal` gets the findings and repairs.
+    ///
+    /// # Errors
+    /// [`RepairError`].
+    pub fn open(&self, journal: &mut Journal, now: Now) -> Result<Opened, RepairError> {
+        if !stanchion_wal::exists(&*self.disk, &self.layout.wal).map_err(BootError::from)? {
+            let booted = self.boot()?;
+            journal.begin_member()?;
+            return Ok(Opened::Sound(Box::new(booted)));
+        }
+        // Each part is repaired at most once, so the loop ends.
+        let mut repaired = Vec::new();
+        loop {
+            let Some(Event { part, what, .. }) = journal.pending().cloned() else {
+                match self.boot() {
+                    Ok(mut booted) => {
+                        let last = booted.recovery.as_ref().map_or(0, |recovery| recovery.last_index);
+                        if last < journal.last_refused() {
+                            // A restored member has replaced the former one.
+                            journal.forget_refused()?;
+                        }
+                        journal.blank_refused(&mut booted.start.entries);
+                        return Ok(Opened::Sound(Box::new(booted)));
+                    }
+                    Err(error) => self.record(journal, error, now)?,
+                }
+                continue;
+            };
+            if repaired.contains(&part) {
+                return Err(RepairError::BadDisk {
+                    what,
+                    repairs: journal.repairs_within_a_day(now.seconds),
+                });
+            }
+            if part == Part::Log {
+                self.allow(journal, &what, now)?;
+                self.salvage_log(what, now)?;
+                journal.close(Part::Log, Remedy::DroppedEntries)?;
+            } else {
+                let patient = match Patient::open(self, journal) {
+                    Ok(patient) => patient,
+                    Err(error) if error.damaged_part() == Some(Part::Log) => {
+                        self.record(journal, error, now)?;
+                        continue;
+                    }
+                    Err(error) => return Err(error.into()),
+                };
+                if patient.has_peers() {
+                    self.allow(journal, &what, now)?;
+                    return Ok(Opened::Damaged(Box::new(patient)));
+                }
+                drop(patient);
+                self.repair_alone(journal, what, now)?;
+            }
+            repaired.push(part);
+        }
+    }
+
+    fn boot(&self) -> Result<Booted, BootError> {
+        boot(
+            self.disk.clone(),
+            &self.layout,
+            self.config.clone(),
+            &self.options,
+            self.wal_options,
+            &self.bootstrap,
+        )
+    }
+
+    /// Records an error if it is damage. Returns other errors.
+    fn record(&self, journal: &mut Journal, error: BootError, now: Now) -> Result<(), BootError> {
+        match error.damaged_part() {
+            Some(part) => journal.record(Event::new(now.seconds, part, error.finding())),
+            None => Err(error),
+        }
+    }
+
+    /// Fails unless another repair is allowed.
+    fn allow(&self, journal: &Journal, what: &str, now: Now) -> Result<(), RepairError> {
+        let (what, repairs) = (what.to_owned(), journal.repairs_within_a_day(now.seconds));
+        match self.repairs_per_day {
+            0 => Err(RepairError::Off { what, journal: self.layout.repairs.clone() }),
+            most if repairs >= most => Err(RepairError::BadDisk { what, repairs }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Drops the entries of the log that the database has.
+    fn salvage_log(&self, what: String, now: Now) -> Result<(), RepairError> {
+        let Self { disk, layout, .. } = self;
+        let exists =
+            disk.exists(&layout.db).map_err(|source| BootError::Io { path: layout.db.clone(), source })?;
+        let opened = exists.then(|| {
+            let (store, _) = Store::open(disk.clone(), &layout.db, &self.options)?;
+            Ok::<_, stanchion_mvcc::Error>((of_image(&store.read())?, store.is_verified()))
+        });
+        let (snapshot, is_own) = match opened {
+            Some(Ok(opened)) => opened,
+            Some(Err(error)) if !error.is_damage() => return Err(BootError::from(error).into()),
+            _ => return Err(RepairError::NeedsNewId { what }),
+        };
+        let (mark, end) =
+            (SnapshotMark::from(&snapshot.metadata), read_log_end(&**disk, layout).filter(|_| is_own));
+        let salvaged =
+            Salvaged::read(&**disk, &layout.wal, mark.id(), end.as_ref()).map_err(BootError::from)?;
+        let salvaged = salvaged.ok_or(RepairError::NeedsNewId { what })?;
+        let write = || {
+            if mark.index > 0 {
+                Snapshotter::open(disk.clone(), &layout.snap)?.0.save(
+                    mark.term,
+                    mark.index,
+                    &snapshot.encode(),
+                )?;
+            }
+            Ok::<_, BootError>(salvaged.write(disk, &layout.wal, &mark, now.free >= SPACE_LEFT)?)
+        };
+        Ok(write()?)
+    }
+
+    /// Treats the damaged database if the peers are no majority.
+    fn repair_alone(&self, journal: &mut Journal, what: String, now: Now) -> Result<(), RepairError> {
+        let what = match self.boot() {
+            // An operator has repaired it, or the damage concerns single rows.
+            Ok(_) => return Ok(journal.close(Part::Database, Remedy::None)?),
+            Err(error) if error.damaged_part() == Some(Part::Database) => what,
+            Err(error) => return Err(error.into()),
+        };
+        if !crate::boot::log_continues(&self.disk, &self.layout, 0)? {
+            return Err(RepairError::Alone { what, data_dir: self.layout.data_dir.clone() });
+        }
+        self.allow(journal, &what, now)?;
+        set_database_aside(&*self.disk, &self.layout, now.free >= SPACE_LEFT)?;
+        Ok(journal.close(Part::Database, Remedy::Replayed)?)
+    }
+}
+
+/// Removes the database. If `keep` is set, it replaces the last damaged one as `db.broken`.
+fn set_database_aside(disk: &dyn Disk, layout: &Layout, keep: bool) -> Result<(), BootError> {
+    let broken = layout.db.with_extension("broken");
+    let removed = if keep {
+        ignore_missing(disk.rename(&layout.db, &broken))
+    } else {
+        ignore_missing(disk.remove_file(&broken)).and_then(|()| ignore_missing(disk.remove_file(&layout.db)))
+    };
+    removed
+        .and_then(|()| disk.sync_dir(&layout.snap))
+        .map_err(|source| BootError::Io { path: layout.db.clone(), source })
+}
+
+fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
+    result.or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+impl BootError {
+    /// The part of the data directory that is damaged, if that is the cause.
+    #[must_use]
+    pub fn damaged_part(&self) -> Option<Part> {
+        match self {
+            BootError::Wal(error) => error.is_damage().then_some(Part::Log),
+            BootError::IncompleteLog { .. } => Some(Part::Log),
+            BootError::Store(error) => error.is_damage().then_some(Part::Database),
+            BootError::MissingDatabase { .. } | BootError::DatabaseTooOld { .. } => Some(Part::Database),
+            _ => None,
+        }
+    }
+
+    /// The description without its remedy.
+    fn finding(&self) -> String {
+        let text = self.to_string();
+        text.strip_suffix(crate::boot::WAYS_BACK)
+            .map_or(&*text, |text| text.trim_end_matches([' ', ':', ';']))
+            .to_owned()
+    }
+}

@@ -1,0 +1,85 @@
+//! Replacement of a stopped member's database by an older state of the same log, such as that of an archive. The next start
+//! applies the rest of the log.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use stanchion_disk::Disk;
+use stanchion_mvcc::Applied;
+use stanchion_wal::{Options, Prepare, Wal, newest_snapshot};
+
+use super::{Event, Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, ignore_missing, set_database_aside};
+use crate::boot::{BootError, Identity, Layout, identity, log_continues};
+
+/// A stopped member that gets another database. It holds the lock of the log.
+#[derive(Debug)]
+pub struct Rebuild {
+    disk: Arc<dyn Disk>,
+    layout: Layout,
+    identity: Identity,
+    _lock: Wal,
+    /// The newest snapshot record and the entries after it.
+    log: Vec<Applied>,
+}
+
+impl Rebuild {
+    /// Reads the log, and removes the rest of an interrupted rebuild.
+    ///
+    /// # Errors
+    /// The log is missing, damaged or in use.
+    pub fn open(disk: Arc<dyn Disk>, layout: Layout) -> Result<Rebuild, BootError> {
+        let mark = newest_snapshot(&disk, &layout.wal)?;
+        let options = Options::default().prepare(Prepare::OnDemand);
+        let (lock, recovery, entries) =
+            Wal::open_at(disk.clone(), &layout.wal, mark.id(), options)?.read_all()?;
+        let entries = entries.iter().map(|entry| Applied { index: entry.index, term: entry.term });
+        let log = [Applied { index: mark.index, term: mark.term }].into_iter().chain(entries).collect();
+        let identity = identity(&layout.wal, &recovery.metadata)?;
+        let rebuild = Rebuild { disk, layout, identity, _lock: lock, log };
+        ignore_missing(rebuild.disk.remove_file(&rebuild.path())).map_err(|source| rebuild.failed(source))?;
+        Ok(rebuild)
+    }
+
+    /// Ids of the member and its cluster.
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        self.identity
+    }
+
+    /// The path at which the caller creates the new database.
+    #[must_use]
+    pub fn path(&self) -> PathBuf {
+        self.layout.db.with_extension("rebuilt")
+    }
+
+    /// Installs the new database, which has the entries up to `applied`. Returns the number of later entries in the log.
+    ///
+    /// # Errors
+    /// After [`RepairError::Unfit`], the member is unchanged.
+    pub fn install(self, applied: Applied, now: Now) -> Result<u64, RepairError> {
+        let Self { disk, layout, log, .. } = &self;
+        let fits = if applied.index < log[0].index {
+            log_continues(disk, layout, applied.index)?
+        } else {
+            log.contains(&applied)
+        };
+        if !fits {
+            let _ = disk.remove_file(&self.path());
+            let Applied { index, term } = applied;
+            return Err(RepairError::Unfit(format!(
+                "the log does not continue its entry {index} of term {term}"
+            )));
+        }
+        let mut journal = Journal::open(disk.clone(), layout);
+        journal.record(Event::new(now.seconds, Part::Database, "an operator has ordered a rebuild"))?;
+        set_database_aside(&**disk, layout, now.free >= SPACE_LEFT)?;
+        let renamed = disk.rename(&self.path(), &layout.db).and_then(|()| disk.sync_dir(&layout.snap));
+        renamed.map_err(|source| self.failed(source))?;
+        journal.close(Part::Database, Remedy::Restored)?;
+        Ok(log[log.len() - 1].index - applied.index)
+    }
+
+    fn failed(&self, source: std::io::Error) -> BootError {
+        BootError::Io { path: self.path(), source }
+    }
+}
