@@ -12,7 +12,8 @@ use stanchion_api::report::MemberReport;
 use stanchion_api::{etcdserverpb as pb, leasepb};
 use tokio::time::timeout;
 
-use crate::client::{Connection, Waits, Whole, timed_out};
+use crate::client::{Connection, Waits, Whole, empty, read_whole, timed_out};
+use crate::database::{self, Download};
 use crate::dialler::Dialler;
 use crate::handler::{HashKv, MemberInfo, VersionInfo};
 use crate::identity::CLUSTER_ID;
@@ -199,10 +200,7 @@ impl Asker {
     /// [`AskError`]; a refusal has a text of [`HashError`](crate::HashError).
     pub async fn hash_kv(&self, url: &str, cluster_id: u64, revision: i64) -> Result<HashKv, AskError> {
         const PATH: &str = "/members/hashkv";
-        let mut headers = HeaderMap::new();
-        if let Ok(cluster) = HeaderValue::from_str(&format!("{cluster_id:x}")) {
-            headers.insert(CLUSTER_ID, cluster);
-        }
+        let mut headers = of_cluster(cluster_id);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let body = Bytes::from(format!("{{\"revision\":{revision}}}"));
         let whole = self.ask(url, Method::GET, PATH, PATH, Some(body), headers).await?;
@@ -214,6 +212,35 @@ impl Asker {
             compact_revision: answer.compact_revision,
             hash_revision: answer.hash_revision,
         })
+    }
+
+    /// Requests the database of the member at `url` for the damaged member `member_id`. The time limit applies to each
+    /// piece.
+    ///
+    /// # Errors
+    /// [`AskError`]; a refusal has the status of a [`DonationError`](crate::DonationError).
+    pub async fn database(&self, url: &str, cluster_id: u64, member_id: u64) -> Result<Download, AskError> {
+        const PATH: &str = database::PATH;
+        let asking = async {
+            let (mut connection, path) = (self.connect(url).await?, format!("{PATH}{member_id}"));
+            let response = connection.send(Method::GET, &path, of_cluster(cluster_id), empty()).await?;
+            if response.status() != StatusCode::OK {
+                let whole = read_whole(response, ANSWER_LIMIT).await?;
+                return Err(AskError::Refused { status: whole.status, text: whole.text() });
+            }
+            let body = response.into_body();
+            let size = hyper::body::Body::size_hint(&body).exact();
+            let size = size.ok_or(AskError::Garbled { path: PATH, what: "no size".to_owned() })?;
+            Ok(Download { size, body, limit: self.limit, _connection: connection })
+        };
+        timeout(self.limit, asking).await.map_err(|_| timed_out(PATH))?
+    }
+
+    async fn connect(&self, url: &str) -> Result<Connection, AskError> {
+        let target: PeerUrl = url.parse()?;
+        self.dialler.check(&target)?;
+        let waits = Waits { dial: self.limit, write: self.limit };
+        Ok(Connection::open(&self.dialler, &target, waits).await?)
     }
 
     async fn ask_protobuf(
@@ -245,13 +272,7 @@ impl Asker {
             answer_limit: ANSWER_LIMIT,
             is_repeatable: kind != PROMOTE,
         };
-        let open = async {
-            let target: PeerUrl = url.parse()?;
-            self.dialler.check(&target)?;
-            let waits = Waits { dial: self.limit, write: self.limit };
-            Ok::<_, AskError>(Connection::open(&self.dialler, &target, waits).await?)
-        };
-        let asked = timeout(self.limit, self.idle.ask(url, &question, open)).await;
+        let asked = timeout(self.limit, self.idle.ask(url, &question, self.connect(url))).await;
         let whole = asked.map_err(|_| timed_out(kind))??;
         if whole.status == StatusCode::OK {
             Ok(whole)
@@ -259,4 +280,13 @@ impl Asker {
             Err(AskError::Refused { status: whole.status, text: whole.text() })
         }
     }
+}
+
+/// Headers that name the sender's cluster.
+fn of_cluster(cluster_id: u64) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    if let Ok(cluster) = HeaderValue::from_str(&format!("{cluster_id:x}")) {
+        headers.insert(CLUSTER_ID, cluster);
+    }
+    headers
 }

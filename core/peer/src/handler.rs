@@ -232,6 +232,10 @@ pub trait Endpoints: Send + Sync + 'static {
     fn downgrade_enabled(&self) -> Answer<bool, String>;
     /// Hash of the keys up to `revision`; 0 = the current revision.
     fn hash_kv(&self, revision: i64) -> Answer<HashKv, HashError>;
+    /// The database, for the damaged member with this id. Without it, that member gets status 404, as from etcd.
+    fn database(&self, _member_id: u64) -> Answer<crate::Donation, crate::DonationError> {
+        Box::pin(std::future::ready(Err(crate::DonationError::Unsupported)))
+    }
     /// State of this member. Without it, other members get status 404, as from etcd.
     fn report(&self) -> Answer<MemberReport, String> {
         Box::pin(std::future::ready(Err("not supported".to_owned())))

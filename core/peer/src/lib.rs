@@ -23,6 +23,7 @@
 mod ask;
 mod client;
 pub mod codec;
+mod database;
 mod dialler;
 mod evidence;
 mod handler;
@@ -45,6 +46,7 @@ mod version;
 mod writer;
 
 pub use ask::{AskError, Asker};
+pub use database::{Donation, DonationError, Download, NextPiece};
 pub use dialler::Dialler;
 pub use handler::{
     Answer, DatabaseWriter, Endpoints, Handler, HashError, HashKv, LeaseError, MemberInfo, Observer,

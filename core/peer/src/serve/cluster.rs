@@ -7,6 +7,7 @@ use stanchion_api::{etcdserverpb as pb, leasepb};
 
 use super::reply;
 use crate::client::{Body, collect};
+use crate::database::{self, DonationError};
 use crate::handler::{Endpoints, HashError, LeaseError, MemberInfo, PromoteError};
 use crate::identity::CLUSTER_ID;
 use crate::transport::Transport;
@@ -45,6 +46,7 @@ pub(super) async fn answer(
             .map_or_else(reply::not_found, |card| reply::with_type(StatusCode::OK, JSON, card)),
         "/leases" => renew_lease(endpoints, request).await,
         "/leases/internal" => lease_time_to_live(endpoints, request).await,
+        _ if path.starts_with(database::PATH) => donate(transport, endpoints, path, request).await,
         _ => match path.strip_prefix("/members/promote/") {
             Some(_) if request.method() != Method::POST => reply::not_allowed(Some("POST")),
             Some(id) => reply::of_cluster(promote(endpoints, id, request.headers()).await, identity),
@@ -66,6 +68,27 @@ async fn downgrade_enabled(endpoints: &dyn Endpoints) -> Response<Body> {
         Err(why) => {
             reply::error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed linearized read: {why}"))
         }
+    }
+}
+
+async fn donate(
+    transport: &Transport,
+    endpoints: &dyn Endpoints,
+    path: &str,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let Ok(member_id) = path[database::PATH.len()..].parse() else { return reply::not_found() };
+    if request.method() != Method::GET {
+        return reply::not_allowed(Some("GET"));
+    }
+    if request.headers().get(CLUSTER_ID).is_none_or(|id| id != transport.identity().cluster_header()) {
+        return reply::error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+    }
+    match endpoints.database(member_id).await {
+        Ok(donation) => donation.into_response(),
+        Err(DonationError::Unsupported) => reply::not_found(),
+        Err(error @ DonationError::Busy) => reply::error(StatusCode::TOO_MANY_REQUESTS, &error.to_string()),
+        Err(DonationError::Other(why)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &why),
     }
 }
 
