@@ -99,6 +99,11 @@ impl<'a> AutoJoin<'a> {
         }
     }
 
+    /// The peer URLs of the other listed members; `None` while the list is unknown.
+    pub(crate) fn other_urls(&self) -> Option<Vec<String>> {
+        Some(self.list.borrow().as_ref().ok()?.urls_without(&settings(self.config).peer_urls))
+    }
+
     /// Whether the list names this member, so that it should join again after its removal. An unknown list may do so.
     pub(crate) fn is_listed(&self) -> bool {
         self.list.borrow().as_ref().map_or(true, |list| list.names(&self.config.name))
@@ -134,15 +139,15 @@ pub(crate) fn steward(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Opti
     (list.is_some() || config.leader_priority > 0).then(|| StewardConfig { settings: settings(config), list })
 }
 
-/// With `--auto-join`, answers probes on `listeners` and turns clients away. It never ends.
+/// If `is_on`, answers probes on `listeners` and turns clients away. It never ends.
 pub(crate) async fn serve_probes(
-    config: &Config,
+    is_on: bool,
     listeners: &[Bound],
     tls: &Tls,
     metrics: &Arc<Metrics>,
 ) -> Result<Infallible> {
     let mut serving = Vec::new();
-    for bound in listeners.iter().filter(|_| config.auto_join) {
+    for bound in listeners.iter().filter(|_| is_on) {
         serving.push(serve_waiting(&bound.listener, tls.for_clients(bound)?, bound.offer, metrics.clone()));
     }
     join_all(serving).await;
@@ -162,7 +167,7 @@ pub(crate) fn retire(config: &Config) -> Result<()> {
     set_aside(&RealDisk, &layout).context("the files of the removed member cannot be moved")?;
     tracing::warn!(
         files = %layout.former.display(),
-        "this member was removed, but its list names it; it joins again with a new id, and the old files may be deleted"
+        "this member was removed or is damaged; it joins again with a new id, and the old files may be deleted"
     );
     Ok(())
 }

@@ -35,6 +35,7 @@ mod log;
 #[cfg(feature = "tools")]
 pub mod manual;
 mod process;
+mod repair;
 pub mod serve;
 #[cfg(feature = "tools")]
 pub mod standby;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use stanchion_system::mapped::read_errors_as_zeros;
 use stanchion_system::scheduler::shorten_time_slices;
 
 use crate::announce;
@@ -21,6 +22,7 @@ pub fn run(config: &Config, notices: &[Notice]) -> Result<Stop> {
     let logging = start_log(config, notices)?;
     announce::settings(config);
     raise_limit()?;
+    read_errors_as_zeros().context("SIGBUS cannot be handled")?;
     // The other threads are created later and inherit it.
     if let Err(error) = shorten_time_slices() {
         tracing::debug!(%error, "no short time slices; requests take longer while the machine is busy");

@@ -17,6 +17,7 @@ use stanchion_raft::Entry;
 use stanchion_replica::boot::{Bootstrap, Layout, NewCluster};
 use stanchion_replica::consensus::TruncationPolicy;
 use stanchion_replica::member::Retention;
+use stanchion_replica::repair::RepairError;
 use stanchion_tokens::TokenProvider;
 use stanchion_wal as wal;
 use tokio::task::JoinSet;
@@ -39,6 +40,7 @@ use crate::member::{Caller, MemberHandle};
 use crate::metrics::Metrics;
 use crate::peers::{self, PeersConfig};
 use crate::refusal;
+use crate::repair;
 use crate::runtime::{AppliedObserver, CorruptionChecks, Runtime, RuntimeConfig, StartError};
 use crate::tls::Tls;
 
@@ -57,17 +59,18 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
         };
         let event_loop_threads = event_loops.take_threads();
         let ending = tokio.block_on(serve_member(config, host, event_loops));
-        let rejoins = ending == Ok(Ending::Rejoin);
-        if !rejoins {
+        let (rejoins, repairs) = (ending == Ok(Ending::Rejoin), ending == Ok(Ending::Repair));
+        if !rejoins && !repairs {
             host.report_end(ending.map(drop));
         }
         // The end of the workers cancels all tasks of the member, and closes its listeners.
         drop(tokio);
         drop(event_loop_threads);
-        if !rejoins {
+        if repairs {
+            tracing::warn!("the member starts again for its repair");
+        } else if !rejoins {
             return;
-        }
-        if let Err(error) = auto_join::retire(config) {
+        } else if let Err(error) = auto_join::retire(config) {
             return host.report_end(Err(error.into()));
         }
     }
@@ -78,8 +81,10 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
 enum Ending {
     /// The program has stopped it.
     Stopped,
-    /// It was removed, and `--auto-join` starts it again with a new id.
+    /// It was removed or has a damaged log, and `--auto-join` starts it again with a new id.
     Rejoin,
+    /// It has found damage, which its next start repairs.
+    Repair,
 }
 
 /// Starts the workers, and the event loops for clients.
@@ -120,23 +125,23 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
         }
         None
     };
+    let not_serving =
+        || futures_util::future::join_all(peer_listeners.iter().map(PeerListener::close_connections));
     let beginning = async {
         if let Some(auto_join) = &auto_join {
             return auto_join.begin(&peer_listeners, &tls, &metrics, archived).await;
         }
-        let not_serving =
-            futures_util::future::join_all(peer_listeners.iter().map(PeerListener::close_connections));
         tokio::select! {
             begun = begin(config, &asker) => begun,
-            _ = not_serving, if !peer_listeners.is_empty() => unreachable!("it never ends"),
+            _ = not_serving(), if !peer_listeners.is_empty() => unreachable!("it never ends"),
         }
     };
     let (bootstrap, initial_peers) = tokio::select! {
         begun = beginning => begun?,
         () = host.ordered_to_stop() => return Ok(Ending::Stopped),
-        never = auto_join::serve_probes(config, &listeners, &tls, &metrics) => match never? {},
+        never = auto_join::serve_probes(config.auto_join, &listeners, &tls, &metrics) => match never? {},
     };
-    let runtime = Runtime::start(
+    let starting = Runtime::start(
         RuntimeConfig {
             audit,
             observer,
@@ -144,9 +149,30 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
             ..runtime_config(config, &tls, bootstrap, initial_peers, token_provider)?
         },
         &metrics,
-    )
-    .await
-    .map_err(|error| refused_start(error, &config.data_dir))?;
+    );
+    let starting = async {
+        match starting.await {
+            Ok(runtime) => Ok(runtime),
+            Err(StartError::Removed) => Err(removed()),
+            Err(StartError::Repair(cause @ (RepairError::NeedsNewId { .. } | RepairError::NoDonor))) => {
+                let allowed = repair::await_new_id(&cause, config, auto_join.as_ref(), &asker).await;
+                Err(allowed.map(|()| Ending::Rejoin))
+            }
+            Err(error) => Err(Err(refused_start(error, &config.data_dir).into())),
+        }
+    };
+    // A repair may wait for other members.
+    let started = tokio::select! {
+        biased;
+        started = starting => started,
+        () = host.ordered_to_stop() => return Ok(Ending::Stopped),
+        never = auto_join::serve_probes(true, &listeners, &tls, &metrics) => match never? {},
+        _ = not_serving(), if !peer_listeners.is_empty() => unreachable!("it never ends"),
+    };
+    let runtime = match started {
+        Ok(runtime) => runtime,
+        Err(ending) => return ending,
+    };
     let member = runtime.member();
     announce::member(config, &member);
     name_member(&metrics, config, member.standing().member_id);
@@ -200,11 +226,12 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
         let ready = async {
             publish(&member, config).await?;
             auto_join::await_vote(config, &member).await;
+            runtime.verify().await;
             anyhow::Ok(())
         };
         tokio::select! {
             ready = ready => ready?,
-            never = auto_join::serve_probes(config, &for_clients, &tls, &metrics) => match never? {},
+            never = auto_join::serve_probes(config.auto_join, &for_clients, &tls, &metrics) => match never? {},
             never = peers::report_other_clusters(&asker, &member) => match never {},
         }
         if let Err(error) = runtime.keep_versions().await {
@@ -254,7 +281,11 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     runtime.end_watches();
     let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
     // The others ignore a removed member.
-    let transfer = if ending == Ok(Ending::Stopped) { runtime.transfer_leadership() } else { None };
+    let transfer = if matches!(ending, Ok(Ending::Stopped | Ending::Repair)) {
+        runtime.transfer_leadership()
+    } else {
+        None
+    };
     if let Some(transfer) = transfer {
         // After a timeout the other members elect a leader anyway, only later.
         let handed = tokio::time::timeout(config.election_timeout, transfer).await;
@@ -278,6 +309,7 @@ async fn await_end(
     let ending = tokio::select! {
         () = host.ordered_to_stop() => Ok(Ending::Stopped),
         () = runtime.removed() => removed(),
+        () = runtime.damaged() => Ok(Ending::Repair),
         fatal = runtime.failed() => Err(fatal.into()),
     };
     if host.is_killed() {
@@ -433,6 +465,8 @@ fn runtime_config(
         warning_apply_duration: config.warning_apply_duration,
         hold_cluster_version: config.hold_cluster_version,
         corruption: corruption_checks(config),
+        scrub_interval: (!config.scrub_interval.is_zero()).then_some(config.scrub_interval),
+        repairs_per_day: count(config.max_repairs_per_day),
         initial_election_tick_advance: config.initial_election_tick_advance,
         token_provider,
         simple_token_ttl: config.auth_token_ttl,

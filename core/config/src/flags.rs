@@ -391,6 +391,10 @@ flags! {
         flag("distributed-tracing-sampling-rate", Int, "0").refines("tracing");
     }
     "Checks, compaction and tuning" {
+        /// Pause between checks of all files and of the peers' hashes (0: off).
+        flag("scrub-interval", Duration, "12h0m0s");
+        /// Repairs of damaged files after which the member stops (0: no repairs).
+        flag("max-repairs-per-day", Uint(32), "3");
         /// Period of the full hash comparison with peers (0: off).
         flag("corrupt-check-time", Duration, "0s");
         /// Period of the comparison of compaction hashes.

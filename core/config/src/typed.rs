@@ -210,6 +210,10 @@ pub struct Config {
     /// Minimum free space in the database file that triggers a defragmentation at start, in bytes; 0 disables
     /// it.
     pub bootstrap_defrag_threshold_bytes: u64,
+    /// Pause between two passes of the scrubber; zero disables it.
+    pub scrub_interval: Duration,
+    /// Number of repairs within a day after which a damaged member stops; 0 disables repairs.
+    pub max_repairs_per_day: u64,
     /// Interval of the comparison of KV hashes between members; zero disables it.
     pub corrupt_check_time: Duration,
     /// Interval of the comparison of compaction hashes.
@@ -384,6 +388,8 @@ impl Config {
             bootstrap_defrag_threshold_bytes: s
                 .uint("bootstrap-defrag-threshold-megabytes")
                 .saturating_mul(1 << 20),
+            scrub_interval: positive(s, "scrub-interval", Duration::ZERO),
+            max_repairs_per_day: s.uint("max-repairs-per-day"),
             corrupt_check_time: positive(s, "corrupt-check-time", Duration::ZERO),
             compact_hash_check_time: positive(s, "compact-hash-check-time", Duration::ZERO),
             downgrade_check_time: positive(s, "downgrade-check-time", Duration::ZERO),

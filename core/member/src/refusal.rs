@@ -280,6 +280,9 @@ catalogue! {
     /// The disk of the only voting member is full. etcd has no such refusal.
     DISK_FULL = ResourceExhausted "etcdserver: the disk is full, only reads are served",
         "Free some disk space. The member then stops; start it again unless a service manager does.";
+    /// The database is damaged, and no majority of other members can repair it. etcd has no such refusal.
+    DAMAGED = DataLoss "etcdserver: the database is damaged",
+        "The message names the key, and other keys still work. Rebuild the member with `stanchion util rebuild`.";
     /// `--audit-log-when-full=block`, and the target takes no lines. etcd has no such refusal.
     AUDIT_LOG_FULL = Unavailable "etcdserver: the audit log takes no lines",
         "Look at the disk or the reader of `--audit-log`. The request had no effect.";

@@ -28,6 +28,8 @@ pub(crate) struct Inboxes {
     pub(crate) committer: Arc<CommitterInbox>,
     /// Receives an item when the thread for checkpoints must stop.
     pub(crate) checkpoints: Arc<Queue<()>>,
+    /// Receives an item when the scrubber must stop.
+    pub(crate) scrubber: Arc<Queue<()>>,
 }
 
 impl Inboxes {
@@ -38,6 +40,7 @@ impl Inboxes {
             applier: Arc::default(),
             committer: Arc::new(CommitterInbox::new()),
             checkpoints: Arc::default(),
+            scrubber: Arc::default(),
         }
     }
 }
@@ -59,6 +62,8 @@ pub(crate) enum ToRaft {
     LeaderEnded { leader: u64, term: u64 },
     /// The transfer of a database snapshot to this member has ended.
     SnapshotSent { member_id: u64, delivered: bool },
+    /// Keep the entries that this damaged member lacks for some time.
+    Repairing(u64, std::time::Duration),
     /// Truncate the log at the applied index, and notify the sender when that is done.
     Truncate(oneshot::Sender<()>),
     /// Shorten the current election timeout by this number of ticks, if no leader is known.
@@ -205,6 +210,8 @@ pub(crate) enum ToWriter {
     Append(Vec<AppendWork>),
     /// Truncate the log. The database is committed.
     Truncate(Box<Truncation>),
+    /// Replace a damaged snapshot file by this description of the committed database.
+    RenewSnapshot(Box<stanchion_raft::Snapshot>),
     /// Stop the log writer.
     Stop,
 }

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
 use stanchion_peer::{
-    Answer, Endpoints, HashError, HashKv, LeaseError, MemberInfo, PromoteError, VersionInfo,
+    Answer, Donation, DonationError, Endpoints, HashError, HashKv, LeaseError, MemberInfo, PromoteError,
+    VersionInfo,
 };
 
+use super::Peers;
 use crate::shared::{Shared, client_member};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, MemberHandle};
@@ -17,11 +19,12 @@ use stanchion_member::{Caller, MemberHandle};
 pub(crate) struct Questions {
     shared: Arc<Shared>,
     member: MemberHandle,
+    peers: Arc<Peers>,
 }
 
 impl Questions {
-    pub(crate) fn new(shared: Arc<Shared>, member: MemberHandle) -> Questions {
-        Questions { shared, member }
+    pub(crate) fn new(peers: Arc<Peers>, member: MemberHandle) -> Questions {
+        Questions { shared: peers.shared.clone(), member, peers }
     }
 
     /// Refuses a request about a lease unless this member is the leader. The sender then asks another one.
@@ -124,6 +127,10 @@ impl Endpoints for Questions {
     fn report(&self) -> Answer<MemberReport, String> {
         let reporting = self.member.report(self.shared.identity.member_id);
         Box::pin(async { reporting.await.map_err(|error| error.to_string()) })
+    }
+
+    fn database(&self, member_id: u64) -> Answer<Donation, DonationError> {
+        Box::pin(self.peers.clone().donate(self.member.clone(), member_id))
     }
 
     fn card(&self) -> Option<Bytes> {

@@ -6,6 +6,7 @@
 
 mod cards;
 mod compatibility;
+mod donation;
 mod endpoints;
 mod inbox;
 mod joining;
@@ -77,6 +78,8 @@ pub(crate) struct Peers {
     asker: Asker,
     /// Limits the requests about leases that are on their way to the leader. Each needs a connection.
     lease_requests: tokio::sync::Semaphore,
+    /// Limits the databases that are on their way to damaged members.
+    donations: Arc<tokio::sync::Semaphore>,
     /// Peers and their URLs as registered with the transport.
     known: Mutex<BTreeMap<u64, Vec<String>>>,
     tokio: tokio::runtime::Handle,
@@ -120,6 +123,7 @@ impl Peers {
             election: config.election,
             asker: Asker::with_dialler(VERSION_TIMEOUT, config.dialler),
             lease_requests: tokio::sync::Semaphore::new(LEASE_REQUESTS_MAX),
+            donations: Arc::new(tokio::sync::Semaphore::new(1)),
             known: Mutex::default(),
             tokio,
         });

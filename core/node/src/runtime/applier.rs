@@ -1,6 +1,7 @@
 //! The applier: applies committed entries in order and publishes events to watchers and results to waiting
 //! proposers. On the leader, it also expires leases.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,9 +11,11 @@ use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_lease::{RenewError, Renewal};
 use stanchion_member::Caller;
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_replica::apply::{AuthReply, Reply};
+use stanchion_raft::Entry;
+use stanchion_replica::apply::{self, ApplyError, AuthReply, Reply};
 use stanchion_replica::consensus::{ApplyWork, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
+use stanchion_replica::repair::Part;
 use stanchion_replica::version::Version;
 use stanchion_sync::pipeline::Second;
 use stanchion_sync::{Mutex, Queue};
@@ -42,6 +45,8 @@ pub(super) struct ApplierLoop {
     leases_are_scheduled: bool,
     /// Version of the settings last published in `Shared`. `u64::MAX` before the first publication.
     published_settings: u64,
+    /// An entry has met damage. No further one is applied, and the member stops for its repair.
+    is_halted: bool,
 }
 
 /// Handle for other threads: the applier's queue and its state.
@@ -89,6 +94,7 @@ impl ApplierLoop {
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
+            is_halted: false,
         }
     }
 
@@ -162,20 +168,38 @@ impl ApplierLoop {
 
     /// Applies a batch of entries. `report_to_raft` passes the report to raft.
     fn apply(&mut self, work: ApplyWork, report_to_raft: impl FnOnce(Report)) -> Result<(), Fatal> {
+        if self.is_halted {
+            return Ok(());
+        }
         let now_ms = self.now_ms();
         self.apply_metrics.begin();
-        let (apply_metrics, access) = (&mut self.apply_metrics, &self.shared.access);
+        let (apply_metrics, Shared { access, damage, .. }) = (&mut self.apply_metrics, &*self.shared);
+        let (mut refused, mut recorded) = (Vec::new(), Ok(()));
         let applied = self.machine.apply(now_ms, work, |applier, entry, effect| {
             apply_metrics.applied(entry, effect);
+            if let Some(Err(ApplyError::Damaged { .. })) = effect.map(|effect| &effect.result) {
+                // The last write of the journal has all entries.
+                recorded = damage.journal(|journal| journal.refuse(entry.index));
+                refused.push(entry.index);
+            }
             // Readers see the data of the next entry at once, so they must know the permissions before.
             if let Some(Ok(Reply::Auth(AuthReply { tokens, .. }))) = effect.map(|effect| &effect.result) {
                 access.publish(applier.auth(), tokens.as_ref());
             }
         });
-        let AppliedBatch { mut effects, report, requests } =
-            applied.map_err(|error| Fatal::new("a committed entry cannot be applied", error))?;
+        recorded.map_err(|error| Fatal::new("a refused entry cannot be recorded", error))?;
+        let AppliedBatch { mut effects, report, requests } = match applied {
+            Ok(batch) => batch,
+            Err(error) => {
+                let is_damage = matches!(&error, apply::Fatal::Store { source, .. } if source.is_damage());
+                return self.halt("a committed entry cannot be applied", &error, is_damage);
+            }
+        };
         if let Some(observer) = &self.observer {
-            observer.applied(report.work.entries(), self.machine.applier().store().revision());
+            observer.applied(
+                &without(report.work.entries(), &refused),
+                self.machine.applier().store().revision(),
+            );
         }
         if self.machine.applier().settings_changed() != self.published_settings {
             self.publish_settings()?;
@@ -211,6 +235,20 @@ impl ApplierLoop {
         Ok(())
     }
 
+    /// Stops applying after an error. Only a member that gets a repair survives that.
+    fn halt(
+        &mut self,
+        what: &'static str,
+        error: &dyn std::fmt::Display,
+        is_damage: bool,
+    ) -> Result<(), Fatal> {
+        if is_damage {
+            self.shared.damage.found(Part::Database, error);
+        }
+        self.is_halted = true;
+        if self.shared.damage.stops() { Ok(()) } else { Err(Fatal::new(what, error)) }
+    }
+
     /// Publishes members, alarms, versions and users to other threads. Called only after a change, so most
     /// batches copy nothing.
     fn publish_settings(&mut self) -> Result<(), Fatal> {
@@ -223,6 +261,7 @@ impl ApplierLoop {
                 cluster,
             ));
         }
+        self.shared.damage.follow(&view.cluster, self.shared.identity.member_id);
         *self.shared.view.write() = view;
         self.shared.access.publish(self.machine.applier().auth(), None);
         self.published_settings = self.machine.applier().settings_changed();
@@ -265,6 +304,9 @@ impl ApplierLoop {
     /// Entries that the snapshot covers give no results here. Requests from before its transfer therefore end with an
     /// error.
     fn install(&mut self, index: u64) -> Result<(), Fatal> {
+        if self.is_halted {
+            return Ok(());
+        }
         tracing::info!(
             current_applied_index = self.machine.applier().applied().index,
             incoming_leader_snapshot_index = index,
@@ -272,8 +314,13 @@ impl ApplierLoop {
         );
         self.shared.metrics.server.snapshot_apply_in_progress.set(1);
         let now_ms = self.now_ms();
-        let store = self.machine.install(now_ms, &self.files, index);
-        let store = store.map_err(|error| Fatal::new("the leader's snapshot cannot be installed", error))?;
+        let store = match self.machine.install(now_ms, &self.files, index) {
+            Ok(store) => store,
+            Err(error) => {
+                let is_damage = error.damaged_part() == Some(Part::Database);
+                return self.halt("the leader's snapshot cannot be installed", &error, is_damage);
+            }
+        };
         tracing::info!("applySnapshot: opened snapshot backend");
         let revision = store.revision();
         self.shared.store.replace(store);
@@ -306,6 +353,16 @@ impl ApplierLoop {
             keys,
         }))
     }
+}
+
+/// Empties the entries with the indexes `refused`, so that they have no effect on a restored database either.
+fn without<'a>(entries: &'a [Entry], refused: &[u64]) -> Cow<'a, [Entry]> {
+    let mut entries = Cow::Borrowed(entries);
+    if !refused.is_empty() {
+        let refused = entries.to_mut().iter_mut().filter(|entry| refused.contains(&entry.index));
+        refused.for_each(|entry| entry.data.clear());
+    }
+    entries
 }
 
 impl Guarded for ApplierLoop {

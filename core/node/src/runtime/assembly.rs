@@ -10,6 +10,7 @@ use stanchion_raft::Entry;
 use stanchion_replica::boot::Booted;
 use stanchion_replica::consensus::{Consensus, ConsensusConfig, ConsensusError};
 use stanchion_replica::member::{LogWriter, StateMachine};
+use stanchion_replica::repair::{LogEnd, Part};
 use stanchion_sync::Mutex;
 
 use super::applier::{ApplierInbox, ApplierLoop};
@@ -24,6 +25,7 @@ use super::open::{Opened, StartError};
 use super::proposals::Proposer;
 use super::raft_loop::{RaftLoop, Reader};
 use super::raft_thread::{self, Network, RaftPipeline};
+use super::scrubber::Scrubber;
 use super::watch::{WatchHub, catch_up_loop};
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
@@ -44,7 +46,7 @@ fn catch_up_bytes(tick: Duration) -> u64 {
 
 /// Starts a member on an open data directory. Also returns its term at the start.
 pub(super) fn assemble(
-    Opened { booted, files }: Opened,
+    Opened { booted, files, damage }: Opened,
     config: &Arc<RuntimeConfig>,
     metrics: &Arc<Metrics>,
 ) -> Result<(Arc<Handle>, Threads, u64), StartError> {
@@ -58,7 +60,7 @@ pub(super) fn assemble(
     let access =
         Access::new(booted.applier.auth().clone(), config.token_provider.clone(), config.simple_token_ttl);
     let (slow, audit) = (config.warning_apply_duration, config.audit.clone());
-    let shared = Shared::new(booted.identity, &booted.applier, access, metrics.clone(), slow, audit);
+    let shared = Shared::new(booted.identity, &booted.applier, access, damage, metrics.clone(), slow, audit);
     let watch = WatchHub::new(shared.store.clone(), config.watch_memory);
     let inboxes = Inboxes::new();
     let network = Network::new()?;
@@ -72,7 +74,20 @@ pub(super) fn assemble(
     peers.update_members(&booted.committed_members());
 
     // The applier, then raft, which steps it, then the log writer, which steps both.
-    let writer = LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention);
+    // Without syncs, no end is durable.
+    let end = (!config.unsafe_no_fsync).then(|| LogEnd::open(&*files.disk, &files.layout, &booted.wal));
+    let end = end.and_then(|end| {
+        end.inspect_err(|error| tracing::warn!(%error, "the end of the log cannot be recorded")).ok()
+    });
+    let writer =
+        LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention).with_end(end);
+    let scrubber = Scrubber {
+        shared: shared.clone(),
+        files: files.clone(),
+        interval: config.scrub_interval,
+        to_writer: inboxes.writer.clone(),
+        stop: inboxes.scrubber.clone(),
+    };
     let machine = StateMachine::new(booted.applier, booted.identity.member_id, config.election_ms());
     let applier = ApplierLoop::new(
         machine,
@@ -91,6 +106,7 @@ pub(super) fn assemble(
     let committer = Committer::new(shared.clone(), disk.clone(), &inboxes, config.clone());
     let checkpoints = Checkpoints {
         store: shared.store.clone(),
+        damage: shared.damage.clone(),
         disk: disk.clone(),
         stop: inboxes.checkpoints.clone(),
         to_committer: inboxes.committer.clone(),
@@ -120,6 +136,7 @@ pub(super) fn assemble(
         |inboxes| inboxes.checkpoints.push(()),
         infallible(move || checkpoints.run()),
     )?;
+    threads.spawn("scrubber", |inboxes| inboxes.scrubber.push(()), infallible(move || scrubber.run()))?;
     threads.spawn("catch-up", |_| (), infallible(catch_up))?;
     threads.spawn(
         "raft",
@@ -188,10 +205,10 @@ impl Threads {
         Ok(())
     }
 
-    /// Stops the threads. Commits the database unless the member is halted.
+    /// Stops the threads. Commits the database unless the member is halted, or the database is damaged.
     pub(super) fn stop(mut self) {
         self.join();
-        if self.handle.shared.is_halted() {
+        if self.handle.shared.is_halted() || self.handle.shared.damage.part() == Some(Part::Database) {
             return;
         }
         let store = self.handle.shared.store.now();

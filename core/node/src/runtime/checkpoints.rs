@@ -1,21 +1,24 @@
 //! Checkpoints of the store's key index, so that the next start does not read the whole database.
 //!
 //! The thread first finishes the opening of the store: it loads the index, and finds the free pages of the file. Then it
-//! writes a checkpoint whenever one is due.
+//! writes a checkpoint whenever one is due. The checkpoint also has the checksums of the rows.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
+use stanchion_replica::repair::Part;
 use stanchion_sync::Queue;
 
 use super::disk_space::{self, DiskSpace};
 use crate::inboxes::{CommitterInbox, ToCommitter};
-use crate::shared::StoreCell;
+use crate::shared::{Damage, StoreCell};
 
 /// Interval at which the thread checks whether a checkpoint is due.
 const LOOK: Duration = Duration::from_secs(1);
+/// Maximum time until the checksum of a new row is stored. Before that, a start can tell that a row is damaged, but not which.
+const AGE_MAX: Duration = Duration::from_secs(10);
 /// The thread works for this time, and then rests a multiple of it, so that clients have processors and disk.
 const WORK: Duration = Duration::from_millis(2);
 /// Rest after the start. Compactions and defragmentations wait for the end of this work.
@@ -29,6 +32,7 @@ const KEY_BYTES: u64 = 64;
 
 pub(super) struct Checkpoints {
     pub(super) store: Arc<StoreCell>,
+    pub(super) damage: Arc<Damage>,
     /// This thread measures it while the committer sleeps.
     pub(super) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
@@ -38,9 +42,11 @@ pub(super) struct Checkpoints {
 
 impl Checkpoints {
     pub(super) fn run(self) {
+        // The time of the last checkpoint, and the store's revision before it.
+        let mut last = None;
         while self.stop.is_empty() {
             self.disk.measure(self.store.now().size());
-            if let Err(error) = self.keep(&self.store.now()) {
+            if let Err(error) = self.keep(&self.store.now(), &mut last) {
                 // The store refuses further commits. The committer decides whether the member can serve reads.
                 return self.to_committer.push(ToCommitter::Failed(error));
             }
@@ -48,34 +54,38 @@ impl Checkpoints {
         }
     }
 
-    fn keep(&self, store: &Store) -> stanchion_mvcc::Result<()> {
-        if !store.finish_opening(&mut self.paced(OPENING_REST))? || !store.is_checkpoint_due() {
+    fn keep(&self, store: &Store, last: &mut Option<(Instant, i64)>) -> stanchion_mvcc::Result<()> {
+        let is_old =
+            last.is_none_or(|(at, revision)| at.elapsed() >= AGE_MAX && revision != store.revision());
+        if !store.finish_opening(&mut paced(&self.stop, OPENING_REST))?
+            || !(is_old || store.is_checkpoint_due())
+        {
             return Ok(());
         }
         let needed = SPACE_LEFT + store.key_count() * KEY_BYTES;
         if disk_space::free(store.path()).is_some_and(|free| free < needed) {
             return Ok(());
         }
-        if let Some(damage) = store.checkpoint_damage() {
-            tracing::warn!(
-                damage,
-                "the checkpoint of the key index is damaged; the index was built from the database"
-            );
+        let damage = store.checkpoint_damage();
+        *last = Some((Instant::now(), store.revision()));
+        warn(store.checkpoint(CheckpointExtent::Usual, &mut paced(&self.stop, CHECKPOINT_REST)))?;
+        if let Some(damage) = damage.filter(|_| store.checkpoint_damage().is_none()) {
+            self.damage.rewritten(Part::Checkpoint, &damage);
         }
-        warn(store.checkpoint(CheckpointExtent::Usual, &mut self.paced(CHECKPOINT_REST)))
+        Ok(())
     }
+}
 
-    /// Returns a function that rests between pieces of work. It returns false when the thread must stop.
-    fn paced(&self, rest: u32) -> impl FnMut() -> bool {
-        let mut began = Instant::now();
-        move || {
-            let worked = began.elapsed();
-            if worked >= WORK {
-                self.stop.wait_until(Instant::now() + worked * rest);
-                began = Instant::now();
-            }
-            self.stop.is_empty()
+/// Returns a function that rests between pieces of work. It returns false when `stop` has an item.
+pub(super) fn paced(stop: &Queue<()>, rest: u32) -> impl FnMut() -> bool {
+    let mut began = Instant::now();
+    move || {
+        let worked = began.elapsed();
+        if worked >= WORK {
+            stop.wait_until(Instant::now() + worked * rest);
+            began = Instant::now();
         }
+        stop.is_empty()
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use stanchion_mvcc::{CommitSchedule, Committed, CompactionStep, Store};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::Truncation;
+use stanchion_replica::repair::Part;
 use stanchion_sync::Queue;
 use tokio::sync::oneshot;
 
@@ -79,7 +80,12 @@ impl Committer {
     }
 
     pub(super) fn run(mut self) -> Result<(), Fatal> {
-        self.work().or_else(|error| self.serve_reads_only(&self.first_failure(error)))
+        let Err(error) = self.work() else { return Ok(()) };
+        let error = self.first_failure(error);
+        if error.is_damage() {
+            self.shared.damage.found(Part::Database, &error);
+        }
+        if self.shared.damage.stops() { Ok(()) } else { self.serve_reads_only(&error) }
     }
 
     /// Returns the error that made the store refuse commits, if another thread has met it and reports it soon.
@@ -238,7 +244,11 @@ impl Committer {
 
     fn compact(&mut self) -> stanchion_mvcc::Result<()> {
         let began = Instant::now();
-        let step = self.shared.store.now().compaction_step(self.config.compaction_batch)?;
+        let step = match self.shared.store.now().compaction_step(self.config.compaction_batch) {
+            // The store has reported it, and ends the compaction.
+            Err(error) if error.is_damage() => return Ok(()),
+            step => step?,
+        };
         let families = &self.shared.metrics.debugging;
         let (CompactionStep::Working(progress) | CompactionStep::Finished(progress)) = step else {
             return Ok(());

@@ -67,6 +67,10 @@ pub struct RuntimeConfig {
     pub hold_cluster_version: bool,
     /// Schedule of the corruption checks.
     pub corruption: CorruptionChecks,
+    /// Time between two passes of the scrubber. `None` disables it.
+    pub scrub_interval: Option<Duration>,
+    /// Number of repairs within a day after which a damaged member stops; 0 = no repairs.
+    pub repairs_per_day: usize,
     /// Shorten the wait before the first election.
     pub initial_election_tick_advance: bool,
     /// Issues and verifies authentication tokens.

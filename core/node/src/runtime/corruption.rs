@@ -120,7 +120,7 @@ async fn compare_compactions(handle: &Arc<Handle>, settled: &mut i64) -> Result<
     Ok(())
 }
 
-fn others(handle: &Handle) -> Vec<(u64, Vec<String>)> {
+pub(super) fn others(handle: &Handle) -> Vec<(u64, Vec<String>)> {
     let own = handle.shared.identity.member_id;
     let view = handle.shared.view.read();
     let others = view.cluster.members().filter(|member| member.id != own);

@@ -46,11 +46,13 @@ impl LogThread {
     fn write(&mut self, gathered: impl Iterator<Item = ToWriter>) -> Result<bool, LogError> {
         let mut writes = Vec::new();
         let mut truncations = Vec::new();
+        let mut renewed = None;
         let mut go_on = true;
         for input in gathered {
             match input {
                 ToWriter::Append(more) => writes.extend(more),
                 ToWriter::Truncate(truncation) => truncations.push(truncation),
+                ToWriter::RenewSnapshot(snapshot) => renewed = Some(snapshot),
                 ToWriter::Stop => go_on = false,
             }
         }
@@ -69,6 +71,9 @@ impl LogThread {
                 removed.iter().for_each(|path| tracing::info!(path, "purged"));
             }
             self.raft.offer(ToRaft::Truncated(truncation));
+        }
+        if let Some(snapshot) = renewed {
+            self.writer.renew_snapshot(&snapshot)?;
         }
         Ok(go_on)
     }

@@ -44,7 +44,7 @@ pub(super) fn hash_history(shared: Arc<Shared>, revision: i64) -> Answer<pb::Has
     Box::pin(on_disk(move || {
         let _timer = shared.metrics.mvcc.hash_rev_duration.start_timer();
         let hash = shared.store.now().hash_kv(revision);
-        let hash = hash.map_err(|error| read_failed(error.into()))?;
+        let hash = hash.map_err(|error| read_failed(&shared, error.into()))?;
         Ok(pb::HashKvResponse {
             header: None,
             hash: hash.hash,

@@ -8,6 +8,7 @@
 //! | applier | `applier` | the store's write side, leases | its inbox |
 //! | committer | `committer` | commits, compaction steps | the database's sync |
 //! | catch-up | `watch` | history scans for watchers | its wake-up |
+//! | scrubber | `scrubber` | checks of all files | its next pass |
 //!
 //! `open` opens the data directory, `assembly` connects the threads, and `handle` serves client requests. This module takes
 //! no decisions about data. The inboxes are unbounded; `handle` limits the load at admission.
@@ -37,8 +38,10 @@ mod raft_thread;
 mod read_replica;
 mod reads;
 mod reconfiguration;
+mod repair;
 mod replies;
 mod report;
+mod scrubber;
 mod steward;
 mod time_slices;
 mod transfer;
@@ -97,11 +100,13 @@ impl Runtime {
         metrics: &Arc<Metrics>,
     ) -> Result<Runtime, StartError> {
         let config = Arc::new(config);
-        let opened = open(disk, &config)?;
+        let opened = open(disk, &config, metrics).await?;
         let booted = &opened.booted;
         if config.corruption.initial && booted.recovery.is_some() {
             let asker = Asker::with_dialler(config.request_timeout, config.peers.dialler.clone());
-            corruption::check_before_serving(booted.identity, &booted.applier, &asker).await?;
+            let checked = corruption::check_before_serving(booted.identity, &booted.applier, &asker).await;
+            // A damaged member starts, and stops at once for its repair.
+            checked.or_else(|error| if opened.damage.stops() { Ok(()) } else { Err(error) })?;
         }
         let (handle, threads, start_term) = assemble(opened, &config, metrics)?;
         if config.initial_election_tick_advance {
@@ -124,7 +129,7 @@ impl Runtime {
     /// Handler for requests on the peer port.
     #[must_use]
     pub fn peer_server(&self) -> PeerServer {
-        let questions = Questions::new(self.handle.shared.clone(), self.handle.clone());
+        let questions = Questions::new(self.handle.peers.clone(), self.handle.clone());
         PeerServer::new(self.handle.peers.transport().clone(), Arc::new(questions))
     }
 
@@ -144,6 +149,23 @@ impl Runtime {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Resolves when this member has found damage that its next start can repair. Stop it then.
+    pub async fn damaged(&self) {
+        self.handle.shared.damage.until_stop().await;
+    }
+
+    /// Compares a database that has no checksums of its own with those of the peers. Call this before clients are served. It
+    /// never resolves if the member is [damaged](Self::damaged).
+    pub fn verify(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {
+            scrubber::verify_at_start(&self.handle).await;
+            if self.handle.shared.damage.stops() {
+                std::future::pending::<()>().await;
+            }
+            tokio::spawn(scrubber::keep_comparing(Arc::downgrade(&self.handle)));
+        })
     }
 
     /// Resolves when a fatal error or a panic has halted the member. Its owner must then [`stop`](Self::stop) it.

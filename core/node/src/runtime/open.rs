@@ -5,17 +5,19 @@ use std::sync::Arc;
 use stanchion_disk::Disk;
 use stanchion_member::ETCD_VERSION;
 use stanchion_mvcc::StoreOptions;
+use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply;
 use stanchion_replica::boot::{BootError, Booted, Layout, boot};
 use stanchion_replica::consensus::ConsensusError;
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::membership::auto::void_ticket;
+use stanchion_replica::repair::{Journal, Part, Remedy, RepairError, Start};
 use stanchion_replica::version::Version;
 
 use super::config::{RuntimeConfig, millis};
-use super::{checkpoints, disk_space};
-use crate::shared::own_version;
+use super::{checkpoints, disk_space, repair};
+use crate::shared::{Damage, own_version};
 
 /// Reason why a member did not start.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +25,12 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Boot(#[from] BootError),
+    /// The data directory is damaged, and the member cannot repair it.
+    #[error(transparent)]
+    Repair(#[from] RepairError),
+    /// The damaged member has been removed from its cluster.
+    #[error("the member was removed from its cluster")]
+    Removed,
     /// The WAL cannot be written.
     #[error(transparent)]
     Wal(#[from] stanchion_wal::Error),
@@ -59,11 +67,17 @@ pub enum StartError {
 pub(super) struct Opened {
     pub(super) booted: Booted,
     pub(super) files: DatabaseFiles,
+    pub(super) damage: Arc<Damage>,
 }
 
-/// Recovers the log and the store, or creates them. Logs what the recovery has found.
-pub(super) fn open(disk: Arc<dyn Disk>, config: &RuntimeConfig) -> Result<Opened, StartError> {
+/// Recovers or repairs the log and the store, or creates them. Logs what the recovery has found.
+pub(super) async fn open(
+    disk: Arc<dyn Disk>,
+    config: &RuntimeConfig,
+    metrics: &Arc<Metrics>,
+) -> Result<Opened, StartError> {
     let layout = Layout::new(&config.data_dir, config.wal_dir.as_deref());
+    let damage = Damage::new(Journal::open(disk.clone(), &layout), metrics.clone());
     let apply_config = apply::Config {
         quota_bytes: config.quota_bytes,
         max_learners: config.max_learners,
@@ -76,12 +90,29 @@ pub(super) fn open(disk: Arc<dyn Disk>, config: &RuntimeConfig) -> Result<Opened
     let store_options = StoreOptions {
         sync: !config.unsafe_no_fsync,
         checkpoint: Some(layout.checkpoint.clone()),
+        checksums: Some(damage.handler()),
         ..StoreOptions::default()
     };
     let wal_options =
         stanchion_wal::Options::default().sync(!config.unsafe_no_fsync).zero_fill(config.wal_zero_fill);
-    let mut booted =
-        boot(disk.clone(), &layout, apply_config, &store_options, wal_options, &config.bootstrap)?;
+    let mut booted = if config.force_new_cluster {
+        // No peer is left for a repair.
+        let booted =
+            boot(disk.clone(), &layout, apply_config, &store_options, wal_options, &config.bootstrap)?;
+        damage.journal(|journal| journal.close(Part::Database, Remedy::None))?;
+        booted
+    } else {
+        let start = Start {
+            disk: disk.clone(),
+            layout: layout.clone(),
+            config: apply_config,
+            options: store_options.clone(),
+            wal_options,
+            bootstrap: config.bootstrap.clone(),
+            repairs_per_day: config.repairs_per_day,
+        };
+        repair::open_repaired(&start, config, &damage).await?
+    };
     if config.steward.as_ref().is_some_and(|steward| steward.list.is_some()) {
         void_ticket(&*disk, &layout)?;
     }
@@ -112,9 +143,10 @@ pub(super) fn open(disk: Arc<dyn Disk>, config: &RuntimeConfig) -> Result<Opened
         let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
+    damage.follow(booted.applier.cluster(), booted.identity.member_id);
     let options = StoreOptions { restore_threads: restore_threads(), ..store_options };
     let files = DatabaseFiles { disk, layout, options, snapshots: booted.snapshots.clone() };
-    Ok(Opened { booted, files })
+    Ok(Opened { booted, files, damage })
 }
 
 /// Number of threads that read a received database. Half of the processors stay free, because the member

@@ -20,38 +20,40 @@ pub(super) struct PreviousPairs {
 
 impl PreviousPairs {
     /// Returns the encoded event with the previous pair. If there was none, or if it is compacted, the event
-    /// is unchanged.
-    pub(super) fn add_to(&self, event: &Event, store: &StoreCell) -> Bytes {
+    /// is unchanged. Returns `None` if the pair is damaged.
+    pub(super) fn add_to(&self, event: &Event, store: &StoreCell) -> Option<Bytes> {
         if event.created && event.kind == EventKind::Put {
-            return event.encoded.clone();
+            return Some(event.encoded.clone());
         }
         // All copies of an event share the same buffer, so its address identifies it.
         let is_same = |known: &Bytes| known.as_ptr() == event.encoded.as_ptr();
         if let Some((_, made)) = self.made.lock().iter().rev().find(|(known, _)| is_same(known)) {
-            return made.clone();
+            return Some(made.clone());
         }
-        let made = with_previous(event, store);
+        let made = with_previous(event, store)?;
         let mut remembered = self.made.lock();
         if remembered.len() == REMEMBERED {
             remembered.pop_front();
         }
         remembered.push_back((event.encoded.clone(), made.clone()));
-        made
+        Some(made)
     }
 }
 
 /// Appends the pair at the revision before the event as field 3 of `mvccpb.Event`.
-fn with_previous(event: &Event, store: &StoreCell) -> Bytes {
+fn with_previous(event: &Event, store: &StoreCell) -> Option<Bytes> {
     const PREV_KV: u8 = 3 << 3 | 2;
-    let Ok(Some(previous)) = store.now().get(&event.key, event.revision - 1) else {
-        return event.encoded.clone();
+    let previous = match store.now().get(&event.key, event.revision - 1) {
+        Ok(Some(previous)) => previous,
+        Err(error) if error.is_damage() => return None,
+        _ => return Some(event.encoded.clone()),
     };
     let mut out = BytesMut::with_capacity(event.encoded.len() + previous.len() + 8);
     out.put_slice(&event.encoded);
     out.put_u8(PREV_KV);
     prost::encoding::encode_varint(previous.len() as u64, &mut out);
     out.put_slice(&previous);
-    out.freeze()
+    Some(out.freeze())
 }
 
 #[cfg(test)]
@@ -79,7 +81,7 @@ mod tests {
         let first = event();
         for _ in 0..2 {
             // The previous pair does not exist, so the event is sent without it.
-            assert_eq!(pairs.add_to(&first, &store), first.encoded);
+            assert_eq!(pairs.add_to(&first, &store), Some(first.encoded.clone()));
         }
         assert_eq!(pairs.made.lock().len(), 1);
         for _ in 0..2 * REMEMBERED {

@@ -82,6 +82,7 @@ impl ReadReplica {
             config.identity,
             applier,
             access,
+            crate::shared::Damage::new(Default::default(), metrics.clone()),
             metrics,
             config.warning_apply_duration,
             config.audit,

@@ -41,7 +41,7 @@ pub(super) fn range(
         let options = range_options(&request).map_err(error_of)?;
         let result = store
             .range(KeyRange::from_request(&request.key, &request.range_end), &options)
-            .map_err(|error| read_failed(error.into()));
+            .map_err(|error| read_failed(&shared, error.into()));
         let rows = result.as_ref().map(|(result, _)| result.rows.len()).ok();
         shared.request_metrics.range(&request, began, rows);
         trace.step("range keys from the store");
@@ -83,10 +83,10 @@ pub(super) async fn keep_trimming_cache(store: Weak<StoreCell>) {
 }
 
 /// Converts a read error into etcd's error.
-pub(super) fn read_failed(failure: ReadFailure) -> RpcError {
+pub(super) fn read_failed(shared: &Shared, failure: ReadFailure) -> RpcError {
     match failure {
         ReadFailure::Refused(refusal) => error_of(refusal),
-        ReadFailure::Store(error) => RpcError::unknown(error),
+        ReadFailure::Store(error) => shared.damage.refusal(&error),
     }
 }
 
@@ -137,7 +137,7 @@ async fn run_txn(
     let may_read = |identity: &Identity| check_read_txn(identity, request);
     let (identity, began) = begin_read(barrier, &shared.access, caller, &mut trace, may_read).await?;
     let store = shared.store.now();
-    let response = read_txn(&mut store.read(), request).map_err(read_failed);
+    let response = read_txn(&mut store.read(), request).map_err(|failure| read_failed(shared, failure));
     shared.request_metrics.read_txn(request, began, response.is_ok());
     trace.step("read the operations' ranges");
     let response = response?;

@@ -66,6 +66,10 @@ impl Reconfiguration {
         peer_urls: Vec<String>,
         learner: bool,
     ) -> Answer<(pb::Member, Vec<pb::Member>)> {
+        // No sound database could be sent to the new member.
+        if self.shared.damage.is_tolerated() {
+            return refused(refusal::DAMAGED);
+        }
         if let Err(refusal) = self.may_add(learner) {
             return refused(refusal);
         }

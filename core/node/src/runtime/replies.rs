@@ -49,6 +49,7 @@ pub(super) fn error_of(refusal: ApplyError) -> RpcError {
         ApplyError::Future => refusal::FUTURE_REVISION,
         ApplyError::NoSpace => refusal::NO_SPACE,
         ApplyError::Corrupt => refusal::CORRUPT,
+        ApplyError::Damaged { what } => crate::shared::damaged(&what),
         ApplyError::Membership(error) => match error {
             ChangeError::IdExists => refusal::MEMBER_EXISTS,
             ChangeError::IdRemoved | ChangeError::IdNotFound => refusal::MEMBER_NOT_FOUND,

@@ -44,6 +44,9 @@ impl Reports {
         } else if self.disk.is_full() {
             errors.push(refusal::DISK_RESERVE.message.into_owned());
         }
+        if self.shared.damage.is_tolerated() {
+            errors.push(refusal::DAMAGED.message.into_owned());
+        }
         for alarm in self.shared.alarms() {
             let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
             // The format is protobuf's text format, which omits zero values.

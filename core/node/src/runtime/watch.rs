@@ -165,15 +165,10 @@ impl WatchHub {
 
     /// Converts a response for the gRPC layer. Returns `None` for `Created`, which that layer sends itself. If
     /// previous pairs make the delivery large, later revisions remain in `rest`.
-    fn delivery(
-        &self,
-        response: Response,
-        response_bytes: usize,
-        rest: &mut Option<Response>,
-    ) -> Option<WatchDelivery> {
+    fn delivery(&self, response: Response, response_bytes: usize, rest: &mut Option<Response>) -> Prepared {
         let Response { watch_id: id, revision, kind } = response;
-        Some(match kind {
-            ResponseKind::Created => return None,
+        Ok(Some(match kind {
+            ResponseKind::Created => return Ok(None),
             ResponseKind::Canceled => WatchDelivery::Canceled { id },
             ResponseKind::Progress => WatchDelivery::Progress { id, revision },
             ResponseKind::Compacted { compact_revision } => WatchDelivery::Compacted { id, compact_revision },
@@ -186,7 +181,7 @@ impl WatchHub {
                     }
                     last = event.revision;
                     encoded.push(match prev_kv {
-                        true => self.previous.add_to(event, &self.store),
+                        true => self.previous.add_to(event, &self.store).ok_or(DamagedPair)?,
                         false => event.encoded.clone(),
                     });
                     previous_bytes += encoded[encoded.len() - 1].len() - event.encoded.len();
@@ -199,9 +194,14 @@ impl WatchHub {
                 let fragments = if fragment { split(&encoded, response_bytes) } else { Vec::new() };
                 WatchDelivery::Events { id, revision, events: encoded, fragments }
             }
-        })
+        }))
     }
 }
+
+/// A previous pair is damaged. The stream ends, so that its client continues at another member.
+struct DamagedPair;
+
+type Prepared = Result<Option<WatchDelivery>, DamagedPair>;
 
 /// Returns the events of each response, if one response would reach `limit` bytes.
 fn split(events: &[Bytes], limit: usize) -> Vec<Range<usize>> {
@@ -221,7 +221,7 @@ struct Stream {
     response_bytes: usize,
     taken: VecDeque<Response>,
     /// Task that prepares a large response. Later responses wait for it.
-    preparing: Option<JoinHandle<(Option<WatchDelivery>, Option<Response>)>>,
+    preparing: Option<JoinHandle<(Prepared, Option<Response>)>>,
 }
 
 impl Stream {
@@ -251,11 +251,11 @@ impl Stream {
 impl tokio_stream::Stream for Stream {
     type Item = WatchDelivery;
 
-    /// Returns `None` when the member stops, or if the task that prepares a response fails.
+    /// Returns `None` when the member stops, or if a response cannot be prepared.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<WatchDelivery>> {
         loop {
             if let Some(preparing) = &mut self.preparing {
-                let Ok((delivery, rest)) = ready!(Pin::new(preparing).poll(context)) else {
+                let Ok((Ok(delivery), rest)) = ready!(Pin::new(preparing).poll(context)) else {
                     return Poll::Ready(None);
                 };
                 self.preparing = None;
@@ -274,7 +274,9 @@ impl tokio_stream::Stream for Stream {
             };
             let Err(response) = self.prepare_on_worker(response) else { continue };
             let mut rest = None;
-            let delivery = self.hub.delivery(response, self.response_bytes, &mut rest);
+            let Ok(delivery) = self.hub.delivery(response, self.response_bytes, &mut rest) else {
+                return Poll::Ready(None);
+            };
             self.put_back(rest);
             if delivery.is_some() {
                 return Poll::Ready(delivery);

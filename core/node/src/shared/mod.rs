@@ -1,6 +1,7 @@
 //! State that several threads read: log positions, leadership, members, and waiting requests.
 
 mod access;
+mod damage;
 mod halt;
 mod request_metrics;
 mod waiters;
@@ -28,6 +29,7 @@ use stanchion_sync::{Mutex, RwLock};
 
 use crate::unix_ms;
 pub(crate) use access::Access;
+pub(crate) use damage::{Damage, damaged};
 pub use halt::Fatal;
 use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
@@ -83,6 +85,9 @@ pub(crate) struct Shared {
     pub(crate) view: RwLock<View>,
     /// The database cannot be written, because the disk is full. Only reads are served.
     pub(crate) disk_is_full: AtomicBool,
+    pub(crate) damage: Arc<Damage>,
+    /// End of the scrubber's last complete pass, or the time of the start.
+    pub(crate) scrubbed: Mutex<Instant>,
     /// Users, permissions and tokens.
     pub(crate) access: Access,
     pub(crate) waiters: Waiters,
@@ -137,6 +142,7 @@ impl Shared {
         identity: Identity,
         applier: &Applier,
         access: Access,
+        damage: Arc<Damage>,
         metrics: Arc<Metrics>,
         slow: Duration,
         audit: Option<AuditLog>,
@@ -158,6 +164,8 @@ impl Shared {
             vote: AtomicU64::new(0),
             view: RwLock::new(View::of(applier)),
             access,
+            damage,
+            scrubbed: Mutex::new(Instant::now()),
             waiters: Waiters::new(),
             snapshot_began: Mutex::default(),
             member_versions: Mutex::default(),
@@ -246,6 +254,7 @@ impl Shared {
     /// Sets the gauges that show the state of the store.
     pub(crate) fn set_store_gauges(&self) {
         let (store, metrics) = (self.store.now(), &self.metrics);
+        metrics.server.scrub_age.set(self.scrubbed.lock().elapsed().as_secs().cast_signed());
         metrics.mvcc.db_size.set(store.size().cast_signed());
         metrics.mvcc.db_size_in_use.set(store.size_in_use().cast_signed());
         metrics.debugging.auth_revision.set(self.access.auth().revision().cast_signed());

@@ -60,6 +60,12 @@ families! {
         certificate_expiry: gauges("stanchion_certificate_expiry_timestamp_seconds", &["file"]);
         /// Free bytes on the file systems of the log and the database, whichever has fewer
         disk_free: gauge("stanchion_disk_free_bytes");
+        /// When a part of the data directory was last found damaged and got this repair, in seconds since 1970
+        damage: gauges("stanchion_damage_timestamp_seconds", &["part", "repair"]);
+        /// Seconds since the scrubber has last read all files, or since the start
+        scrub_age: gauge("stanchion_scrub_age_seconds");
+        /// Complete passes of the scrubber
+        scrub_passes: counter("stanchion_scrub_passes_total");
         /// Log entries that this leader has committed and a member has not acknowledged
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
         /// 1 while --auto-join or --leader-priority waits for this member, for this reason

@@ -32,6 +32,12 @@ pub enum ApplyError {
     /// The alarm for corrupt data is active.
     #[error("corrupt cluster")]
     Corrupt,
+    /// The request needs a damaged row, and the cluster has no other member.
+    #[error("{what}")]
+    Damaged {
+        /// The key and the damage.
+        what: String,
+    },
     /// An invalid membership change.
     #[error(transparent)]
     Membership(#[from] crate::membership::ChangeError),

@@ -239,7 +239,12 @@ impl Applier {
     /// Marks a refused entry as applied, if every member refuses it.
     fn refused(&self, applied: Applied, failure: Failure) -> Result<ApplyError, Fatal> {
         let index = applied.index;
+        let is_alone = self.cluster.members().count() == 1 && self.store.is_verified();
         match failure {
+            Failure::Store(error @ stanchion_mvcc::Error::DamagedKey { .. }) if is_alone => {
+                self.store.set_applied(applied);
+                Ok(ApplyError::Damaged { what: error.to_string() })
+            }
             Failure::Store(source) => Err(Fatal::Store { index, source }),
             // Other members may know this request and have applied it.
             Failure::Refused(ApplyError::Unknown { what }) => Err(Fatal::Entry { index, what }),

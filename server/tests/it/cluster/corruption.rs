@@ -1,7 +1,7 @@
 //! Tests that each of the three corruption checks detects a modified database.
 
 use stanchion_disk::RealDisk;
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_mvcc::{RecordEditor, Store, StoreOptions};
 use std::sync::Arc;
 
 use super::repairs::{ctl, repaired};
@@ -21,9 +21,15 @@ async fn written(dir: &Path, more: &[(&str, &str)]) -> (Vec<Member>, usize) {
     (members, victim)
 }
 
-/// Corrupts the database of a stopped member: changes one byte in every stored copy of a value.
+/// Commits to a database like etcd, which invalidates its checksums.
+pub(super) fn unseal(path: &Path) {
+    RecordEditor::open(Arc::new(RealDisk), path, None).unwrap().commit().unwrap();
+}
+
+/// Corrupts the database of a stopped member: changes one byte in every stored copy of a value. No checksum reveals that.
 fn corrupt(member: &Member) {
     let path = Path::new(&flag(member, "data-dir")).join("member/snap/db");
+    unseal(&path);
     let mut file = std::fs::read(&path).unwrap();
     let needle = b"true";
     let places: Vec<usize> = (0..file.len() - 4).filter(|at| file[*at..].starts_with(needle)).collect();

@@ -228,6 +228,8 @@ pub(in crate::runtime) fn config(dir: &Path) -> RuntimeConfig {
         strict_reconfig_check: true,
         warning_apply_duration: limit,
         hold_cluster_version: false,
+        scrub_interval: None,
+        repairs_per_day: 0,
         corruption: CorruptionChecks { initial: false, period: None, compaction_period: None },
         initial_election_tick_advance: true,
         token_provider: Arc::default(),

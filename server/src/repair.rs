@@ -1,0 +1,63 @@
+//! The way of a damaged member to a new id.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use stanchion_peer::Asker;
+use stanchion_replica::repair::RepairError;
+
+use crate::auto_join::AutoJoin;
+use crate::config::Config;
+use crate::embedded::Error;
+
+/// Pause between two requests for a quorum.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Waits until the member may set its files aside and join again: the others must have a quorum without it.
+///
+/// # Errors
+/// The steps for an operator, without `--auto-join` or without other members.
+pub(crate) async fn await_new_id(
+    cause: &RepairError,
+    config: &Config,
+    auto_join: Option<&AutoJoin<'_>>,
+    asker: &Asker,
+) -> Result<(), Error> {
+    let manual = || Error::Start(format!("{cause}. {}", replacement(config)));
+    let auto_join = auto_join.ok_or_else(manual)?;
+    tracing::warn!(%cause, "the member takes a new id as soon as the others have a quorum");
+    loop {
+        match auto_join.other_urls() {
+            Some(urls) if urls.is_empty() => return Err(manual()),
+            // Also etcd answers this after a linearizable read.
+            Some(urls)
+                if join_all(urls.iter().map(|url| asker.downgrade_enabled(url)))
+                    .await
+                    .iter()
+                    .any(Result::is_ok) =>
+            {
+                return Ok(());
+            }
+            _ => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Describes the steps that give the member a new id.
+fn replacement(config: &Config) -> String {
+    let urls: Vec<String> = config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let mut directories = vec![config.data_dir.join("member")];
+    directories.extend(config.dedicated_wal_dir.then(|| config.wal_dir.clone()));
+    let moves: Vec<String> =
+        directories.iter().map(|dir| format!("mv {0} {0}.damaged", dir.display())).collect();
+    format!(
+        "Run `{moves}`, then `stanchion ctl member replace {name} --name={name} --peer-urls={urls}` with the --endpoints of \
+         another member, and start this one as the command says. A cluster without other members needs a backup: \
+         `stanchion util restore` or `stanchion util snapshot restore`. If you have put an older copy of the log there on \
+         purpose, remove {end}",
+        moves = moves.join(" && "),
+        name = config.name,
+        urls = urls.join(","),
+        end = config.data_dir.join("log-end").display(),
+    )
+}
