@@ -4,6 +4,7 @@
 
 pub mod address;
 pub mod backup;
+pub mod damage;
 pub mod data;
 pub mod metrics;
 pub mod rules;

@@ -4,6 +4,7 @@ mod access;
 mod alarms;
 mod backup;
 mod connection;
+mod damage;
 mod directory;
 pub mod finding;
 mod measurements;
@@ -48,6 +49,7 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     findings.extend(alarms::check(&cluster, data.as_ref()));
     findings.extend(measurements::check(&cluster, now));
     findings.extend(backup::check(&cluster));
+    findings.extend(damage::check(&cluster));
     // Without a leader, these requests would time out.
     if cluster.members.iter().any(|seen| seen.answer.as_ref().is_ok_and(|answer| answer.status.leader != 0)) {
         findings.extend(access::check(client, &cluster).await);

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::json;
 use stanchion_checks::backup::Backup;
+use stanchion_checks::damage::Damage;
 use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Survey};
 use stanchion_client::Client;
@@ -79,6 +80,8 @@ struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<Backup>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    damage: Vec<Damage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     waits: Vec<Wait>,
 }
 
@@ -153,6 +156,7 @@ impl Report {
             alarms,
             members,
             backup: Backup::of(cluster),
+            damage: Damage::of(cluster),
             waits: Vec::new(),
         }
     }
@@ -201,6 +205,9 @@ impl Report {
                 "READ-ONLY: the cluster refuses writes because no majority has disk space; {failed}"
             );
         }
+        if let Some(damage) = self.damage.iter().find(|damage| !damage.is_repaired) {
+            return format!("AT RISK: the database of {} is damaged; {failed}", damage.member);
+        }
         match self.may_fail {
             0 if self.voters == 1 => {
                 let disks: String = self.disks().map(|warning| format!("; {warning}")).collect();
@@ -235,11 +242,12 @@ impl Report {
             format!("{:width$}  {:9}  {rest}\n", line.name, line.role)
         });
         format!(
-            "{}\n\nleader  {}\nspace   {space}\ndisk    {disk}\nalarms  {}\n{}{}\n{}",
+            "{}\n\nleader  {}\nspace   {space}\ndisk    {disk}\nalarms  {}\n{}{}{}\n{}",
             self.verdict(),
             or_none(self.leader.clone().unwrap_or_default()),
             or_none(self.alarms.join(", ")),
             self.backup.as_ref().map(Backup::lines).unwrap_or_default(),
+            self.damage.iter().map(Damage::line).collect::<String>(),
             waits::lines(&self.waits),
             members.collect::<String>()
         )

@@ -14,6 +14,7 @@ mod log;
 mod migrate;
 mod output;
 mod progress;
+mod rebuild;
 mod restore;
 mod status;
 
@@ -106,6 +107,9 @@ enum Command {
     /// Changes the storage version of a stopped member for another etcd release.
     #[command(after_help = "Example:\n  etcdutl migrate --data-dir default.etcd --target-version 3.6")]
     Migrate(migrate::Migrate),
+    /// Replaces the damaged database of a stopped member from its continuous backup, without a lost write.
+    #[command(after_help = "Example:\n  etcdutl rebuild --data-dir default.etcd --from /mnt/backup")]
+    Rebuild(rebuild::Rebuild),
     /// Creates the data directory of a new member from any state of a continuous backup.
     #[command(after_help = "Example:\n  etcdutl restore --from /mnt/backup --at 2026-12-22T08:00:00Z")]
     Restore(restore::archived::Restore),
@@ -178,6 +182,7 @@ fn run_command(program: &'static str, args: &[OsString]) -> Result<(), Failure> 
         Command::Hashkv { file, rev } => hashkv::run(&mut context, file, *rev),
         Command::ImportV2(import) => import_v2::run(&mut context, import),
         Command::Migrate(migrate) => migrate::run(&context, migrate),
+        Command::Rebuild(rebuild) => rebuild::run(&context, rebuild),
         Command::Restore(restore) => restore::archived::run(&context, restore),
         Command::Snapshot(Snapshot::Restore(restore)) => restore::run(&context, restore),
         Command::Snapshot(Snapshot::Status { file }) => status::run(&mut context, file),
