@@ -9,6 +9,7 @@ mod basics;
 mod changes;
 mod client;
 mod corruption;
+mod damage;
 mod discovery;
 mod disk;
 mod failover;

@@ -1,0 +1,203 @@
+//! Tests that a member finds damage in its files, and repairs it or names the remedy.
+
+use std::path::PathBuf;
+
+use super::repairs::ctl;
+use super::*;
+
+const BALANCE: &str = "balance=1000";
+
+fn file(member: &Member, name: &str) -> PathBuf {
+    Path::new(&flag(member, "data-dir")).join(name)
+}
+
+/// Changes one byte in each copy of `text`, in place. Waits until there is a copy.
+async fn flip(path: &Path, text: &str) {
+    use std::os::unix::fs::FileExt as _;
+    let places = eventually("the text in the file", async || {
+        let mut bytes = std::fs::read(path).ok()?;
+        bytes.truncate(1 << 20);
+        let places = bytes.windows(text.len()).enumerate().filter(|(_, window)| *window == text.as_bytes());
+        Some(places.map(|(at, _)| at as u64).collect::<Vec<_>>()).filter(|places| !places.is_empty())
+    });
+    for place in places.await {
+        let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all_at(b"9", place + text.len() as u64 - 4).unwrap();
+    }
+}
+
+fn first_segment(member: &Member) -> PathBuf {
+    file(member, "member/wal/0000000000000000-0000000000000000.wal")
+}
+
+/// Reads the balance. Connections break while the member starts again, but no answer may be wrong.
+async fn has_balance(member: &Member) {
+    let request = pb::RangeRequest { key: "account".into(), ..Default::default() };
+    let found = eventually("the balance", async || member.kv().range(request.clone()).await.ok()).await;
+    assert_eq!(found.into_inner().kvs[0].value, BALANCE);
+}
+
+async fn with_balance(members: Vec<Member>) -> Vec<Member> {
+    put(&members[0], "account", BALANCE).await;
+    put(&members[0], "other", "sound").await;
+    for member in &members {
+        get(member, "other").await;
+    }
+    members
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_leader_fetches_a_database_until_its_disk_counts_as_bad() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("max-repairs-per-day", "2")])).await;
+    let victim = agreed_leader(&members).await;
+    let (id, db) = (id_of(&members[victim]).await, file(&members[victim], "member/snap/db"));
+    let is_repaired = async |member: &Member, times| {
+        eventually("the repair", async || {
+            has_balance(member).await;
+            (member.lines(&["repaired damage", "fetched the database"]) == times).then_some(())
+        })
+        .await;
+    };
+    flip(&db, BALANCE).await;
+    is_repaired(&members[victim], 1).await;
+    assert_eq!(id_of(&members[victim]).await, id);
+    assert!(db.with_extension("broken").exists());
+    for command in ["status", "doctor"] {
+        let text = ctl(&members[victim], command).1;
+        assert!(text.contains("its database damaged") && text.contains("fetched the database"), "{text}");
+    }
+
+    // Reads of the map now raise SIGBUS.
+    std::fs::OpenOptions::new().write(true).open(&db).unwrap().set_len(8192).unwrap();
+    is_repaired(&members[victim], 2).await;
+    all_have_the_same_history(&members).await;
+
+    members[victim].stop().await;
+    std::fs::write(&db, vec![7; 1 << 16]).unwrap();
+    members[victim].start();
+    assert_eq!(members[victim].ended().await.code(), Some(1));
+    assert!(members[victim].said("its disk is bad"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_without_checksums_is_compared_before_it_is_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    members[0].stop().await;
+    let db = file(&members[0], "member/snap/db");
+    super::corruption::unseal(&db);
+    flip(&db, BALANCE).await;
+    agreed_leader(&members).await;
+    members[0].start();
+    has_balance(&members[0]).await;
+    members[0].until_said("the majority of the members has other data").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_waits_for_a_sound_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+    members[1].stop().await;
+    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    members[0].until_said("the repair of the database waits").await;
+    members[1].start();
+    members[0].until_said("repaired damage").await;
+    has_balance(&members[0]).await;
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_scrubber_repairs_the_log_and_the_files_of_a_single_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("scrub-interval", "100ms"), ("snapshot-count", "2")];
+    let mut members = with_balance(founders(1, dir.path(), &flags)).await;
+    let member = &mut members[0];
+    flip(&first_segment(member), BALANCE).await;
+    member.until_said("dropped log entries that the database has").await;
+    has_balance(member).await;
+
+    eventually("new files", async || {
+        let files =
+            std::fs::read_dir(file(member, "member/snap")).unwrap().map(|entry| entry.unwrap().path());
+        let newest = files.filter(|path| path.extension().is_some_and(|ending| ending == "snap")).max();
+        let mut missing = 0;
+        for (part, path) in
+            [("\"snapshot\"", newest), ("\"checkpoint\"", Some(file(member, "index-checkpoint")))]
+        {
+            if member.lines(&["repaired damage", part]) == 0 {
+                missing += 1;
+                path.into_iter().for_each(|path| std::fs::write(path, [7; 100]).unwrap());
+            }
+        }
+        (missing == 0).then_some(())
+    })
+    .await;
+    member.stop().await;
+    member.start();
+    assert_eq!(get(member, "account").await.as_deref(), Some(BALANCE));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_a_lost_log_takes_a_new_id_or_names_the_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("backend-batch-interval", "1h")])).await;
+    let id = id_of(&members[0]).await;
+    put(&members[0], "late", "acknowledged=1000").await;
+    members[0].kill();
+    flip(&first_segment(&members[0]), "acknowledged=1000").await;
+    std::fs::remove_file(file(&members[0], "member/snap/db")).unwrap();
+    members[0].start();
+    assert_eq!(members[0].ended().await.code(), Some(1));
+    let peer = flag(&members[0], "initial-advertise-peer-urls");
+    assert!(members[0].said(&format!("stanchion ctl member replace m0 --name=m0 --peer-urls={peer}")));
+
+    for member in &mut members {
+        member.kill();
+        member.set("auto-join", "true");
+        member.start();
+    }
+    has_balance(&members[0]).await;
+    assert_ne!(id_of(&members[0]).await, id);
+    assert_eq!(get(&members[0], "late").await.as_deref(), Some("acknowledged=1000"));
+    assert!(ctl(&members[0], "status").1.contains("began again with a new id"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_member_names_damaged_keys_and_is_rebuilt_from_its_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let archive = archive.to_str().unwrap();
+    let mut members = with_balance(founders(1, dir.path(), &[("backup-to", archive)])).await;
+    let member = &mut members[0];
+    eventually("a backup", async || {
+        ctl(member, "status").1.contains("newest restorable state").then_some(())
+    })
+    .await;
+    flip(&file(member, "member/snap/db"), BALANCE).await;
+
+    let read = pb::RangeRequest { key: "account".into(), ..Default::default() };
+    let refused = eventually("the refusal", async || member.kv().range(read.clone()).await.err()).await;
+    assert!(refused.code() == Code::DataLoss && refused.message().contains("key \"account\""), "{refused}");
+    let swap =
+        pb::PutRequest { key: "account".into(), value: "0".into(), prev_kv: true, ..Default::default() };
+    assert_eq!(member.kv().put(swap).await.unwrap_err().code(), Code::DataLoss);
+    assert_eq!(get(member, "other").await.as_deref(), Some("sound"));
+    assert!(ctl(member, "doctor").1.contains("stanchion util rebuild"));
+    let revision = put(member, "last", "write").await;
+
+    let data_dir = flag(member, "data-dir");
+    let rebuild = || {
+        let arguments = ["util", "rebuild", "--data-dir", &data_dir, "--from", archive];
+        Command::new(env!("CARGO_BIN_EXE_stanchion")).args(arguments).output().unwrap()
+    };
+    assert!(!rebuild().status.success(), "the member runs");
+    member.kill();
+    let rebuilt = rebuild();
+    assert!(rebuilt.status.success(), "{}", String::from_utf8_lossy(&rebuilt.stderr));
+    member.start();
+    assert_eq!(get(member, "account").await.as_deref(), Some(BALANCE));
+    assert_eq!(get(member, "last").await.as_deref(), Some("write"));
+    assert_eq!(put(member, "next", "").await, revision + 1);
+}
