@@ -116,6 +116,7 @@ impl Mistake {
 /// - from `3 * STORMS`: ordinary scenarios with users and permissions, which other seeds do not have;
 /// - from `4 * STORMS`: many leases, and leaders that are replaced while they run;
 /// - from `5 * STORMS`: membership changes that power cuts tear, with voters that behave like etcd;
+/// - from `7 * STORMS`: ordinary scenarios with `--damage`;
 /// - from `9 * STORMS`: ordinary scenarios with `--auto-join`.
 #[must_use]
 pub fn scenario(seed: u64) -> Scenario {
@@ -162,7 +163,11 @@ pub fn scenario(seed: u64) -> Scenario {
         (scenario.members, scenario.election_ticks, scenario.intervention_us) = (5, 3, 300_000);
         scenario.think_us = scenario.think_us.max(100_000);
     }
-    if seed / STORMS == 9 { scenario.with_auto_join() } else { scenario }
+    match seed / STORMS {
+        7 => scenario.with_damage(),
+        9 => scenario.with_auto_join(),
+        _ => scenario,
+    }
 }
 
 /// Returns the mutants that are known to be detected, with their seeds.
@@ -200,6 +205,7 @@ duration of the search on one core of a busy machine.
 - from 3,000,000: users with permissions;
 - from 4,000,000: leases, and leaders that are replaced while they run;
 - from 5,000,000: membership changes that power cuts tear;
+- from 7,000,000: `--damage`;
 - from 9,000,000: `--auto-join`.
 
 | mistake | seed | seconds | what the checker said |

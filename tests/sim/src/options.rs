@@ -17,6 +17,7 @@ options of run and soak:
   --steps M          steps of the scheduler until faults stop (12000)
   --members N        founding members, 1 to 7 (drawn)
   --auto-join        members found, join and resize their cluster by themselves
+  --damage           files are damaged, and members repair them
   --clients N        clients (drawn)
   --watchers N       watching clients (drawn)
   --electors N       clients that stand for election (drawn)
@@ -41,7 +42,7 @@ options of mutants:
 const THREADS_MAX: usize = 256;
 
 /// Known options: name, whether the option takes a value, and the commands that accept it.
-const KNOWN: [(&str, bool, &[Command]); 24] = {
+const KNOWN: [(&str, bool, &[Command]); 25] = {
     use Command::{Mutants, Run, Soak};
     const RUNS: &[Command] = &[Run, Soak];
     [
@@ -52,6 +53,7 @@ const KNOWN: [(&str, bool, &[Command]); 24] = {
         ("--steps", true, RUNS),
         ("--members", true, RUNS),
         ("--auto-join", false, RUNS),
+        ("--damage", false, RUNS),
         ("--clients", true, RUNS),
         ("--watchers", true, RUNS),
         ("--electors", true, RUNS),
@@ -100,6 +102,7 @@ pub(crate) struct Options {
     steps: u64,
     members: Option<usize>,
     auto_join: bool,
+    damage: bool,
     clients: Option<usize>,
     watchers: Option<usize>,
     electors: Option<usize>,
@@ -167,13 +170,14 @@ impl Options {
         let counts = [self.members, self.clients, self.watchers, self.electors, self.observers, self.users];
         let numbers = counts.iter().any(Option::is_some);
         let faults = self.with.is_some() || !self.without.is_empty() || !self.skip.is_empty();
-        numbers || faults || self.auto_join || self.think_us.is_some() || self.steps != STEPS
+        numbers || faults || self.auto_join || self.damage || self.think_us.is_some() || self.steps != STEPS
     }
 
     fn switch(&mut self, name: &str) {
         match name {
             "--shrink" => self.shrink = true,
             "--auto-join" => self.auto_join = true,
+            "--damage" => self.damage = true,
             "--all" => self.all = true,
             _ => self.command = Command::Help,
         }
@@ -214,6 +218,9 @@ impl Options {
         let mut scenario = Scenario::of_seed(seed, self.steps);
         if self.auto_join {
             scenario = scenario.with_auto_join();
+        }
+        if self.damage {
+            scenario = scenario.with_damage();
         }
         scenario.members = self.members.unwrap_or(scenario.members);
         scenario.clients = self.clients.unwrap_or(scenario.clients);

@@ -20,6 +20,10 @@ pub fn replay_arguments(scenario: &Scenario) -> String {
         arguments.push_str(" --auto-join");
         drawn = drawn.with_auto_join();
     }
+    if scenario.damage_us.is_some() {
+        arguments.push_str(" --damage");
+        drawn = drawn.with_damage();
+    }
     let without: Vec<&str> =
         drawn.faults.iter().filter(|fault| !scenario.has(**fault)).map(|fault| fault.name()).collect();
     if !without.is_empty() {

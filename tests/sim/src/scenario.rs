@@ -98,6 +98,10 @@ pub struct Scenario {
     /// without this field.
     #[serde(default)]
     pub auto_join: bool,
+    /// Longest interval between two damages of files, in microseconds. With it, the members have checksums and repair
+    /// themselves. Defaults to none in replay files without this field.
+    #[serde(default)]
+    pub damage_us: Option<u64>,
     /// Enabled kinds of faults.
     pub faults: Vec<Fault>,
     /// Numbers of the interventions to skip. The shrinker fills this list.
@@ -243,6 +247,7 @@ impl Scenario {
             steps,
             members,
             auto_join: false,
+            damage_us: None,
             faults,
             skipped: Vec::new(),
             intervention_us: *random.pick(&[100_000, 300_000, 1_000_000, 3_000_000]),
@@ -283,6 +288,25 @@ impl Scenario {
         self.commit_us = self.commit_us.max(100_000);
         self.intervention_us = *random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000]);
         Scenario { auto_join: true, ..self }
+    }
+
+    /// Damages the files of one member at a time. Half of these runs use `--auto-join`. Some have hardly any damage, so
+    /// that they show false alarms.
+    #[must_use]
+    pub fn with_damage(self) -> Scenario {
+        let mut random = Random::of(self.seed, "damage", u64::MAX);
+        let mut scenario = if random.chance(0.5) && !self.auto_join { self.with_auto_join() } else { self };
+        // With another lost member, no majority would remain.
+        scenario
+            .faults
+            .retain(|fault| !matches!(fault, Fault::BitFlip | Fault::DiskLoss | Fault::Membership));
+        if !scenario.has(Fault::PowerCut) {
+            scenario.faults.retain(|fault| !matches!(fault, Fault::TornChange | Fault::DiskError));
+        }
+        scenario.members = *random.pick(&[3, 3, 3, 5]);
+        scenario.think_us = scenario.think_us.max(20_000);
+        scenario.damage_us = Some(*random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000, 1_000_000_000]));
+        scenario
     }
 
     /// Returns whether a kind of fault is enabled.

@@ -82,7 +82,9 @@ fn draw_life(svg: &mut String, run: &Run, slot: usize, y: usize, x: &dyn Fn(u64)
 fn draw_mark(svg: &mut String, record: &Record, y: usize, x: f64) {
     let (colour, from, to) = match record.what {
         What::PowerCut | What::Killed | What::DiskLost | What::Damaged => ("#d22", y - 14, y + 14),
-        What::DiskFailed | What::BitFlipped(..) => ("#e80", y - 14, y + 14),
+        What::DiskFailed | What::BitFlipped(..) | What::Spoiled(..) | What::Repair(_) => {
+            ("#e80", y - 14, y + 14)
+        }
         What::Paused(_) => ("#a0a", y - 14, y + 14),
         What::Installed(_) | What::SnapshotSent(..) => ("#06c", y - 14, y + 14),
         What::Asked(..) => ("#ddd", y - 12, y - 9),

@@ -70,6 +70,10 @@ pub enum What {
     Healed,
     /// A step of `--auto-join`: its kind or reason, and the member that it concerns.
     Decided(&'static str, u64),
+    /// A file is damaged: the kind of damage, and the file.
+    Spoiled(&'static str, &'static str),
+    /// A step of a repair.
+    Repair(&'static str),
 }
 
 impl fmt::Display for What {
@@ -104,6 +108,8 @@ impl fmt::Display for What {
             What::Elected(elector, created) => write!(f, "elector {elector} ELECTED by the key of {created}"),
             What::Intervened(n, kind) => write!(f, "intervention {n}: {kind}"),
             What::Decided(what, member) => write!(f, "DECIDES for {member:x}: {what}"),
+            What::Spoiled(kind, file) => write!(f, "DAMAGE: {kind} in {file}"),
+            What::Repair(step) => write!(f, "REPAIR: {step}"),
             What::Healed => f.write_str("all faults are over"),
         }
     }

@@ -74,6 +74,14 @@ fn clusters_with_auto_join_become_whole() {
 }
 
 #[test]
+fn damaged_members_repair_themselves() {
+    for seed in 1..=20 {
+        let run = run(&Scenario::of_seed(seed, 8000).with_damage(), false);
+        assert_eq!(run.outcome, Outcome::Passed, "{}", run.story);
+    }
+}
+
+#[test]
 fn former_failures_do_not_return() {
     for (seed, what) in REGRESSIONS {
         let run = run(&Scenario::of_seed(seed, 12_000), false);

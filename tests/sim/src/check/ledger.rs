@@ -15,6 +15,9 @@ use stanchion_replica::apply::{Applier, ApplyError, Effect, Reply};
 use super::{Access, Check, Model, hold};
 use crate::random::mix;
 
+/// Part of the message about a store that reports an error, and no wrong data.
+pub(crate) const UNREADABLE: &str = "cannot read its store";
+
 /// One committed entry.
 #[derive(Debug)]
 struct Agreed {
@@ -288,7 +291,7 @@ impl Ledger {
         let image = applier.store().read();
         let revision = image.revision();
         let result = image.range(stanchion_mvcc::KeyRange::ALL, &RangeOptions::default());
-        let rows = result.map_err(|e| format!("member {member:x} cannot read its store: {e}"))?.rows;
+        let rows = result.map_err(|e| format!("member {member:x} {UNREADABLE}: {e}"))?.rows;
         let pairs: Result<Vec<_>, _> = rows.iter().map(stanchion_api::mvccpb::KeyValue::decode).collect();
         let pairs = pairs.map_err(|e| format!("member {member:x} holds a damaged pair: {e}"))?;
         let expected = self.model.range_at(b"", &[0], revision);

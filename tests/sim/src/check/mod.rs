@@ -26,6 +26,7 @@ pub use elections::Elections;
 pub use holders::{Holder, Holders};
 pub use leases::LeaseClock;
 pub use ledger::Ledger;
+pub(crate) use ledger::UNREADABLE;
 pub use model::{Change, Model};
 pub use observer::Observed;
 pub use promises::Promises;

@@ -141,7 +141,7 @@ impl World {
         if !self.ops.is_empty() {
             return Some(format!("{} operations are under way", self.ops.len()));
         }
-        if let Some(what) = self.unwhole() {
+        if let Some(what) = self.unwhole().or_else(|| self.unsound()) {
             return Some(what);
         }
         let last = self.ledger.last_index();

@@ -208,11 +208,12 @@ impl World {
 
     /// Returns whether a voter may be lost. No other voter may be lost or damaged, and the rest must form a
     /// majority in every member's view.
-    fn may_lose(&self, slot: usize) -> bool {
+    pub(super) fn may_lose(&self, slot: usize) -> bool {
         let Some((voters, lost)) = self.quorum() else { return false };
         let id = self.slots[slot].id;
         voters.contains(&id)
             && lost == 0
+            && self.sick_slot().is_none_or(|sick| sick == slot)
             && voters.len() >= 3
             && !self.slots.iter().any(|other| other.damaged && voters.contains(&other.id))
             && self.nodes().all(|node| {

@@ -10,9 +10,11 @@
 //!   watching clients.
 //! - `leases`: renewals and expiry.
 //! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its decisions.
+//! - `damage`: damaged files and their repair, in a run with `--damage`.
 //! - `versions`: releases and upgrades.
 //! - `finish`: inspections and the end of a run.
 
+mod damage;
 mod electors;
 mod evidence;
 mod finish;
@@ -33,8 +35,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stanchion_disk::SimDisk;
 use stanchion_replica::boot::{Bootstrap, Identity, NewCluster};
+use stanchion_replica::repair::Part;
 
-use crate::check::{Clients, Elections, Holders, Ledger, Promises};
+use crate::check::{Clients, Elections, Holders, Ledger, Promises, UNREADABLE};
 use crate::random::{Random, mix};
 use crate::scenario::{Fault, Scenario, TICK_US};
 use crate::trace::{Trace, What};
@@ -117,6 +120,7 @@ struct Slot {
     like_etcd: bool,
     /// Process start and last committed entry at the time of the last hash.
     hashed: (u64, u64),
+    health: damage::Health,
 }
 
 /// Simulated cluster with its network, clients and checkers.
@@ -246,6 +250,9 @@ impl World {
         self.add_users();
         self.queue.plan(if self.scenario.auto_join { 200_000 } else { 2_000_000 }, Event::Intervene);
         self.queue.plan(INSPECT_US, Event::Inspect);
+        if let Some(interval) = self.scenario.damage_us {
+            self.queue.plan(damage::FIRST_DAMAGE_US + interval / 10, Event::Damage);
+        }
     }
 
     fn add_slot(&mut self, id: u64, bootstrap: Bootstrap) -> usize {
@@ -273,6 +280,7 @@ impl World {
             holds_version: random.chance(0.2),
             like_etcd: random.chance(0.4),
             hashed: (0, 0),
+            health: damage::Health::default(),
         });
         self.by_id.insert(id, slot);
         slot
@@ -359,6 +367,7 @@ impl World {
             }
             Event::Round(slot, round, phase) => return self.round(slot, round, phase),
             Event::DisturbFounding => self.disturb_founding(),
+            Event::Damage => self.damage(),
             Event::Intervene => self.intervene()?,
             Event::DiskWell(slot) => self.disk_well(slot),
             Event::NetworkWell(partition) => {
@@ -397,11 +406,19 @@ impl World {
             return Ok(());
         }
         let result = act(self, &mut node);
+        let is_wrong = matches!(&result, Err(Trouble::Broken(what)) if !what.contains(UNREADABLE));
+        if let Some(what) =
+            node.damage.get().cloned().filter(|_| !is_wrong && self.slots[slot].state == State::Up)
+        {
+            drop(node);
+            return self.stop_for_repair(slot, Part::Database, &what);
+        }
         match result {
             // `act` may have stopped the member.
             Ok(()) if self.slots[slot].state == State::Up => self.slots[slot].node = Some(node),
             Ok(()) => {}
             Err(Trouble::Broken(what)) => return Err(what),
+            Err(Trouble::Damaged(_)) => unreachable!("only a start ends so"),
             Err(Trouble::Stopped(what)) => {
                 drop(node);
                 return self.stopped(slot, &what, false);
@@ -475,6 +492,7 @@ impl World {
             Ok(node) => node,
             Err(Trouble::Broken(what)) => return Err(what),
             Err(Trouble::Stopped(why)) => return self.stopped(slot, &why, true),
+            Err(Trouble::Damaged(patient)) => return self.repair(slot, patient),
         };
         if !self.finish_start(slot, &node)? {
             return Ok(());
@@ -485,12 +503,17 @@ impl World {
             Some(slot),
             What::Started(applied, node.applier().store().revision().cast_unsigned()),
         );
-        self.ledger.check_state(node.id, node.applier())?;
         self.plan_routine(slot, &node);
         let place = &mut self.slots[slot];
         place.state = State::Up;
         place.node = Some(Box::new(node));
-        self.with_node(slot, None, |world, node| world.hand_out(slot, node))
+        self.with_node(slot, None, |world, node| {
+            if world.scenario.damage_us.is_some() {
+                world.check_started(slot, node)?;
+            }
+            world.ledger.check_state(node.id, node.applier())?;
+            world.hand_out(slot, node)
+        })
     }
 
     /// Schedules the periodic work of a member: ticks, commits and lease expiry.

@@ -17,10 +17,12 @@ use stanchion_replica::consensus::{
     AppendWork, ApplyWork, Consensus, ConsensusConfig, Report, Truncation, TruncationPolicy,
 };
 use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachine};
+use stanchion_replica::repair::{LogEnd, Patient, Start};
 use stanchion_replica::snapshot::of_image;
 use stanchion_wal::{Options, Prepare};
 use stanchion_watch::{CaughtUp, Hub};
 
+use super::damage;
 use crate::check::LeaseClock;
 use crate::mutant::{self, Mutant};
 use crate::random::Random;
@@ -40,6 +42,8 @@ pub(crate) enum Trouble {
     Stopped(String),
     /// A check failed.
     Broken(String),
+    /// The member cannot start without the database of a peer or, without a patient, a new id.
+    Damaged(Option<Box<Patient>>),
 }
 
 impl From<String> for Trouble {
@@ -105,7 +109,10 @@ pub(crate) struct Node {
     pub(crate) consensus: Consensus<u64>,
     pub(crate) machine: StateMachine,
     pub(crate) log: LogWriter,
-    files: DatabaseFiles,
+    pub(crate) files: DatabaseFiles,
+    pub(crate) damage: damage::Report,
+    /// Index of the last entry that this process has made durable.
+    pub(crate) durable_index: u64,
     pub(crate) hub: Hub,
     pub(crate) clock: Clock,
     /// Writes queued for the log writer.
@@ -170,7 +177,27 @@ impl Node {
             checkpoint_sizes: CheckpointSizes::SMALL,
             ..StoreOptions::default()
         };
-        let booted = or_stop!(boot(disk.clone(), &layout, config, &options, wal, with.bootstrap), "start");
+        let damage = damage::Report::default();
+        let (booted, options, end) = if scenario.damage_us.is_none() {
+            (
+                or_stop!(boot(disk.clone(), &layout, config, &options, wal, with.bootstrap), "start"),
+                options,
+                None,
+            )
+        } else {
+            let mut start = Start {
+                disk: disk.clone(),
+                layout: layout.clone(),
+                config,
+                options,
+                wal_options: wal,
+                bootstrap: with.bootstrap.clone(),
+                repairs_per_day: usize::MAX,
+            };
+            let booted = damage::open(&mut start, &damage)?;
+            let end = or_stop!(LogEnd::open(&*disk, &layout, &booted.wal), "start");
+            (booted, start.options, Some(end))
+        };
         let id = booted.identity.member_id;
         let consensus_config = ConsensusConfig {
             election_ticks: scenario.election_ticks,
@@ -199,7 +226,9 @@ impl Node {
             consensus,
             hub: Hub::new(booted.applier.store().revision(), STREAM_CAPACITY),
             machine: StateMachine::new(booted.applier, id, election_ms(&scenario)),
-            log: LogWriter::new(disk.clone(), booted.wal, booted.snapshots.clone(), retention),
+            log: LogWriter::new(disk.clone(), booted.wal, booted.snapshots.clone(), retention).with_end(end),
+            damage,
+            durable_index: 0,
             files: DatabaseFiles { disk, layout, options, snapshots: booted.snapshots },
             clock: with.clock,
             to_write: Vec::new(),

@@ -37,6 +37,8 @@ pub(crate) enum Event {
     Round(usize, u64, Phase),
     /// A fault hits a machine while the cluster is founded.
     DisturbFounding,
+    /// The next damage of a file is due.
+    Damage,
     /// The next intervention is due.
     Intervene,
     /// The faults of a disk end.
@@ -85,6 +87,8 @@ pub(crate) enum Work {
     CatchUp,
     /// That scan ends.
     CaughtUp,
+    /// The scrubber checks all files.
+    Scrub,
     /// The transfer of a database to this member ended; the flag tells whether it was delivered.
     SnapshotSent(u64, bool),
 }

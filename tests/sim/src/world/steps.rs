@@ -38,6 +38,7 @@ impl World {
             Work::Sync => self.sync(slot, node),
             Work::Apply => self.apply_next(slot, node),
             Work::Notify => self.notify(slot, node),
+            Work::Scrub => self.scrub(slot, node),
             Work::Commit => self.commit(slot, node),
             Work::Truncate => {
                 let Some(keep_from) = node.truncate_before.take() else { return Ok(()) };
@@ -96,6 +97,7 @@ impl World {
             )));
         }
         node.commit_index = committed;
+        self.note_kept(slot, node);
         for message in outputs.messages {
             self.send(slot, node, message);
         }
@@ -230,6 +232,8 @@ impl World {
             self.trace.add(self.now, Some(slot), What::Synced);
         }
         let durable = node.log.take_durable();
+        let last = durable.iter().flat_map(AppendWork::entries).last();
+        node.durable_index = last.map_or(node.durable_index, |entry| entry.index);
         for snapshot in durable.iter().filter_map(AppendWork::snapshot) {
             self.install(slot, node, snapshot.metadata.index)?;
         }
