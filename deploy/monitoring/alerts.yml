@@ -93,6 +93,14 @@ groups:
           summary: "{{ $labels.job }}: the backup has no restorable state of the last minute"
           action: "Run stanchion ctl doctor. Check the target of --backup-to: space, permissions and network. The leader's log has the error."
 
+      - alert: EtcdDamage
+        expr: time() - stanchion_damage_timestamp_seconds < 180
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found its {{ $labels.part }} damaged; repair: {{ $labels.repair }}"
+          action: "Run stanchion ctl doctor, and check the disk and the memory of the machine. The member's log has the details."
+
       - alert: EtcdFileDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (instance, job) etcd_server_has_leader
         for: 1m

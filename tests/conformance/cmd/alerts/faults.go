@@ -55,7 +55,7 @@ func (c *cluster) start(dir, release string) error {
 		}
 		m.Flags = append(m.Flags, fmt.Sprintf("--quota-backend-bytes=%d", quota))
 		if release == harness.Ours {
-			m.Flags = append(m.Flags, "--backup-to="+c.archive)
+			m.Flags = append(m.Flags, "--backup-to="+c.archive, "--scrub-interval=2s")
 		}
 		if i == 2 {
 			address, err := c.relays.Peers(strings.TrimPrefix(m.Listen, "http://"), func(uint64) relay.Gate {
@@ -122,7 +122,7 @@ type fault struct {
 // faultsOf returns the faults of a group that a cluster can have.
 func (c *cluster) faultsOf(group []fault) []fault {
 	return slices.DeleteFunc(slices.Clone(group), func(f fault) bool {
-		return c.job == "etcd" && slices.Contains(f.alerts, "EtcdBackupLate")
+		return c.job == "etcd" && (slices.Contains(f.alerts, "EtcdBackupLate") || slices.Contains(f.alerts, "EtcdDamage"))
 	})
 }
 
@@ -135,6 +135,7 @@ var faults = [][]fault{
 	{
 		{"a member that dies three times", []string{"EtcdMemberRestarts"}, crash},
 		{"leadership that moves six times", []string{"EtcdLeaderChanges"}, moveLeader},
+		{"a damaged checkpoint", []string{"EtcdDamage"}, damageCheckpoint},
 	},
 	{
 		{"a slow disk", []string{"EtcdSlowDisk"}, slowDisk},
@@ -201,6 +202,11 @@ func fewDescriptors(c *cluster) (repair, error) {
 func hideArchive(c *cluster) (repair, error) {
 	hidden := c.archive + ".hidden"
 	return func() error { return os.Rename(hidden, c.archive) }, os.Rename(c.archive, hidden)
+}
+
+// damageCheckpoint overwrites a file that the member writes again by itself.
+func damageCheckpoint(c *cluster) (repair, error) {
+	return func() error { return nil }, os.WriteFile(c.Members()[1].Dir+"/index-checkpoint", []byte("damage"), 0o600)
 }
 
 func cutPeer(c *cluster) (repair, error) {

@@ -39,7 +39,7 @@ func monitoring(name string) string { return filepath.Join(harness.Root(), "..",
 
 var (
 	duration = regexp.MustCompile(`(\[|for: )(\d+)m\b`)
-	age      = regexp.MustCompile(`(expr: time\(\) - .* > )(\d+)`)
+	age      = regexp.MustCompile(`(expr: time\(\) - .* [<>] )(\d+)`)
 	ruleName = regexp.MustCompile(`(?m)- alert: (\w+)$`)
 )
 
