@@ -36,6 +36,7 @@ mod log;
 pub mod manual;
 mod process;
 mod repair;
+mod root_user;
 pub mod serve;
 #[cfg(feature = "tools")]
 pub mod standby;

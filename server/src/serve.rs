@@ -41,6 +41,7 @@ use crate::metrics::Metrics;
 use crate::peers::{self, PeersConfig};
 use crate::refusal;
 use crate::repair;
+use crate::root_user::RootPassword;
 use crate::runtime::{AppliedObserver, CorruptionChecks, Runtime, RuntimeConfig, StartError};
 use crate::tls::Tls;
 
@@ -100,6 +101,8 @@ fn start_threads() -> Result<(tokio::runtime::Runtime, EventLoops)> {
 async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> Result<Ending, Error> {
     let max_connections = max_connections()?;
     let token_provider = token_provider(config)?;
+    let root_password = config.root_password_file.as_ref();
+    let root_password = root_password.map(|file| RootPassword::read(file, config.bcrypt_cost)).transpose()?;
     // Bind before opening the data directory, so that a port in use is reported immediately.
     let listeners = listeners::bind(config)?;
     let peer_listeners = listeners::bind_for_peers(config)?;
@@ -227,6 +230,9 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
             publish(&member, config).await?;
             auto_join::await_vote(config, &member).await;
             runtime.verify().await;
+            if let Some(password) = &root_password {
+                password.enable_access_control(&member).await;
+            }
             anyhow::Ok(())
         };
         tokio::select! {

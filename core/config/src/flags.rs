@@ -346,6 +346,8 @@ flags! {
         flag("auth-token", Text, "simple");
         /// Cost of password hashing, 4 to 31.
         flag("bcrypt-cost", Uint(64), "10");
+        /// File with a password for root: enables access control at the start if it is off (not in etcd).
+        flag("root-password-file", Text, "");
         /// Life of simple tokens in seconds.
         flag("auth-token-ttl", Uint(64), "300");
     }

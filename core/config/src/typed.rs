@@ -183,6 +183,8 @@ pub struct Config {
     pub auth_token: String,
     /// Cost of the bcrypt password hash: the binary logarithm of its rounds.
     pub bcrypt_cost: u32,
+    /// File with the password with which the member enables access control.
+    pub root_password_file: Option<PathBuf>,
     /// Lifetime of simple tokens.
     pub auth_token_ttl: Duration,
     /// Log outputs.
@@ -364,6 +366,7 @@ impl Config {
             host_whitelist: words(&s.text("host-whitelist")),
             auth_token: s.text("auth-token"),
             bcrypt_cost: bcrypt_cost(s, notices),
+            root_password_file: path(s, "root-password-file"),
             auth_token_ttl: Duration::from_secs(default_if_zero(s.uint("auth-token-ttl"), 300)),
             log_outputs: s.list("log-outputs"),
             log_level: s.text("log-level"),

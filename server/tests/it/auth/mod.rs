@@ -30,6 +30,7 @@ mod audit;
 mod entrances;
 mod gateway;
 mod matrix;
+mod root_password;
 mod secrets;
 mod tokens;
 
