@@ -68,6 +68,7 @@ spec:
           image: registry.example.com/stanchion:0.1.0
           command: [etcd]
           args:
+            - --auto-join
             - --name=$(NAME)
             - --data-dir=/var/lib/etcd/data
             - --listen-client-urls=http://0.0.0.0:2379

@@ -1,0 +1,212 @@
+# Values of the chart. docs/helm.md describes its use. Values that Bitnami's etcd chart has too keep their names.
+
+# Members: 1, 3 or 5. A cluster of 3 tolerates one failure, and one of 5 two.
+replicaCount: 3
+
+image:
+  # Required: where you have pushed the image, for example registry.example.com and stanchion.
+  registry: ""
+  repository: ""
+  # Empty: the version of the chart. A digest replaces the tag.
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+# The services are RELEASE-etcd and RELEASE-etcd-headless.
+nameOverride: etcd
+fullnameOverride: ""
+clusterDomain: cluster.local
+commonLabels: {}
+commonAnnotations: {}
+
+persistence:
+  # Without it, a member loses its data with its pod, and the cluster with a majority of its pods.
+  enabled: true
+  # Empty: the default class. "-": no class.
+  storageClass: ""
+  accessModes: [ReadWriteOnce]
+  # At least twice the quota, and 1 GiB for the log. An existing StatefulSet keeps its size.
+  size: 8Gi
+  annotations: {}
+  labels: {}
+  selector: {}
+
+auth:
+  rbac:
+    # Enables access control with the user root.
+    create: true
+    # Empty: a random password in the secret RELEASE-etcd, key etcd-root-password.
+    rootPassword: ""
+    existingSecret: ""
+    existingSecretPasswordKey: ""
+  # All members accept a JSON Web Token of any member. A simple token is valid only at one.
+  token:
+    enabled: true
+    type: jwt
+    signMethod: RS256
+    ttl: 10m
+    privateKey:
+      # Empty: a random key in the secret RELEASE-etcd-jwt-token.
+      existingSecret: ""
+      filename: jwt-token.pem
+  # TLS for clients. It needs one of existingSecret, issuerRef and useAutoTLS.
+  client:
+    secureTransport: false
+    # Requires client certificates of the authority in caFilename (default ca.crt).
+    enableAuthentication: false
+    existingSecret: ""
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""
+    # An issuer of cert-manager, for example {kind: ClusterIssuer, name: internal}.
+    issuerRef: {}
+    # A self-signed certificate. It encrypts, but identifies nobody.
+    useAutoTLS: false
+  # TLS between members, with the same values. It cannot be switched on or off in an existing cluster.
+  peer:
+    secureTransport: false
+    enableAuthentication: false
+    existingSecret: ""
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""
+    issuerRef: {}
+    useAutoTLS: false
+
+# Continuous backup; see docs/backup.md. It needs one of `to` and `existingClaim`.
+backup:
+  # A bucket, for example s3://backups/etcd.
+  to: ""
+  # A volume that all members can write (ReadWriteMany).
+  existingClaim: ""
+  retention: 7d
+  # A secret with the key `credentials`: lines such as AWS_ACCESS_KEY_ID=...
+  credentialsSecret: ""
+  # A secret with the key `keys`, which encrypt the backup.
+  keySecret: ""
+
+# Creates the first member from the backup, on an empty volume. It needs replicaCount 1.
+restore:
+  enabled: false
+  # A time or revision as text, such as "2026-12-22T08:00:00Z". Empty: the newest state.
+  at: ""
+  # In place of the backup: the path of a snapshot in one of extraVolumeMounts.
+  snapshot: ""
+
+# The console for browsers, on /console/ of the client port.
+console:
+  enabled: false
+  writes: false
+
+metrics:
+  # Opens the metrics port in the network policy, and adds the annotations to the pods.
+  enabled: false
+  podAnnotations:
+    prometheus.io/scrape: "true"
+    prometheus.io/port: "{{ .Values.containerPorts.metrics }}"
+  # These two need the Prometheus operator. An empty namespace is that of the release.
+  podMonitor:
+    enabled: false
+    namespace: ""
+    interval: 30s
+    additionalLabels: {}
+    relabelings: []
+  prometheusRule:
+    enabled: false
+    namespace: ""
+    additionalLabels: {}
+    # Rules in addition to those of alerts.yml.
+    rules: []
+
+# Without a retention, the history grows until the quota is reached.
+autoCompactionMode: ""
+autoCompactionRetention: ""
+initialClusterToken: etcd-cluster-k8s
+logLevel: info
+# Keeps the version of a cluster that etcd has created, so that `helm rollback` to etcd works.
+holdClusterVersion: true
+# Any other setting of docs/configuration.md, for example {name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}.
+extraEnvVars: []
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+
+containerPorts:
+  client: 2379
+  peer: 2380
+  # Metrics and probes, without TLS.
+  metrics: 9090
+
+service:
+  enabled: true
+  type: ClusterIP
+  clusterIP: ""
+  ports:
+    client: 2379
+  nodePorts:
+    client: ""
+  loadBalancerSourceRanges: []
+  annotations: {}
+
+# Only members reach the peer port.
+networkPolicy:
+  enabled: true
+  # false: clients need the label RELEASE-etcd-client: "true", or a namespace with the labels of ingressNSMatchLabels.
+  allowExternal: true
+  ingressNSMatchLabels: {}
+  ingressNSPodMatchLabels: {}
+  extraIngress: []
+
+pdb:
+  create: true
+  # Both empty: one member at a time.
+  minAvailable: ""
+  maxUnavailable: ""
+
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+
+# These two fulfil the pod security level `restricted`.
+podSecurityContext:
+  enabled: true
+  runAsNonRoot: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+containerSecurityContext:
+  enabled: true
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+# For volumes that ignore fsGroup: runs `chown` of this image as root, which `restricted` forbids.
+volumePermissions:
+  enabled: false
+  image: {registry: "", repository: "", tag: ""}
+
+resources:
+  requests: {cpu: 100m, memory: 128Mi}
+
+startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
+livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 15, failureThreshold: 8}
+readinessProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}
+
+# soft: members prefer different nodes. hard: they require them. `affinity` replaces this.
+podAntiAffinityPreset: soft
+affinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+terminationGracePeriodSeconds: 30
+updateStrategy: {type: RollingUpdate}
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
