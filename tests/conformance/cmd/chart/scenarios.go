@@ -1,0 +1,210 @@
+package main
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"stanchion.invalid/conformance/internal/harness"
+	"stanchion.invalid/conformance/internal/pki"
+)
+
+// inOrder runs parts of a scenario until one fails.
+func inOrder(parts ...func() error) error {
+	for _, part := range parts {
+		if err := part(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replacing returns a change after which exactly this number of members has a new id.
+func (r *release) replacing(count, members int, change func() error) func() error {
+	return func() error {
+		before, err := r.ids()
+		if err != nil {
+			return err
+		}
+		if err := change(); err != nil {
+			return err
+		}
+		return r.cluster.Await(fmt.Sprintf("%d members have a new id", count), func() error {
+			if err := r.hasVoters(members); err != nil {
+				return err
+			}
+			after, err := r.ids()
+			fresh := slices.DeleteFunc(after, func(id uint64) bool { return slices.Contains(before, id) })
+			if err == nil && len(fresh) != count {
+				return fmt.Errorf("%d have", len(fresh))
+			}
+			return err
+		})
+	}
+}
+
+// lose returns the change that deletes the volume of a pod and kills it.
+func (r *release) lose(number int) func() error {
+	return func() error {
+		pod := r.pods()[number]
+		claim := "/api/v1/namespaces/" + r.namespace + "/persistentvolumeclaims/data-" + pod.Name()
+		return errors.Join(r.cluster.Call("DELETE", claim, nil, nil), pod.Kill())
+	}
+}
+
+func (r *release) killAll() (err error) {
+	for _, pod := range r.pods() {
+		err = errors.Join(err, pod.Kill())
+	}
+	return err
+}
+
+// fill stores megabytes of values.
+func (r *release) fill(megabytes int) error {
+	return r.at(r.pods()[0], func(ctx context.Context, c *clientv3.Client) error {
+		for i := range megabytes {
+			put := func(ctx context.Context) error {
+				_, err := c.Put(ctx, fmt.Sprint("large/", i), strings.Repeat("x", 1e6))
+				return err
+			}
+			if err := harness.Again(context.WithoutCancel(ctx), put); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func wipe(r *release) error {
+	megabytes := harness.Share(100)
+	return inOrder(
+		func() error { return r.install(3, "replicaCount=3") },
+		func() error { return r.fill(megabytes) },
+		func() error {
+			return r.step(fmt.Sprintf("a wiped member with %d MB votes", megabytes), 3, r.replacing(1, 3, r.lose(int(harness.Seed()%3))))
+		},
+		func() error { return r.step("all pods are back", 3, r.replacing(0, 3, r.killAll)) },
+	)
+}
+
+func scale(r *release) error {
+	return inOrder(
+		func() error { return r.install(3, "replicaCount=3") },
+		func() error { return r.step("3 to 5", 5, r.replacing(2, 5, r.rollout("replicaCount=5"))) },
+		func() error { return r.step("5 to 3", 3, r.replacing(0, 3, r.rollout("replicaCount=3"))) },
+		func() error {
+			return r.step("3 to 5 on the old volumes", 5, r.replacing(2, 5, r.rollout("replicaCount=5")))
+		},
+	)
+}
+
+func upgrade(r *release) error {
+	return inOrder(
+		func() error { return r.install(3, "replicaCount=3") },
+		func() error { return r.step("rolling upgrade", 3, r.replacing(0, 3, r.rollout("image.tag=next"))) },
+		func() error {
+			return refused(r.helm("auth.peer.secureTransport=true,auth.peer.useAutoTLS=true"), "the peer URLs would change")
+		},
+		func() error { return refused(r.helm("replicaCount=1"), "no majority") },
+		func() error { return refused(r.helm("persistence.enabled=false"), "persistence.enabled cannot change") },
+	)
+}
+
+// takeover upgrades a release of etcd to the chart, and rolls it back.
+func takeover(r *release) error {
+	image := []string{"etcd:3.5", "etcd:3.6"}[harness.Seed()/10%2]
+	helm := func(args ...string) func() error {
+		return func() error {
+			if _, err := r.run("helm", args...); err != nil {
+				return err
+			}
+			return r.cluster.AwaitRollout(r.namespace, set)
+		}
+	}
+	return inOrder(
+		helm("install", "app", filepath.Join(harness.Root(), "cmd", "chart", "testdata", "etcd"), "--set", "image="+image),
+		func() error { return r.begin(3) },
+		func() error {
+			return r.step("the volumes of "+image+" are taken over", 3, r.replacing(0, 3, r.rollout("auth.rbac.create=false")))
+		},
+		func() error { return r.step("etcd has them back", 3, r.replacing(0, 3, helm("rollback", "app"))) },
+	)
+}
+
+// secure has mutual TLS on both ports, access control, an encrypted backup and the console. It ends with a restore.
+func secure(r *release) error {
+	authority, err := pki.New(r.j.Temp("secure"))
+	if err != nil {
+		return err
+	}
+	pair, err := authority.Issue("member", func(c *x509.Certificate) {
+		c.DNSNames, c.IPAddresses = []string{set, "*." + set + "-headless.secure.svc.cluster.local"}, nil
+	})
+	if err != nil {
+		return err
+	}
+	if r.tls, err = authority.Client(&pair); err != nil {
+		return err
+	}
+	r.tls.ServerName = set
+	values := "console.enabled=true,backup.existingClaim=archive,backup.keySecret=keys"
+	for _, kind := range []string{"client", "peer"} {
+		values += strings.ReplaceAll(",auth.K.secureTransport=true,auth.K.enableAuthentication=true,auth.K.existingSecret=tls", "K", kind)
+	}
+	claim := `{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "archive", "namespace": "secure"},
+		"spec": {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}}`
+	_, created := r.cluster.Run([]byte(claim), "kubectl", "create", "--filename=-")
+	_, certificates := r.run("kubectl", "create", "secret", "generic", "tls",
+		"--from-file=cert.pem="+pair.Cert, "--from-file=key.pem="+pair.Key, "--from-file=ca.crt="+authority.CA())
+	_, keys := r.run("kubectl", "create", "secret", "generic", "keys", "--from-literal=keys="+strings.Repeat("5a", 32))
+	return inOrder(
+		func() error { return errors.Join(created, certificates, keys) },
+		func() error { return r.install(3, values) },
+		func() error { return r.step("a wiped member votes", 3, r.replacing(1, 3, r.lose(0))) },
+		func() error { return r.step("all volumes are lost, and the backup is restored", 1, r.restore(values)) },
+		func() error { return r.step("1 to 3 after the restore", 3, r.replacing(2, 3, r.rollout(values))) },
+	)
+}
+
+// restore returns the change that follows the manual's steps for a restore.
+func (r *release) restore(values string) func() error {
+	return func() error {
+		r.load.suspended.Store(true)
+		defer r.load.suspended.Store(false)
+		// The backup may lack the writes of the last 5 s.
+		time.Sleep(6 * time.Second)
+		if _, err := r.run("helm", "uninstall", "app", "--wait", "--cascade=foreground"); err != nil {
+			return err
+		}
+		if _, err := r.run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/instance=app"); err != nil {
+			return err
+		}
+		return r.rollout(values + ",replicaCount=1,restore.enabled=true")()
+	}
+}
+
+// single has one member and the chart's default key for tokens, and grows.
+func single(r *release) error {
+	const key = "auth.token.signMethod=RS256,"
+	return inOrder(
+		func() error { return r.install(1, key+"replicaCount=1") },
+		func() error {
+			anonymous := &release{}
+			err := anonymous.at(r.pods()[0], r.load.verify)
+			if !errors.Is(err, rpctypes.ErrUserEmpty) {
+				return fmt.Errorf("a read without the password: %v", err)
+			}
+			return nil
+		},
+		func() error { return r.step("the pod is back", 1, r.replacing(0, 1, r.killAll)) },
+		func() error { return r.step("1 to 3", 3, r.replacing(2, 3, r.rollout(key+"replicaCount=3"))) },
+	)
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// refused checks that helm failed with this text.
+func refused(err error, text string) error {
+	if err == nil || !strings.Contains(err.Error(), text) {
+		return fmt.Errorf("expected a refusal with %q, got: %v", text, err)
+	}
+	return nil
+}
+
+// values checks the objects that values yield, without running them.
+func values(r *release) error {
+	render := func(values string) ([]byte, error) {
+		return r.run("helm", "template", "app", chart(), "--set", quick, "--set", values)
+	}
+	_, err := r.run("helm", "lint", "--strict", chart(), "--set", quick)
+	r.j.Check(err, "helm lint")
+
+	for _, accepted := range []struct {
+		values string
+		want   []string
+	}{
+		{"replicaCount=5,podAntiAffinityPreset=hard,networkPolicy.allowExternal=false,networkPolicy.ingressNSMatchLabels.team=a",
+			[]string{"app-etcd-4=http://app-etcd-4.app-etcd-headless.values.svc.cluster.local:2380", "requiredDuringScheduling"}},
+		{"replicaCount=1,persistence.enabled=false,auth.rbac.create=false,auth.token.enabled=false,pdb.create=false", []string{"replicas: 1"}},
+		{"service.port=12379,service.type=NodePort,service.nodePorts.clientPort=31379,fullnameOverride=store,pdb.minAvailable=51%",
+			[]string{"port: 12379", "nodePort: 31379", "store-headless", "minAvailable: 51%"}},
+		{"backup.to=s3://bucket/etcd,backup.credentialsSecret=aws,metrics.enabled=true,auth.client.secureTransport=true,auth.client.useAutoTLS=true",
+			[]string{"s3://bucket/etcd", "prometheus.io/scrape", "ETCD_AUTO_TLS"}},
+		{"extraEnvVars[0].name=ETCD_LOG_LEVEL,extraEnvVars[0].value=warn,autoCompactionRetention=1000000,image.pullSecrets[0]=pull," +
+			"global.imageRegistry=registry.example.com,priorityClassName=high,nodeSelector.disk=ssd,persistence.storageClass=-",
+			[]string{`"1000000"`, "registry.example.com/stanchion:0.1.0", `storageClassName: ""`}},
+	} {
+		objects, err := render(accepted.values)
+		if err == nil {
+			// A template of pods that are not `restricted` causes only a warning.
+			_, err = r.cluster.Run(objects, "kubectl", "apply", "--server-side", "--dry-run=server", "--warnings-as-errors", "--filename=-")
+		}
+		r.j.Check(errors.Join(err, contains(objects, accepted.want...)), "the API server accepts %.70s", accepted.values)
+	}
+
+	objects, err := render("metrics.enabled=true,metrics.podMonitor.enabled=true,metrics.prometheusRule.enabled=true," +
+		"auth.peer.secureTransport=true,auth.peer.issuerRef.name=internal")
+	rules, read := os.ReadFile(filepath.Join(chart(), "..", "monitoring", "alerts.yml"))
+	if have, want := bytes.Count(objects, []byte("alert: ")), bytes.Count(rules, []byte("- alert: ")); have != want {
+		err = errors.Join(err, fmt.Errorf("%d of %d alert rules", have, want))
+	}
+	r.j.Check(errors.Join(err, read, contains(objects, "kind: PodMonitor", "{{ $labels.instance }}", "secretName: app-etcd-peer-tls",
+		"/etc/stanchion/peer/tls.key", "/etc/stanchion/peer/ca.crt")), "objects for Prometheus and cert-manager")
+
+	for values, text := range map[string]string{
+		"replicaCount=2":                             "replicaCount",
+		"replicas=5":                                 "replicas",
+		"image.repository=":                          "push Stanchion's image",
+		"image.repository=bitnamilegacy/etcd":        "contains etcd",
+		"disasterRecovery.enabled=true":              "set backup.to",
+		"auth.client.secureTransport=true":           "exactly one of",
+		"auth.peer.existingSecret=tls":               "TLS is off",
+		"backup.to=/backup":                          "backup",
+		"restore.enabled=true,backup.to=s3://bucket": "needs replicaCount 1",
+		"backup.keySecret=keys":                      "no target",
+		"metrics.prometheusRule.enabled=true":        "need metrics.enabled",
+		"podManagementPolicy=OrderedReady":           "podManagementPolicy",
+		"configuration=quota-backend-bytes: 1":       "extraEnvVars",
+	} {
+		_, err := render(values)
+		r.j.Check(refused(err, text), "helm refuses %s", values)
+	}
+	return nil
+}
+
+func contains(objects []byte, texts ...string) (err error) {
+	for _, text := range texts {
+		if !bytes.Contains(objects, []byte(text)) {
+			err = errors.Join(err, fmt.Errorf("the objects lack %q", text))
+		}
+	}
+	return err
+}
