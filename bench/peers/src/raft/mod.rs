@@ -4,6 +4,7 @@
 //! stanchion-raft and openraft, and `Vec<u8>` for TiKV's, as its `propose` requires.
 
 mod openraft;
+mod openraft_machine;
 mod openraft_memory;
 mod raft_rs;
 #[expect(dead_code, reason = "the benchmarks of stanchion-raft use the rest")]
@@ -12,6 +13,7 @@ mod support;
 
 use bytes::Bytes;
 
+use self::openraft::Types;
 use crate::figures::{Contender, Row, compare, micros};
 use crate::{Outcome, Settings};
 

@@ -17,7 +17,8 @@ use openraft::raft::{
 use openraft::{BasicNode, Config, Raft, RaftNetwork, RaftNetworkFactory, SnapshotPolicy};
 use tokio::runtime::Runtime;
 
-use super::openraft_memory::{Log, Machine};
+use super::openraft_machine::Machine;
+use super::openraft_memory::Log;
 use crate::Outcome;
 
 openraft::declare_raft_types!(
