@@ -44,6 +44,7 @@ mod report;
 mod scrubber;
 mod steward;
 mod time_slices;
+mod timer;
 mod transfer;
 mod versions;
 mod watch;

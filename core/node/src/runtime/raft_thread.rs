@@ -18,21 +18,16 @@
 
 use std::io;
 use std::ops::Deref;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
 use stanchion_sync::pipeline::Pipeline;
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::runtime::{Builder, Runtime};
 
 use super::applier::ApplierLoop;
 use super::fatal::Guarded as _;
 use super::raft_loop::RaftLoop;
+use super::timer::Timer;
 use crate::inboxes::RaftInbox;
 use crate::shared::Fatal;
 
@@ -92,41 +87,4 @@ async fn run_steps(pipeline: &RaftPipeline) -> Result<(), Fatal> {
 /// Returns the time of the next step if there is no input.
 fn run_step(pipeline: &RaftPipeline) -> Option<Instant> {
     pipeline.first().lock().guarded(|raft| Ok(raft.step_with_queued()?.then(|| raft.deadline())))?
-}
-
-/// Kernel timer for the next tick. Tokio's timer would wake the thread twice for each tick, because it first waits
-/// for a multiple of 64 ms.
-struct Timer {
-    timer: AsyncFd<OwnedFd>,
-    deadline: Option<Instant>,
-}
-
-impl Timer {
-    /// Creates the timer. Panics outside a tokio runtime.
-    ///
-    /// # Errors
-    /// The operating system provides no timer.
-    #[allow(deprecated, reason = "an OwnedFd keeps its number, which is what the newer, unsafe one asks for")]
-    fn new() -> io::Result<Timer> {
-        let timer =
-            timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-        Ok(Timer { timer: AsyncFd::with_interest(timer, Interest::READABLE)?, deadline: None })
-    }
-
-    /// Waits until `deadline`. Returns early if an earlier deadline passed while nobody waited.
-    async fn wait_until(&mut self, deadline: Instant) -> io::Result<()> {
-        if self.deadline != Some(deadline) {
-            // Zero would stop the timer.
-            let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
-            let once = Itimerspec {
-                it_interval: Timespec::default(),
-                it_value: left.try_into().map_err(io::Error::other)?,
-            };
-            timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once)?;
-            self.deadline = Some(deadline);
-        }
-        self.timer.readable().await?.clear_ready();
-        self.deadline = None;
-        Ok(())
-    }
 }
