@@ -4,6 +4,7 @@
 
 use std::env;
 use std::io;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -120,10 +121,13 @@ fn notify(state: &str) -> bool {
     true
 }
 
-/// Sends one datagram. A name that starts with `@` is an abstract socket.
+/// Sends one datagram. A name that starts with `@` is an abstract socket of Linux.
 fn send(name: &[u8], text: &[u8]) -> io::Result<()> {
     let address = match name.strip_prefix(b"@") {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name)?,
+        #[cfg(not(target_os = "linux"))]
+        Some(_) => return Err(io::ErrorKind::Unsupported.into()),
         None => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(name))?,
     };
     let sent = UnixDatagram::unbound()?.send_to_addr(text, &address)?;
@@ -135,6 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn readiness_reaches_a_path_and_an_abstract_name() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");

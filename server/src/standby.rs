@@ -221,7 +221,9 @@ async fn follow(
 /// reads it.
 fn replace_process() -> Result<Stop> {
     let mut args = env::args_os();
-    let mut command = Command::new("/proc/self/exe");
+    // On Linux, this path names the running program also after an upgrade has replaced its file.
+    let program = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { env::current_exe()? };
+    let mut command = Command::new(program);
     if let Some(name) = args.next() {
         command.arg0(name);
     }

@@ -16,6 +16,9 @@ const RESERVED: u64 = 150;
 /// succeed when clients have used up their part.
 const METRICS_CONNECTIONS: usize = 30;
 
+/// The soft limit that `setrlimit(2)` of macOS names as always valid.
+const MACOS_OPEN_MAX: u64 = 10_240;
+
 /// Raises the soft limit to the hard limit, as Go programs do at startup. Returns the maximum number of
 /// client connections.
 ///
@@ -23,7 +26,9 @@ const METRICS_CONNECTIONS: usize = 30;
 /// The limit leaves no descriptors for clients.
 pub fn raise_limit() -> Result<usize> {
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    // The hard limit of macOS is infinite, but its soft limit must be a number.
+    let current = limit.maximum.or(limit.current.map(|current| current.max(MACOS_OPEN_MAX)));
+    let raised = Rlimit { current, maximum: limit.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         tracing::warn!(%error, limit = limit.current, "failed to raise the limit of file descriptors");
     }

@@ -90,9 +90,8 @@ impl LogThread {
         if self.writer.needs_sync() {
             self.sync()?;
         }
-        if let (same, end) = self.writer.tail()
-            && same == segment
-        {
+        let (last, end) = self.writer.tail();
+        if last == segment {
             self.shared.metrics.wal.write_bytes.add(end.saturating_sub(offset).cast_signed());
         }
         let durable = self.writer.take_durable();

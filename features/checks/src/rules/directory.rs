@@ -68,7 +68,7 @@ impl Directory {
             path: path.to_owned(),
             mode: metadata.mode() & 0o777,
             foreign_file: foreign_file(path, metadata.uid())?,
-            // Some platforms have a signed or wider field, but all magic numbers have 32 bits.
+            // Some platforms have a signed or wider field, but all magic numbers have 32 bits. macOS has none of them.
             file_system: FileSystem::from_magic(system.f_type as u32),
             free_bytes: space.f_bavail * space.f_frsize,
             database_bytes: database.map_or(0, |file| file.len()),
