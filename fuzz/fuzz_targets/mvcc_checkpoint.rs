@@ -1,3 +1,5 @@
+//! Runs the target `mvcc_checkpoint` with libFuzzer.
+
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| stanchion_fuzz::run("mvcc_checkpoint", input));

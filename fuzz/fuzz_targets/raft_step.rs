@@ -1,3 +1,5 @@
+//! Runs the target `raft_step` with libFuzzer.
+
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| stanchion_fuzz::run("raft_step", input));

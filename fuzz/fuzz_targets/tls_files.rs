@@ -1,3 +1,5 @@
+//! Runs the target `tls_files` with libFuzzer.
+
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| stanchion_fuzz::run("tls_files", input));

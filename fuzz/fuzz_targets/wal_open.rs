@@ -1,3 +1,5 @@
+//! Runs the target `wal_open` with libFuzzer.
+
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| stanchion_fuzz::run("wal_open", input));

@@ -3,52 +3,92 @@
 //! libFuzzer calls them through `fuzz_targets/`. The test `tests/mutations.rs` calls them with random changes
 //! of their seeds.
 
+#[cfg(feature = "api")]
 mod api_txn;
+#[cfg(feature = "auth")]
 mod auth_requests;
+#[cfg(feature = "backup")]
 mod backup_object;
+#[cfg(feature = "bolt")]
 mod bolt_open;
+#[cfg(feature = "ctl")]
 mod ctl_import_v2;
+#[cfg(feature = "lease")]
 mod lease_requests;
+#[cfg(feature = "mvcc")]
 mod mvcc_checkpoint;
+#[cfg(feature = "mvcc")]
 mod mvcc_ops;
+#[cfg(feature = "mvcc")]
 mod mvcc_restore;
+#[cfg(feature = "peer")]
 mod peer_stream;
+#[cfg(feature = "raft")]
 mod raft_message;
+#[cfg(feature = "raft")]
 mod raft_step;
+#[cfg(feature = "replica")]
 mod replica_card;
+#[cfg(feature = "snap")]
 mod snap_load;
+#[cfg(feature = "tls")]
 mod tls_certificate;
+#[cfg(feature = "tls")]
 mod tls_files;
+#[cfg(feature = "v2")]
 mod v2_requests;
+#[cfg(feature = "wal")]
 mod wal_open;
+#[cfg(feature = "wal")]
 mod wal_record;
+#[cfg(feature = "watch")]
 mod watch_interval_tree;
 
 use arbitrary::{Arbitrary, Unstructured};
 
 type Target = fn(&[u8]);
 
-/// All targets by name, `<crate>_<subject>`.
+/// The targets of the selected features by name, `<crate>_<subject>`.
 pub const TARGETS: &[(&str, Target)] = &[
+    #[cfg(feature = "api")]
     ("api_txn", api_txn::run),
+    #[cfg(feature = "auth")]
     ("auth_requests", auth_requests::run),
+    #[cfg(feature = "backup")]
     ("backup_object", backup_object::run),
+    #[cfg(feature = "bolt")]
     ("bolt_open", bolt_open::run),
+    #[cfg(feature = "ctl")]
     ("ctl_import_v2", ctl_import_v2::run),
+    #[cfg(feature = "lease")]
     ("lease_requests", lease_requests::run),
+    #[cfg(feature = "mvcc")]
     ("mvcc_checkpoint", mvcc_checkpoint::run),
+    #[cfg(feature = "mvcc")]
     ("mvcc_ops", mvcc_ops::run),
+    #[cfg(feature = "mvcc")]
     ("mvcc_restore", mvcc_restore::run),
+    #[cfg(feature = "peer")]
     ("peer_stream", peer_stream::run),
+    #[cfg(feature = "raft")]
     ("raft_message", raft_message::run),
+    #[cfg(feature = "raft")]
     ("raft_step", raft_step::run),
+    #[cfg(feature = "replica")]
     ("replica_card", replica_card::run),
+    #[cfg(feature = "snap")]
     ("snap_load", snap_load::run),
+    #[cfg(feature = "tls")]
     ("tls_certificate", tls_certificate::run),
+    #[cfg(feature = "tls")]
     ("tls_files", tls_files::run),
+    #[cfg(feature = "v2")]
     ("v2_requests", v2_requests::run),
+    #[cfg(feature = "wal")]
     ("wal_open", wal_open::run),
+    #[cfg(feature = "wal")]
     ("wal_record", wal_record::run),
+    #[cfg(feature = "watch")]
     ("watch_interval_tree", watch_interval_tree::run),
 ];
 
@@ -62,7 +102,7 @@ pub fn run(name: &str, input: &[u8]) {
 }
 
 /// Runs a target with structured input. Like libFuzzer, it skips inputs that cannot be converted.
-fn structured<T: for<'a> Arbitrary<'a>>(input: &[u8], target: fn(T)) {
+pub fn structured<T: for<'a> Arbitrary<'a>>(input: &[u8], target: fn(T)) {
     if let Ok(value) = T::arbitrary_take_rest(Unstructured::new(input)) {
         target(value);
     }
