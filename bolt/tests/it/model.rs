@@ -232,6 +232,20 @@ fn random_transactions_behave_like_the_model() {
     });
 }
 
+/// bbolt creates files with the page size of the machine: 16 KiB on macOS, and 64 KiB on some servers with arm64.
+#[test]
+#[cfg(not(miri))]
+fn files_with_large_pages_behave_like_the_model() {
+    each_seed(4, |seed| {
+        let page_size = if seed % 2 == 0 { 16 << 10 } else { 64 << 10 };
+        run(
+            seed,
+            30,
+            &Options { no_sync: true, sync_freelist: seed % 4 > 1, page_size, ..Options::default() },
+        );
+    });
+}
+
 #[test]
 fn a_file_grows_only_until_its_free_pages_are_found() {
     let (_dir, disk, path) = place();

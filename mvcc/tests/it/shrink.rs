@@ -1,7 +1,12 @@
 //! Shrinks a store in parallel with a writer and a reader. The file must become almost as small as its contents,
 //! without any effect on reads and writes.
 
-use stanchion_mvcc::{CompactionStep, KeyRange, Put, RangeOptions, Store};
+use std::path::Path;
+use std::sync::Arc;
+
+use stanchion_bolt::{Db, Options};
+use stanchion_disk::SimDisk;
+use stanchion_mvcc::{CompactionStep, KeyRange, Put, RangeOptions, Store, StoreOptions};
 
 use crate::world::World;
 
@@ -103,4 +108,31 @@ fn a_small_store_gets_room_below_a_small_quota() {
         assert!(store.size() + 512 < QUOTA, "no room for put {round}: {} bytes", store.size());
         put("3rd_test", &[b'a'; 64]);
     }
+}
+
+/// etcd creates its file with the page size of the machine.
+#[test]
+fn the_page_size_of_the_file_does_not_change_the_contents() {
+    let hashes = [4 << 10, 16 << 10, 64 << 10].map(|page_size| {
+        let (disk, path) = (Arc::new(SimDisk::new(1)), Path::new("db"));
+        let open_file =
+            || Db::open(disk.clone(), path, Options { page_size, ..Options::default() }).expect("a file");
+        let open_store = || Store::open(disk.clone(), path, &StoreOptions::default()).expect("a store").0;
+        drop(open_file());
+        let store = open_store();
+        (0..ROUNDS).for_each(|round| put_all(&store, round));
+        let full = store.size();
+        compact(&store);
+        while !store.shrink_step(8).expect("a step").done {}
+        assert!(store.size() < full / 2, "pages of {page_size}: {full} bytes became {}", store.size());
+        drop(store);
+        let file = open_file();
+        assert_eq!(
+            (file.stats().page_size, file.begin_read().expect("a reader").check()),
+            (page_size, vec![])
+        );
+        drop(file);
+        open_store().hash_kv(0).expect("a hash").hash
+    });
+    assert_eq!(hashes, [hashes[0]; 3]);
 }

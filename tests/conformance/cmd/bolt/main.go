@@ -42,6 +42,9 @@ const (
 	rounds = 4
 )
 
+// pageSizes are those of x86-64, of macOS on arm64, and of some servers with arm64. bbolt uses them for new files.
+var pageSizes = []int{4 << 10, 16 << 10, 64 << 10}
+
 // shrunken counts the pages that online shrinking has moved or saved.
 var shrunken int
 
@@ -90,7 +93,7 @@ func exchange(j *harness.Judge, ours *oursSide, seed uint64) error {
 	g := newGenerator(rng)
 	for round := range rounds {
 		script := g.transactions(1 + rng.IntN(4))
-		theirs := &bboltSide{}
+		theirs := &bboltSide{pageSize: pageSizes[seed%uint64(len(pageSizes))]}
 		mine, others := files[round%2], files[1-round%2]
 		if err := runBoth(ours, mine, theirs, others, script); err != nil {
 			return fmt.Errorf("round %d: %w", round, err)

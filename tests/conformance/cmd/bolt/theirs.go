@@ -19,6 +19,9 @@ import (
 
 // bboltSide executes commands with bbolt.
 type bboltSide struct {
+	// pageSize is that of the machine which bbolt seems to run on; 0 for this machine.
+	pageSize int
+
 	db *bolt.DB
 	tx *bolt.Tx
 }
@@ -48,7 +51,9 @@ func (s *bboltSide) do(command string) (string, error) {
 	words := strings.Fields(command)
 	switch words[0] {
 	case "open":
-		db, err := bolt.Open(words[1], 0o600, &bolt.Options{Timeout: 5 * time.Second, NoSync: true, FreelistType: bolt.FreelistMapType})
+		db, err := bolt.Open(words[1], 0o600, &bolt.Options{
+			Timeout: 5 * time.Second, NoSync: true, FreelistType: bolt.FreelistMapType, PageSize: s.pageSize,
+		})
 		s.db = db
 		return answer("", err)
 	case "close":
