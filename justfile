@@ -16,6 +16,10 @@ ci *steps:
 conformance *judges:
     tests/conformance/run {{ judges }}
 
+# Compile for the other platforms and test them under qemu-user, without sampling: all parts, or the named ones.
+platforms *parts:
+    .ci/platforms {{ parts }}
+
 # Run the random tests for a longer time, as in `just soak -m 10 simulator`.
 soak *arguments:
     ./soak {{ arguments }}

@@ -37,3 +37,19 @@ jobs:
           key: ${{ hashFiles('Cargo.lock', 'tests/conformance/setup', 'tests/conformance/go.sum') }}
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run
+
+  # These jobs run on real machines what `.ci/platforms` only compiles or emulates.
+  native:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install --no-self-update --profile minimal 1.95 && rustup default 1.95
+      - name: Test the engines and the client
+        run: cargo test --locked --no-fail-fast -pstanchion-{system,disk,raft,wal,snap,bolt,mvcc,lease,watch,client}
+      - name: Test a cluster of three
+        run: cargo build --locked --features cloud && .ci/platforms-cluster "$(mktemp -d)" "$PWD/target/debug/stanchion"
