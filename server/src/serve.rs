@@ -395,7 +395,7 @@ fn name_member(metrics: &Metrics, config: &Config, member_id: u64) {
             Stage::Beta => "BETA",
         };
         let on = config.feature_gates.enabled(name);
-        metrics.server.feature_enabled.with_label_values(&[name, stage]).set(i64::from(on));
+        metrics.server.feature_enabled.with_label_values(&[*name, stage]).set(i64::from(on));
     }
 }
 
