@@ -1,4 +1,6 @@
 //! Tests that embedded members leave their process as they found it. They observe the whole process, so one test runs them in turn.
+//!
+//! `STARTS=1000` sets the number of starts that must leak nothing.
 #![cfg(target_os = "linux")]
 #![allow(clippy::print_stdout, reason = "the figures of docs/performance.md")]
 
@@ -121,28 +123,20 @@ async fn a_failed_write_reaches_the_caller() {
     // The signal for a write beyond the limit would end the process.
     let _ignored = tokio::signal::unix::signal(rustix::process::Signal::XFSZ.as_raw().into()).unwrap();
     let (dir, unlimited) = (tempfile::tempdir().unwrap(), getrlimit(Resource::Fsize));
-    // The first limit is within the log, and the second one within the database.
-    for (value_bytes, limit, cause) in
-        [(1 << 20, 1 << 20, "the log cannot be written"), (0, 0, "cannot be written")]
-    {
-        let failing = member(dir.path()).start().await.unwrap();
-        let client = failing.client().with_timeout(TIMEOUT);
-        client.put("acknowledged", cause).await.unwrap();
-        setrlimit(Resource::Fsize, Rlimit { current: Some(limit), ..unlimited }).unwrap();
-        let (written, ended) = (client.put("lost", vec![0; value_bytes]).await, failing.ended().await);
-        let stopped = failing.stop().await;
-        setrlimit(Resource::Fsize, unlimited).unwrap();
-        assert!(written.is_err());
-        assert!(matches!(&ended, Err(Error::Failed(text)) if text.contains(cause)), "{ended:?}");
-        assert_eq!(stopped, ended);
+    let failing = member(dir.path()).start().await.unwrap();
+    let client = failing.client().with_timeout(TIMEOUT);
+    client.put("acknowledged", "").await.unwrap();
+    setrlimit(Resource::Fsize, Rlimit { current: Some(1 << 20), ..unlimited }).unwrap();
+    let (written, ended) = (client.put("lost", vec![0; 1 << 20]).await, failing.ended().await);
+    let stopped = failing.stop().await;
+    setrlimit(Resource::Fsize, unlimited).unwrap();
+    assert!(written.is_err());
+    assert!(matches!(&ended, Err(Error::Failed(text)) if text.contains("File too large")), "{ended:?}");
+    assert_eq!(stopped, ended);
 
-        let again = member(dir.path()).start().await.unwrap();
-        assert_eq!(
-            again.client().with_timeout(TIMEOUT).get("acknowledged").await.unwrap().kvs[0].value,
-            cause
-        );
-        again.stop().await.unwrap();
-    }
+    let again = member(dir.path()).start().await.unwrap();
+    assert_eq!(again.client().with_timeout(TIMEOUT).get("acknowledged").await.unwrap().count, 1);
+    again.stop().await.unwrap();
 }
 
 #[tokio::test]

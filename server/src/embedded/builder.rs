@@ -28,8 +28,8 @@ const BACKLOG: usize = 128;
 /// Settings of an [`Embedded`] member.
 ///
 /// Each flag of the server is a method with the same name and default, except those for the log of the process. The member opens
-/// only the ports that are set, and advertises them unless other URLs are set. Port 0 selects a free port. The environment has no
-/// effect. [`start`](Self::start) reports invalid values.
+/// only the ports that are set, and advertises them unless other URLs are set. Port 0 selects a free port. Variables such as
+/// `ETCD_NAME` have no effect. [`start`](Self::start) reports invalid values.
 #[derive(Clone, Default)]
 #[must_use]
 pub struct Builder {
@@ -203,7 +203,7 @@ fn host_without_port(url: &Endpoint) -> Option<&str> {
     url.host_and_port().filter(|(_, port)| *port == "0").map(|(host, _)| host)
 }
 
-/// Refuses settings whose code is not compiled.
+/// Refuses settings that need a missing cargo feature.
 fn check_features(config: &Config) -> Result<(), Error> {
     let missing = [
         (config.backup.is_some(), cfg!(feature = "backup"), "backup_to", "backup"),

@@ -20,7 +20,7 @@ impl TestCluster {
     /// killed already stays so.
     ///
     /// # Errors
-    /// There is no such member, or it had ended by itself.
+    /// The position is invalid, or the member had ended by itself.
     pub async fn kill(&mut self, member: usize) -> Result<(), Error> {
         let killed = self.members.get_mut(member).ok_or(Error::NoSuchMember(member))?;
         killed.relays.iter().for_each(|relay| relay.abort());
@@ -37,7 +37,7 @@ impl TestCluster {
     /// off or lacks a majority.
     ///
     /// # Errors
-    /// There is no such member, or it cannot start.
+    /// The position is invalid, or the member cannot start.
     pub async fn restart(&mut self, member: usize) -> Result<(), Error> {
         self.kill(member).await?;
         self.spawn(member)?;
@@ -48,7 +48,7 @@ impl TestCluster {
     /// reach it: serializable reads return old data, watches are silent, and other requests fail.
     ///
     /// # Errors
-    /// There is no such member.
+    /// The position is invalid.
     pub async fn cut_off(&self, member: usize) -> Result<(), Error> {
         self.set_reach(member, Reach::Clients)?;
         // Until then it could forward renewals of leases, which do not name their source.
@@ -63,7 +63,7 @@ impl TestCluster {
     /// Cuts a member off from the others and from clients, like a machine that hangs. Connections stay open and get no answer.
     ///
     /// # Errors
-    /// There is no such member.
+    /// The position is invalid.
     pub fn hang(&self, member: usize) -> Result<(), Error> {
         self.set_reach(member, Reach::Nothing)
     }
@@ -71,7 +71,7 @@ impl TestCluster {
     /// Ends [`cut_off`](Self::cut_off) or [`hang`](Self::hang), and waits until the member follows the leader, if there is a majority.
     ///
     /// # Errors
-    /// There is no such member.
+    /// The position is invalid.
     pub async fn reconnect(&self, member: usize) -> Result<(), Error> {
         self.set_reach(member, Reach::All)?;
         self.await_ready().await?;
@@ -143,7 +143,7 @@ impl TestCluster {
     /// lease of its holder. Returns the id of the lease.
     ///
     /// # Errors
-    /// There is no such key, or the cluster has no majority.
+    /// No key with the prefix has a lease, or the cluster has no majority.
     pub async fn end_lease_of(&self, prefix: impl AsRef<[u8]>) -> Result<i64, Error> {
         let prefix = prefix.as_ref();
         let key = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };

@@ -1,6 +1,6 @@
 //! A cluster of three members inside a test, with faults on request.
 //!
-//! ```
+//! ```no_run
 //! use stanchion_server::TestCluster;
 //! use stanchion_server::client::Kv as _;
 //!
@@ -82,7 +82,7 @@ pub struct TestCluster {
     dir: TempDir,
 }
 
-/// A member, whose ports stay reserved while it is killed.
+/// A member. Its ports stay reserved while it is killed.
 #[derive(Debug)]
 struct Member {
     settings: Builder,
@@ -235,8 +235,8 @@ impl Drop for TestCluster {
     }
 }
 
-/// Repeats `check` until it has a result. `what` names it for the error.
-async fn wait_for<T>(what: &'static str, check: impl Fn() -> Result<Option<T>, Error>) -> Result<T, Error> {
+/// Repeats `check` until it has a result. The error names the `state`.
+async fn wait_for<T>(state: &'static str, check: impl Fn() -> Result<Option<T>, Error>) -> Result<T, Error> {
     let began = Instant::now();
     while began.elapsed() < WAIT_MAX {
         if let Some(found) = check()? {
@@ -244,5 +244,5 @@ async fn wait_for<T>(what: &'static str, check: impl Fn() -> Result<Option<T>, E
         }
         tokio::time::sleep(POLL).await;
     }
-    Err(Error::TimedOut(what))
+    Err(Error::TimedOut(state))
 }

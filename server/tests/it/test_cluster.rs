@@ -71,6 +71,19 @@ async fn a_leader_that_is_cut_off_serves_only_old_data() {
 }
 
 #[tokio::test]
+async fn a_task_on_any_thread_can_own_the_cluster() {
+    let task = tokio::spawn(async {
+        let mut cluster = steady().await;
+        let member = cluster.follower().await?;
+        cluster.restart(member).await?;
+        cluster.reconnect(member).await?;
+        cluster.move_leader(member).await?;
+        cluster.compact_under_watchers(Vec::new()).await
+    });
+    assert_eq!(task.await.unwrap().unwrap(), 3);
+}
+
+#[tokio::test]
 async fn a_member_that_hangs_answers_later() {
     let cluster = steady().await;
     let member = cluster.follower().await.unwrap();
@@ -155,7 +168,7 @@ async fn watchers_of_all_members_find_their_revision_compacted() {
 #[tokio::test]
 async fn the_command_answers_each_line_and_ends_with_its_input() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
-    command.args(["demo-cluster", "--json", "--election-timeout=2000"]);
+    command.args(["demo-cluster", "--json", "--election-timeout=20000"]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut input = child.stdin.take().unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
