@@ -99,6 +99,9 @@
 {{- if and (gt $replicas 1) (eq (int $values.replicaCount) 1) -}}
 {{- fail (printf "one of %d members is no majority, so it could not remove the others: keep replicaCount at 3 or more, or restore a backup into a new release" $replicas) -}}
 {{- end -}}
+{{- if dig "spec" "template" "spec" "containers" list $existing | toJson | contains "prestop.sh" -}}
+{{- fail "each pod of Bitnami's chart would remove its member when it stops, and etcd would not add it again: first upgrade that chart with removeMemberOnContainerTermination=false, and wait for its rollout" -}}
+{{- end -}}
 {{- if eq (dig "spec" "podManagementPolicy" "" $existing) "OrderedReady" -}}
 {{- fail (printf "the StatefulSet starts its pods in order, so a majority would never start: run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps the pods, and repeat the upgrade" .Release.Namespace $name) -}}
 {{- end -}}
