@@ -431,7 +431,7 @@ flags! {
         flag("backup-key-file", Text, "");
     }
     "Process" {
-        /// Path to a config file; all other flags and variables are then ignored.
+        /// Path to a config file; all other flags and variables, except --hold-cluster-version, are then ignored.
         unkeyed("config-file", Text, "");
         /// Print the version and exit.
         unkeyed("version", Bool, "false");

@@ -1,8 +1,8 @@
 //! Configuration of the server from command line, environment and config file, with etcd's names, precedence and
 //! errors.
 //!
-//! With a config file, all other flags and variables are ignored. Otherwise, a flag and its variable are
-//! alternatives, and setting both is an error. The result is a typed [`Config`]; no other crate reads flags.
+//! With a config file, all other flags and variables are ignored, except `--hold-cluster-version`. Otherwise, a flag and its
+//! variable are alternatives, and setting both is an error. The result is a typed [`Config`]; no other crate reads flags.
 //! [`load`] depends only on its arguments, not on the environment of the process.
 
 mod advertise;
@@ -165,7 +165,7 @@ pub fn load(args: &[String], vars: &[(String, String)]) -> Result<Command, Inval
                         .with("keys", file.unknown.join(", ")),
                 );
             }
-            Settings::new(file.set, true)
+            Settings::new(held(&parsed, vars, &mut notices)?.into_iter().chain(file.set).collect(), true)
         }
         None => {
             let from_env =
@@ -179,6 +179,20 @@ pub fn load(args: &[String], vars: &[(String, String)]) -> Result<Command, Inval
     let config = Config::from_settings(&settings, &mut notices)?;
     validate::check(&config, &settings, &mut notices)?;
     Ok(Command::Serve { config: Box::new(config), notices })
+}
+
+/// Returns `--hold-cluster-version` from the command line or the environment. Packages and images set it for a config file that
+/// was written for etcd. The file can override it.
+fn held(
+    parsed: &args::Args,
+    vars: &[(String, String)],
+    notices: &mut Vec<Notice>,
+) -> Result<Vec<(&'static str, value::Value)>, InvalidConfig> {
+    const FLAG: &str = "hold-cluster-version";
+    let variable: Vec<_> = vars.iter().filter(|(name, _)| *name == flags::env_name(FLAG)).cloned().collect();
+    let mut set = env::apply(&variable, |_| false, notices)?;
+    set.extend(parsed.set.iter().filter(|(name, _)| *name == FLAG).cloned());
+    Ok(set)
 }
 
 fn config_file(parsed: &args::Args, vars: &[(String, String)]) -> Option<String> {
@@ -201,6 +215,24 @@ fn read_file(path: &Path) -> Result<file::File, InvalidConfig> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_version_is_held_also_with_a_config_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let is_held = |text: &str, args: &[String], variable: &str| {
+            std::fs::write(&file, text).unwrap();
+            let vars = [
+                ("ETCD_CONFIG_FILE", file.path().to_str().unwrap()),
+                ("ETCD_HOLD_CLUSTER_VERSION", variable),
+            ];
+            let loaded = load(args, &vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            matches!(loaded.unwrap(), Command::Serve { config, .. } if config.hold_cluster_version)
+        };
+        assert!(!is_held("name: a", &[], ""));
+        assert!(is_held("name: a", &[], "true"));
+        assert!(is_held("name: a", &["--hold-cluster-version".to_owned()], ""));
+        assert!(!is_held("hold-cluster-version: false", &[], "true"));
+    }
 
     #[test]
     fn a_refusal_says_what_is_wrong() {
