@@ -25,6 +25,7 @@ mod console;
 pub mod demo;
 pub mod discovery;
 pub mod embedded;
+mod existing;
 #[cfg(feature = "proxies")]
 pub mod gateway;
 #[cfg(feature = "proxies")]

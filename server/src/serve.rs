@@ -30,6 +30,7 @@ use crate::backup::Backup;
 use crate::config::{self, Config, ETCD_VERSION, GATES, Stage};
 use crate::discovery;
 use crate::embedded::{Error, Host};
+use crate::existing;
 use crate::free_space;
 use crate::front::{
     EventLoops, Front, HttpService, Limits, Listener, Offer, max_connections, memory_limit, serve, serve_with,
@@ -116,6 +117,8 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     let observer = observers.reduce(|first, second| Arc::new(Both(first, second)));
     let tls = Tls::load(config, &metrics)?;
     let asker = tls.asker(config.request_timeout());
+    #[cfg(feature = "tools")]
+    existing::refuse_v2_keys(config)?;
     let auto_join = AutoJoin::start(config)?;
     let removed = || match auto_join.as_ref().is_some_and(AutoJoin::is_listed) {
         true => Ok(Ending::Rejoin),
@@ -239,6 +242,11 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
             ready = ready => ready?,
             never = auto_join::serve_probes(config.auto_join, &for_clients, &tls, &metrics) => match never? {},
             never = peers::report_other_clusters(&asker, &member) => match never {},
+        }
+        // With --auto-join, the cluster follows the list.
+        if auto_join.is_none() {
+            let given = new_cluster(config, &config.initial_cluster, &config.initial_cluster_token);
+            existing::report_ignored_members(&given, &member, &metrics).await;
         }
         if let Err(error) = runtime.keep_versions().await {
             tracing::warn!(%error, "failed to update cluster version");

@@ -271,7 +271,7 @@ flags! {
         flag("auto-compaction-mode", Text, "periodic");
         /// Near the quota: compact old revisions, defragment, and disarm NOSPACE.
         flag("auto-free-space", Bool, "false");
-        /// Accepted for compatibility; always write-only.
+        /// Keys in etcd's v2 store prevent the start; the values after write-only drop them.
         flag(
             "v2-deprecation",
             Word(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]),

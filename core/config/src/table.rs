@@ -99,7 +99,7 @@ fn each_flag_works_is_refused_or_says_why_not() {
             ("initial-cluster-file", _) => &[Outcome::Refused],
             // Only one value of these flags is supported.
             ("logger" | "discovery-fallback", _) | (_, Support::Unavailable) => &[Outcome::Refused],
-            ("v2-deprecation", _) | (_, Support::NoEffect(_)) => &[Outcome::Warned],
+            (_, Support::NoEffect(_)) => &[Outcome::Warned],
             (_, Support::Full) => &[Outcome::Works],
             (_, Support::Refines(_)) => &[Outcome::Nothing, Outcome::Works],
         };

@@ -121,6 +121,8 @@ pub struct Config {
     pub feature_gates: FeatureGates,
     /// Whether to keep the existing cluster and storage versions instead of raising them.
     pub hold_cluster_version: bool,
+    /// Whether the member starts on a directory with keys of etcd's v2 store, and drops them.
+    pub drop_v2_keys: bool,
     /// Peer URLs advertised to other members.
     pub initial_advertise_peer_urls: Vec<Endpoint>,
     /// Initial members as `name=url,…`. Defaults to this member with its advertised URLs.
@@ -331,6 +333,10 @@ impl Config {
                 gates::parse(&s.text("feature-gates")).map_err(InvalidConfig::verify)?,
             ),
             hold_cluster_version: s.bool("hold-cluster-version"),
+            drop_v2_keys: matches!(
+                &*s.text("v2-deprecation"),
+                "write-only-skip-check" | "write-only-drop-data" | "gone"
+            ),
             initial_advertise_peer_urls: advertised_peers,
             initial_cluster,
             join_existing: s.text("initial-cluster-state") == "existing",

@@ -279,12 +279,6 @@ fn advise(c: &Config, s: &Settings, notices: &mut Vec<Notice>) {
     if s.is_set("max-snapshots") {
         notices.push(Notice::warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."));
     }
-    if s.is_set("v2-deprecation") {
-        notices.push(Notice::warn(
-            "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, \
-             ignoring user input.",
-        ));
-    }
     if !s.is_set("data-dir") {
         notices.push(
             Notice::info("'data-dir' was empty; using default")

@@ -70,6 +70,8 @@ families! {
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
         /// 1 while --auto-join or --leader-priority waits for this member, for this reason
         waiting_for: gauges("stanchion_waiting_for_member", &["member", "reason"]);
+        /// 1 for each other member in --initial-cluster, if this member has started alone on data of another cluster
+        ignored_member: gauges("stanchion_initial_cluster_ignored_member", &["name"]);
         /// Lines that the audit log lost because its target was slow
         audit_lost: counter("stanchion_audit_log_lost_lines_total");
         /// The state at this time can be restored from the backup, in seconds since 1970. 1 if none is verified, 0 without a backup.

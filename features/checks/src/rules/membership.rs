@@ -31,6 +31,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
     }
     findings.extend(voters(cluster));
     findings.extend(versions(cluster));
+    findings.extend(ignored_members(cluster));
     let spans_machines =
         cluster.members.iter().flat_map(|seen| &seen.member.peer_ur_ls).any(|url| !is_local(url));
     let led = cluster.answers().filter(|(seen, answer)| answer.status.leader != 0 && !seen.member.is_learner);
@@ -116,6 +117,26 @@ fn voters(cluster: &Cluster) -> Option<Finding> {
                 voters - 1
             ),
             remedy,
+        )
+    })
+}
+
+/// Reports a member that serves alone although its `--initial-cluster` lists others.
+fn ignored_members(cluster: &Cluster) -> Option<Finding> {
+    let [seen] = cluster.members.as_slice() else { return None };
+    let ignored = seen.metrics()?.by_label("stanchion_initial_cluster_ignored_member", "name");
+    let names: Vec<&str> = ignored.map(|(name, _)| name).collect();
+    (!names.is_empty()).then(|| {
+        Finding::new(
+            Severity::Warning,
+            "initial-cluster",
+            seen.name(),
+            format!(
+                "--initial-cluster lists {}, but the data directory belongs to a cluster with only this member",
+                names.join(" and ")
+            ),
+            "to form the listed cluster, start each member on an empty --data-dir; to keep this data, add each of the others: \
+             stanchion ctl member add NAME --learner --peer-urls=URL",
         )
     })
 }

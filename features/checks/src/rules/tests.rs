@@ -91,6 +91,18 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn an_ignored_initial_cluster_is_reported_until_members_are_added() {
+    let ignored = "stanchion_initial_cluster_ignored_member{name=\"m2\"} 1\n";
+    expect(Severity::Warning, "initial-cluster", "m1: --initial-cluster lists m2, but", |cluster| {
+        cluster.members.truncate(1);
+        measure(cluster, 0, ignored);
+    });
+    let mut grown = cluster(3);
+    measure(&mut grown, 0, ignored);
+    assert_eq!(check(&grown), []);
+}
+
+#[test]
 fn mistakes_of_the_membership_are_found() {
     use Severity::{Error, Note, Warning};
     let four = check(&cluster(4));

@@ -33,7 +33,7 @@ use crate::failure::{Failure, error, exit_code};
 use crate::help;
 use crate::output::Format;
 pub(crate) use backup::Place;
-pub use import_v2::v2_index;
+pub use import_v2::{has_v2_keys, v2_index};
 use output::Output;
 
 /// Works on the files of a stopped member, and on snapshots.

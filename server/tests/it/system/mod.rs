@@ -2,6 +2,7 @@
 
 mod configuration;
 mod connections;
+mod existing;
 mod lifecycle;
 mod log;
 mod maintenance;

@@ -11,14 +11,14 @@ fn storage_version(dir: &std::path::Path) -> Option<String> {
     schema::storage_version(&store.read()).unwrap()
 }
 
-/// Modifies the directory as if a 3.6 release had written it last.
-fn age(dir: &std::path::Path) {
+/// Modifies the directory as if an older release had written it last.
+pub(super) fn set_versions(dir: &std::path::Path, cluster: &str, storage: Option<&str>) {
     let disk = std::sync::Arc::new(stanchion_disk::RealDisk);
     let path = dir.join("data/member/snap/db");
     let (store, _) = stanchion_mvcc::Store::open(disk, &path, &Default::default()).unwrap();
     let mut txn = store.write();
-    schema::put_cluster_version(&mut txn, "3.6.0");
-    schema::put_storage_version(&mut txn, Some("3.6.0"));
+    schema::put_cluster_version(&mut txn, cluster);
+    schema::put_storage_version(&mut txn, storage);
     let _ = txn.end();
     store.commit().unwrap();
 }
@@ -32,7 +32,7 @@ fn versions_rise_unless_they_are_held() {
     let dir = tempfile::tempdir().unwrap();
     stop(Server::start(dir.path(), &[]));
     assert_eq!(storage_version(dir.path()).as_deref(), Some("3.7.0"));
-    age(dir.path());
+    set_versions(dir.path(), "3.6.0", Some("3.6.0"));
 
     let held = Server::start(dir.path(), &["--hold-cluster-version"]);
     let version = held.get("/version").1;

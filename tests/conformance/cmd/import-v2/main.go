@@ -44,7 +44,7 @@ func main() {
 		if err := errors.Join(errs...); err != nil {
 			return err
 		}
-		j.Check(takenOver(j), "Stanchion starts on a directory that has only v2 data")
+		j.Check(takenOver(j), "Stanchion starts on a directory that has only v2 data, if it may drop them")
 		return nil
 	})
 }
@@ -61,7 +61,7 @@ func takenOver(j *harness.Judge) error {
 	if err := old.Stop(); err != nil {
 		return err
 	}
-	new, err := harness.Start(harness.Ours, old.DataDir)
+	new, err := harness.Start(harness.Ours, old.DataDir, "--v2-deprecation=write-only-drop-data")
 	if err == nil {
 		new.Kill()
 	}
@@ -113,12 +113,28 @@ func judge(j *harness.Judge, release string, random *rand.Rand) error {
 		j.Check(err, "%s to %s: a repetition writes nothing", release, target)
 		new.Kill()
 	}
+	if release != "2.3" {
+		j.Check(startRefused(dir), "%s: Stanchion does not start on the old directory", release)
+	}
 	after, err := contents(dir)
 	if err == nil && !bytes.Equal(before, after) {
 		err = fmt.Errorf("a file has changed")
 	}
 	j.Check(err, "%s: the old directory is unchanged", release)
 	return nil
+}
+
+// startRefused starts Stanchion on a directory with v2 keys.
+func startRefused(dir string) error {
+	member, err := harness.Start(harness.Ours, dir, "--enable-v2")
+	if err == nil {
+		member.Kill()
+		return errors.New("it has started")
+	}
+	if strings.Contains(err.Error(), "util import-v2") {
+		return nil
+	}
+	return err
 }
 
 // startOld starts a member whose v2 data is imported later. etcd 2.3 has no other API, so it does not know the flag.

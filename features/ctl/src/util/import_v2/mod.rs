@@ -8,17 +8,22 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use hyper::Method;
 use prost::Message;
 use prost::bytes::Bytes;
+use stanchion_bolt::{Db, Options};
+use stanchion_disk::{Disk, RealDisk};
+use stanchion_mvcc::schema::Table;
 use stanchion_tls::{Connector, Settings};
 use stanchion_wal::{ENTRY_NORMAL, Replay, SnapshotMark, valid_snapshots};
 
 use self::target::Target;
-use self::tree::{Content, Tree};
+use self::tree::{Content, Id, Tree};
 use self::writer::{Counts, Writer};
+use super::file::database_of;
 use super::{Context, error};
 use crate::client::complain;
 use crate::client::terminal::Progress;
@@ -66,12 +71,9 @@ pub(super) struct ImportV2 {
 }
 
 pub(super) fn run(context: &mut Context, import: &ImportV2) -> Result<(), Failure> {
-    let tree = read(context, import)?;
-    let keys = tree.find("/1").filter(|id| match &tree.node(*id).content {
-        Content::Directory(children) => !children.is_empty(),
-        Content::File(_) => false,
-    });
-    let Some(keys) = keys else {
+    let wal = import.wal_dir.clone().unwrap_or_else(|| import.data_dir.join("member/wal"));
+    let tree = read(&context.disk, &import.data_dir, &wal, complain).map_err(error)?;
+    let Some(keys) = keys_of(&tree) else {
         return Err(error(format_args!(
             "{} has no keys of the v2 API. If Stanchion or etcd 3.6 has run on it, use a copy from before: they drop these keys",
             import.data_dir.display()
@@ -136,32 +138,31 @@ struct Envelope {
 
 /// Reads the newest snapshot and applies the log after it. Nothing is locked or changed. If a member still uses the
 /// directory, the result is its state at one moment.
-fn read(context: &Context, import: &ImportV2) -> Result<Tree, Failure> {
-    let member = import.data_dir.join("member");
-    let wal = import.wal_dir.clone().unwrap_or_else(|| member.join("wal"));
-    if context.disk.metadata(&wal).is_err() {
-        return Err(error(format_args!("{} is missing: is this a data directory of etcd?", wal.display())));
+fn read(disk: &Arc<dyn Disk>, data_dir: &Path, wal: &Path, warn: impl Fn(&str)) -> Result<Tree, String> {
+    if disk.metadata(wal).is_err() {
+        return Err(format!("{} is missing: is this a data directory of etcd?", wal.display()));
     }
-    let marks = valid_snapshots(context.disk.clone(), &wal).map_err(error)?;
+    let text = |cause: stanchion_wal::Error| cause.to_string();
+    let marks = valid_snapshots(disk.clone(), wal).map_err(text)?;
     let mut start = (SnapshotMark::new(0, 0), Tree::new());
     for mark in marks.into_iter().rev().filter(|mark| mark.index > 0) {
-        let path = member.join("snap").join(format!("{:016x}-{:016x}.snap", mark.term, mark.index));
-        match store_in(context, &path) {
+        let path = data_dir.join(format!("member/snap/{:016x}-{:016x}.snap", mark.term, mark.index));
+        match store_in(&**disk, &path) {
             Ok(tree) => {
                 start = (mark, tree);
                 break;
             }
             // Older snapshots serve as well, as long as the log begins before them.
-            Err(reason) => complain(&format!("{}: {reason}; trying an older snapshot", path.display())),
+            Err(reason) => warn(&format!("{}: {reason}; trying an older snapshot", path.display())),
         }
     }
     let (mark, mut tree) = start;
-    let replay = Replay::open(context.disk.clone(), &wal, mark.index, mark.term).map_err(error)?;
+    let replay = Replay::open(disk.clone(), wal, mark.index, mark.term).map_err(text)?;
     // Entries after the last known commit count too: the member may have acknowledged them.
-    let (recovery, entries) = replay.read_all().map_err(error)?;
+    let (recovery, entries) = replay.read_all().map_err(text)?;
     if let Some(torn) = recovery.end.torn {
         let offset = recovery.end.position.offset;
-        complain(&format!(
+        warn(&format!(
             "{}: the log is torn at offset {offset}: {torn}; later writes are missing. If other members have more \
              entries, import from one of them",
             wal.join(recovery.end.position.segment.to_string()).display()
@@ -169,10 +170,37 @@ fn read(context: &Context, import: &ImportV2) -> Result<Tree, Failure> {
     }
     for entry in entries {
         apply(&mut tree, entry.kind, &entry.data).map_err(|cause| {
-            error(format_args!("{}: entry {} cannot be decoded: {cause}", wal.display(), entry.index))
+            format!("{}: entry {} cannot be decoded: {cause}", wal.display(), entry.index)
         })?;
     }
     Ok(tree)
+}
+
+/// Returns the directory with the keys of the clients, unless it is empty.
+fn keys_of(tree: &Tree) -> Option<Id> {
+    tree.find("/1")
+        .filter(|id| matches!(&tree.node(*id).content, Content::Directory(keys) if !keys.is_empty()))
+}
+
+/// Tells whether a data directory has keys in etcd's v2 store. Nothing is changed.
+///
+/// # Errors
+/// The reason why the snapshots or the log cannot be read.
+pub fn has_v2_keys(data_dir: &Path, wal: &Path) -> Result<bool, String> {
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    // Databases have a storage version since etcd 3.6, which has no such keys. This saves a second reading of the log.
+    if has_storage_version(&disk, &database_of(data_dir.as_os_str())).unwrap_or(false) {
+        return Ok(false);
+    }
+    Ok(keys_of(&read(&disk, data_dir, wal, |_| ())?).is_some())
+}
+
+fn has_storage_version(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, stanchion_bolt::Error> {
+    let options = Options { lock_timeout: Some(Duration::ZERO), ..Options::read_only() };
+    let db = Db::open(disk.clone(), path, options)?;
+    let tx = db.begin_read()?;
+    let Some(meta) = tx.bucket(Table::Meta.name())? else { return Ok(false) };
+    Ok(meta.get(b"storageVersion")?.is_some())
 }
 
 fn apply(tree: &mut Tree, kind: u8, data: &Bytes) -> Result<(), prost::DecodeError> {
@@ -197,8 +225,8 @@ pub fn v2_index(snapshot: &[u8], entries: &[(u8, Bytes)]) -> Result<u64, String>
     Ok(tree.index)
 }
 
-fn store_in(context: &Context, path: &Path) -> Result<Tree, String> {
-    let file = context.disk.read(path).map_err(|cause| cause.to_string())?;
+fn store_in(disk: &dyn Disk, path: &Path) -> Result<Tree, String> {
+    let file = disk.read(path).map_err(|cause| cause.to_string())?;
     let snapshot = stanchion_snap::decode(file.into()).map_err(|damage| damage.to_string())?;
     let envelope = Envelope::decode(snapshot.data).map_err(|cause| cause.to_string())?;
     snapshot::parse(&envelope.data)

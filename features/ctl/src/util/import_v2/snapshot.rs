@@ -73,7 +73,8 @@ impl<'a> Json<'a> {
                     let time = nanoseconds(&self.string()?).ok_or("a time")?;
                     tree.set_expiration(id, time);
                 }
-                (Open::Node(id), "Value") => {
+                // Directories have an empty value, which Stanchion's snapshots have after the children.
+                (Open::Node(id), "Value") if matches!(tree.node(id).content, Content::File(_)) => {
                     let value = self.string()?;
                     tree.set_content(id, Content::File(value.into_bytes()));
                 }
