@@ -138,3 +138,43 @@ fn a_snapshot_is_taken_from_one_of_several_endpoints() {
     assert!(out.starts_with("Snapshot saved at "), "{out}");
     assert!(errors.contains(&format!("the snapshot is taken from {}\n", server.address)), "{errors}");
 }
+
+#[test]
+fn the_json_of_get_is_imported() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    let pairs = [
+        r#"{"key":"/a/b","value":"8080"}"#,
+        r#"{"key":"empty","value":""}"#,
+        r#"{"key_base64":"/wA=","value_base64":"AAEC"}"#,
+    ];
+    done(&server, &["import"], &pairs.join("\n"));
+    let response = done(&server, &["get", "", "--prefix", "-w", "json"], "");
+    let indented = format!("{:#}", response.parse::<Value>().unwrap()["header"]);
+    let indented =
+        format!("{{\n  \"header\": {indented},\n  {}", &response[response.find("\"kvs\"").unwrap()..]);
+    let elements = response.parse::<Value>().unwrap()["kvs"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(Value::to_string)
+        .collect::<Vec<_>>();
+    let export = done(&server, &["export", "--with-revisions"], "");
+    let part_of_export = export.lines().skip(1).take(3).collect::<Vec<_>>().join("\n");
+    for input in [&response, &indented, &elements.join("\n"), &part_of_export] {
+        done(&server, &["del", "", "--prefix"], "");
+        assert_eq!(done(&server, &["import"], input), "3 created\n", "{input}");
+        assert_eq!(
+            done(&server, &["export"], "").lines().skip(1).take(3).collect::<Vec<_>>(),
+            pairs,
+            "{input}"
+        );
+    }
+    let (code, _, errors) = ctl(&server, &["import"], &response[..response.rfind(']').unwrap()]);
+    assert!(code == 3 && errors.contains("is incomplete"), "{errors}");
+
+    done(&server, &["import"], r#"{"key":"lock","value":"","lease":"7f","lease_ttl":600}"#);
+    let leased = done(&server, &["get", "lock", "-w", "json"], "");
+    let (code, _, errors) = ctl(&server, &["import", "--prefix-from=lock", "--prefix-to=copy"], &leased);
+    assert!(code == 0 && errors.contains("1 of the keys had a lease"), "{errors}");
+}

@@ -2,6 +2,7 @@
 
 mod batch;
 mod reader;
+mod response;
 mod store;
 
 use std::ffi::{OsStr, OsString};
@@ -14,9 +15,11 @@ use stanchion_client::{Client, Error};
 
 use self::batch::{Batch, Entry};
 use self::reader::Reader;
+use self::response::Responses;
 use self::store::{Rule, Store};
 use super::lines::{Line, Pair};
 use super::print::{print, readable};
+use crate::client::complain;
 use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::quoted;
@@ -24,11 +27,11 @@ use crate::v2_records::RecordFilter;
 
 /// Writes key-value pairs from JSON lines
 ///
-/// The input is the output of `export`, or lines like `{"key":"a","value":"1"}`. Existing keys with the same
-/// value stay unchanged, so the command can be repeated after an interruption. An existing key with another
-/// value stops the import, unless a flag selects another action.
+/// The input is the output of `export` or of `get -w json`, or lines like `{"key":"a","value":"1"}`. Existing
+/// keys with the same value stay unchanged, so the command can be repeated after an interruption. An existing
+/// key with another value stops the import, unless a flag selects another action.
 ///
-/// Revisions cannot be imported. Leases in the file are granted again: their keys disappear after the TTL
+/// Revisions cannot be imported. Leases in an export are granted again: their keys disappear after the TTL
 /// unless a client renews the lease.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -112,13 +115,22 @@ async fn copy(
     // True between the first and the last line of an export.
     let mut is_open = false;
     let mut records = RecordFilter::new(client);
+    let mut responses = Responses::default();
     let ended = loop {
         let (number, text) = match reader.next() {
             Ok(Some(line)) => line,
-            Ok(None) => break Ok(()),
+            Ok(None) => break responses.finish().map_err(|reason| Stopped::at(reader.lines(), reason)),
             Err(error) => break Err(unreadable(error)),
         };
-        match Line::parse(&text).and_then(|line| entry(import, number, line, &mut is_open)) {
+        let line = if reader.has_responses() {
+            let Some(line) = responses.piece(&text).transpose() else { continue };
+            line
+        } else if is_open {
+            Line::parse(&text)
+        } else {
+            responses.element(&text).unwrap_or_else(|| Line::parse(&text))
+        };
+        match line.and_then(|line| entry(import, number, line, &mut is_open)) {
             Ok(None) => {}
             Ok(Some(entry)) => {
                 let failed =
@@ -140,6 +152,15 @@ async fn copy(
     // The lines before an invalid one are imported.
     store.store(batch).await?;
     ended?;
+    if responses.leased > 0 {
+        complain(&format!(
+            "{} of the keys had a lease and get none, because `get` prints no TTL. `export --with-leases` keeps leases",
+            responses.leased
+        ));
+    }
+    if responses.is_limited {
+        complain("the input lacks keys of its range, because `get` had a --limit");
+    }
     if reader.lines() == 0 {
         return Err(Stopped { exit_code: exit_code::INVALID_INPUT, reason: "the input is empty".to_owned() });
     }

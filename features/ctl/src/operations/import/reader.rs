@@ -1,8 +1,14 @@
 //! Line reader for files from various editors. It accepts byte-order marks, UTF-16, CRLF, empty lines and a
 //! missing last line break.
+//!
+//! The output of `get -w json` is divided after each `}` instead, because it is one line of any length.
 
 use std::io::{self, BufRead, Cursor, Read as _};
 
+use super::response;
+
+/// Number of bytes that decide about the encoding and the kind of input.
+const START_BYTES: u64 = 64;
 /// Maximum line length in bytes. It exceeds the largest base64-encoded pair that servers accept by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 
@@ -17,22 +23,33 @@ enum Encoding {
 pub(super) struct Reader<R> {
     input: io::Chain<Cursor<Vec<u8>>, R>,
     encoding: Encoding,
+    /// The character that ends a line.
+    end: u8,
+    /// Number of line breaks so far.
+    breaks: u64,
     lines: u64,
 }
 
 impl<R: BufRead> Reader<R> {
     pub(super) fn new(mut input: R) -> io::Result<Reader<R>> {
         let mut start = Vec::new();
-        input.by_ref().take(2).read_to_end(&mut start)?;
+        input.by_ref().take(START_BYTES).read_to_end(&mut start)?;
         let encoding = match start.as_slice() {
-            [0xff, 0xfe] => Encoding::Utf16Little,
-            [0xfe, 0xff] => Encoding::Utf16Big,
+            [0xff, 0xfe, ..] => Encoding::Utf16Little,
+            [0xfe, 0xff, ..] => Encoding::Utf16Big,
             _ => Encoding::Utf8,
         };
         if encoding != Encoding::Utf8 {
-            start.clear();
+            start.drain(..2);
         }
-        Ok(Reader { input: Cursor::new(start).chain(input), encoding, lines: 0 })
+        let printed: Vec<u8> = start.iter().copied().filter(u8::is_ascii_graphic).collect();
+        let end = if printed.starts_with(response::START.as_bytes()) { b'}' } else { b'\n' };
+        Ok(Reader { input: Cursor::new(start).chain(input), encoding, end, breaks: 0, lines: 0 })
+    }
+
+    /// Tells whether the input is the output of `get -w json`.
+    pub(super) fn has_responses(&self) -> bool {
+        self.end == b'}'
     }
 
     /// Returns the number of lines read so far, including empty ones.
@@ -47,8 +64,9 @@ impl<R: BufRead> Reader<R> {
             if bytes.is_empty() {
                 return Ok(None);
             }
-            self.lines += 1;
+            self.lines = self.breaks + 1;
             let text = self.decode(bytes).map_err(|error| self.invalid(&error))?;
+            self.breaks += text.matches('\n').count() as u64;
             // Concatenated files have a byte-order mark at the start of each part.
             let text = text.trim_start_matches('\u{feff}').trim();
             if !text.is_empty() {
@@ -57,24 +75,24 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Returns the bytes up to and including a line break.
+    /// Returns the bytes up to and including the end of a line.
     fn line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         loop {
             let room = LINE_BYTES_MAX.saturating_sub(line.len() as u64);
             let mut rest = self.input.by_ref().take(room);
-            let length = rest.read_until(b'\n', &mut line)?;
+            let length = rest.read_until(self.end, &mut line)?;
             match self.encoding {
                 _ if length == 0 => {}
-                // In UTF-16, the byte 0x0A may be half of another character.
+                // In UTF-16, this byte may be half of another character.
                 Encoding::Utf16Little if line.len() % 2 == 1 => {
                     self.input.by_ref().take(1).read_to_end(&mut line)?;
-                    if !line.ends_with(&[b'\n', 0]) {
+                    if !line.ends_with(&[self.end, 0]) {
                         continue;
                     }
                 }
                 Encoding::Utf16Little => continue,
-                Encoding::Utf16Big if !(line.len() % 2 == 0 && line.ends_with(&[0, b'\n'])) => continue,
+                Encoding::Utf16Big if !(line.len() % 2 == 0 && line.ends_with(&[0, self.end])) => continue,
                 Encoding::Utf16Big | Encoding::Utf8 => {}
             }
             if line.len() as u64 >= LINE_BYTES_MAX {
@@ -145,6 +163,17 @@ mod tests {
         }
         assert_eq!(read(b"").unwrap(), []);
         assert_eq!(read(b"\xff\xfe").unwrap(), []);
+    }
+
+    #[test]
+    fn a_response_is_divided_after_braces() {
+        let text = "\u{feff}{\r\n  \"header\": {},\n\"count\":0}\n";
+        let wanted = [(1, "{\r\n  \"header\": {}".to_owned()), (2, ",\n\"count\":0}".to_owned())];
+        assert_eq!(read(text.as_bytes()).unwrap(), wanted);
+        assert_eq!(
+            read(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap(),
+            wanted
+        );
     }
 
     #[test]
