@@ -17,6 +17,7 @@ mod progress;
 mod rebuild;
 mod restore;
 mod status;
+mod wal;
 
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
@@ -119,6 +120,9 @@ enum Command {
     /// Prints the versions of this program and of the API.
     #[command(after_help = "Example:\n  etcdutl version")]
     Version,
+    /// Reads the write-ahead log of a member.
+    #[command(subcommand, arg_required_else_help = true)]
+    Wal(wal::Command),
 }
 
 #[derive(Debug, Subcommand)]
@@ -191,6 +195,7 @@ fn run_command(program: &'static str, args: &[OsString]) -> Result<(), Failure> 
             context.out.line(format_args!("etcdutl version: {ETCD_VERSION}\nAPI version: {api}"));
             Ok(())
         }
+        Command::Wal(command) => wal::run(&mut context, command),
     };
     // Flush standard output before the failure is printed.
     context.out.finish().and(done)

@@ -4,6 +4,7 @@ mod bbolt;
 mod damage;
 mod directory;
 mod snapshot;
+mod wal;
 
 use std::ffi::OsStr;
 use std::fs;

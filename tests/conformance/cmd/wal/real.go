@@ -86,6 +86,7 @@ func judgeReal(j *harness.Judge, release, dir string) error {
 	what := "etcd " + release
 	compareRecords(j, what, log)
 	compareCopies(j, what, log, copies)
+	j.Check(sameRequests(log), "%s: `util wal dump` prints the requests that etcd decodes", what)
 
 	under, err := logUnderDatabase(j, release, dir, filepath.Join(copies, "encoded"))
 	if err != nil {

@@ -10,13 +10,13 @@ use super::tree::{Condition, Content, Tree, Write};
 
 /// `etcdserverpb.Request`. Texts may be other bytes than UTF-8.
 #[derive(Clone, PartialEq, Message)]
-struct Request {
+pub(crate) struct Request {
     #[prost(bytes = "bytes", tag = "2")]
-    method: Bytes,
+    pub(crate) method: Bytes,
     #[prost(bytes = "bytes", tag = "3")]
-    path: Bytes,
+    pub(crate) path: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
-    value: Bytes,
+    pub(crate) value: Bytes,
     #[prost(bool, tag = "5")]
     is_directory: bool,
     #[prost(bytes = "bytes", tag = "6")]
@@ -74,12 +74,15 @@ struct MemberChange {
 const METHODS: [&[u8]; 5] = [b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC"];
 const VERSION: &str = "/0/version";
 
+/// Returns the request of the v2 API that an entry contains without a wrapper.
+pub(crate) fn request_in(data: &Bytes) -> Option<Request> {
+    // Where a request of v2 has its method, the wrapper of v3 has a message, and no method is a valid message.
+    Request::decode(data.clone()).ok().filter(|request| METHODS.contains(&&request.method[..]))
+}
+
 /// Applies the data of a normal entry.
 pub(super) fn apply(tree: &mut Tree, data: &Bytes) -> Result<(), prost::DecodeError> {
-    // Where a request of v2 has its method, the wrapper of v3 has a message, and no method is a valid message.
-    if let Ok(request) = Request::decode(data.clone())
-        && METHODS.contains(&&request.method[..])
-    {
+    if let Some(request) = request_in(data) {
         apply_request(tree, &request);
         return Ok(());
     }

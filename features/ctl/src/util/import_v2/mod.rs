@@ -1,6 +1,6 @@
 //! `import-v2`: writes the keys of etcd's v2 API from the data directory of a member to a running cluster.
 
-mod log;
+pub(super) mod log;
 mod snapshot;
 pub(crate) mod target;
 mod tree;
