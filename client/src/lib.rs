@@ -13,6 +13,8 @@ mod keys;
 mod kv;
 mod lease;
 mod mirror;
+#[cfg(feature = "naming")]
+pub mod naming;
 mod options;
 mod random;
 #[cfg(feature = "srv")]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use stanchion_client::compare::{self, Relation};
+use stanchion_client::naming::{Endpoint, Endpoints, Service};
 use stanchion_client::proto::EventType;
 use stanchion_client::sync::{
     Barrier, DoubleBarrier, Election, Isolation, Mutex, PriorityQueue, Queue, RwLock, stm,
@@ -467,4 +468,30 @@ async fn calls_without_an_answer_do_not_cause_too_many_pings() {
             () = calls => panic!("one member of three has written"),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resolver_follows_the_endpoints_of_its_service() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = [alone(dir.path())];
+    let client = client_of(&members);
+    let service = Service::new(&client, "web").unwrap();
+    let names = |endpoints: &Endpoints| endpoints.keys().cloned().collect::<Vec<_>>();
+    let mut resolver = service.resolver();
+    assert!(resolver.next().await.unwrap().is_empty());
+
+    let (lease, endpoint) = (client.lease(LONG).await.unwrap(), Endpoint::new("10.0.0.1:80"));
+    Service::new(&client, "web2").unwrap().add("other", &endpoint, None).await.unwrap();
+    service.add("a", &endpoint, Some(&lease)).await.unwrap();
+    assert_eq!(resolver.next().await.unwrap()["a"], endpoint);
+    let put = |name| op::put(service.key(name), endpoint.encode());
+    client.txn().then(put("b")).then(put("c")).await.unwrap();
+    assert_eq!(names(resolver.next().await.unwrap()), ["a", "b", "c"]);
+    lease.revoke().await.unwrap();
+    assert_eq!(names(resolver.next().await.unwrap()), ["b", "c"]);
+    client.put("web/b", "no endpoint").await.unwrap();
+    assert_eq!(names(resolver.next().await.unwrap()), ["c"]);
+    assert_eq!(names(&service.list().await.unwrap()), ["c"]);
+    service.delete("c").await.unwrap();
+    assert!(resolver.next().await.unwrap().is_empty());
 }
