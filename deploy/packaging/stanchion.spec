@@ -20,12 +20,16 @@ This package contains the server, and its tools as etcdctl and etcdutl.
 %install
 cp -a %{root}/. %{buildroot}
 
+%pre
+[ "$1" -gt 1 ] || installs=yes
+etcd_settings=/etc/etcd/etcd.conf
+%include %{scripts}/setup.sh
+
 %post
-[ "$1" -gt 1 ] || first=yes
-%include %{setup}
+sed -n 's/^# //p' /etc/systemd/system/stanchion.service.d/refused.conf 2>/dev/null || :
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
-    [ -z "$first" ] || systemctl preset stanchion.service
+    [ "$1" -gt 1 ] || systemctl preset stanchion.service
 fi >/dev/null 2>&1 || :
 
 %preun
@@ -34,16 +38,20 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
 fi >/dev/null 2>&1 || :
 
 %postun
+if [ "$1" -eq 0 ]; then
+%include %{scripts}/remove.sh
+fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
-    [ "$1" -eq 0 ] || systemctl try-restart stanchion.service
+    # A member is ready when a majority runs, which may take any time.
+    [ "$1" -eq 0 ] || systemctl --no-block try-restart stanchion.service
 fi >/dev/null 2>&1 || :
 
 %files
 %dir /etc/stanchion
 %config(noreplace) /etc/stanchion/stanchion.conf
 /usr/bin/*
-/usr/lib/systemd/system/stanchion.service
+/usr/lib/systemd/system/*.service
 %doc /usr/share/doc/stanchion
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
