@@ -358,6 +358,11 @@ fn refused_start(error: StartError, data_dir: &Path) -> anyhow::Error {
     let denied = is(std::io::ErrorKind::PermissionDenied);
     let advice = if chain.iter().any(|text| text.contains("locked")) {
         "; another process uses this data directory: stop it, or choose another --data-dir"
+    } else if chain
+        .iter()
+        .any(|text| text.starts_with("storage version") || text.starts_with("invalid downgrade"))
+    {
+        "; a newer etcd has written it: start that one, and run `etcdctl downgrade enable 3.7` first"
     } else if is(std::io::ErrorKind::StorageFull) {
         "; the disk is full: free some space, but keep the files of this directory"
     } else if denied && !data_dir.exists() {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,7 +18,7 @@ import (
 
 func main() {
 	harness.Run("mixed", func(j *harness.Judge) error {
-		releases := []string{"3.5", "3.6", "3.7"}
+		releases := []string{"3.5", "3.6", "3.7", next}
 		if len(os.Args) > 1 {
 			releases = os.Args[1:]
 		}
@@ -27,7 +28,10 @@ func main() {
 		}
 		var mixes []mix
 		for _, release := range releases {
-			mixes = append(mixes, mix{release, []string{release, release, harness.Ours}})
+			// This combination has only members of etcd before its last step, and those of the next release would raise the version.
+			if release != next {
+				mixes = append(mixes, mix{release, []string{release, release, harness.Ours}})
+			}
 			// The protocol of 3.6 is between those of 3.5 and 3.7, so one combination is sufficient.
 			if release != "3.6" {
 				mixes = append(mixes, mix{release, []string{harness.Ours, harness.Ours, release}})
@@ -38,10 +42,15 @@ func main() {
 				return err
 			}
 		}
-		for _, release := range harness.Some(releases) {
+		// These clusters begin with etcd alone.
+		older := slices.DeleteFunc(slices.Clone(releases), func(release string) bool { return release == next })
+		for _, release := range harness.Some(older) {
 			if err := autoJoin(j, release); err != nil {
 				return err
 			}
+		}
+		if slices.Contains(releases, next) {
+			return directoryOfNext(j)
 		}
 		return nil
 	})

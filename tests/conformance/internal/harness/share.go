@@ -24,7 +24,7 @@ func Seed() uint64 {
 // Some returns this run's share of a list. The seed selects where it begins.
 func Some[T any](all []T) []T {
 	some := make([]T, 0, len(all))
-	for i := range Share(len(all)) {
+	for i := range min(len(all), Share(len(all))) {
 		some = append(some, all[(int(Seed()%uint64(len(all)))+i)%len(all)])
 	}
 	return some
