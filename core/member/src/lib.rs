@@ -38,7 +38,7 @@ pub use services::{
 pub use upstream::{ForwardedCall, Responses, SeenRevision, Upstream};
 
 /// The etcd release that the server is compatible with and reports.
-pub const ETCD_VERSION: &str = "3.7.4";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// Result of an asynchronous request to the member.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, RpcError>> + Send + 'static>>;

@@ -43,7 +43,7 @@ use crate::failure::{Failure, error};
 use crate::{help, operations};
 
 /// Version of etcd whose commands, output and exit codes this program reproduces.
-const ETCD_VERSION: &str = "3.7.4";
+const ETCD_VERSION: &str = "3.7.5";
 const API_VERSION: &str = "3.7";
 
 /// Reads and changes the data and the members of a cluster.

@@ -50,7 +50,7 @@ pub(crate) fn log_failure(client: &Client, logger: &str, method: Method, error: 
         ("error", Value::from(status(error))),
     ];
     let message = "retrying of unary invoker failed";
-    log::line(Level::Warn, logger, "v3@v3.7.4/retry_interceptor.go:68", message, &fields);
+    log::line(Level::Warn, logger, "v3@v3.7.5/retry_interceptor.go:68", message, &fields);
 }
 
 /// A failed request.

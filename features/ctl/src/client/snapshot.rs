@@ -141,7 +141,7 @@ async fn save(session: &Session, target: &Path) -> Result<String, String> {
     }
     warn_if_incomplete(session, stream.endpoint()).await;
     let endpoint = Value::from(stream.endpoint());
-    info("client", "v3@v3.7.4/maintenance.go:236", "opened snapshot stream; downloading", &[]);
+    info("client", "v3@v3.7.5/maintenance.go:236", "opened snapshot stream; downloading", &[]);
     info("", "snapshot/v3_snapshot.go:96", "fetching snapshot", &[("endpoint", endpoint.clone())]);
 
     let mut progress = Progress::new();
@@ -155,7 +155,7 @@ async fn save(session: &Session, target: &Path) -> Result<String, String> {
         version = piece.version;
     }
     drop(progress);
-    info("client", "v3@v3.7.4/maintenance.go:302", "completed snapshot read; closing", &[]);
+    info("client", "v3@v3.7.5/maintenance.go:302", "completed snapshot read; closing", &[]);
     content.check()?;
     let bytes = content.bytes;
     part.keep(target)?;

@@ -181,7 +181,7 @@ fn help_pages_fit_80_columns() {
 #[test]
 fn commands_without_a_server_succeed() {
     for (arguments, beginning) in [
-        (&["version"][..], "etcdctl version: 3.7.4\nAPI version: 3.7\n"),
+        (&["version"][..], "etcdctl version: 3.7.5\nAPI version: 3.7\n"),
         (&["options"], "The following options can be passed to any command:\n\n"),
         (&["completion", "bash"], "_etcdctl() {\n"),
         (&["--help"], "Reads and changes the data and the members of a cluster"),

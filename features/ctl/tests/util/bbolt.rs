@@ -111,7 +111,7 @@ fn shells_get_a_script() {
         assert!(place.succeed(&format!("completion {shell}")).contains("hashkv"), "{shell}");
     }
     place.fail("completion tcsh", 1, "invalid argument \"tcsh\"");
-    assert_eq!(place.succeed("version"), "etcdutl version: 3.7.4\nAPI version: 3.7\n");
+    assert_eq!(place.succeed("version"), "etcdutl version: 3.7.5\nAPI version: 3.7\n");
 }
 
 #[test]

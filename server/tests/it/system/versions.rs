@@ -36,12 +36,12 @@ fn versions_rise_unless_they_are_held() {
 
     let held = Server::start(dir.path(), &["--hold-cluster-version"]);
     let version = held.get("/version").1;
-    assert_eq!(version, r#"{"etcdserver":"3.7.4","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
+    assert_eq!(version, r#"{"etcdserver":"3.7.5","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
     stop(held);
     assert_eq!(storage_version(dir.path()).as_deref(), Some("3.6.0"));
 
     let free = Server::start(dir.path(), &[]);
-    let raised = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+    let raised = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
     let line = free.line("updated storage version");
     assert!(line.contains(r#""new_storage_version":"3.7.0""#), "{line}");
     assert_eq!(free.get("/version").1, raised);
