@@ -5,7 +5,7 @@ use std::time::Instant;
 use stanchion_api::etcdserverpb as pb;
 
 use super::finding::{self, Finding};
-use super::{access, alarms, measurements, membership};
+use super::{access, alarms, damage, measurements, membership};
 use crate::metrics::Metrics;
 use crate::survey::{Answer, Cluster, Seen};
 
@@ -51,6 +51,7 @@ impl Standpoint {
         });
         findings.extend(alarms::check(&cluster, None));
         findings.extend(measurements::check(&cluster, now));
+        findings.extend(damage::check(&cluster));
         if !self.has_access_control {
             findings.extend(access::exposure(&access::open_addresses(&cluster)));
         }
@@ -91,5 +92,12 @@ mod tests {
         };
         assert_eq!(found(vec![2, 3]), [("quota", "m1".to_owned())]);
         assert_eq!(found(vec![2]), [("unreachable", "m3".to_owned()), ("quota", "m1".to_owned())]);
+    }
+
+    #[test]
+    fn a_member_reports_its_repairs() {
+        let metrics = r#"stanchion_damage_timestamp_seconds{part="log",repair="repaired it"} 1e12"#;
+        let findings = Standpoint { metrics: metrics.to_owned(), ..standpoint(vec![2, 3]) }.check(0.0);
+        assert!(findings.iter().any(|one| one.check == "damage" && one.subject == "m1"), "{findings:?}");
     }
 }
