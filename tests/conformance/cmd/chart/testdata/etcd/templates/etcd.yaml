@@ -22,6 +22,7 @@ spec:
     metadata: {labels: {{ $labels }}}
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 1001, fsGroup: 1001, seccompProfile: {type: RuntimeDefault}}
+      serviceAccountName: default
       automountServiceAccountToken: false
       containers:
         - name: etcd
