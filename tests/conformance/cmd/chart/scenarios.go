@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -154,7 +155,12 @@ func secure(r *release) error {
 	if r.tls, err = authority.Client(&pair); err != nil {
 		return err
 	}
-	r.tls.ServerName = set
+	// The clients dial addresses of pods, and verify the name of the service.
+	r.tls.InsecureSkipVerify = true
+	r.tls.VerifyConnection = func(state tls.ConnectionState) error {
+		_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{DNSName: set, Roots: r.tls.RootCAs})
+		return err
+	}
 	values := "console.enabled=true,backup.existingClaim=archive,backup.keySecret=keys"
 	for _, kind := range []string{"client", "peer"} {
 		values += strings.ReplaceAll(",auth.K.secureTransport=true,auth.K.enableAuthentication=true,auth.K.existingSecret=tls", "K", kind)
