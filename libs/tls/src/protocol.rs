@@ -68,6 +68,7 @@ pub struct Protocol {
     /// Without slow key exchanges. A server has no other way to choose a fast one.
     fast: Arc<CryptoProvider>,
     pub(crate) versions: Vec<&'static SupportedProtocolVersion>,
+    skipped_suites: Vec<String>,
 }
 
 impl Default for Protocol {
@@ -83,13 +84,14 @@ impl Protocol {
     ) -> Self {
         let provider = CryptoProvider { cipher_suites, ..library() };
         let fast = CryptoProvider { kx_groups: FAST.to_vec(), ..provider.clone() };
-        Self { provider: Arc::new(provider), fast: Arc::new(fast), versions }
+        Self { provider: Arc::new(provider), fast: Arc::new(fast), versions, skipped_suites: Vec::new() }
     }
 
     /// Reads `--cipher-suites`, `--tls-min-version` and `--tls-max-version`. Nothing means the library's choice.
+    /// Weak suites are skipped if the list has others for TLS 1.2; see [`skipped_suites`](Self::skipped_suites).
     ///
     /// # Errors
-    /// [`ConfigError`]: a name is unknown, a suite is not available, or nothing is left.
+    /// [`ConfigError`]: a name is unknown, no suite is available, or nothing is left.
     pub fn new(suites: &[String], min: &str, max: &str) -> Result<Self, ConfigError> {
         let (lowest, highest) = (number(min)?.unwrap_or(2), number(max)?.unwrap_or(3));
         if lowest > highest {
@@ -98,15 +100,29 @@ impl Protocol {
         if lowest == 3 && !suites.is_empty() {
             return Err(ConfigError::SuitesOfTls13);
         }
-        let wanted: Vec<String> = suites.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
+        let (weak, others): (Vec<String>, Vec<String>) =
+            suites.iter().cloned().partition(|name| WEAK.contains(&name.as_str()));
+        let wanted: Vec<String> = others.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
+        if let Some(name) = weak.first()
+            && wanted.iter().all(|name| ALWAYS_ON.contains(&name.as_str()))
+        {
+            return Err(ConfigError::WeakSuite { name: name.clone(), available: available() });
+        }
         let is_wanted = |suite: &SupportedCipherSuite| {
             suite.tls13().is_some() || wanted.is_empty() || wanted.contains(&format!("{:?}", suite.suite()))
         };
         let versions = [(2, &version::TLS12), (3, &version::TLS13)].into_iter();
-        Ok(Self::with(
+        let protocol = Self::with(
             library().cipher_suites.into_iter().filter(is_wanted).collect(),
             versions.filter(|(n, _)| (lowest..=highest).contains(n)).map(|(_, version)| version).collect(),
-        ))
+        );
+        Ok(Self { skipped_suites: weak, ..protocol })
+    }
+
+    /// The names in the list of suites that are not available because they are weak. The caller should log them.
+    #[must_use]
+    pub fn skipped_suites(&self) -> &[String] {
+        &self.skipped_suites
     }
 }
 
@@ -153,15 +169,16 @@ fn number(version: &str) -> Result<Option<u8>, ConfigError> {
     }
 }
 
+fn available() -> String {
+    AVAILABLE.map(|(name, _)| name).join(", ")
+}
+
 /// The name of a suite without aliases.
 fn canonical(name: &str) -> Result<String, ConfigError> {
-    let available = || AVAILABLE.map(|(name, _)| name).join(", ");
     if let Some((known, _)) = AVAILABLE.iter().find(|(known, alias)| *known == name || *alias == Some(name)) {
         Ok((*known).to_owned())
     } else if ALWAYS_ON.contains(&name) {
         Ok(name.to_owned())
-    } else if WEAK.contains(&name) {
-        Err(ConfigError::WeakSuite { name: name.to_owned(), available: available() })
     } else {
         Err(ConfigError::UnknownSuite { name: name.to_owned(), available: available() })
     }
@@ -187,6 +204,17 @@ mod tests {
         }
         assert_eq!(tls12(&Protocol::new(&[], "TLS1.2", "").unwrap()).len(), AVAILABLE.len());
         assert_eq!(tls12(&Protocol::new(&[ALWAYS_ON[0].to_owned()], "", "").unwrap()), [""; 0]);
+    }
+
+    #[test]
+    fn weak_suites_are_skipped_if_another_one_remains() {
+        let with = |other: &str| Protocol::new(&[WEAK[6].to_owned(), other.to_owned()], "", "");
+        let chosen = with(AVAILABLE[3].0).unwrap();
+        assert_eq!(tls12(&chosen), [AVAILABLE[3].0]);
+        assert_eq!(chosen.skipped_suites(), [WEAK[6]]);
+        for other in [WEAK[0], ALWAYS_ON[0]] {
+            assert!(matches!(with(other), Err(ConfigError::WeakSuite { .. })), "{other}");
+        }
     }
 
     #[test]

@@ -226,6 +226,9 @@ impl Start {
         let protocol =
             Protocol::new(&self.listen_cipher_suites, &self.tls_min_version, &self.tls_max_version)
                 .map_err(failed)?;
+        for suite in protocol.skipped_suites() {
+            tracing::warn!("cipher-suite" = suite, "skipped a weak TLS cipher suite");
+        }
         let files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
         let (cert_file, key_file) = if files.iter().any(|file| !file.as_os_str().is_empty()) {
             (self.cert_file.clone(), self.key_file.clone())
