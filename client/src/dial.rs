@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::uri::Scheme;
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
 
 use crate::endpoint::{Endpoint, Place, Security};
 use crate::error::Error;
@@ -64,9 +64,8 @@ impl Dialer {
         let unreachable = |error| Error::Unreachable { reason: format!("{endpoint}: {error}") };
         match &endpoint.place {
             Place::Tcp { host, port } => {
-                let addresses = lookup_host((host.as_str(), *port)).await.map_err(unreachable)?.collect();
+                let addresses = stanchion_net::resolve(host, *port).await.map_err(unreachable)?;
                 let stream = self.connect_tcp(addresses).await.map_err(unreachable)?;
-                stream.set_nodelay(true).map_err(unreachable)?;
                 self.secure(stream, endpoint, host).await
             }
             Place::Unix(path) => {
@@ -88,7 +87,7 @@ impl Dialer {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let first = turn % addresses.len().max(1);
         addresses.rotate_left(first);
-        TcpStream::connect(&addresses[..]).await
+        stanchion_net::connect_any(addresses, None).await
     }
 
     #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS checks the host"))]

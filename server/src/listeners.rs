@@ -1,7 +1,7 @@
 //! Opens a listening socket for every configured URL, before the data directory is touched.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
@@ -123,7 +123,7 @@ impl Place {
         let (host, port) = url.host_and_port().context("no host and port")?;
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         let port: u16 = port.parse().context("the port is no number")?;
-        let addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+        let addresses = stanchion_net::resolve_blocking(host, port)?;
         preferred(&addresses).context("the host has no address").map(Place::Tcp)
     }
 

@@ -47,7 +47,7 @@ impl Tls {
             Some(if config.peer_skip_client_san_verification {
                 acceptor
             } else {
-                acceptor.checking_addresses(Arc::new(SystemNames::new()?))
+                acceptor.checking_addresses(Arc::new(SystemNames))
             })
         } else {
             None

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use stanchion_net::{Place, are_same_places};
 use stanchion_replica::membership::initial::{Match, compare, entries, mismatch};
 
 use super::{Config, Endpoint, InvalidConfig};
@@ -22,13 +23,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// # Errors
 /// A [`InvalidConfig`] if the addresses differ or a name cannot be resolved.
 pub async fn confirm_advertised(config: &Config) -> Result<(), InvalidConfig> {
-    confirm(config, PAUSE, async |authority| Ok(tokio::net::lookup_host(authority).await?.collect())).await
+    confirm(config, PAUSE, async |(host, port)| stanchion_net::resolve(&host, port).await).await
 }
 
 async fn confirm(
     config: &Config,
     pause: Duration,
-    lookup: impl AsyncFn(String) -> io::Result<Vec<SocketAddr>>,
+    lookup: impl AsyncFn((String, u16)) -> io::Result<Vec<SocketAddr>>,
 ) -> Result<(), InvalidConfig> {
     let entries = entries(&config.initial_cluster).unwrap_or_default();
     let own: Vec<Endpoint> =
@@ -38,25 +39,24 @@ async fn confirm(
         return Ok(());
     }
     let failed = |error: String| InvalidConfig::fatal("discovery failed").with("error", error);
-    let resolve = async |urls: &[Endpoint]| -> Result<Vec<Vec<SocketAddr>>, InvalidConfig> {
+    let resolve = async |urls: &[Endpoint]| -> Result<Vec<Place>, InvalidConfig> {
         let mut all = Vec::new();
-        for url in urls.iter().filter(|url| !url.is_unix()) {
-            let found = patient(pause, url, || lookup(url.host.clone())).await.map_err(|error| {
+        for url in urls {
+            let Some((host, port)) = url.tcp_address() else {
+                all.push((url.clone(), Vec::new()));
+                continue;
+            };
+            let found = patient(pause, url, || lookup((host.to_owned(), port))).await.map_err(|error| {
                 failed(format!(
                     "failed to resolve {url} to match --initial-cluster={} ({error})",
                     config.initial_cluster
                 ))
             })?;
-            all.push(found);
+            all.push((url.clone(), found));
         }
         Ok(all)
     };
-    let (own_places, advertised_places) = (resolve(&own).await?, resolve(advertised).await?);
-    let meets = |place: &Vec<SocketAddr>, others: &[Vec<SocketAddr>]| {
-        others.iter().flatten().any(|address| place.contains(address))
-    };
-    let same = own_places.iter().all(|place| meets(place, &advertised_places))
-        && advertised_places.iter().all(|place| meets(place, &own_places));
+    let same = are_same_places(&resolve(&own).await?, &resolve(advertised).await?);
     if same { Ok(()) } else { Err(failed(mismatch(&config.name, &own, advertised))) }
 }
 
@@ -130,9 +130,9 @@ mod tests {
     ) -> Result<(), InvalidConfig> {
         let config = config(&format!("m=http://{name}:2380"), advertised).unwrap();
         let lookups = Cell::new(0);
-        confirm(&config, Duration::ZERO, async |authority| {
-            if let Ok(address) = authority.parse() {
-                return Ok(vec![address]);
+        confirm(&config, Duration::ZERO, async |(host, port)| {
+            if let Ok(ip) = host.parse() {
+                return Ok(vec![SocketAddr::new(ip, port)]);
             }
             lookups.set(lookups.get() + 1);
             if lookups.get() < 3 {

@@ -1,11 +1,12 @@
 //! Opens connections to other members over TCP or Unix sockets, with or without TLS.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use stanchion_net::{connect_any, resolve};
 use stanchion_tls::Connector;
-use tokio::net::{TcpSocket, TcpStream, UnixStream, lookup_host};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use crate::client::timed_out;
@@ -36,7 +37,9 @@ impl Dialler {
     /// Opens a connection, without sending a request.
     pub(crate) async fn dial(&self, url: &PeerUrl) -> io::Result<Box<dyn Stream>> {
         Ok(match url.target() {
-            Target::Tcp { host, port } => Box::new(self.connect(host, *port).await?),
+            Target::Tcp { host, port } => {
+                Box::new(connect_any(resolve(host, *port).await?, self.local_address).await?)
+            }
             Target::Unix(path) => Box::new(UnixStream::connect(path).await?),
         })
     }
@@ -66,35 +69,16 @@ impl Dialler {
             }
             Target::Tcp { host, port } => (host.as_str(), *port),
         };
-        let Ok(addresses) = lookup_host((host, port)).await else { return false };
+        let Ok(addresses) = resolve(host, port).await else { return false };
         let mut is_refused = false;
         for address in addresses {
-            match self.connect(&address.ip().to_string(), port).await.map_err(failure) {
+            match connect_any(vec![address], self.local_address).await.map_err(failure) {
                 Err(ConnectionRefused) => is_refused = true,
                 Err(AddrNotAvailable) => {}
                 _ => return false,
             }
         }
         is_refused
-    }
-
-    async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let Some(local) = self.local_address else {
-            let stream = TcpStream::connect((host, port)).await?;
-            stream.set_nodelay(true)?;
-            return Ok(stream);
-        };
-        let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "no address of the same family");
-        for remote in lookup_host((host, port)).await?.filter(|remote| remote.is_ipv4() == local.is_ipv4()) {
-            let socket = if local.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-            socket.bind(SocketAddr::new(local, 0))?;
-            socket.set_nodelay(true)?;
-            match socket.connect(remote).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure)
     }
 }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use stanchion_api::url::{Endpoint, join_host_port};
+use stanchion_api::url::{Endpoint, join_host_port, without_zone};
 use stanchion_sync::RwLock;
 
 /// Address of a peer.
@@ -67,11 +67,11 @@ impl PeerUrl {
         }
     }
 
-    /// Host and port for the `Host` header.
+    /// Host and port for the `Host` header. A zone has no meaning on the other side.
     #[must_use]
     pub fn authority(&self) -> String {
         match &self.target {
-            Target::Tcp { host, port } => join_host_port(host, *port),
+            Target::Tcp { host, port } => join_host_port(without_zone(host), *port),
             Target::Unix(_) => "localhost".to_owned(),
         }
     }
@@ -154,6 +154,7 @@ mod tests {
         let url: PeerUrl = "http://127.0.0.1:2380".parse().unwrap();
         assert_eq!(url.authority(), "127.0.0.1:2380");
         assert_eq!("http://[::1]:80".parse::<PeerUrl>().unwrap().authority(), "[::1]:80");
+        assert_eq!("http://[fe80::1%25eth0]:80".parse::<PeerUrl>().unwrap().authority(), "[fe80::1]:80");
         assert_eq!(
             "unix://localhost:0".parse::<PeerUrl>().unwrap().target,
             Target::Unix("localhost:0".into())

@@ -23,6 +23,12 @@ pub fn join_host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Removes the zone from an IPv6 address such as `fe80::1%25eth0`.
+#[must_use]
+pub fn without_zone(host: &str) -> &str {
+    host.split_once('%').map_or(host, |(address, _)| address)
+}
+
 /// Parsed URL of a listener or peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
@@ -41,7 +47,10 @@ impl Endpoint {
     /// An unsupported scheme, a missing port, or a path.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let Some((scheme, rest)) = text.split_once("://") else {
+        let socket = || {
+            text.split_once(':').filter(|(scheme, path)| scheme.starts_with("unix") && path.starts_with('/'))
+        };
+        let Some((scheme, rest)) = text.split_once("://").or_else(socket) else {
             return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
         };
         let scheme = scheme.to_ascii_lowercase();
@@ -85,8 +94,9 @@ impl Endpoint {
     pub fn canonical(&self) -> Endpoint {
         let Some((host, port)) = self.host_and_port() else { return self.clone() };
         let port = port.parse::<u16>().map_or_else(|_| port.to_owned(), |port| port.to_string());
-        let host = match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-            Ok(IpAddr::V6(ip)) => format!("[{ip}]"),
+        let (address, zone) = host.split_at(without_zone(host).len());
+        let host = match address.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+            Ok(IpAddr::V6(ip)) => format!("[{ip}{zone}]"),
             Ok(ip) => ip.to_string(),
             Err(_) => host.trim_end_matches('.').to_ascii_lowercase(),
         };
@@ -177,9 +187,16 @@ mod tests {
     }
 
     #[test]
+    fn the_name_of_a_zone_keeps_its_case() {
+        let url = Endpoint::parse("http://[FE80:0::1%25enP1]:80").unwrap();
+        assert_eq!(url.canonical().to_string(), "http://[fe80::1%25enP1]:80");
+    }
+
+    #[test]
     fn splits_hosts_and_sockets() {
         assert_eq!(Endpoint::parse("http://[::1]:80").unwrap().host_and_port(), Some(("::1", "80")));
         assert_eq!(Endpoint::parse("unix:///tmp/s.sock").unwrap().socket_path().unwrap(), "/tmp/s.sock");
+        assert_eq!(Endpoint::parse("unix:/tmp/s.sock").unwrap().socket_path().unwrap(), "/tmp/s.sock");
         assert_eq!(Endpoint::parse("unix://name:1").unwrap().socket_path().unwrap(), "name:1");
         assert!(Endpoint::parse("http://example.com:2379").unwrap().check_bindable().is_err());
         assert!(Endpoint::parse("http://127.0.0.1:2379").unwrap().check_bindable().is_ok());

@@ -87,6 +87,8 @@ impl Connector {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let host = self.server_name.as_deref().unwrap_or(host);
+        // Certificates have IPv6 addresses without zones.
+        let host = host.split_once('%').map_or(host, |(address, _)| address);
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is no host name")))?;
         let config = self.side.get().config.clone();

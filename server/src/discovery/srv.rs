@@ -1,11 +1,11 @@
 //! Discovery by DNS SRV records of `_etcd-server-ssl._tcp.DOMAIN` and `_etcd-server._tcp.DOMAIN`.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io;
 
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::{RData, RecordType};
+use stanchion_net::{Place, place_of, resolve};
 use stanchion_replica::membership::auto::List;
 
 use crate::config::{Config, Endpoint};
@@ -51,7 +51,7 @@ pub enum SrvError {
         /// The URL.
         url: String,
         /// Cause.
-        source: NetError,
+        source: io::Error,
     },
     /// Neither service has a usable record.
     #[error("error setting up initial cluster: {}", .0.join("; "))]
@@ -72,19 +72,16 @@ pub fn system_resolver() -> Result<TokioResolver, SrvError> {
     TokioResolver::builder_tokio().and_then(|builder| builder.build()).map_err(SrvError::Resolver)
 }
 
-/// Returns `name=url` for each initial member. This member is recognized by its address and gets its own
+/// Returns `name=url` for each initial member. This member is recognized by any of its addresses and gets its own
 /// name. The others get numbers, because only a member's own name matters.
 ///
 /// # Errors
 /// [`SrvError`].
 pub async fn find(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<Vec<String>, SrvError> {
-    let mut own = BTreeMap::new();
+    let mut own = Vec::new();
     for url in wanted.advertised {
         let failed = |source| SrvError::Advertised { url: url.to_string(), source };
-        // Unix sockets have no records.
-        if let Some((host, port)) = url.tcp_address() {
-            own.insert(address(resolver, host, port).await.map_err(failed)?, url);
-        }
+        own.push(place_of(url).await.map_err(failed)?);
     }
     let (mut found, mut errors) = (Vec::new(), Vec::new());
     for (scheme, service) in wanted.services() {
@@ -122,7 +119,7 @@ pub async fn listed(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<Lis
         };
         for (_, target, port) in records {
             let url = format!("{scheme}://{}:{port}", target.trim_end_matches('.'));
-            let is_own = is_advertised(resolver, wanted, &url, (&target, port)).await;
+            let is_own = is_advertised(wanted, &url).await;
             entries.push((if is_own { wanted.name.to_owned() } else { String::new() }, url));
         }
     }
@@ -130,18 +127,14 @@ pub async fn listed(resolver: &TokioResolver, wanted: &Wanted<'_>) -> Result<Lis
 }
 
 /// Whether a record has a URL or an address of this member.
-async fn is_advertised(
-    resolver: &TokioResolver,
-    wanted: &Wanted<'_>,
-    url: &str,
-    (target, port): (&str, u16),
-) -> bool {
+async fn is_advertised(wanted: &Wanted<'_>, url: &str) -> bool {
     if wanted.advertised.iter().any(|own| own.to_string().eq_ignore_ascii_case(url)) {
         return true;
     }
-    let Ok(recorded) = address(resolver, target, port).await else { return false };
-    for (host, port) in wanted.advertised.iter().filter_map(Endpoint::tcp_address) {
-        if address(resolver, host, port).await.is_ok_and(|own| own == recorded) {
+    let Ok(url) = Endpoint::parse(url) else { return false };
+    let Ok((_, recorded)) = place_of(&url).await else { return false };
+    for own in wanted.advertised {
+        if place_of(own).await.is_ok_and(|(_, own)| own.iter().any(|address| recorded.contains(address))) {
             return true;
         }
     }
@@ -175,23 +168,24 @@ async fn of_service(
     wanted: &Wanted<'_>,
     service: &str,
     scheme: &str,
-    own: &BTreeMap<SocketAddr, &Endpoint>,
+    own: &[Place],
 ) -> Result<Vec<String>, String> {
     let records = records(resolver, wanted, service).await.map_err(|error| error.to_string())?;
     let (mut entries, mut unusable) = (Vec::new(), None);
     let mut number = 0;
     for (_, target, port) in records {
-        let address = match address(resolver, &target, port).await {
-            Ok(address) => address,
+        // The member is dialled by this name, so it is resolved in the same way.
+        let host = target.trim_end_matches('.');
+        let addresses = match resolve(host, port).await {
+            Ok(addresses) => addresses,
             Err(error) => {
                 unusable = Some(format!("{target}: {error}"));
                 continue;
             }
         };
-        let host = target.trim_end_matches('.');
         let url = format!("{scheme}://{host}:{port}");
-        match own.get(&address) {
-            Some(expected) if expected.scheme != scheme => {
+        match own.iter().find(|(_, own)| own.iter().any(|address| addresses.contains(address))) {
+            Some((expected, _)) if expected.scheme != scheme => {
                 unusable = Some(format!(
                     "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {expected}"
                 ));
@@ -211,11 +205,4 @@ async fn of_service(
         }
         None => Ok(entries),
     }
-}
-
-/// First address of a host. Like in Go's resolver, IPv4 comes before IPv6.
-async fn address(resolver: &TokioResolver, host: &str, port: u16) -> Result<SocketAddr, NetError> {
-    let found = resolver.lookup_ip(host).await?;
-    let ip = found.iter().min_by_key(|ip| (ip.is_ipv6(), *ip));
-    ip.map(|ip| SocketAddr::new(ip, port)).ok_or_else(|| NetError::from("the host has no address"))
 }

@@ -2,12 +2,13 @@
 //! before.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use stanchion_peer::{Asker, MemberInfo, PeerUrl};
+use stanchion_api::url::Endpoint;
+use stanchion_net::{Place, are_same_places, place_of};
+use stanchion_peer::{Asker, MemberInfo};
 use stanchion_replica::boot::{Identity, NewCluster};
 use stanchion_replica::version::Version;
 
@@ -185,18 +186,17 @@ async fn name_in(given: &NewCluster, urls: &[String]) -> Option<String> {
     }
     let wanted = resolved(urls).await?;
     for (name, known) in &given.members {
-        if resolved(known).await.as_ref() == Some(&wanted) {
+        if resolved(known).await.is_some_and(|known| are_same_places(&known, &wanted)) {
             return Some(name.clone());
         }
     }
     None
 }
 
-async fn resolved(urls: &[String]) -> Option<BTreeSet<SocketAddr>> {
-    let mut addresses = BTreeSet::new();
+async fn resolved(urls: &[String]) -> Option<Vec<Place>> {
+    let mut places = Vec::new();
     for url in urls {
-        let parsed: PeerUrl = url.parse().ok()?;
-        addresses.extend(tokio::net::lookup_host(parsed.authority()).await.ok()?);
+        places.push(place_of(&Endpoint::parse(url).ok()?).await.ok()?);
     }
-    Some(addresses)
+    Some(places)
 }

@@ -56,7 +56,7 @@ impl Endpoint {
     }
 
     async fn dial(&self) -> io::Result<TcpStream> {
-        TcpStream::connect((self.host.as_str(), self.port)).await
+        stanchion_net::connect(&self.host, self.port).await
     }
 
     /// Accepts a certificate for the host or for the domain with the records. etcd's clients expect the domain.

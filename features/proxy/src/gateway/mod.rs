@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -144,10 +144,10 @@ async fn forward(client: TcpStream, balancer: Arc<Balancer>) {
 async fn check_addresses(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), StartError> {
     let mut failures = Vec::new();
     for endpoint in endpoints {
-        let found = timeout(CONNECT_TIMEOUT, lookup_host((endpoint.host.as_str(), endpoint.port))).await;
+        let found = timeout(CONNECT_TIMEOUT, stanchion_net::resolve(&endpoint.host, endpoint.port)).await;
         let error = match found {
-            Ok(Ok(mut addresses)) => {
-                if addresses.any(|address| leads_to(address, own)) {
+            Ok(Ok(addresses)) => {
+                if addresses.into_iter().any(|address| leads_to(address, own)) {
                     return Err(StartError::Loop { endpoint: endpoint.to_string(), listener: own });
                 }
                 continue;

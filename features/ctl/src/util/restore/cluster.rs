@@ -1,7 +1,6 @@
 //! Membership of the restored cluster, from the flags that also configure its servers.
 
 use std::collections::BTreeSet;
-use std::net::ToSocketAddrs as _;
 
 use stanchion_replica::boot::NewCluster;
 use stanchion_replica::membership::initial::{Match, compare, entries, mismatch};
@@ -49,15 +48,14 @@ pub(super) fn founders(
 /// Resolves the hosts of two lists of URLs. Tells whether each URL has an address in common with the other
 /// list.
 fn have_same_addresses(own: &[Endpoint], advertised: &[Endpoint]) -> bool {
-    let addresses =
-        |url: &Endpoint| url.host.to_socket_addrs().map(Iterator::collect::<Vec<_>>).unwrap_or_default();
-    let meets = |url: &Endpoint, others: &[Endpoint]| {
-        let own = addresses(url);
-        others
-            .iter()
-            .any(|other| other == url || addresses(other).iter().any(|address| own.contains(address)))
+    let addresses = |url: &Endpoint| {
+        url.tcp_address()
+            .and_then(|(host, port)| stanchion_net::resolve_blocking(host, port).ok())
+            .unwrap_or_default()
     };
-    own.iter().all(|url| meets(url, advertised)) && advertised.iter().all(|url| meets(url, own))
+    let [own, advertised] = [own, advertised]
+        .map(|urls| urls.iter().map(|url| (url.clone(), addresses(url))).collect::<Vec<_>>());
+    stanchion_net::are_same_places(&own, &advertised)
 }
 
 #[cfg(test)]
