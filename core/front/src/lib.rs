@@ -15,7 +15,7 @@ mod waiting;
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use stanchion_member::{Backend, Encoded};
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::logging::Control;
 use stanchion_observe::metrics::Metrics;
+use stanchion_observe::trace::Tracer;
 
 pub use calls::admission::CommonName;
 pub use calls::entrance::{Entrance, Pass};
@@ -137,6 +138,7 @@ pub struct Front {
     /// Control of this process's log, if it has one.
     log: Option<Control>,
     audit: Option<AuditLog>,
+    tracer: OnceLock<Tracer>,
     services: Vec<Arc<dyn HttpService>>,
     reserved: calls::reserved::Reserved,
     /// Becomes true when the member stops.
@@ -160,6 +162,7 @@ impl Front {
             permits: connection::descriptors::Permits::new(limits.max_connections),
             memory: memory::Memory::new(limits.client_memory, limits.request_timeout),
             audit: backend.audit_log(),
+            tracer: OnceLock::new(),
             backend,
             limits,
             metrics,
@@ -175,6 +178,11 @@ impl Front {
             services,
             stopping: tokio::sync::watch::Sender::new(false),
         })
+    }
+
+    /// Gives the calls from now on spans. Only the first tracer counts.
+    pub fn trace_with(&self, tracer: Tracer) {
+        self.tracer.get_or_init(|| tracer);
     }
 
     /// Ends watches and all other streams without an end, so that their clients continue on another member. Other calls

@@ -1,6 +1,7 @@
-//! Observability of a member: log lines and metrics in etcd's formats, and the audit log.
+//! Observability of a member: log lines and metrics in etcd's formats, the audit log, and spans.
 
 pub mod audit;
 pub mod duration;
 pub mod logging;
 pub mod metrics;
+pub mod trace;

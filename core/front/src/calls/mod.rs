@@ -10,6 +10,7 @@ pub(crate) mod permissions;
 pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod routes;
+pub(crate) mod spans;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -24,16 +25,17 @@ use tokio::task::coop::unconstrained;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use crate::calls::admission::CallInfo;
-use crate::calls::request::{Request, Serve};
+use crate::calls::admission::{Call, CallInfo};
+use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::routes::Route;
+use crate::calls::spans::CallSpans;
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
 use stanchion_observe::audit::{AuditLog, Pending};
 use stanchion_observe::metrics::Method;
 
-/// A call in progress. Dropping it updates the metrics and ends the audit record. A call that is dropped
+/// A call in progress. Dropping it updates the metrics and ends the audit record and the spans. A call that is dropped
 /// without a result counts as cancelled.
 struct Counted {
     front: Arc<Front>,
@@ -46,10 +48,12 @@ struct Counted {
     line: Option<(AuditLog, Pending)>,
     /// Revision in the response header, or 0 if there is none.
     revision: i64,
+    /// `None` unless the call is sampled.
+    spans: Option<Box<CallSpans>>,
 }
 
 impl Counted {
-    fn begin(front: &Arc<Front>, route: Route) -> Counted {
+    fn begin(front: &Arc<Front>, route: Route, call_info: &CallInfo<'_>) -> Counted {
         let method = front.metrics.grpc.method(route.path);
         method.started.inc();
         Counted {
@@ -60,12 +64,36 @@ impl Counted {
             is_denied: false,
             line: None,
             revision: 0,
+            spans: front.tracer.get().and_then(|tracer| CallSpans::begin(tracer, route, call_info.metadata)),
+        }
+    }
+
+    /// Calls the handler of an admitted request.
+    fn serve<Out: 'static>(
+        &mut self,
+        route: Route,
+        call: Call,
+        request: Box<dyn Request<Out>>,
+    ) -> Serving<Out> {
+        if let Some(spans) = &mut self.spans {
+            spans.begin_operation(route, request.message());
+        }
+        self.traced(request.serve(self.front.clone(), call))
+    }
+
+    fn traced<Out: 'static>(&self, serving: Serving<Out>) -> Serving<Out> {
+        match &self.spans {
+            Some(spans) => spans.around(serving),
+            None => serving,
         }
     }
 
     fn fail(&mut self, code: Code, message: &str) {
         self.code = code;
         self.is_denied = message == PERMISSION_DENIED.message;
+        if let Some(spans) = &self.spans {
+            spans.fail(code, message);
+        }
     }
 
     fn received(&self, bytes: usize) {
@@ -84,6 +112,9 @@ impl Drop for Counted {
         self.method.handled(self.code as i32, self.began.elapsed().as_secs_f64());
         let code = if self.is_denied { Code::PermissionDenied } else { self.code };
         self.front.end_line(self.line.take(), code, self.revision);
+        if let Some(spans) = self.spans.take() {
+            spans.end(self.code);
+        }
     }
 }
 
@@ -95,7 +126,7 @@ pub(crate) async fn unary(
     deadline: Option<Duration>,
     request: Box<dyn Request<Encoded<()>>>,
 ) -> Result<Encoded<()>, Status> {
-    let mut counted = Counted::begin(&front, route);
+    let mut counted = Counted::begin(&front, route, &call_info);
     let size = request.bytes().len();
     counted.received(size);
     let answer = {
@@ -107,7 +138,7 @@ pub(crate) async fn unary(
             }
             let message = request.message();
             let call = front.admit_recorded(call_info, route, "unary", message, &mut counted.line).await?;
-            request.serve(front.clone(), call).await
+            counted.serve(route, call, request).await
         });
         within(deadline, answer).await
     };
@@ -181,7 +212,7 @@ pub(crate) async fn server_stream(
     call_info: CallInfo<'_>,
     request: Box<dyn Request<Outbound<()>>>,
 ) -> Result<Outbound<()>, Status> {
-    let mut counted = Counted::begin(&front, route);
+    let mut counted = Counted::begin(&front, route, &call_info);
     counted.received(request.bytes().len());
     if let Some(upstream) = front.upstream_of(route) {
         let opened = upstream.stream(call_info.forwarded(route.path, request.bytes())).await;
@@ -190,7 +221,7 @@ pub(crate) async fn server_stream(
     let admitted =
         front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line).await;
     let opened = match admitted {
-        Ok(call) => request.serve(front, call).await,
+        Ok(call) => counted.serve(route, call, request).await,
         Err(refusal) => Err(refusal),
     };
     answers(counted, route, opened)
@@ -204,7 +235,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     requests: Inbound<Req>,
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
-    let mut counted = Counted::begin(&front, route);
+    let mut counted = Counted::begin(&front, route, &call_info);
     let received = Received {
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },
@@ -212,7 +243,7 @@ pub(crate) async fn both_stream<Req: 'static>(
         requests,
     };
     let opened = match front.admit_recorded(call_info, route, "stream", &(), &mut counted.line).await {
-        Ok(call) => serve(front, call, Box::pin(received)).await,
+        Ok(call) => counted.traced(serve(front, call, Box::pin(received))).await,
         Err(refusal) => Err(refusal),
     };
     answers(counted, route, opened)

@@ -8,6 +8,7 @@ use futures_util::stream::unfold;
 use prost::encoding::int64;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
+use stanchion_observe::trace::{self, Value};
 use tonic::Status;
 
 use crate::calls::admission::Call;
@@ -29,6 +30,9 @@ pub(crate) async fn grant(
     if request.message.id == 0 {
         // In protobuf, the last value of a field counts. So the chosen id is appended to the request.
         let id = choose_id(&front);
+        if let Some(span) = trace::current() {
+            span.set("id", Value::Int(id));
+        }
         let mut longer = BytesMut::with_capacity(bytes.len() + 11);
         longer.put_slice(&bytes);
         int64::encode(ID_FIELD, &id, &mut longer);
@@ -83,17 +87,19 @@ pub(crate) async fn keep_alive(
 ) -> Result<Outbound<pb::LeaseKeepAliveResponse>, RpcError> {
     let (looking, asked) = (front.clone(), call.clone());
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
+    let call_span = trace::current();
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
+            let span = call_span.as_ref().map(|call| call.child("lease_renew", vec![("id", Value::Int(id))]));
             let (header, caller) = (Some(front.header()), call.caller.clone());
             let renewal = match front.backend.upstream() {
                 Some(upstream) => upstream.lease_renew(caller, id),
                 None => front.backend.member().map_or_else(refused, |member| member.lease_renew(caller, id)),
             };
-            (header, id, renewal)
+            (header, id, span, renewal)
         });
         async move {
-            let (header, id, renewal) = begun?;
+            let (header, id, _span, renewal) = begun?;
             Ok::<_, Status>(Encoded::from(pb::LeaseKeepAliveResponse { header, id, ttl: renewal.await? }))
         }
     });

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
 use crate::calls::audit::Origin;
+use crate::calls::spans::WatcherSpans;
 use crate::connection::wake_flag::WakeFlag;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
@@ -80,6 +81,8 @@ struct Session {
     /// Wake-ups by the requests and the timers. Most polls are for deliveries only.
     for_others: WakeFlag,
     ended: bool,
+    /// `None` unless the call is sampled.
+    spans: Option<Box<WatcherSpans>>,
 }
 
 /// Returns the configured interval plus up to 10%, so that streams do not send notifications at the same
@@ -152,6 +155,7 @@ impl Session {
             for_others: WakeFlag::new(&task),
             task,
             ended: false,
+            spans: WatcherSpans::of_call(),
         })
     }
 
@@ -278,6 +282,7 @@ impl Session {
     }
 
     fn create_permitted(&mut self, create: pb::WatchCreateRequest) -> Code {
+        let traced = self.spans.as_mut().map(|spans| (spans, create.clone()));
         let created = self.control.create(NewWatcher {
             id: create.watch_id,
             no_put: create.filters.contains(&NO_PUT),
@@ -292,6 +297,9 @@ impl Session {
         match created {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
+                if let Some((spans, create)) = traced {
+                    spans.begin(created.id, &create);
+                }
                 // Only this task reads deliveries, so none of this watcher can precede this response.
                 let header = Some(self.front.backend.header(created.revision));
                 self.send(pb::WatchResponse {
@@ -321,6 +329,9 @@ impl Session {
     fn cancel(&mut self, id: i64, context: &mut Context<'_>) {
         if !self.control.cancel(id) {
             return;
+        }
+        if let Some(spans) = &mut self.spans {
+            spans.end(id);
         }
         // Deliveries that are ready were queued before the cancellation, so they are sent first.
         loop {

@@ -10,7 +10,7 @@ use stanchion_sync::Queue;
 
 use super::raft_thread::RaftPipeline;
 use crate::inboxes::{ToApplier, ToRaft, ToWriter};
-use crate::shared::{Fatal, Shared};
+use crate::shared::{Fatal, Shared, Step};
 
 /// The log with the threads that wait for its results.
 pub(super) struct LogThread {
@@ -56,7 +56,9 @@ impl LogThread {
                 ToWriter::Stop => go_on = false,
             }
         }
+        self.shared.traced_writes.reach(Step::Taken, writes.iter().flat_map(AppendWork::entries));
         let durable = self.make_durable(writes)?;
+        self.shared.traced_writes.reach(Step::Synced, durable.iter().flat_map(AppendWork::entries));
         // A halted member may not have installed a snapshot among the writes, so no file may be removed.
         if self.shared.is_halted() {
             return Ok(go_on);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use stanchion_member::refusal::{self, RpcError};
+use stanchion_observe::trace;
 use stanchion_replica::apply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -73,6 +74,8 @@ impl Proposer {
         let began = Instant::now();
         let (ending, all) = self.shared.waiters.add(id, began);
         let mut waiting = Waiting { shared: self.shared.clone(), id, ended: false };
+        let span = trace::current().filter(|_| matches!(input, ToRaft::Propose(_)));
+        let traced = span.map(|span| self.shared.traced_writes.begin(id, span));
         if all == 1 {
             self.raft.offer(input);
         } else {
@@ -83,6 +86,9 @@ impl Proposer {
         async move {
             let ending = ending.await;
             waiting.ended = true;
+            if let (Some(traced), Ok(Ok(_))) = (traced, &ending) {
+                traced.finish();
+            }
             let error = match ending {
                 Ok(Ok(outcome)) => return outcome.map_err(error_of),
                 Ok(Err(error)) => error,

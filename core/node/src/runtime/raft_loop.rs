@@ -17,7 +17,7 @@ use super::lost_proposals::LostProposals;
 use super::raft_metrics::RaftMetrics;
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
-use crate::shared::{Fatal, Shared};
+use crate::shared::{Fatal, Shared, Step};
 
 /// Maximum number of inputs that one step processes as a batch.
 const BATCH_MAX: usize = 4096;
@@ -241,6 +241,7 @@ impl RaftLoop {
             }
         }
         self.hand_to_writer(outputs.writes);
+        self.shared.traced_writes.reach(Step::Committed, outputs.apply.iter().flat_map(ApplyWork::entries));
         Ok(outputs.apply)
     }
 }

@@ -4,6 +4,7 @@ mod access;
 mod damage;
 mod halt;
 mod request_metrics;
+mod traced_writes;
 mod waiters;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ pub(crate) use damage::{Damage, damaged};
 pub use halt::Fatal;
 use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
+pub(crate) use traced_writes::{Step, TracedWrites};
 use waiters::Waiters;
 
 const APPLY_PAUSE: Duration = Duration::from_millis(2);
@@ -91,6 +93,7 @@ pub(crate) struct Shared {
     /// Users, permissions and tokens.
     pub(crate) access: Access,
     pub(crate) waiters: Waiters,
+    pub(crate) traced_writes: Arc<TracedWrites>,
     /// Time at which the last transfer of a snapshot to this member began.
     pub(crate) snapshot_began: Mutex<Option<Instant>>,
     /// Releases of the other members, as far as known.
@@ -167,6 +170,7 @@ impl Shared {
             damage,
             scrubbed: Mutex::new(Instant::now()),
             waiters: Waiters::new(),
+            traced_writes: Arc::default(),
             snapshot_began: Mutex::default(),
             member_versions: Mutex::default(),
             connected_since: Mutex::default(),
