@@ -41,7 +41,7 @@ pub(crate) fn run_proxy(log_level: &str, proxy: impl Future<Output = Result<Stop
     let level = parse_level(log_level).context("unknown log level")?;
     let outputs = ["stderr".to_owned()];
     let format = Format::for_terminals(&outputs).unwrap_or(Format::Json);
-    let _logging = Logging::start(&outputs, format, level).context("logging cannot start")?;
+    let _logging = Logging::start(&outputs, None, format, level).context("logging cannot start")?;
     let tokio =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no worker threads")?;
     let stop = tokio.block_on(proxy);

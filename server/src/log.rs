@@ -11,8 +11,8 @@ use crate::metrics::Metrics;
 pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> {
     let level =
         parse_level(&config.log_level).with_context(|| format!("unknown log level {}", config.log_level))?;
-    let logging =
-        Logging::start(&config.log_outputs, log_format(config), level).context("logging cannot start")?;
+    let logging = Logging::start(&config.log_outputs, None, log_format(config), level)
+        .context("logging cannot start")?;
     log_notices(notices);
     Ok(logging)
 }

@@ -3,21 +3,27 @@
 //! The queue to that thread is bounded. If an output is too slow, lines are dropped and counted
 //! ([`Control::lost_lines`]).
 
+mod journal;
 mod line;
 mod queue;
+mod rotation;
 mod sampling;
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::path::Path;
 
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, Registry, fmt, reload};
 
+use journal::Journal;
 pub use line::Format;
 pub(crate) use line::TIMESTAMP;
 use queue::{Flush, Lines};
+use rotation::RotatingFile;
+pub use rotation::Rotation;
 
 /// Maximum number of queued lines.
 const QUEUE_LINES: usize = 16_384;
@@ -49,12 +55,17 @@ pub fn parse_level(name: &str) -> Option<LevelFilter> {
 }
 
 impl Logging {
-    /// Starts logging for the whole process.
+    /// Starts logging for the whole process. `rotation` applies to the outputs that are files.
     ///
     /// # Errors
     /// A log file cannot be opened, or logging has already been started.
-    pub fn start(outputs: &[String], format: Format, level: LevelFilter) -> io::Result<Self> {
-        let (lines, flush) = Lines::start(Sinks::open(outputs)?, QUEUE_LINES)?;
+    pub fn start(
+        outputs: &[String],
+        rotation: Option<&Rotation>,
+        format: Format,
+        level: LevelFilter,
+    ) -> io::Result<Self> {
+        let (lines, flush) = Lines::start(Sinks::open(outputs, rotation)?, QUEUE_LINES)?;
         let (filter, handle) = reload::Layer::new(level);
         let layer = fmt::layer()
             .event_format(line::ZapFormat::new(format))
@@ -92,24 +103,25 @@ impl Control {
 struct Sinks(Vec<Box<dyn Write + Send>>);
 
 impl Sinks {
-    fn open(outputs: &[String]) -> io::Result<Self> {
+    fn open(outputs: &[String], rotation: Option<&Rotation>) -> io::Result<Self> {
         // As in etcd, `/dev/null` disables all outputs.
         if outputs.iter().any(|output| output == "/dev/null") {
             return Ok(Self(Vec::new()));
         }
-        let mut sinks: Vec<Box<dyn Write + Send>> = Vec::new();
-        for output in outputs {
-            sinks.push(match output.as_str() {
-                "default" | "stderr" => Box::new(io::stderr()),
-                "stdout" => Box::new(io::stdout()),
-                path => {
-                    Box::new(OpenOptions::new().append(true).create(true).open(path).map_err(|e| {
-                        io::Error::new(e.kind(), format!("cannot open log output {path}: {e}"))
-                    })?)
-                }
-            });
-        }
-        Ok(Self(sinks))
+        let open = |output: &str| -> io::Result<Box<dyn Write + Send>> {
+            Ok(match (output, rotation) {
+                ("default" | "stderr", _) => Box::new(io::stderr()),
+                ("stdout", _) => Box::new(io::stdout()),
+                ("systemd/journal", _) => Box::new(Journal::open(Path::new(journal::SOCKET))?),
+                (path, Some(rotation)) => Box::new(RotatingFile::open(Path::new(path), rotation.clone())?),
+                (path, None) => Box::new(OpenOptions::new().append(true).create(true).open(path)?),
+            })
+        };
+        let named = |output: &String| {
+            open(output)
+                .map_err(|e| io::Error::new(e.kind(), format!("cannot open log output {output}: {e}")))
+        };
+        outputs.iter().map(named).collect::<Result<_, _>>().map(Self)
     }
 }
 
@@ -185,13 +197,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.log");
         let outputs = vec![path.to_str().unwrap().to_owned()];
-        Sinks::open(&outputs).unwrap().write_all(b"a\n").unwrap();
-        Sinks::open(&outputs).unwrap().write_all(b"b\n").unwrap();
+        Sinks::open(&outputs, None).unwrap().write_all(b"a\n").unwrap();
+        Sinks::open(&outputs, None).unwrap().write_all(b"b\n").unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "a\nb\n");
         let silent = [outputs[0].clone(), "/dev/null".to_owned()];
-        Sinks::open(&silent).unwrap().write_all(b"c\n").unwrap();
+        Sinks::open(&silent, None).unwrap().write_all(b"c\n").unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "a\nb\n");
-        let err = Sinks::open(&["/nonexistent/x.log".to_owned()]).err().unwrap();
+        let err = Sinks::open(&["/nonexistent/x.log".to_owned()], None).err().unwrap();
         assert!(err.to_string().starts_with("cannot open log output /nonexistent/x.log: "), "{err}");
     }
 }
