@@ -35,6 +35,7 @@ pub mod listeners;
 mod log;
 #[cfg(feature = "tools")]
 pub mod manual;
+mod memory_lock;
 mod process;
 mod repair;
 mod root_user;

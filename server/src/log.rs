@@ -1,9 +1,11 @@
-//! Start of the log with the configured outputs, level and format.
+//! Start of the log, the audit log and the export of spans.
 
 use anyhow::{Context as _, Result};
 use stanchion_observe::audit::{AuditLog, Flush};
+use stanchion_otlp::Exporter;
 
 use crate::config::{Config, Notice};
+use crate::front::Front;
 use crate::logging::{Format, Logging, parse_level};
 use crate::metrics::Metrics;
 
@@ -11,8 +13,9 @@ use crate::metrics::Metrics;
 pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> {
     let level =
         parse_level(&config.log_level).with_context(|| format!("unknown log level {}", config.log_level))?;
-    let logging = Logging::start(&config.log_outputs, None, log_format(config), level)
-        .context("logging cannot start")?;
+    let logging =
+        Logging::start(&config.log_outputs, config.log_rotation.as_ref(), log_format(config), level)
+            .context("logging cannot start")?;
     log_notices(notices);
     Ok(logging)
 }
@@ -41,4 +44,13 @@ pub(crate) fn log_format(config: &Config) -> Format {
 pub(crate) fn start_audit_log(config: &Config, metrics: &Metrics) -> Result<Option<(AuditLog, Flush)>> {
     let start = |settings| AuditLog::start(settings, metrics.server.audit_lost.clone());
     config.audit_log.clone().map(start).transpose().context("--audit-log")
+}
+
+/// Starts to export the spans of the calls of `front`, if that is configured.
+pub(crate) fn start_tracing(config: &Config, front: &Front) -> Option<Exporter> {
+    config
+        .distributed_tracing
+        .as_ref()
+        .map(Exporter::start)
+        .inspect(|exporter| front.trace_with(exporter.tracer()))
 }

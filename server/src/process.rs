@@ -12,6 +12,7 @@ use crate::embedded::{Builder, Embedded, Error};
 use crate::front::raise_limit;
 use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
 use crate::log::start_log;
+use crate::memory_lock::lock_memory;
 use crate::metrics::check_descriptors;
 
 /// Runs a member until it is stopped.
@@ -23,6 +24,9 @@ pub fn run(config: &Config, notices: &[Notice]) -> Result<Stop> {
     announce::settings(config);
     raise_limit()?;
     read_errors_as_zeros().context("SIGBUS cannot be handled")?;
+    if config.memory_mlock {
+        lock_memory()?;
+    }
     // The other threads are created later and inherit it.
     if let Err(error) = shorten_time_slices() {
         tracing::debug!(%error, "no short time slices; requests take longer while the machine is busy");

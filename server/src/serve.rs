@@ -36,7 +36,7 @@ use crate::front::{
     EventLoops, Front, HttpService, Limits, Listener, Offer, max_connections, memory_limit, serve, serve_with,
 };
 use crate::listeners;
-use crate::log::start_audit_log;
+use crate::log::{start_audit_log, start_tracing};
 use crate::member::{Caller, MemberHandle};
 use crate::metrics::Metrics;
 use crate::peers::{self, PeersConfig};
@@ -203,6 +203,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
         host.process_log.clone(),
         services,
     );
+    let exporter = start_tracing(config, &front);
     let (stop_serving, stopping) = tokio::sync::watch::channel(false);
     let mut serving = JoinSet::new();
     // Metrics and health probes are served until the member ends, also while the member waits for a quorum.
@@ -310,6 +311,9 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     tokio::select! {
         () = async { while serving.join_next().await.is_some() {} } => {}
         () = clients_leave => tracing::warn!("clients were still connected at the end"),
+    }
+    if let Some(exporter) = exporter {
+        exporter.stop().await;
     }
     finish(runtime, ending)
 }

@@ -27,8 +27,9 @@ use crate::config::{Config, Notice};
 use crate::front::{EventLoops, Front, HttpService, raise_limit, serve_with};
 use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
 use crate::listeners;
-use crate::log::{start_audit_log, start_log};
+use crate::log::{start_audit_log, start_log, start_tracing};
 use crate::logging::Control;
+use crate::memory_lock::lock_memory;
 use crate::metrics::Metrics;
 use crate::serve::{self, client_memory, limits, token_provider};
 use crate::tls::Tls;
@@ -95,6 +96,9 @@ pub fn run(from: &str, config: &Config, notices: &[Notice]) -> Result<Stop> {
     let logging = start_log(config, notices)?;
     let settings = settings(from, config, places, &cluster)?;
     let max_connections = raise_limit()?;
+    if config.memory_mlock {
+        lock_memory()?;
+    }
     let tokio =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no worker threads")?;
     let stop = tokio.block_on(follow(config, disk, settings, max_connections, logging.control()))?;
@@ -188,6 +192,7 @@ async fn follow(
         Some(log),
         pages,
     );
+    let exporter = start_tracing(config, &front);
     let (stop_serving, stopping) = tokio::sync::watch::channel(false);
     let mut serving = JoinSet::new();
     for bound in listeners {
@@ -213,6 +218,9 @@ async fn follow(
     let finish = async { while serving.join_next().await.is_some() {} };
     if tokio::time::timeout(FINISH_TIMEOUT, finish).await.is_err() {
         tracing::warn!("clients were still connected at the end");
+    }
+    if let Some(exporter) = exporter {
+        exporter.stop().await;
     }
     Ok(stop)
 }

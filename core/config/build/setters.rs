@@ -5,8 +5,7 @@ use std::fmt::Write as _;
 use crate::flags::{self, Flag, Kind, Support};
 
 /// Beginnings of the flags that concern the whole process. A program that embeds a member has its own means for them.
-const OF_PROCESS: [&str; 6] =
-    ["config-file", "version", "log", "enable-log-", "enable-distributed-tracing", "distributed-tracing-"];
+const OF_PROCESS: [&str; 5] = ["config-file", "version", "log", "enable-log-", "memory-mlock"];
 
 fn settable() -> impl Iterator<Item = &'static Flag> {
     let is_of_process = |flag: &Flag| OF_PROCESS.iter().any(|start| flag.name.starts_with(start));

@@ -12,12 +12,29 @@ use super::value::{Value, parse_bool};
 /// Parsed command line.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Args {
-    /// Explicitly set flags. If a flag occurs several times, only its last value is kept.
+    /// Explicitly set flags. A repeated flag has one entry; see [`Args::add`].
     pub(crate) set: Vec<(&'static str, Value)>,
     /// Whether `-h` or `--help` was given.
     pub(crate) help: bool,
     /// Positional arguments after the flags.
     pub(crate) positional: Vec<String>,
+}
+
+impl Args {
+    /// Sets a flag. As in etcd, the last value counts, with two exceptions: feature gates add up, and an empty list of
+    /// URLs changes nothing.
+    fn add(&mut self, flag: &Flag, value: Value) {
+        let earlier =
+            self.set.iter().position(|(name, _)| *name == flag.name).map(|at| self.set.remove(at).1);
+        let value = match (flag.kind, earlier, value) {
+            (Kind::Gates, Some(Value::Text(earlier)), Value::Text(later)) => {
+                Value::Text(format!("{earlier},{later}"))
+            }
+            (Kind::Urls, Some(earlier), Value::List(later)) if later.is_empty() => earlier,
+            (.., value) => value,
+        };
+        self.set.push((flag.name, value));
+    }
 }
 
 /// Parses the arguments after the program name.
@@ -52,9 +69,7 @@ pub(crate) fn parse(args: &[String]) -> Result<Args, InvalidConfig> {
                 rest.next().ok_or_else(|| InvalidConfig::usage(format!("flag needs an argument: -{name}")))?
             }
         };
-        let value = parse_value(flag, text)?;
-        out.set.retain(|(set, _)| *set != flag.name);
-        out.set.push((flag.name, value));
+        out.add(flag, parse_value(flag, text)?);
     }
     out.positional.extend(rest.cloned());
     Ok(out)
@@ -118,6 +133,23 @@ mod tests {
             args.set,
             [("name", text("b")), ("pre-vote", Value::Bool(false)), ("force-new-cluster", Value::Bool(true))]
         );
+    }
+
+    #[test]
+    fn feature_gates_add_up() {
+        let gates = ["InitialCorruptCheck=false", "CompactHashCheck=true", "", "InitialCorruptCheck=true"];
+        let args = gates.map(|gates| format!("--feature-gates={gates}"));
+        let (config, _) = crate::testing::run(&args.each_ref().map(String::as_str)).unwrap();
+        assert_eq!(config.feature_gates.explicit_text(), "CompactHashCheck=true,InitialCorruptCheck=true");
+    }
+
+    #[test]
+    fn an_empty_list_of_urls_changes_nothing() {
+        let args =
+            ["--listen-metrics-urls=http://127.0.0.1:1", "--listen-metrics-urls=", "--listen-peer-urls="];
+        let (config, _) = crate::testing::run(&args).unwrap();
+        assert_eq!(config.listen_metrics_urls[0].to_string(), "http://127.0.0.1:1");
+        assert_eq!(config.listen_peer_urls[0].to_string(), "http://localhost:2380");
     }
 
     #[test]

@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn reads_yaml_with_nested_maps_and_ignores_unknown_keys() {
         let set = parse(
-            "name: 'm1'\nProxy: 'off'\nlog-outputs: [stderr, /tmp/x.log]\nheartbeat-interval: 50\n\
+            "name: 'm1'\nPeers: 'off'\nlog-outputs: [stderr, /tmp/x.log]\nheartbeat-interval: 50\n\
              watch-progress-notify-interval: 1000000000\nlisten-client-urls: http://127.0.0.1:2379,http://127.0.0.1:1\n\
              socket-options:\n  reuse-port: true\nwal-dir:\nclient-transport-security:\n  cert-file: /c.pem\n",
         )
@@ -326,9 +326,9 @@ mod tests {
 
     #[test]
     fn unknown_keys_are_named() {
-        let text = "Name: m1\nproxy: 'off'\nsocket-options:\n  reuse-port: true\n  reuse: true\ndatadir: {a: 1}\n\
+        let text = "Name: m1\npeers: 'off'\nsocket-options:\n  reuse-port: true\n  reuse: true\ndatadir: {a: 1}\n\
                     peer-transport-security:\n";
-        assert_eq!(super::parse(text).unwrap().unknown, ["datadir", "proxy", "socket-options.reuse"]);
+        assert_eq!(super::parse(text).unwrap().unknown, ["datadir", "peers", "socket-options.reuse"]);
     }
 
     #[test]

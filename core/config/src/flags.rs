@@ -3,6 +3,9 @@
 //! The command line, the environment and the config file all use this table. The environment variable of a
 //! flag is `ETCD_` followed by the flag's name in upper case, with `-` replaced by `_`.
 
+#[path = "former_flags.rs"]
+mod former;
+
 /// Type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -47,25 +50,21 @@ pub(crate) struct Flag {
 pub(crate) enum Support {
     /// The flag is fully supported.
     Full,
-    /// The flag is rejected because the feature is missing.
-    Unavailable,
-    /// The flag is accepted. It has an effect only with this feature, whose own flags are rejected.
-    Refines(&'static str),
     /// The flag is accepted without effect. The member logs a warning with this reason.
     NoEffect(&'static str),
+    /// The flag is a former name of this flag.
+    Renamed(&'static str),
+    /// The flag is a former way to set this feature gate.
+    Gate(&'static str),
+    /// The flag is a former way to give this flag this value.
+    Implies(&'static str, &'static str),
+    /// The flag has no effect on a member with data, as in etcd. A new member refuses it with this remedy.
+    OnlyWithData(&'static str),
 }
 
 impl Flag {
     const fn with(self, support: Support) -> Flag {
         Flag { support, ..self }
-    }
-
-    const fn unavailable(self) -> Flag {
-        self.with(Support::Unavailable)
-    }
-
-    const fn refines(self, feature: &'static str) -> Flag {
-        self.with(Support::Refines(feature))
     }
 }
 
@@ -100,7 +99,7 @@ macro_rules! flags {
     ($($title:literal {
         $(#[doc = $help:literal] $new:ident($($arg:expr),* $(,)?) $(.$set:ident($($value:expr),*))*;)*
     })*) => {
-        pub(crate) const SECTIONS: &[Section] = &[$(Section {
+        const SECTIONS: &[Section] = &[$(Section {
             title: $title,
             flags: &[$($new($($arg,)* $help.trim_ascii_start())$(.$set($($value),*))*),*],
         }),*];
@@ -195,9 +194,9 @@ flags! {
         flag("console-writes", Bool, "false");
         /// Serve the v2 API under /v2 (removed in etcd 3.6).
         flag("enable-v2", Bool, "false");
-        /// Lock memory, the database map in particular, into RAM.
-        flag("memory-mlock", Bool, "false").unavailable();
-        /// Feature gates as Name=true,Other=false.
+        /// Keep all used memory in RAM, including the pages of the database.
+        flag("memory-mlock", Bool, "false");
+        /// Feature gates as Name=true,Other=false. The flag may be repeated.
         flag("feature-gates", Gates, "");
         /// Keep the cluster and storage version found, so that the way back to an older etcd stays open (not in etcd).
         flag("hold-cluster-version", Bool, "false");
@@ -255,8 +254,9 @@ flags! {
         keyed("discovery-user", Text, "", "discovery-config.client.auth.username");
         /// Password for discovery.
         keyed("discovery-password", Text, "", "discovery-config.client.auth.password");
-        /// Only "exit" is supported.
-        unkeyed("discovery-fallback", Word(&["exit", "proxy"]), "exit");
+        /// What to do if v2 discovery fails.
+        flag("discovery-fallback", Word(&["exit", "proxy"]), "exit")
+            .with(Support::NoEffect("v2 discovery is not available"));
         /// DNS SRV domain to bootstrap from.
         flag("discovery-srv", Text, "");
         /// Suffix of the SRV service names.
@@ -274,7 +274,7 @@ flags! {
         /// Keys in etcd's v2 store prevent the start; the values after write-only drop them.
         flag(
             "v2-deprecation",
-            Word(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]),
+            Word(&["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"]),
             "write-only",
         );
         /// Learners allowed at the same time.
@@ -352,7 +352,7 @@ flags! {
         flag("auth-token-ttl", Uint(64), "300");
     }
     "Logging, profiling and tracing" {
-        /// Only "zap".
+        /// zap. capnslog of etcd 3.4 is accepted, but gives the same lines.
         flag("logger", Text, "zap");
         /// default, stderr, stdout, file paths, systemd/journal.
         flag("log-outputs", List, "default");
@@ -361,14 +361,13 @@ flags! {
         /// json or console. Without this flag, a terminal gets console with colours.
         flag("log-format", Text, "json");
         /// Rotate the single log file.
-        flag("enable-log-rotation", Bool, "false").unavailable();
-        /// Limits of the rotation.
+        flag("enable-log-rotation", Bool, "false");
+        /// Limits of the rotation: MiB of a file, days and number of old files (0: no limit).
         flag(
             "log-rotation-config-json",
             Text,
             r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#
-        )
-            .refines("log rotation");
+        );
         /// File for the audit log, or stderr (empty: no audit log).
         flag("audit-log", Text, "");
         /// What the audit log records: changes of users, roles, members and alarms; also writes; or all calls.
@@ -382,15 +381,15 @@ flags! {
         /// basic, or extensive with latency histograms per RPC.
         flag("metrics", Text, "basic");
         /// Export spans over OTLP.
-        flag("enable-distributed-tracing", Bool, "false").unavailable();
-        /// Address of the collector.
-        flag("distributed-tracing-address", Text, "localhost:4317").refines("tracing");
+        flag("enable-distributed-tracing", Bool, "false");
+        /// HOST:PORT of the collector, for gRPC without TLS.
+        flag("distributed-tracing-address", Text, "localhost:4317");
         /// Service name attribute.
-        flag("distributed-tracing-service-name", Text, "etcd").refines("tracing");
+        flag("distributed-tracing-service-name", Text, "etcd");
         /// Instance id attribute.
-        flag("distributed-tracing-instance-id", Text, "").refines("tracing");
-        /// Sampled spans per million.
-        flag("distributed-tracing-sampling-rate", Int, "0").refines("tracing");
+        flag("distributed-tracing-instance-id", Text, "");
+        /// Traced calls per million. The decision of a caller that sends traceparent has priority.
+        flag("distributed-tracing-sampling-rate", Int, "0");
     }
     "Checks, compaction and tuning" {
         /// Pause between checks of all files and of the peers' hashes (0: off).
@@ -438,9 +437,24 @@ flags! {
     }
 }
 
+/// Returns the sections of the help text.
+pub(crate) fn sections() -> impl Iterator<Item = &'static Section> {
+    SECTIONS.iter().chain([&former::SECTION])
+}
+
 /// Returns all flags, section by section.
 pub(crate) fn all() -> impl Iterator<Item = &'static Flag> {
-    SECTIONS.iter().flat_map(|section| section.flags)
+    sections().flat_map(|section| section.flags)
+}
+
+/// Returns a flag of this file at compile time. An unknown name stops the compilation.
+const fn present(name: &str) -> Flag {
+    let (mut section, mut at) = (0, 0);
+    while !SECTIONS[section].flags[at].name.eq_ignore_ascii_case(name) {
+        (section, at) =
+            if at + 1 < SECTIONS[section].flags.len() { (section, at + 1) } else { (section + 1, 0) };
+    }
+    SECTIONS[section].flags[at]
 }
 
 /// Returns the flag with this name.

@@ -77,8 +77,10 @@ impl FeatureGates {
     /// Formats the explicitly set gates as `Name=bool,…` for the startup log line.
     #[must_use]
     pub fn explicit_text(&self) -> String {
-        let mut items: Vec<String> = self.explicit.iter().map(|(name, on)| format!("{name}={on}")).collect();
+        let mut items: Vec<String> =
+            self.explicit.iter().map(|(name, _)| format!("{name}={}", self.enabled(name))).collect();
         items.sort();
+        items.dedup();
         items.join(",")
     }
 }

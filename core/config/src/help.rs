@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::flags::{Flag, Kind, SECTIONS, Support};
+use super::flags::{Flag, Kind, Support, sections};
 use super::{ETCD_VERSION, VERSION};
 
 /// Usage text, printed to stderr after an error in the command line.
@@ -44,7 +44,7 @@ pub const USAGE: &str = "Usage:
 /// Returns the usage text and all flags with their defaults.
 pub(crate) fn text() -> String {
     let mut out = String::from(USAGE);
-    for section in SECTIONS {
+    for section in sections() {
         let _ = write!(out, "\n{}:\n", section.title);
         for flag in section.flags {
             let _ = write!(out, "  --{}\n    {}{}\n", heading(flag), flag.help, remark(flag));
@@ -66,11 +66,10 @@ fn heading(flag: &Flag) -> String {
 pub(crate) fn remark(flag: &Flag) -> String {
     match flag.support {
         Support::Full => String::new(),
-        Support::Unavailable if matches!(flag.default, "" | "false") => {
-            " (unavailable in this version)".to_owned()
-        }
-        Support::Unavailable => " (no other value is available in this version)".to_owned(),
-        Support::Refines(feature) => format!(" (no effect: {feature} is unavailable in this version)"),
+        Support::Renamed(successor) => format!("Former name of --{successor}."),
+        Support::Gate(gate) => format!("Former name of the feature gate {gate}."),
+        Support::Implies(successor, value) => format!("Former form of --{successor}={value}."),
+        Support::OnlyWithData(_) => " (no effect on a member with data; a new member refuses it)".to_owned(),
         Support::NoEffect(reason) => format!(" (no effect: {reason})"),
     }
 }
@@ -98,16 +97,15 @@ mod tests {
     }
 
     #[test]
-    fn unavailable_flags_are_marked() {
+    fn flags_without_full_support_are_marked() {
         let text = text();
         let help_of = |flag: &str| {
             let at = text.find(&format!("  --{flag} ")).unwrap_or_else(|| panic!("{flag} is missing"));
             text[at..].lines().nth(1).unwrap().to_owned()
         };
-        assert!(help_of("enable-log-rotation").ends_with("(unavailable in this version)"));
-        let refined = help_of("log-rotation-config-json");
-        assert!(refined.ends_with("(no effect: log rotation is unavailable in this version)"));
-        assert!(!help_of("data-dir").contains("unavailable"));
+        assert_eq!(help_of("experimental-memory-mlock"), "    Former name of --memory-mlock.");
+        assert!(help_of("proxy-dial-timeout").ends_with("(no effect: the v2 proxy is not available)"));
+        assert!(!help_of("data-dir").contains("no effect"));
         assert!(
             ["demo-cluster", "standby", "gateway", "ctl", "util"]
                 .iter()

@@ -12,6 +12,7 @@ mod directory;
 mod env;
 mod file;
 mod flags;
+mod former;
 mod gates;
 mod help;
 mod machine;
@@ -20,8 +21,11 @@ mod reference;
 mod setters;
 mod settings;
 mod similar;
+mod stray;
 #[cfg(test)]
 mod table;
+#[cfg(test)]
+mod testing;
 mod text;
 mod tls;
 mod typed;
@@ -44,6 +48,7 @@ pub use text::Invocation;
 pub use typed::{AutoCompaction, Backup, Config, Discovery};
 
 use settings::Settings;
+use value::Value;
 
 /// Version and commit of this program, for example `stanchion-0.1.0-49cb337d1f00`. Debug builds name no commit.
 pub const VERSION: &str = env!("STANCHION_VERSION");
@@ -142,7 +147,7 @@ pub fn load(args: &[String], vars: &[(String, String)]) -> Result<Command, Inval
     if parsed.help {
         return Ok(Command::Print(help::text()));
     }
-    if parsed.set.contains(&("version", value::Value::Bool(true))) {
+    if parsed.set.contains(&("version", Value::Bool(true))) {
         return Ok(Command::Print(help::version()));
     }
     let mut notices = Vec::new();
@@ -165,12 +170,14 @@ pub fn load(args: &[String], vars: &[(String, String)]) -> Result<Command, Inval
                         .with("keys", file.unknown.join(", ")),
                 );
             }
-            Settings::new(held(&parsed, vars, &mut notices)?.into_iter().chain(file.set).collect(), true)
+            let given = held(&parsed, vars, &mut notices)?.into_iter().chain(file.set).collect();
+            Settings::new(as_in_etcd(given, &mut notices), true)
         }
         None => {
             let from_env =
                 env::apply(vars, |flag| parsed.set.iter().any(|(set, _)| *set == flag), &mut notices)?;
-            Settings::new(parsed.set.into_iter().chain(from_env).collect(), false)
+            let given = parsed.set.into_iter().chain(from_env).collect();
+            Settings::new(as_in_etcd(given, &mut notices), false)
         }
     };
     if let Some(word) = parsed.positional.first() {
@@ -187,7 +194,7 @@ fn held(
     parsed: &args::Args,
     vars: &[(String, String)],
     notices: &mut Vec<Notice>,
-) -> Result<Vec<(&'static str, value::Value)>, InvalidConfig> {
+) -> Result<Vec<(&'static str, Value)>, InvalidConfig> {
     const FLAG: &str = "hold-cluster-version";
     let variable: Vec<_> = vars.iter().filter(|(name, _)| *name == flags::env_name(FLAG)).cloned().collect();
     let mut set = env::apply(&variable, |_| false, notices)?;
@@ -195,9 +202,24 @@ fn held(
     Ok(set)
 }
 
+/// Translates former flags, and replaces empty lists of URLs by their defaults.
+fn as_in_etcd(given: Vec<(&'static str, Value)>, notices: &mut Vec<Notice>) -> Vec<(&'static str, Value)> {
+    let mut set = former::translate(given, notices);
+    for (name, value) in &mut set {
+        let urls =
+            flags::find(name).filter(|flag| flag.kind == flags::Kind::Urls && !flag.default.is_empty());
+        if let (Some(flag), Value::List(list)) = (urls, value)
+            && list.is_empty()
+        {
+            list.push(flag.default.to_owned());
+        }
+    }
+    set
+}
+
 fn config_file(parsed: &args::Args, vars: &[(String, String)]) -> Option<String> {
     let from_flag = parsed.set.iter().find_map(|(name, value)| match value {
-        value::Value::Text(path) if *name == "config-file" => Some(path.clone()),
+        Value::Text(path) if *name == "config-file" => Some(path.clone()),
         _ => None,
     });
     let from_env = || vars.iter().find(|(var, _)| var == "ETCD_CONFIG_FILE").map(|(_, path)| path.clone());

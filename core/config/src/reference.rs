@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use super::flags::{Flag, Kind, SECTIONS, Section, Support};
+use super::flags::{Flag, Kind, Section, Support, sections};
 use super::help::remark;
 
 /// Formats all flags as Markdown, with one table per section of `--help`.
 #[must_use]
 pub fn reference() -> String {
     let mut out = String::new();
-    for section in SECTIONS {
+    for section in sections() {
         let _ = write!(out, "\n## {}\n\n| flag | default | meaning |\n|---|---|---|\n", section.title);
         for flag in section.flags {
             let default = if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
@@ -45,11 +45,14 @@ pub fn described() -> impl Iterator<Item = Described> {
             is_switch: flag.kind == Kind::Bool,
         })
     };
-    SECTIONS.iter().flat_map(of)
+    sections().flat_map(of)
 }
 
 fn meaning(flag: &Flag) -> String {
-    let mut text = flag.help.replace('|', "\\|").replace('<', "&lt;");
+    let mut text = match flag.support {
+        Support::Renamed(_) | Support::Gate(_) | Support::Implies(..) => remark(flag),
+        _ => flag.help.replace('|', "\\|").replace('<', "&lt;"),
+    };
     if let Kind::Word(words) = flag.kind {
         let _ = write!(text, " One of: `{}`.", words.join("`, `"));
     }
@@ -59,9 +62,10 @@ fn meaning(flag: &Flag) -> String {
         None => text.push_str(" Not in the config file."),
     }
     match flag.support {
-        Support::Full => {}
-        Support::Unavailable => text.push_str(" **Only the default is available.**"),
-        Support::Refines(feature) => _ = write!(text, " **No effect: {feature} is unavailable.**"),
+        Support::Full | Support::Renamed(_) | Support::Gate(_) | Support::Implies(..) => {}
+        Support::OnlyWithData(_) => {
+            text.push_str(" **No effect on a member with data. A new member refuses it.**")
+        }
         Support::NoEffect(reason) => _ = write!(text, " **No effect: {reason}.**"),
     }
     text

@@ -23,12 +23,15 @@ fn sample(flag: &Flag) -> String {
         "initial-cluster" => "default=http://localhost:2380,b=http://b:1",
         "log-format" => "console",
         "log-level" => "debug",
-        "log-outputs" => "stdout",
+        "log-outputs" | "log-output" => "stdout",
+        "logger" => "capnslog",
+        "log-rotation-config-json" => r#"{"maxsize": 1}"#,
         "max-concurrent-streams" => "100",
         "metrics" => "extensive",
         "cipher-suites" => "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
         "tls-min-version" => "TLS1.3",
         "tls-max-version" => "TLS1.2",
+        "v2-deprecation" => "write-only-drop-data",
         _ => "",
     };
     if !named.is_empty() {
@@ -48,7 +51,11 @@ fn sample(flag: &Flag) -> String {
 
 /// Returns other flags that this flag requires.
 fn companions(flag: &Flag) -> &'static [&'static str] {
-    match flag.name {
+    match flag.name.trim_start_matches("experimental-") {
+        "enable-lease-checkpoint-persist" => &["--feature-gates=LeaseCheckpoint=true"],
+        "enable-log-rotation" => &["--log-outputs=x.log"],
+        "log-rotation-config-json" => &["--log-outputs=x.log", "--enable-log-rotation"],
+        name if name.starts_with("distributed-tracing-") => &["--enable-distributed-tracing"],
         "listen-client-urls" => &["--advertise-client-urls=http://127.0.0.1:7"],
         "auto-compaction-mode" => &["--auto-compaction-retention=7"],
         "console-writes" => &["--enable-console"],
@@ -92,19 +99,22 @@ fn outcome(flag: &Flag) -> Outcome {
 #[test]
 fn each_flag_works_is_refused_or_says_why_not() {
     for flag in flags::all() {
-        let expected: &[Outcome] = match (flag.name, flag.support) {
+        let support = match flag.support {
+            Support::Renamed(successor) => flags::find(successor).unwrap().support,
+            support => support,
+        };
+        let expected = match (flag.name, support) {
             // These flags select another source or end the process.
             ("config-file" | "version", _) => continue,
             // The sample is no file. The tests of `auto_join` read one.
-            ("initial-cluster-file", _) => &[Outcome::Refused],
-            // Only one value of these flags is supported.
-            ("logger" | "discovery-fallback", _) | (_, Support::Unavailable) => &[Outcome::Refused],
-            (_, Support::NoEffect(_)) => &[Outcome::Warned],
-            (_, Support::Full) => &[Outcome::Works],
-            (_, Support::Refines(_)) => &[Outcome::Nothing, Outcome::Works],
+            ("initial-cluster-file", _) => Outcome::Refused,
+            (_, Support::NoEffect(_)) => Outcome::Warned,
+            (_, Support::OnlyWithData(_)) => Outcome::Refused,
+            (_, Support::Full | Support::Renamed(_) | Support::Gate(_) | Support::Implies(..)) => {
+                Outcome::Works
+            }
         };
-        let outcome = outcome(flag);
-        assert!(expected.contains(&outcome), "--{}: {outcome:?} instead of {expected:?}", flag.name);
+        assert_eq!(outcome(flag), expected, "--{}", flag.name);
     }
 }
 

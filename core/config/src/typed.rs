@@ -1,12 +1,14 @@
 //! [`Config`]: every setting with its own type and its default. Rules between settings are in `validate`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use stanchion_observe::audit::{Effect, Settings as AuditSettings};
-use stanchion_observe::duration;
+use stanchion_observe::logging::Rotation;
+use stanchion_observe::{duration, trace};
 use stanchion_replica::membership::{initial, parse_urls};
 use stanchion_tls::Settings as TlsSettings;
 
@@ -117,6 +119,8 @@ pub struct Config {
     pub console_writes: bool,
     /// Whether to serve the v2 API.
     pub enable_v2: bool,
+    /// Whether to keep all used memory in RAM.
+    pub memory_mlock: bool,
     /// Feature gates.
     pub feature_gates: FeatureGates,
     /// Whether to keep the existing cluster and storage versions instead of raising them.
@@ -197,6 +201,10 @@ pub struct Config {
     pub log_format: String,
     /// Whether the operator chose the log format or the logger.
     pub log_format_is_chosen: bool,
+    /// Rotation of the log file; `None` if disabled.
+    pub log_rotation: Option<Rotation>,
+    /// Export of spans; `None` if disabled.
+    pub distributed_tracing: Option<trace::Settings>,
     /// Audit log; `None` if disabled.
     pub audit_log: Option<AuditSettings>,
     /// Whether to export latency histograms per RPC.
@@ -329,6 +337,7 @@ impl Config {
             enable_console: s.bool("enable-console"),
             console_writes: s.bool("console-writes"),
             enable_v2: s.bool("enable-v2"),
+            memory_mlock: s.bool("memory-mlock"),
             feature_gates: FeatureGates::new(
                 gates::parse(&s.text("feature-gates")).map_err(InvalidConfig::verify)?,
             ),
@@ -374,10 +383,12 @@ impl Config {
             bcrypt_cost: bcrypt_cost(s, notices),
             root_password_file: path(s, "root-password-file"),
             auth_token_ttl: Duration::from_secs(default_if_zero(s.uint("auth-token-ttl"), 300)),
-            log_outputs: s.list("log-outputs"),
+            log_outputs: log_outputs(s),
             log_level: s.text("log-level"),
             log_format: s.text("log-format"),
             log_format_is_chosen: s.is_set("log-format") || s.is_set("logger"),
+            log_rotation: log_rotation(s)?,
+            distributed_tracing: distributed_tracing(s)?,
             audit_log: audit_log(s),
             extensive_metrics: s.text("metrics") == "extensive",
             compaction_batch_limit: positive_count(s, "compaction-batch-limit", 1_000),
@@ -409,6 +420,45 @@ impl Config {
             backup_credentials_file: path(s, "backup-credentials-file"),
         })
     }
+}
+
+/// Returns each log output once.
+fn log_outputs(s: &Settings) -> Vec<String> {
+    let outputs: BTreeSet<String> = s.list("log-outputs").into_iter().collect();
+    if outputs.is_empty() { vec!["default".to_owned()] } else { outputs.into_iter().collect() }
+}
+
+fn log_rotation(s: &Settings) -> Result<Option<Rotation>, InvalidConfig> {
+    if !s.bool("enable-log-rotation") {
+        return Ok(None);
+    }
+    let outputs = log_outputs(s);
+    let files =
+        outputs.iter().filter(|output| !matches!(output.as_str(), "default" | "stderr" | "stdout")).count();
+    if files > 1 || files == 0 && outputs.len() == 1 {
+        return Err(InvalidConfig::verify(
+            "--log-outputs requires a single file path when --log-rotate-config-json is defined",
+        ));
+    }
+    Rotation::parse(&s.text("log-rotation-config-json")).map(Some).map_err(InvalidConfig::verify)
+}
+
+fn distributed_tracing(s: &Settings) -> Result<Option<trace::Settings>, InvalidConfig> {
+    if !s.bool("enable-distributed-tracing") {
+        return Ok(None);
+    }
+    let rate = s.int("distributed-tracing-sampling-rate");
+    let Ok(calls_per_million @ ..=1_000_000) = u32::try_from(rate) else {
+        return Err(InvalidConfig::verify(format!(
+            "--distributed-tracing-sampling-rate must be between 0 and 1000000 (set to {rate})"
+        )));
+    };
+    Ok(Some(trace::Settings {
+        address: s.text("distributed-tracing-address"),
+        service_name: s.text("distributed-tracing-service-name"),
+        instance_id: s.text("distributed-tracing-instance-id"),
+        calls_per_million,
+    }))
 }
 
 fn audit_log(s: &Settings) -> Option<AuditSettings> {

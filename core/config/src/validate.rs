@@ -1,7 +1,7 @@
-//! Validation of the complete configuration, in etcd's order and with etcd's messages. Unsupported features
-//! are rejected here.
+//! Validation of the complete configuration, in etcd's order and with etcd's messages.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use stanchion_observe::duration;
 use stanchion_replica::membership::initial::{Match, compare, entries};
@@ -9,7 +9,7 @@ use stanchion_replica::membership::initial::{Match, compare, entries};
 use super::flags::{self, Kind, Support};
 use super::settings::Settings;
 use super::value::Value;
-use super::{Config, Endpoint, InvalidConfig, Notice, directory};
+use super::{Config, Endpoint, InvalidConfig, Notice, directory, stray};
 use stanchion_observe::logging::parse_level;
 
 /// Validates a configuration and adds warnings to `notices`.
@@ -21,14 +21,15 @@ pub(crate) fn check(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Resu
     timers(c)?;
     checks(c, s)?;
     logging(c, s)?;
+    stray::check(c, s, notices)?;
     directory::check(c, notices)?;
-    if !has_log(c) {
+    unsupported(c, s, notices)?;
+    if !has_log(&c.wal_dir) {
         initial_cluster(c)?;
     }
     tls_for_https(c)?;
     split_http(c)?;
     console(c)?;
-    unbuilt(c, s, notices)?;
     advise(c, s, notices);
     Ok(())
 }
@@ -119,8 +120,7 @@ fn checks(c: &Config, s: &Settings) -> Result<(), InvalidConfig> {
 
 fn logging(c: &Config, s: &Settings) -> Result<(), InvalidConfig> {
     match s.text("logger").as_str() {
-        "zap" => {}
-        "capnslog" => return Err(InvalidConfig::fatal("--logger=capnslog is removed in v3.5")),
+        "zap" | "capnslog" => {}
         other => return Err(InvalidConfig::fatal(format!("unknown logger option {other:?}"))),
     }
     if parse_level(&c.log_level).is_none() {
@@ -143,9 +143,9 @@ fn logging(c: &Config, s: &Settings) -> Result<(), InvalidConfig> {
 
 /// Returns whether the member has a log. Its membership then comes from the log, because it may have changed
 /// since the cluster was created.
-fn has_log(c: &Config) -> bool {
+pub(super) fn has_log(wal_dir: &Path) -> bool {
     // An unreadable directory is reported when it is opened.
-    stanchion_wal::exists(&stanchion_disk::RealDisk, &c.wal_dir).unwrap_or(false)
+    stanchion_wal::exists(&stanchion_disk::RealDisk, wal_dir).unwrap_or(false)
 }
 
 /// Checks that the initial cluster contains this member with exactly its advertised URLs.
@@ -226,36 +226,28 @@ fn split_http(c: &Config) -> Result<(), InvalidConfig> {
     }
 }
 
-/// Rejects flags that enable unsupported features. Flags that only tune such a feature are accepted, because
-/// they have no effect in etcd either while the feature is off.
-fn unbuilt(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Result<(), InvalidConfig> {
+/// Warns of flags without effect, and refuses those whose meaning is not available.
+fn unsupported(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Result<(), InvalidConfig> {
+    if c.enable_v2 && !s.text("experimental-enable-v2v3").is_empty() {
+        return Err(InvalidConfig::verify(
+            "--experimental-enable-v2v3 is not available, and --enable-v2 does not serve the keys below its prefix; \
+             remove the flag and write these keys again with the v2 API",
+        ));
+    }
     for flag in flags::all() {
         // Setting a flag to its default value enables nothing.
         if !s.is_set(flag.name) || Value::parse(flag.kind, flag.default).as_ref() == Ok(&s.get(flag.name)) {
             continue;
         }
-        match flag.support {
-            Support::Full | Support::Refines(_) => {}
-            Support::Unavailable => {
-                return Err(InvalidConfig::verify(format!(
-                    "--{} is not supported by this version of stanchion; remove it",
-                    flag.name
-                )));
+        let reason = match flag.support {
+            Support::Full | Support::Renamed(_) | Support::Gate(_) | Support::Implies(..) => continue,
+            Support::NoEffect(reason) => reason,
+            Support::OnlyWithData(_) if has_log(&c.wal_dir) => "the member has data",
+            Support::OnlyWithData(remedy) => {
+                return Err(InvalidConfig::verify(format!("--{}: {remedy}", flag.name)));
             }
-            Support::NoEffect(reason) => {
-                notices.push(Notice::warn(format!("--{} has no effect: {reason}", flag.name)));
-            }
-        }
-    }
-    if s.text("discovery-fallback") == "proxy" {
-        return Err(InvalidConfig::verify(
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
-        ));
-    }
-    if c.log_outputs.iter().any(|output| output == "systemd/journal") {
-        return Err(InvalidConfig::fatal(
-            "--log-outputs=systemd/journal is not supported by this version of stanchion",
-        ));
+        };
+        notices.push(Notice::warn(format!("--{} has no effect: {reason}", flag.name)));
     }
     Ok(())
 }
@@ -275,6 +267,12 @@ fn advise(c: &Config, s: &Settings, notices: &mut Vec<Notice>) {
                 .with("value", duration::format(nanos)),
             );
         }
+    }
+    for suite in c.client_tls.protocol.skipped_suites() {
+        notices.push(Notice::warn("skipped a weak TLS cipher suite").with("cipher-suite", suite));
+    }
+    if s.text("logger") == "capnslog" {
+        notices.push(Notice::warn("--logger=capnslog is removed in v3.5; log lines have the form of zap"));
     }
     if s.is_set("max-snapshots") {
         notices.push(Notice::warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."));
@@ -304,21 +302,7 @@ fn join(urls: &[Endpoint]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Command, Config, InvalidConfig, Notice, load};
-
-    fn run(args: &[&str]) -> Result<(Config, Vec<Notice>), InvalidConfig> {
-        let args: Vec<String> = args.iter().map(|s| (*s).to_owned()).collect();
-        match load(&args, &[])? {
-            Command::Serve { config, notices } => Ok((*config, notices)),
-            Command::Print(text) => panic!("{text}"),
-        }
-    }
-
-    fn error(args: &[&str]) -> String {
-        let refusal = run(args).unwrap_err();
-        assert_eq!(refusal.exit_code, 1, "{refusal:?}");
-        refusal.fields.into_iter().find(|(k, _)| *k == "error").map_or(refusal.message, |(_, e)| e)
-    }
+    use crate::testing::{error, run, warnings};
 
     #[test]
     fn the_defaults_pass_and_a_name_alone_makes_its_cluster() {
@@ -395,10 +379,36 @@ mod tests {
     }
 
     #[test]
-    fn unbuilt_features_are_refused_not_ignored() {
-        for flag in ["--memory-mlock", "--enable-log-rotation"] {
-            assert!(error(&[flag]).contains("supported by this version"), "{flag}");
+    fn rotation_needs_one_file_and_valid_limits() {
+        let rotate = "--enable-log-rotation";
+        for outputs in ["--log-outputs=default", "--log-outputs=a.log,b.log"] {
+            assert!(error(&[rotate, outputs]).contains("requires a single file path"), "{outputs}");
         }
+        let broken = "--log-rotation-config-json={";
+        assert!(error(&[rotate, "--log-outputs=a.log", broken]).starts_with("improperly formatted"));
+        run(&[broken]).unwrap();
+        assert_eq!(
+            run(&[rotate, "--log-outputs=a.log,stderr,a.log"]).unwrap().0.log_outputs,
+            ["a.log", "stderr"]
+        );
+    }
+
+    #[test]
+    fn the_sampling_rate_is_a_share_of_a_million() {
+        for rate in ["-1", "1000001"] {
+            let rate = format!("--distributed-tracing-sampling-rate={rate}");
+            assert!(error(&["--enable-distributed-tracing", &rate]).contains("between 0 and 1000000"));
+        }
+    }
+
+    #[test]
+    fn a_weak_suite_among_good_ones_causes_a_warning() {
+        let suites = "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_256_GCM_SHA384";
+        let warned = warnings(&run(&[suites]).unwrap().1);
+        assert!(
+            warned.lines().count() == 1 && warned.contains("TLS_RSA_WITH_AES_256_GCM_SHA384"),
+            "{warned}"
+        );
     }
 
     #[test]

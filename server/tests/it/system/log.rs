@@ -115,3 +115,28 @@ fn its_level_changes_while_it_runs() {
     assert_eq!(server.send("PUT", path, "loud").0, 400);
     assert_eq!(server.get(path).0, 405);
 }
+
+#[test]
+fn a_full_log_file_is_rotated_and_compressed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (logs, earlier) = (dir.path().join("logs"), "an earlier line\n".repeat(1 << 16));
+    std::fs::create_dir(&logs).unwrap();
+    std::fs::write(logs.join("etcd.log"), &earlier).unwrap();
+    let limits = r#"--log-rotation-config-json={"maxsize": 1, "compress": true}"#;
+    let server =
+        Server::start(dir.path(), &["--log-outputs=stderr,logs/etcd.log", "--enable-log-rotation", limits]);
+    let deadline = Instant::now() + TIMEOUT;
+    let old = loop {
+        let mut files: Vec<_> = std::fs::read_dir(&logs).unwrap().map(|file| file.unwrap().path()).collect();
+        files.sort();
+        match &files[..] {
+            [old, _] if old.extension().unwrap() == "gz" => break old.clone(),
+            _ => assert!(Instant::now() < deadline, "{files:?}"),
+        }
+        std::thread::yield_now();
+    };
+    server.stop(rustix::process::Signal::TERM);
+    let unpacked = std::process::Command::new("gzip").arg("-dc").arg(old).output().unwrap();
+    assert!(unpacked.stdout == earlier.as_bytes(), "{}", String::from_utf8_lossy(&unpacked.stderr));
+    assert!(std::fs::read_to_string(logs.join("etcd.log")).unwrap().contains("starting an etcd server"));
+}

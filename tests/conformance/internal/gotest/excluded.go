@@ -35,6 +35,7 @@ var Excluded = map[string]string{
 	"TestSnapDBReceiveCrashWindow":                  failpoints,
 	"TestSnapshotCatchupEntriesFlag":                internals,
 	"TestV2DeprecationEnforceDefaultValue":          v2,
+	"TestV2DeprecationNotYet":                       "it expects a refusal of a value that starts etcd 3.5",
 	"TestV2DeprecationSnapshotMatches":              v2,
 	"TestWatchDelayForEvent":                        unsteady,
 	"TestWatchDelayForManualProgressNotification":   unsteady,
