@@ -254,7 +254,7 @@ flags! {
         keyed("discovery-user", Text, "", "discovery-config.client.auth.username");
         /// Password for discovery.
         keyed("discovery-password", Text, "", "discovery-config.client.auth.password");
-        /// What to do if v2 discovery fails.
+        /// Fallback after a failure of v2 discovery.
         flag("discovery-fallback", Word(&["exit", "proxy"]), "exit")
             .with(Support::NoEffect("v2 discovery is not available"));
         /// DNS SRV domain to bootstrap from.

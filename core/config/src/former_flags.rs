@@ -62,7 +62,7 @@ pub(super) const SECTION: Section = Section {
     ],
 };
 
-/// Defines a flag whose successor has the same name without `experimental-`.
+/// Defines a flag that has lost its prefix `experimental-`.
 const fn promoted(name: &'static str) -> Flag {
     renamed(name, name.split_at("experimental-".len()).1)
 }

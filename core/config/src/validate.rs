@@ -226,7 +226,7 @@ fn split_http(c: &Config) -> Result<(), InvalidConfig> {
     }
 }
 
-/// Warns of flags without effect, and refuses those whose meaning is not available.
+/// Warns of flags without effect, and refuses those of missing features.
 fn unsupported(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Result<(), InvalidConfig> {
     if c.enable_v2 && !s.text("experimental-enable-v2v3").is_empty() {
         return Err(InvalidConfig::verify(

@@ -61,7 +61,7 @@ impl Exporter {
         Exporter { tracer, stop, task }
     }
 
-    /// Returns the tracer whose spans are exported.
+    /// Returns the tracer that feeds this export.
     #[must_use]
     pub fn tracer(&self) -> Tracer {
         self.tracer.clone()

@@ -23,7 +23,7 @@ pub async fn place_of(url: &Endpoint) -> io::Result<Place> {
 }
 
 /// Returns whether each URL has a counterpart in the other list: the same URL, or one with a
-/// common address. etcd compares only the first addresses, whose order may change between lookups.
+/// common address. etcd compares only the first addresses, but their order may change between lookups.
 #[must_use]
 pub fn are_same_places(left: &[Place], right: &[Place]) -> bool {
     let canonical = |address: &SocketAddr| (address.ip().to_canonical(), address.port());

@@ -90,7 +90,7 @@ mod tests {
         texts.iter().map(|text| text.parse().unwrap()).collect()
     }
 
-    /// Races attempts whose port is their outcome: 1 is silent, 2 is refused, 3 has no route, and others connect.
+    /// Races attempts. The port is the outcome: 1 is silent, 2 is refused, 3 has no route, and others connect.
     async fn outcome(ports: &[u16]) -> Result<u16, io::ErrorKind> {
         let waiting = ports.iter().map(|port| SocketAddr::from(([127, 0, 0, 1], *port))).collect();
         let attempt = async |remote: SocketAddr| match remote.port() {

@@ -36,7 +36,7 @@ impl Rotation {
     /// Parses the JSON object. As in Go, the case of keys does not matter, and unknown keys are ignored.
     ///
     /// # Errors
-    /// The text is no JSON object, or a value has the wrong type.
+    /// The text is not a JSON object, or a value has the wrong type.
     pub fn parse(json: &str) -> Result<Rotation, String> {
         let settings: serde_json::Map<String, Value> = serde_json::from_str(json)
             .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;
@@ -103,7 +103,7 @@ impl RotatingFile {
     fn rotate(&mut self) -> io::Result<()> {
         let before = self.file.metadata()?;
         match fs::rename(&self.files.path, self.files.unused_name(self.files.rotation.now())) {
-            // Somebody else has moved the file.
+            // Another program has moved the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
