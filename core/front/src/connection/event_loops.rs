@@ -124,9 +124,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_gets_the_event_loop_with_the_fewest() {
-        let event_loop = || EventLoop { runtime: Handle::current(), connections: Arc::new(()), _end: None };
-        let event_loops =
-            EventLoops { event_loops: vec![event_loop(), event_loop()], workers: Handle::current() };
+        let event_loop = || EventLoop { runtime: Handle::current(), connections: Arc::new(()) };
+        let event_loops = EventLoops {
+            event_loops: vec![event_loop(), event_loop()],
+            workers: Handle::current(),
+            threads: Vec::new(),
+        };
         let first = event_loops.slot();
         let second = event_loops.slot();
         let taken = |event_loops: &EventLoops| -> Vec<usize> {
