@@ -32,6 +32,7 @@ persistence:
   annotations: {}
   labels: {}
   selector: {}
+persistentVolumeClaimRetentionPolicy: {enabled: false, whenScaled: Retain, whenDeleted: Retain}
 
 auth:
   rbac:
@@ -45,6 +46,7 @@ auth:
   token:
     enabled: true
     type: jwt
+    # A change between ES256 and the others needs a new key: delete its secret before the upgrade.
     signMethod: RS256
     ttl: 10m
     privateKey:
@@ -59,6 +61,7 @@ auth:
     existingSecret: ""
     certFilename: cert.pem
     certKeyFilename: key.pem
+    # With an authority, the port requires certificates also without enableAuthentication, as in etcd.
     caFilename: ""
     # An issuer of cert-manager, for example {kind: ClusterIssuer, name: internal}.
     issuerRef: {}
@@ -71,6 +74,7 @@ auth:
     existingSecret: ""
     certFilename: cert.pem
     certKeyFilename: key.pem
+    # The authority in existingSecret. Empty, and without enableAuthentication: members trust only public authorities.
     caFilename: ""
     issuerRef: {}
     useAutoTLS: false
@@ -146,8 +150,17 @@ service:
     client: 2379
   nodePorts:
     client: ""
+  clientPortNameOverride: ""
+  loadBalancerIP: ""
+  loadBalancerClass: ""
   loadBalancerSourceRanges: []
+  externalIPs: []
+  externalTrafficPolicy: ""
+  sessionAffinity: ""
+  sessionAffinityConfig: {}
   annotations: {}
+  headless:
+    annotations: {}
 
 # Only members reach the peer port.
 networkPolicy:
@@ -168,8 +181,10 @@ serviceAccount:
   create: true
   name: ""
   annotations: {}
+  labels: {}
 
-# These two fulfil the pod security level `restricted`.
+# These two fulfil the pod security level `restricted`. On OpenShift, the chart omits the ids of user and groups,
+# unless global.compatibility.openshift.adaptSecurityContext is `disabled`.
 podSecurityContext:
   enabled: true
   runAsNonRoot: true
@@ -188,8 +203,8 @@ volumePermissions:
   enabled: false
   image: {registry: "", repository: "", tag: ""}
 
-resources:
-  requests: {cpu: 100m, memory: 128Mi}
+# Empty: requests of 100m CPU and 128Mi memory.
+resources: {}
 
 startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
 livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 15, failureThreshold: 8}
@@ -202,6 +217,10 @@ nodeSelector: {}
 tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
+schedulerName: ""
+runtimeClassName: ""
+hostAliases: []
+shareProcessNamespace: false
 podLabels: {}
 podAnnotations: {}
 terminationGracePeriodSeconds: 30
@@ -210,3 +229,5 @@ extraVolumes: []
 extraVolumeMounts: []
 initContainers: []
 sidecars: []
+# Further objects of the release.
+extraDeploy: []

@@ -26,9 +26,14 @@ envFrom:
   - secretRef: {name: {{ tpl . $ | quote }}}
   {{- end }}
 {{- end }}
+{{- if values .Values.resources | compact }}
 resources: {{- toYaml .Values.resources | nindent 2 }}
+{{- else }}
+resources:
+  requests: {cpu: 100m, memory: 128Mi}
+{{- end }}
 {{- if .Values.containerSecurityContext.enabled }}
-securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 2 }}
+securityContext: {{- include "stanchion.securityContext" (list . .Values.containerSecurityContext) | nindent 2 }}
 {{- end }}
 volumeMounts:
   - {name: data, mountPath: /bitnami/etcd}
@@ -43,6 +48,18 @@ volumeMounts:
   {{- with .Values.extraVolumeMounts }}
   {{- include "stanchion.expand" (list $ .) | nindent 2 }}
   {{- end }}
+{{- end -}}
+
+{{/* A security context. OpenShift assigns the ids itself, and refuses others. Arguments: the root context and the values. */}}
+{{- define "stanchion.securityContext" -}}
+{{- $root := index . 0 -}}
+{{- $context := omit (index . 1) "enabled" -}}
+{{- $adapt := dig "compatibility" "openshift" "adaptSecurityContext" "auto" ($root.Values.global | default dict) -}}
+{{- if or (eq $adapt "force") (and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- end -}}
+{{- if not $context.seLinuxOptions }}{{ $context = omit $context "seLinuxOptions" }}{{ end -}}
+{{ toYaml $context }}
 {{- end -}}
 
 {{/* The arguments that restore the only member's directory. */}}

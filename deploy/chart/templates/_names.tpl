@@ -1,6 +1,11 @@
+{{/* The name of the application. A copy of Bitnami's values empties nameOverride, and must still find its volumes. */}}
+{{- define "stanchion.application" -}}
+{{ .Values.nameOverride | default (eq .Chart.Name "stanchion" | ternary "etcd" .Chart.Name) }}
+{{- end -}}
+
 {{/* The name of the StatefulSet and of the service for clients. */}}
 {{- define "stanchion.name" -}}
-{{- $name := .Values.nameOverride | default .Chart.Name -}}
+{{- $name := include "stanchion.application" . -}}
 {{- $joined := contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name) -}}
 {{- .Values.fullnameOverride | default $joined | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
@@ -33,7 +38,7 @@ must give the library's result for other charts too.
 
 {{/* Labels that select the members, also those that any release of Bitnami's chart has started. */}}
 {{- define "stanchion.members" -}}
-app.kubernetes.io/name: {{ .Values.nameOverride | default .Chart.Name | quote }}
+app.kubernetes.io/name: {{ include "stanchion.application" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 

@@ -31,9 +31,29 @@
   "lifecycleHooks" "let the members join and leave by themselves"
   "customLivenessProbe" "use livenessProbe"
   "customReadinessProbe" "use readinessProbe"
-  "customStartupProbe" "use startupProbe" -}}
-{{- if get $values $value -}}
+  "customStartupProbe" "use startupProbe"
+  "namespaceOverride" "use --namespace"
+  "podAffinityPreset" "use affinity"
+  "nodeAffinityPreset.type" "use affinity or nodeSelector"
+  "extraVolumeClaimTemplates" "use extraVolumes"
+  "service.extraPorts" "add a service to extraDeploy"
+  "networkPolicy.extraEgress" "add a policy to extraDeploy" -}}
+{{- $found := $values -}}
+{{- range splitList "." $value }}{{ $found = get ($found | default dict) . }}{{ end -}}
+{{- if $found -}}
 {{- fail (printf "%s is not available: remove it, and %s" $value $remedy) -}}
+{{- end -}}
+{{- end -}}
+{{- if eq (toString $values.networkPolicy.allowExternalEgress) "false" -}}
+{{- fail "networkPolicy.allowExternalEgress is not available: remove it, and add a policy to extraDeploy" -}}
+{{- end -}}
+{{- $variables := dict
+  "ETCD_ROOT_PASSWORD" "set auth.rbac.rootPassword or auth.rbac.existingSecret"
+  "ETCD_INITIAL_CLUSTER" "set replicaCount"
+  "ETCD_CONFIG_FILE" "move the settings to extraEnvVars" -}}
+{{- range $variable := include "stanchion.expand" (list . $values.extraEnvVars) | fromYamlArray -}}
+{{- with get $variables $variable.name -}}
+{{- fail (printf "%s in extraEnvVars is not available: remove it, and %s" $variable.name .) -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,6 +1,6 @@
 {{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount
-{{ include "stanchion.metadata" (dict "root" . "name" .Values.serviceAccount.name "annotations" .Values.serviceAccount.annotations) }}
+{{ include "stanchion.metadata" (dict "root" . "name" .Values.serviceAccount.name "labels" .Values.serviceAccount.labels "annotations" .Values.serviceAccount.annotations) }}
 automountServiceAccountToken: false
 {{- end }}

@@ -1,7 +1,7 @@
 # Names for the members. They must find each other before they are ready.
 apiVersion: v1
 kind: Service
-{{ include "stanchion.metadata" (dict "root" . "name" (print (include "stanchion.name" .) "-headless")) }}
+{{ include "stanchion.metadata" (dict "root" . "name" (print (include "stanchion.name" .) "-headless") "annotations" .Values.service.headless.annotations) }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -17,15 +17,21 @@ kind: Service
 {{ include "stanchion.metadata" (dict "root" $ "annotations" .annotations) }}
 spec:
   type: {{ .type }}
-  {{- with .clusterIP }}
-  clusterIP: {{ . }}
+  {{- $fields := pick . "clusterIP" "externalIPs" "sessionAffinity" "sessionAffinityConfig" }}
+  {{- if ne .type "ClusterIP" }}
+  {{- $fields = merge $fields (pick . "externalTrafficPolicy") }}
   {{- end }}
-  {{- with .loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{ toJson . }}
+  {{- if eq .type "LoadBalancer" }}
+  {{- $fields = merge $fields (pick . "loadBalancerIP" "loadBalancerClass" "loadBalancerSourceRanges") }}
+  {{- end }}
+  {{- range $field, $value := $fields }}
+  {{- if $value }}
+  {{ $field }}: {{ toJson $value }}
+  {{- end }}
   {{- end }}
   selector: {{- include "stanchion.members" $ | nindent 4 }}
   ports:
-    - name: client
+    - name: {{ .clientPortNameOverride | default "client" | quote }}
       port: {{ include "stanchion.port" $ }}
       targetPort: client
       {{- with and (ne .type "ClusterIP") (.nodePorts.client | default .nodePorts.clientPort) }}

@@ -14,6 +14,9 @@ spec:
   # A member is ready only when a majority runs.
   podManagementPolicy: Parallel
   updateStrategy: {{- toYaml .Values.updateStrategy | nindent 4 }}
+  {{- if .Values.persistentVolumeClaimRetentionPolicy.enabled }}
+  persistentVolumeClaimRetentionPolicy: {{- omit .Values.persistentVolumeClaimRetentionPolicy "enabled" | toYaml | nindent 4 }}
+  {{- end }}
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
@@ -35,9 +38,10 @@ spec:
         {{- end }}
       {{- end }}
       {{- if .Values.podSecurityContext.enabled }}
-      securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 8 }}
+      securityContext: {{- include "stanchion.securityContext" (list . .Values.podSecurityContext) | nindent 8 }}
       {{- end }}
-      {{- range $field, $value := pick .Values "affinity" "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
+      {{- range $field, $value := pick .Values "affinity" "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName"
+        "schedulerName" "runtimeClassName" "hostAliases" "shareProcessNamespace" }}
       {{- if $value }}
       {{ $field }}: {{- include "stanchion.expand" (list $ $value) | nindent 8 }}
       {{- end }}

@@ -39,6 +39,13 @@ func values(r *release) error {
 		{"extraEnvVars[0].name=ETCD_LOG_LEVEL,extraEnvVars[0].value=warn,autoCompactionRetention=1000000,image.pullSecrets[0]=pull," +
 			"global.imageRegistry=registry.example.com,priorityClassName=high,nodeSelector.disk=ssd,persistence.storageClass=-",
 			[]string{`"1000000"`, "registry.example.com/stanchion:0.1.0", `storageClassName: ""`}},
+		// A copy of Bitnami's values has these defaults.
+		{"nameOverride=,namespaceOverride=,nodeAffinityPreset.type=,networkPolicy.allowExternalEgress=true,service.externalTrafficPolicy=Cluster",
+			[]string{"serviceName: app-etcd-headless", "memory: 128Mi"}},
+		{"resources.limits.memory=100Mi,schedulerName=own,persistentVolumeClaimRetentionPolicy.enabled=true,service.type=LoadBalancer," +
+			"service.loadBalancerClass=example.com/own,service.externalTrafficPolicy=Local," +
+			"extraDeploy[0].apiVersion=v1,extraDeploy[0].kind=ConfigMap,extraDeploy[0].metadata.name=extra",
+			[]string{"whenScaled: Retain", `loadBalancerClass: "example.com/own"`, `externalTrafficPolicy: "Local"`, "name: extra"}},
 	} {
 		objects, err := render(accepted.values)
 		if err == nil {
@@ -57,6 +64,12 @@ func values(r *release) error {
 	r.j.Check(errors.Join(err, read, contains(objects, "kind: PodMonitor", "{{ $labels.instance }}", "secretName: app-etcd-peer-tls",
 		"/etc/stanchion/peer/tls.key", "/etc/stanchion/peer/ca.crt")), "objects for Prometheus and cert-manager")
 
+	objects, err = render("global.compatibility.openshift.adaptSecurityContext=force")
+	if bytes.Contains(objects, []byte(": 1001")) {
+		err = errors.New("a fixed id remains")
+	}
+	r.j.Check(err, "OpenShift can assign the ids")
+
 	for values, text := range map[string]string{
 		"replicaCount=2":                             "replicaCount",
 		"replicas=5":                                 "replicas",
@@ -71,6 +84,9 @@ func values(r *release) error {
 		"metrics.prometheusRule.enabled=true":        "need metrics.enabled",
 		"podManagementPolicy=OrderedReady":           "podManagementPolicy",
 		"configuration=quota-backend-bytes: 1":       "extraEnvVars",
+		"nodeAffinityPreset.type=hard":               "use affinity",
+		"networkPolicy.allowExternalEgress=false":    "extraDeploy",
+		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD":    "auth.rbac.rootPassword",
 	} {
 		_, err := render(values)
 		r.j.Check(refused(err, text), "helm refuses %s", values)
