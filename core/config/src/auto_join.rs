@@ -14,7 +14,7 @@ use super::{Config, InvalidConfig};
 const LIST_BYTES_MAX: u64 = 64 << 10;
 
 /// Reads `--initial-cluster-file`, and returns the list in the form of `--initial-cluster`. Commas or line ends separate
-/// the entries of the file.
+/// the entries of the file, and lines that begin with `#` are comments.
 ///
 /// # Errors
 /// The file cannot be read or has no valid list. The text names flag, file and cause.
@@ -27,7 +27,8 @@ pub fn read_member_list(path: &Path) -> Result<String, String> {
         if size as u64 > LIST_BYTES_MAX {
             return Err(format!("it is larger than {LIST_BYTES_MAX} bytes"));
         }
-        let list = text.replace('\n', ",");
+        let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+        let list = lines.join(",");
         List::parse(&list).map(|_| initial::normalize(&list))
     };
     read().map_err(|cause| format!("--initial-cluster-file {}: {cause}", path.display()))
@@ -76,7 +77,8 @@ mod tests {
         let path = dir.path().join("members");
         let flags = format!("--auto-join --initial-cluster-file={}", path.display());
         assert!(list(&flags).unwrap_err().contains("members: No such file"));
-        std::fs::write(&path, "default=http://localhost:2380\r\nb=http://b:1, c=http://c:1\n").unwrap();
+        std::fs::write(&path, "default=http://localhost:2380\r\nb=http://b:1, c=http://c:1\n#d=http://d:1\n")
+            .unwrap();
         assert_eq!(list(&flags).unwrap(), "default=http://localhost:2380,b=http://b:1,c=http://c:1");
         let both = list(&format!("{flags} --initial-cluster=default=http://localhost:2380"));
         assert!(both.unwrap_err().contains("choose one"));

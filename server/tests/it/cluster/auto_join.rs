@@ -168,6 +168,40 @@ async fn strangers_namesakes_and_a_wrong_list_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_names_voters_that_differ_from_their_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, list) = (machines(4, 3, dir.path(), "http"), dir.path().join("members"));
+    members[..3].iter_mut().for_each(Member::start);
+    let ids = whole(&members[..3]).await;
+    let right = fs::read_to_string(&list).unwrap();
+    let [old, new] = [2, 3].map(|n| flag(&members[n], "initial-advertise-peer-urls"));
+    fs::write(&list, right.replace("m2=", "typo=")).unwrap();
+    status_says(&members[0], "for typo: it calls itself m2").await;
+    fs::write(&list, right.replace(&old, &new)).unwrap();
+    status_says(&members[0], &format!("for m2: it runs at {old}, but is listed at {new}")).await;
+
+    members[2].stop().await;
+    members[2].set("listen-peer-urls", &new);
+    members[2].set("initial-advertise-peer-urls", &new);
+    members[2].start();
+    let remedy = format!("member update {:x} --peer-urls={new}", ids[2]);
+    status_says(&members[0], &remedy).await;
+    ctl(&members[0], &remedy);
+    eventually("the end of the wait", async || {
+        (!ctl(&members[0], "status").1.contains("waits")).then_some(())
+    })
+    .await;
+    assert_eq!(whole(&members[..3]).await, ids);
+
+    members[1].stop().await;
+    members[2].stop().await;
+    let other = flag(&members[2], "data-dir");
+    members[1].set("data-dir", &other);
+    members[1].start();
+    members[0].until_said(&format!("it runs with the id {:x} of another member", ids[2])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, archive) = (machines(2, 1, dir.path(), "http"), dir.path().join("archive"));

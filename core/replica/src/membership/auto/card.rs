@@ -125,6 +125,11 @@ impl Answers {
         self.at(urls).any(|answer| *answer == Answer::Plain)
     }
 
+    /// Whether one of the URLs was asked, and none has answered.
+    pub(super) fn is_silent(&self, urls: &[String]) -> bool {
+        self.at(urls).next().is_some() && self.at(urls).all(|answer| matches!(answer, Answer::Silent(_)))
+    }
+
     /// The processes that have a log.
     pub(super) fn running(&self) -> impl Iterator<Item = (&Card, &Running)> {
         self.0.values().filter_map(card).filter_map(|card| Some((card, card.running()?)))

@@ -95,7 +95,7 @@ impl<'a> Changes<'a> {
         }
         match (member, card) {
             (Some(member), None) if mutant!(SilenceRemoves) => Ok(Some(Change::Remove(member.id))),
-            (Some(member), _) if !member.is_learner => Ok(None),
+            (Some(member), _) if !member.is_learner => self.check_entry(listed, member, card).map(|()| None),
             (Some(member), Some(card)) if self.round.is_steady(member.id) || mutant!(PromotedAtOnce) => {
                 self.check_support(card).map(|()| Some(Change::Promote(member.id)))
             }
@@ -103,6 +103,30 @@ impl<'a> Changes<'a> {
             (Some(_), None) => Err(format!("it is a learner, and {}", answers.absence(&listed.peer_urls))),
             (None, Some(_)) => Err("it runs with an id that is no member".to_owned()),
             (None, None) => Err(format!("it is no member yet, and {}", answers.absence(&listed.peer_urls))),
+        }
+    }
+
+    /// Checks that a voter is what its entry says. A difference changes nothing now, but prevents its replacement later.
+    fn check_entry(&self, listed: &Listed, voter: &Member, card: Option<&Card>) -> Result<(), String> {
+        let answers = self.round.answers;
+        let (stored, wanted) = (voter.peer_urls.join(","), listed.peer_urls.join(","));
+        let has_other_url = !overlap(&voter.peer_urls, &listed.peer_urls);
+        match card.and_then(|card| Some((card, card.running()?.member_id))) {
+            Some((_, id)) if id != voter.id => {
+                Err(format!("it runs with the id {id:x} of another member; start it with its own directory"))
+            }
+            Some((card, _)) if !listed.is(&card.name, &card.peer_urls) => {
+                Err(format!("it calls itself {}; correct the list or its --name", card.name))
+            }
+            Some(_) if has_other_url && answers.is_silent(&voter.peer_urls) => Err(format!(
+                "the cluster still calls it at {stored}; run 'stanchion ctl member update {:x} --peer-urls={wanted}'",
+                voter.id
+            )),
+            None if has_other_url => Err(format!(
+                "it runs at {stored}, but is listed at {wanted}, where {}",
+                answers.absence(&listed.peer_urls)
+            )),
+            _ => Ok(()),
         }
     }
 

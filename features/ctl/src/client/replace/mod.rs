@@ -222,7 +222,11 @@ async fn promoted(client: &Client, id: u64) -> Result<(), Failure> {
         match promotion_step(client, id).await {
             Ok(Some(true)) => return Ok(()),
             Ok(Some(false)) => unanswered = 0,
-            Ok(None) => return Err(error("the new member was removed meanwhile")),
+            Ok(None) => {
+                return Err(error(
+                    "the new member was removed meanwhile. If the members have --auto-join, change their list instead",
+                ));
+            }
             // A long copy may outlast a leader or a connection.
             Err(refusal) if refusal.is_unanswered() && unanswered < ATTEMPTS => unanswered += 1,
             Err(refusal) => return Err(refusal.into()),
