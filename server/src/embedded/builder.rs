@@ -82,6 +82,14 @@ impl Builder {
             // A connection runs on the runtime that has opened it, so the routes have their own.
             services.push(Arc::new(Routes::new(routes, new_client()?, config.max_request_bytes)?));
         }
+        if !services.is_empty()
+            && config.listen_client_urls.is_empty()
+            && config.listen_client_http_urls.is_empty()
+        {
+            let reason =
+                "`route` and `http_service` need `listen_client_urls`: the member has no client port";
+            return Err(Error::Settings(reason.to_owned()));
+        }
         let client = new_client()?;
         let (order, ordered) = watch::channel(Order::Run);
         let (report, state) = watch::channel(State::Starting);

@@ -48,6 +48,9 @@ impl Route {
             Some(first) if first.is_empty() || OF_SERVER.contains(&first) => {
                 "hides paths of the server; choose another first segment, such as /app/"
             }
+            Some(_) if path.contains(['?', '#', ' ', '{', '*']) => {
+                "must be a plain path; one that ends with / matches all paths below it"
+            }
             Some(_) => return Ok(()),
         };
         Err(Error::Settings(format!("the route {path:?} {reason}")))
@@ -67,7 +70,12 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(routes: Vec<Route>, client: Client, body_bytes_max: usize) -> Result<Routes, Error> {
-        routes.iter().try_for_each(Route::check)?;
+        for (at, route) in routes.iter().enumerate() {
+            route.check()?;
+            if routes[..at].iter().any(|earlier| earlier.path == route.path) {
+                return Err(Error::Settings(format!("the route {:?} has two handlers", route.path)));
+            }
+        }
         Ok(Routes { routes, client, body_bytes_max })
     }
 

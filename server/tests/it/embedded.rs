@@ -87,6 +87,9 @@ async fn a_failed_start_names_its_cause_and_keeps_nothing() {
         (new().route("/v3/kv/put", hello), "hides paths of the server"),
         (new().route("/", hello), "hides paths of the server"),
         (new().route("app", hello), "must begin with /"),
+        (new().route("/app/{id}", hello), "must be a plain path"),
+        (new().route("/app", hello).route("/app", hello), "has two handlers"),
+        (new().route("/app", hello), "need `listen_client_urls`"),
     ] {
         let error = builder.start().await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
