@@ -43,6 +43,7 @@ pub struct Demo {
     pub json: bool,
     /// Time without a leader after which an election starts, in milliseconds
     #[arg(long, value_name = "MS", default_value = "1000", requires = "json")]
+    #[arg(value_parser = clap::value_parser!(u64).range(100..=50_000))]
     pub election_timeout: u64,
 }
 
@@ -320,6 +321,7 @@ mod tests {
         assert_eq!((demo.data_dir.to_str(), demo.client_port, demo.peer_port), (Some("/x"), 4000, 12380));
         assert!(!demo.tls && !demo.json);
         assert!(parse(&["--json", "--tls"]).is_err() && parse(&["--election-timeout=2000"]).is_err());
+        assert!(parse(&["--json", "--election-timeout=99"]).unwrap_err().to_string().contains("100..=50000"));
         assert!(!parse(&["--help"]).unwrap_err().use_stderr());
         let overlap = ["--client-port=4000", "--peer-port=4002"];
         for wrong in

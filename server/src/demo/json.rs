@@ -12,6 +12,7 @@ use stanchion_client::op;
 use tokio::sync::mpsc;
 
 use crate::TestCluster;
+use crate::front::raise_limit;
 use crate::lifecycle::{Signals, Stop};
 
 /// Maximum length of a command in bytes. A request can have 1.5 MiB.
@@ -68,6 +69,7 @@ enum LeaseId {
 
 /// Runs the cluster until the input ends or a signal arrives.
 pub(super) async fn run(election_timeout: Duration) -> Result<Stop> {
+    raise_limit()?;
     let mut signals = Signals::install().context("signals cannot be handled")?;
     tokio::select! {
         stop = signals.stop() => Ok(stop),

@@ -34,7 +34,7 @@ impl TestCluster {
     }
 
     /// Starts a member again with its data, after a [`kill`](Self::kill) if it runs. Waits until it serves clients, unless it is cut
-    /// off or lacks a majority.
+    /// off or lacks a majority. [`cut_off`](Self::cut_off) and [`hang`](Self::hang) stay in effect.
     ///
     /// # Errors
     /// The position is invalid, or the member cannot start.
@@ -163,7 +163,19 @@ impl TestCluster {
     /// # Errors
     /// An operation is refused, or the cluster has no majority.
     pub async fn compact_under_watchers(&self, missed: Vec<pb::RequestOp>) -> Result<i64, Error> {
+        self.leader().await?;
         let _held = HeldClients::new(self);
+        // `drop_next_answer` means a write of a client, and these writes would use it up.
+        let mut dropped_answer = None;
+        self.network.faults.send_modify(|faults| dropped_answer = faults.cut_at_write_after.take());
+        let compacted = self.write_and_compact(missed).await;
+        if dropped_answer.is_some() {
+            self.drop_next_answer().await?;
+        }
+        compacted
+    }
+
+    async fn write_and_compact(&self, missed: Vec<pb::RequestOp>) -> Result<i64, Error> {
         if !missed.is_empty() {
             let client = self.running(self.leader().await?)?.client().with_timeout(WAIT_MAX);
             client.call(&pb::TxnRequest { success: missed, ..Default::default() }).await?;

@@ -69,12 +69,20 @@ pub enum Error {
     TimedOut(&'static str),
     /// The system has no port, thread or temporary directory.
     #[error("the test cluster lacks a port, a thread or a directory: {0}")]
-    System(#[from] io::Error),
+    System(io::Error),
+}
+
+// `#[from]` would make the cause a source too, and reports would print it twice.
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        Error::System(error)
+    }
 }
 
 /// Three members in this process, on free ports of 127.0.0.1, in a temporary directory.
 ///
 /// Each method returns when its fault is in effect. Dropping the cluster ends the members and removes the directory.
+/// A cluster needs about 200 open files. The limit of the process (`ulimit -n`) must suffice for all tests that run at once.
 #[derive(Debug)]
 pub struct TestCluster {
     members: Vec<Member>,

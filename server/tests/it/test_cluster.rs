@@ -126,6 +126,18 @@ async fn exactly_one_write_loses_its_answer() {
 }
 
 #[tokio::test]
+async fn a_compaction_leaves_the_dropped_answer_to_a_client() {
+    let cluster = steady().await;
+    let refused = vec![op::put("", "").into()];
+    for (missed, is_valid) in [(vec![op::put("key", "").into()], true), (refused, false)] {
+        cluster.drop_next_answer().await.unwrap();
+        assert_eq!(cluster.compact_under_watchers(missed).await.is_ok(), is_valid);
+        let error = client_of(&cluster, 0).put("key", "").await.unwrap_err();
+        assert!(matches!(error, client::Error::Lost { .. }), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn the_lease_of_the_oldest_key_ends() {
     let cluster = steady().await;
     let client = cluster.client().with_timeout(TIMEOUT);
@@ -167,7 +179,9 @@ async fn watchers_of_all_members_find_their_revision_compacted() {
 
 #[tokio::test]
 async fn the_command_answers_each_line_and_ends_with_its_input() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+    // No member can start with this limit of open files, so the command must raise it.
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 100 && exec "$@""#, "sh", env!("CARGO_BIN_EXE_stanchion")]);
     command.args(["demo-cluster", "--json", "--election-timeout=20000"]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut input = child.stdin.take().unwrap();
