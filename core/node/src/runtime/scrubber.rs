@@ -115,10 +115,11 @@ pub(super) async fn verify_at_start(handle: &Handle) {
     let (attempts, pause) = ATTEMPTS_AT_START;
     for _ in 0..attempts {
         if handle.shared.store.now().is_verified() || compare(handle).await != Verdict::Unknown {
-            break;
+            return;
         }
         tokio::time::sleep(pause).await;
     }
+    tracing::warn!("the database could not be compared with the peers; serving it unchecked");
 }
 
 /// Compares the store with the peers after each pass of the scrubber, and while it is not verified. Ends with the member.
@@ -179,7 +180,12 @@ async fn ask(handle: &Handle, store: Arc<Store>) -> Verdict {
     };
     // A peer needs about as long as this member.
     let asker = handle.peers.asker().within(handle.config.request_timeout + 4 * began.elapsed());
-    let peers = ask_hashes(&asker, others(handle), identity.cluster_id, hash.revision).await;
+    // For the revision of a compaction, a peer answers with the hash from before it, which is not comparable. Its hash of the
+    // current revision is, unless a write has followed.
+    let is_compacted = hash.revision == hash.compact_revision;
+    let revision = if is_compacted { 0 } else { hash.revision };
+    let mut peers = ask_hashes(&asker, others(handle), identity.cluster_id, revision).await;
+    peers.retain(|peer| !is_compacted || peer.current_revision == hash.revision);
     let verdict = judge(&handle.shared.view.read().cluster, identity.member_id, hash, &peers);
     match verdict {
         Verdict::Damaged | Verdict::Disputed if !is_comparable(&store, hash) => Verdict::Unknown,

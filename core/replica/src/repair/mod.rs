@@ -25,7 +25,7 @@ use std::sync::Arc;
 use stanchion_disk::Disk;
 use stanchion_mvcc::{Store, StoreOptions};
 use stanchion_snap::Snapshotter;
-use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark};
+use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark, Wal, newest_snapshot};
 
 pub use decide::{PeerState, Plan, Verdict, is_comparable, judge, peers_can_repair, plan};
 pub use fetch::Patient;
@@ -146,6 +146,10 @@ impl Start {
             journal.begin_member()?;
             return Ok(Opened::Sound(Box::new(booted)));
         }
+        if journal.pending().is_some() && self.is_restored() {
+            // The damage concerns files that an operator has replaced.
+            journal.begin_member()?;
+        }
         // Each part is repaired at most once, so the loop ends.
         let mut repaired = Vec::new();
         loop {
@@ -203,6 +207,28 @@ impl Start {
             self.wal_options,
             &self.bootstrap,
         )
+    }
+
+    /// Whether `member/` is as a restore has written it: the log ends with a snapshot of the first term, which no election has
+    /// followed, and no member has sealed the database.
+    fn is_restored(&self) -> bool {
+        let Self { disk, layout, .. } = self;
+        let check = || {
+            let mark = newest_snapshot(disk, &layout.wal)?;
+            if mark.term != 1 {
+                return Ok(false);
+            }
+            let log = Wal::open_at(disk.clone(), &layout.wal, mark.id(), self.wal_options)?;
+            let (_, recovery, entries) = log.read_all()?;
+            let options = StoreOptions { read_only: true, ..self.options.clone() };
+            Ok::<_, BootError>(
+                recovery.hard_state.term == 1
+                    && entries.is_empty()
+                    && !Store::open(disk.clone(), &layout.db, &options)?.0.is_verified(),
+            )
+        };
+        // The repair meets the same error, and reports it.
+        check().unwrap_or(false)
     }
 
     /// Records an error if it is damage. Returns other errors.

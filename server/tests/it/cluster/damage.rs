@@ -95,6 +95,58 @@ async fn a_database_without_checksums_is_compared_before_it_is_served() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    let revision = put(&members[0], "last", "write").await;
+    members[0].kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    for member in &members {
+        eventually("the compaction", async || {
+            let hash =
+                MaintenanceClient::new(member.channel()).hash_kv(pb::HashKvRequest { revision: 0 }).await;
+            hash.ok().filter(|hash| hash.get_ref().compact_revision == revision)
+        })
+        .await;
+    }
+    members[0].stop().await;
+    let db = file(&members[0], "member/snap/db");
+    super::corruption::unseal(&db);
+    flip(&db, BALANCE).await;
+    agreed_leader(&members).await;
+    members[0].start();
+    has_balance(&members[0]).await;
+    members[0].until_said("the majority of the members has other data").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_ends_the_repair_that_waits() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+    members[1].stop().await;
+    members[2].kill();
+    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    members[0].until_said("the repair of the database waits").await;
+    members[0].kill();
+
+    // Only `member/` is replaced, as if the data directory were a mount point.
+    let (restored, peer) = (dir.path().join("restored"), flag(&members[0], "initial-advertise-peer-urls"));
+    let restore = Command::new(env!("CARGO_BIN_EXE_stanchion"))
+        .args(["util", "snapshot", "restore", "--skip-hash-check", "--name", "m0"])
+        .args(["--initial-cluster", &format!("m0={peer}"), "--initial-advertise-peer-urls", &peer])
+        .arg("--data-dir")
+        .args([&restored, &file(&members[1], "member/snap/db")])
+        .output()
+        .unwrap();
+    assert!(restore.status.success(), "{}", String::from_utf8_lossy(&restore.stderr));
+    std::fs::remove_dir_all(file(&members[0], "member")).unwrap();
+    std::fs::rename(restored.join("member"), file(&members[0], "member")).unwrap();
+    members[0].start();
+    has_balance(&members[0]).await;
+    assert_eq!(members[0].lines(&["repaired damage", "began again"]), 1);
+    assert!(!members[0].said("dropped log entries"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repair_waits_for_a_sound_majority() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
