@@ -108,7 +108,7 @@ pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
     if !layout.wal.starts_with(member) && stanchion_wal::exists(disk, &layout.wal)? {
         rename(&layout.wal, &layout.wal.with_added_extension("former")).map_err(at(&layout.wal))?;
     }
-    let has_files = has_files(disk, &layout.snap)?;
+    let has_files = has_files(disk, &layout.snap)? || stanchion_wal::exists(disk, &layout.wal)?;
     if has_files {
         rename(member, &layout.former).map_err(at(member))?;
     }
