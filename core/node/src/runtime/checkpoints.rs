@@ -68,7 +68,11 @@ impl Checkpoints {
         }
         let damage = store.checkpoint_damage();
         *last = Some((Instant::now(), store.revision()));
-        warn(store.checkpoint(CheckpointExtent::Usual, &mut paced(&self.stop, CHECKPOINT_REST)))?;
+        match store.checkpoint(CheckpointExtent::Usual, &mut paced(&self.stop, CHECKPOINT_REST)) {
+            // The last checkpoint stays, and a single member goes on with its other rows.
+            Err(error) if error.is_damage() => self.damage.found(Part::Database, &error),
+            written => warn(written)?,
+        }
         if let Some(damage) = damage.filter(|_| store.checkpoint_damage().is_none()) {
             self.damage.rewritten(Part::Checkpoint, &damage);
         }
