@@ -9,6 +9,7 @@ fi
 units=/etc/systemd/system
 inherited=/etc/stanchion/replaced-etcd.conf
 refusal=$units/stanchion.service.d/refused.conf
+selects_data='^[^#]*(ETCD_(DATA_DIR|WAL_DIR|CONFIG_FILE)=|-(data-dir|wal-dir|config-file))'
 
 # refuse LINE...: prevents each start of the service, because it would not have the data of etcd.
 refuse() {
@@ -22,10 +23,19 @@ refuse() {
 # files_with_other_data FILE...: prints those that select other data than the settings of etcd.
 files_with_other_data() {
     for file in "$@"; do
-        grep -sE '^[^#]*(ETCD_(DATA_DIR|WAL_DIR|CONFIG_FILE)=|-(data-dir|wal-dir|config-file))' "$file" | while IFS= read -r line; do
+        grep -sE "$selects_data" "$file" | while IFS= read -r line; do
             grep -qsxFe "$line" "$etcd_settings" || echo "$file"
         done
     done | uniq
+}
+
+# Prints the directories NAME.etcd that no setting selects. An etcd without a data directory makes one in its working directory.
+unselected_data() {
+    [ ! -e /var/lib/etcd/default/member ] || return 0
+    grep -qsE "$selects_data" "$etcd_settings" "$units"/etcd.service.d/*.conf && return 0
+    for member in /var/lib/etcd/*.etcd/member; do
+        [ ! -d "$member" ] || dirname "$member"
+    done
 }
 
 # The service is also etcd.service, so the drop-ins of etcd apply to it.
@@ -43,6 +53,7 @@ HOLD
         mv "$inherited" "$earlier"
     fi
     others=$(files_with_other_data "$earlier" /etc/stanchion/stanchion.conf "$units"/stanchion.service.d/*.conf)
+    unselected=$(unselected_data)
     renamed=$(grep -lsE '^[^#]*[%][nNp]' "$units"/etcd.service.d/*.conf || true)
     if [ -e "$units/etcd.service" ] && [ "$(basename "$(readlink -f "$units/etcd.service")")" != stanchion.service ]; then
         refuse "$units/etcd.service stays in charge. It runs Stanchion if its ExecStart is /usr/bin/etcd." \
@@ -50,6 +61,9 @@ HOLD
     elif [ -n "$others" ]; then
         refuse "settings of an earlier installation select other data than those of etcd." \
             "Correct or remove the data directory, log directory or config file in:" $others
+    elif [ -n "$unselected" ]; then
+        refuse "the settings of etcd name no data directory, and /var/lib/etcd/default is empty." \
+            "Set ETCD_DATA_DIR in /etc/stanchion/stanchion.conf. There is data in:" $unselected
     elif [ -n "$renamed" ]; then
         refuse "%n, %N and %p would stand for stanchion instead of etcd. Write the name out in:" $renamed
     fi
