@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `values`, `strings`, `times` | decode DER values |
 //! | `certificate`, `extensions`, `key`, `scheme` | decode a certificate, its extensions, its key and the algorithm of its signature |
-//! | `signature`, `rsa`, `handshake` | verify signatures of certificates and handshakes |
-//! | `small_rsa` | signs handshakes with RSA keys that `ring` refuses |
+//! | `signature`, `handshake` | verify signatures of certificates and handshakes |
+//! | `small_rsa` | signs and verifies with RSA keys that `ring` refuses |
 //! | `pool`, `path` | find a chain from a certificate to a trusted one |
 //! | `policies`, `constraints` | check the limits of authorities for the certificates below them |
 //! | `hosts`, `domains` | compare the names of a certificate with a host; domain names |
@@ -26,7 +26,6 @@ mod path;
 mod policies;
 mod pool;
 mod refusal;
-mod rsa;
 mod scheme;
 mod signature;
 mod small_rsa;

@@ -6,8 +6,8 @@ use p256::ecdsa::signature::hazmat::PrehashVerifier as _;
 use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 
 use super::key::{Kind, PublicKey};
-use super::rsa;
 use super::scheme::{Hash, Padding, Scheme};
+use super::small_rsa;
 
 /// Largest RSA key. Go's TLS library has the same limit, because large keys take much time.
 const RSA_BITS_MAX: usize = 8192;
@@ -43,16 +43,22 @@ impl PublicKey {
             (Kind::P521, Scheme::Ecdsa(hash)) => verify_ecdsa!(p521, key, &hash.digest(message), signature),
             (Kind::Rsa, Scheme::Rsa(padding, hash)) => match self.rsa_bits() {
                 // `ring` would accept exponents of 33 bits.
-                _ if self.rsa_parts().and_then(|(_, exponent)| rsa::exponent_of(exponent)).is_none() => false,
+                _ if !self.rsa_parts().is_some_and(|(_, exponent)| is_usable(exponent)) => false,
                 Some(RSA_BITS_OF_RING..=RSA_BITS_MAX) => with_ring(rsa_of_ring(padding, hash)),
                 Some(RSA_BITS_MIN..RSA_BITS_OF_RING) => {
-                    rsa::has_signed(self, padding, hash, message, signature)
+                    small_rsa::has_signed(self, padding, hash, message, signature)
                 }
                 _ => false,
             },
             _ => false,
         }
     }
+}
+
+/// Whether Go accepts a public exponent: it must be odd, and have less than 32 bits.
+fn is_usable(exponent: &[u8]) -> bool {
+    let value = exponent.iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte));
+    exponent.len() <= 4 && (3..1 << 31).contains(&value) && value % 2 == 1
 }
 
 /// The algorithm of `ring` for an RSA scheme.
