@@ -12,6 +12,7 @@ pub mod manual;
 pub(crate) mod operations;
 pub(crate) mod order;
 pub(crate) mod output;
+mod progress;
 mod similar;
 pub mod util;
 mod v2_records;

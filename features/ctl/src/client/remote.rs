@@ -8,8 +8,8 @@ use stanchion_client::grpc::{Call, Method};
 use stanchion_client::{Client, Code, Error};
 
 use crate::client::log::{self, Level};
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
+use crate::progress::Progress;
 
 /// Logger name of the client in log lines.
 pub(crate) const LOGGER: &str = "etcd-client";

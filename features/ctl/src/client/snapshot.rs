@@ -22,9 +22,9 @@ use crate::client::log::{self, Level};
 use crate::client::remote::Refusal;
 use crate::client::settings::format_time;
 use crate::client::signals;
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::{go_text, size};
+use crate::progress::Progress;
 
 /// Size of the SHA-256 checksum at the end of a snapshot.
 const CHECKSUM_BYTES: usize = 32;

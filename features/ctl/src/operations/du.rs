@@ -11,9 +11,9 @@ use super::lines::text_or_base64;
 use super::pages::Pages;
 use super::print::{is_terminal, print, readable};
 use super::refused;
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::size;
+use crate::progress::Progress;
 
 /// Shows which prefixes hold the most data
 ///

@@ -31,3 +31,9 @@ impl Format {
         })
     }
 }
+
+/// Tells whether the terminal supports control sequences such as "erase line".
+pub(crate) fn has_commands() -> bool {
+    let term = std::env::var_os("TERM").unwrap_or_default();
+    !term.is_empty() && term != "dumb"
+}

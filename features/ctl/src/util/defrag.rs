@@ -10,9 +10,9 @@ use std::path::Path;
 use stanchion_bolt::{Db, Error, Options};
 
 use super::file::{check_is_store, database_error, database_of, stat};
-use super::progress::Progress;
 use super::{Context, error, log};
 use crate::failure::Failure;
+use crate::progress::Ticker;
 
 /// Maximum number of pages that one step moves.
 const STEP_PAGES: u64 = 4096;
@@ -43,7 +43,7 @@ pub(super) fn run(context: &Context, data_dir: &OsStr) -> Result<(), Failure> {
 fn defragment(context: &Context, path: &Path) -> Result<u64, Error> {
     let options = Options { lock_timeout: context.lock_timeout, ..Options::default() };
     let db = Db::open(context.disk.clone(), path, options)?;
-    let _progress = Progress::show("defragmenting", 0, || 0);
+    let _progress = Ticker::show("defragmenting", 0, || 0);
     while !db.shrink_step(STEP_PAGES)?.done {}
     db.file_len()
 }

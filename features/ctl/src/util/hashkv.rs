@@ -7,9 +7,9 @@ use stanchion_mvcc::{Error, Store, StoreOptions};
 
 use super::file::{check_is_store, stat, store_error};
 use super::output::Answer;
-use super::progress::Progress;
 use super::{Context, error, only};
 use crate::failure::Failure;
+use crate::progress::Ticker;
 
 pub(super) fn run(context: &mut Context, files: &[OsString], revision: i64) -> Result<(), Failure> {
     let path = Path::new(only(files)?);
@@ -17,7 +17,7 @@ pub(super) fn run(context: &mut Context, files: &[OsString], revision: i64) -> R
     stat(&*context.disk, path)?;
     // This call waits while another process has locked the file.
     check_is_store(context, path)?;
-    let progress = Progress::show("hashing all keys", 0, || 0);
+    let progress = Ticker::show("hashing all keys", 0, || 0);
     let options = StoreOptions { read_only: true, ..StoreOptions::default() };
     let hashed = Store::open(context.disk.clone(), path, &options)
         .and_then(|(store, _)| store.read().hash_kv(revision))

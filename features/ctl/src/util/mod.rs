@@ -13,7 +13,6 @@ pub(crate) mod import_v2;
 mod log;
 mod migrate;
 mod output;
-mod progress;
 mod rebuild;
 mod restore;
 mod status;

@@ -11,10 +11,10 @@ use stanchion_mvcc::{KeyValueRef, RowKey};
 
 use super::file::{database_error, open_for_reading, stat};
 use super::output::Answer;
-use super::progress::Progress;
 use super::{Context, error};
 use crate::failure::{Failure, exit_code};
 use crate::output::size;
+use crate::progress::Ticker;
 
 /// Properties of a snapshot.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) fn run(context: &mut Context, files: &[OsString]) -> Result<(), Failu
     let path = Path::new(file);
     stat(&*context.disk, path)?;
     let format = context.format()?;
-    let progress = Progress::show("checking the snapshot", 0, || 0);
+    let progress = Ticker::show("checking the snapshot", 0, || 0);
     let db = open_for_reading(context, path)?;
     let tx = db.begin_read().map_err(|cause| database_error(path, &cause))?;
     let status = read(path, &tx)?;

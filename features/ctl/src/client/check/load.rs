@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::client::global::Session;
 use crate::client::remote::Refusal;
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, error};
+use crate::progress::Progress;
 
 /// Parameters of a load.
 #[derive(Clone, Debug)]

@@ -22,10 +22,10 @@ use crate::client::complain;
 use crate::client::global::Session;
 use crate::client::print::Members;
 use crate::client::remote::{self, Refusal};
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, error};
 use crate::operations::unsurveyed;
 use crate::output::Format;
+use crate::progress::Progress;
 
 /// Time between two attempts to change the members.
 const PAUSE: Duration = Duration::from_secs(1);

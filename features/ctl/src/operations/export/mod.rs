@@ -19,9 +19,9 @@ use super::lines::{End, FORMAT_VERSION, Head, Pair};
 use super::pages::{Page, Pages};
 use super::print::{broken, print};
 use super::refused;
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::quoted;
+use crate::progress::Progress;
 
 /// Writes key-value pairs as JSON lines
 ///

@@ -20,9 +20,9 @@ use self::store::{Rule, Store};
 use super::lines::{Line, Pair};
 use super::print::{print, readable};
 use crate::client::complain;
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, exit_code};
 use crate::output::quoted;
+use crate::progress::Progress;
 use crate::v2_records::RecordFilter;
 
 /// Writes key-value pairs from JSON lines

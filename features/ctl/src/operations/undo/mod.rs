@@ -32,8 +32,8 @@ use self::report::{Outcome, Report};
 use super::pages::Pages;
 use super::print::print;
 use crate::client::signals::Listener;
-use crate::client::terminal::Progress;
 use crate::failure::{Failure, error, exit_code};
+use crate::progress::Progress;
 use crate::util::Place;
 use crate::v2_records::RecordFilter;
 

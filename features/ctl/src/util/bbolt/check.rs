@@ -6,12 +6,12 @@ use stanchion_bolt::PageKind;
 
 use super::begin;
 use crate::failure::Failure;
-use crate::util::progress::Progress;
+use crate::progress::Ticker;
 use crate::util::{Context, error};
 
 pub(super) fn run(context: &mut Context, path: &Path, from_page: u64) -> Result<(), Failure> {
     let tx = begin(context, path)?;
-    let progress = Progress::show("checking", 0, || 0);
+    let progress = Ticker::show("checking", 0, || 0);
     let findings: Vec<String> = match (from_page, tx.meta().high_water) {
         (0, _) => tx.check().iter().map(ToString::to_string).collect(),
         (page, end) if page < 2 || page >= end => vec![format!("page ID ({page}) out of range [2, {end})")],

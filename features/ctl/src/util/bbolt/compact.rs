@@ -9,9 +9,9 @@ use stanchion_bolt::{Options, RawFile};
 
 use super::{at_least, begin, database_error};
 use crate::failure::Failure;
+use crate::progress::Ticker;
 use crate::util::draft::Draft;
 use crate::util::file::stat;
-use crate::util::progress::Progress;
 use crate::util::{Context, error};
 
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub(super) fn run(context: &mut Context, compact: &Compact) -> Result<(), Failur
     let copy = draft.path("db");
     let (disk, growing) = (context.disk.clone(), copy.clone());
     let copied = move || disk.metadata(&growing).map_or(0, |metadata| metadata.len);
-    let progress = Progress::show("compacting", tx.size(), copied);
+    let progress = Ticker::show("compacting", tx.size(), copied);
     // One sync at the end is sufficient, because the copy gets its final name only after that.
     let options = Options { no_sync: true, mode: before.mode, ..Options::default() };
     let copied = tx.compact_filled_to(context.disk.clone(), &copy, options, compact.tx_max_size, 1.0);

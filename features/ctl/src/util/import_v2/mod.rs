@@ -26,8 +26,8 @@ use self::writer::{Counts, Writer};
 use super::file::database_of;
 use super::{Context, error};
 use crate::client::complain;
-use crate::client::terminal::Progress;
 use crate::failure::Failure;
+use crate::progress::Progress;
 
 #[derive(Debug, Args)]
 pub(super) struct ImportV2 {

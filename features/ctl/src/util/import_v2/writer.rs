@@ -11,7 +11,7 @@ use super::log::text;
 use super::target::{Found, Target, escaped};
 use super::tree::{Content, Id, Node, Tree};
 use crate::client::complain;
-use crate::client::terminal::Progress;
+use crate::progress::Progress;
 
 /// Number of requests at the same time. The members write many of them to the disk together.
 const REQUESTS: usize = 32;

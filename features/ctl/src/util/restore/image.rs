@@ -14,8 +14,8 @@ use stanchion_snap::DIR_MODE;
 use super::missing;
 use crate::failure::Failure;
 use crate::output::{go_text, hex};
+use crate::progress::Ticker;
 use crate::util::error;
-use crate::util::progress::Progress;
 
 /// Size of the SHA-256 checksum after the database.
 const HASH_BYTES: u64 = 32;
@@ -116,7 +116,7 @@ pub(super) fn copy(disk: &Arc<dyn Disk>, from: &Path, to: &Path, check_hash: boo
 
     let copied = Arc::new(AtomicU64::new(0));
     let seen = Arc::clone(&copied);
-    let _progress = Progress::show("copying the snapshot", len, move || seen.load(Ordering::Relaxed));
+    let _progress = Ticker::show("copying the snapshot", len, move || seen.load(Ordering::Relaxed));
     let hasher = check_hash.then(Hasher::start);
     pump(&*source, &*target, len, hasher.as_ref(), &copied).map_err(|cause| failed(to, cause))?;
     Ok(Check { snapshot: from.to_owned(), expected, hasher })

@@ -16,9 +16,9 @@ use super::compact::refuse_existing;
 use super::{check_exists, database_error};
 use crate::failure::Failure;
 use crate::output::go_text;
+use crate::progress::Ticker;
 use crate::util::draft::Draft;
 use crate::util::file::stat;
-use crate::util::progress::Progress;
 use crate::util::{Context, error, only};
 
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -116,7 +116,7 @@ impl Files {
 
 fn copy_file(context: &Context, from: &Path, to: &Path) -> Result<(), Failure> {
     let len = stat(&*context.disk, from)?.len;
-    let _progress = Progress::show("copying", 0, || 0);
+    let _progress = Ticker::show("copying", 0, || 0);
     let copy = || {
         let source = context.disk.open(from, OpenOptions::read())?;
         let target = context.disk.open(to, OpenOptions::create_new().mode(0o600))?;
