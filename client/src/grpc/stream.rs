@@ -8,6 +8,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::ResponseFuture;
 use h2::{Reason, RecvStream, SendStream};
 use http::{HeaderMap, Response, StatusCode};
+use percent_encoding::percent_decode_str;
 use prost::Message;
 
 use crate::error::{Code, Error};
@@ -209,7 +210,9 @@ impl Stream {
         match text("grpc-status").and_then(|code| code.parse().ok()) {
             Some(0) => Ok(()),
             Some(code) => {
-                let message = percent_decoded(text("grpc-message").unwrap_or_default());
+                let message = percent_decode_str(text("grpc-message").unwrap_or_default())
+                    .decode_utf8_lossy()
+                    .into_owned();
                 Err(Error::Refused { code: Code::from_number(code), message })
             }
             None => Err(self.malformed("an answer without a status")),
@@ -270,38 +273,6 @@ impl Stream {
         Error::Malformed {
             endpoint: self.shared.endpoint.clone(),
             what: format!("{}: {what}", self.method.path()),
-        }
-    }
-}
-
-/// Decodes percent escapes: `%41` becomes `A`. Invalid escapes stay unchanged.
-fn percent_decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, after)) = rest.split_first() {
-        let code = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        match code.filter(|_| first == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[2..];
-            }
-            None => {
-                bytes.push(first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::percent_decoded;
-
-    #[test]
-    fn messages_of_statuses_are_decoded() {
-        for (text, decoded) in [("a%20b", "a b"), ("100%", "100%"), ("%zz%41", "%zzA"), ("%C3%BC", "ü")] {
-            assert_eq!(percent_decoded(text), decoded);
         }
     }
 }

@@ -38,7 +38,7 @@ pub use connection::event_loops::{EventLoopThreads, EventLoops};
 pub use connection::handshakes::Handshakes;
 pub use connection::{Offer, serve, serve_with};
 pub use http::service::{HttpAnswer, HttpService};
-pub use http::{HttpRequest, HttpResponse, text as http_response};
+pub use http::{HttpRequest, HttpResponse, text as http_response, unescaped};
 pub use memory::Memory;
 pub use memory_limit::memory_limit;
 pub use services::passwords::Passwords;

@@ -96,7 +96,7 @@ pub fn fingerprint(
             hash.update(&value);
         }
     }
-    Ok(hash.finish().as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(&hash.finish().as_ref()[..8]))
 }
 
 #[cfg(test)]

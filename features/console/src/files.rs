@@ -81,7 +81,7 @@ const FILES: &[File] = files! {
 static TAGS: LazyLock<Vec<HeaderValue>> = LazyLock::new(|| {
     let tag = |file: &File| {
         let digest = Sha256::digest(file.content);
-        let digits: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let digits = hex::encode(&digest[..8]);
         HeaderValue::try_from(format!("\"{digits}\"")).expect("digits are valid in a header")
     };
     FILES.iter().map(tag).collect()

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use stanchion_front::unescaped;
 
 /// Maximum number of parts of a path. Keys of v3 clients with more parts do not exist in v2.
 pub(crate) const DEPTH_MAX: usize = 256;
@@ -139,7 +141,7 @@ pub enum Location {
 /// Decodes the path of a request.
 #[must_use]
 pub fn locate(escaped: &str) -> Location {
-    let Some(path) = unescape(escaped) else { return Location::Malformed };
+    let Ok(path) = unescaped(escaped.as_bytes()) else { return Location::Malformed };
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|byte| *byte == b'/') {
         match part {
@@ -154,34 +156,24 @@ pub fn locate(escaped: &str) -> Location {
         Some(path) if path == clean && clean.len() > 1 => Location::Path(clean),
         _ => {
             let slash = if path.ends_with(b"/") && clean.len() > 1 { "/" } else { "" };
-            Location::Moved(escape(&clean) + slash)
+            Location::Moved(percent_encode(&clean, ESCAPED).to_string() + slash)
         }
     }
 }
 
-/// Decodes escapes such as `%2F`. Returns `None` unless each `%` is followed by two hexadecimal digits.
-fn unescape(escaped: &str) -> Option<Vec<u8>> {
-    let mut parts = escaped.as_bytes().split(|byte| *byte == b'%');
-    let mut plain = parts.next()?.to_vec();
-    for part in parts {
-        let digit = |at: usize| part.get(at).and_then(|digit| char::from(*digit).to_digit(16));
-        plain.push(u8::try_from(digit(0)? * 16 + digit(1)?).ok()?);
-        plain.extend_from_slice(&part[2..]);
-    }
-    Some(plain)
-}
-
-fn escape(path: &[u8]) -> String {
-    let mut escaped = String::with_capacity(path.len());
-    for byte in path {
-        if byte.is_ascii_alphanumeric() || b"/-_.~$&+:=@".contains(byte) {
-            escaped.push(char::from(*byte));
-        } else {
-            escaped.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    escaped
-}
+/// Bytes that Go escapes in a path.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b':')
+    .remove(b'=')
+    .remove(b'@');
 
 #[cfg(test)]
 mod tests {

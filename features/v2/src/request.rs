@@ -1,6 +1,7 @@
 //! Parameters of a request for keys.
 
 use http::Method;
+use stanchion_front::unescaped;
 
 use crate::error::{Code, Error};
 
@@ -140,26 +141,12 @@ fn pairs(text: &[u8]) -> Result<Vec<Pair>, Error> {
 }
 
 fn unescape(text: &[u8]) -> Result<Vec<u8>, Error> {
-    let mut plain = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while at < text.len() {
-        match text[at] {
-            b'+' => plain.push(b' '),
-            b'%' => {
-                let digit = |at: usize| text.get(at).and_then(|digit| char::from(*digit).to_digit(16));
-                let byte = digit(at + 1).zip(digit(at + 2)).map(|(high, low)| high * 16 + low);
-                let Some(byte) = byte.and_then(|byte| u8::try_from(byte).ok()) else {
-                    let escape = String::from_utf8_lossy(&text[at..text.len().min(at + 3)]).into_owned();
-                    return Err(Error::new(Code::InvalidForm, format!("invalid URL escape {escape:?}")));
-                };
-                plain.push(byte);
-                at += 2;
-            }
-            byte => plain.push(byte),
-        }
-        at += 1;
-    }
-    Ok(plain)
+    let spaced: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    // The error shows the bytes as they were sent.
+    unescaped(&spaced).map_err(|_| {
+        let escape = String::from_utf8_lossy(unescaped(text).err().unwrap_or_default());
+        Error::new(Code::InvalidForm, format!("invalid URL escape {escape:?}"))
+    })
 }
 
 #[cfg(test)]

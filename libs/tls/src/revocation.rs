@@ -70,7 +70,7 @@ impl Revoked {
         let mut serials = chain.iter().map(|der| Certificate::decode(der).ok().map(|known| known.serial));
         let revoked =
             serials.find(|serial| serial.as_ref().is_none_or(|known| self.serials.contains(known)))?;
-        Some(revoked.unwrap_or_default().iter().map(|byte| format!("{byte:02x}")).collect())
+        Some(hex::encode(revoked.unwrap_or_default()))
     }
 }
 

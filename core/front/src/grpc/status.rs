@@ -1,34 +1,23 @@
 //! HTTP headers of a gRPC status.
 
-use std::fmt::Write as _;
-
 use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tonic::Status;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+/// As the gRPC specification requires, `%` and bytes outside 0x20 to 0x7E are escaped. `tonic` also escapes spaces and
+/// other characters, which Erlang's client does not decode.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Adds `grpc-status` and `grpc-message` to `headers`.
 pub(crate) fn add(headers: &mut HeaderMap, status: &Status) {
     headers.insert(GRPC_STATUS, HeaderValue::from(status.code() as i32));
     if !status.message().is_empty()
-        && let Ok(message) = HeaderValue::try_from(encoded(status.message()))
+        && let Ok(message) = HeaderValue::try_from(utf8_percent_encode(status.message(), ESCAPED).to_string())
     {
         headers.insert(GRPC_MESSAGE, message);
     }
-}
-
-/// Encodes a message as the gRPC specification requires: `%` and bytes outside 0x20 to 0x7E become `%XX`.
-/// `tonic` also encodes spaces and other characters, which Erlang's client does not decode.
-fn encoded(message: &str) -> String {
-    let mut encoded = String::with_capacity(message.len());
-    for byte in message.bytes() {
-        match byte {
-            b'%' | ..0x20 | 0x7f.. => _ = write!(encoded, "%{byte:02X}"),
-            printable => encoded.push(char::from(printable)),
-        }
-    }
-    encoded
 }
 
 #[cfg(test)]

@@ -139,7 +139,8 @@ fn unescape(request: &mut HttpRequest) -> bool {
     if !uri.path().contains('%') {
         return true;
     }
-    let Some(path) = unescaped(uri.path()) else { return false };
+    let Ok(path) = unescaped(uri.path().as_bytes()) else { return false };
+    let path = String::from_utf8_lossy(&path).into_owned();
     let whole = match uri.query() {
         Some(query) => format!("{path}?{query}"),
         None => path.clone(),
@@ -153,17 +154,17 @@ fn unescape(request: &mut HttpRequest) -> bool {
     true
 }
 
-/// Returns a path without escapes. Returns `None` unless each `%` is followed by two hexadecimal digits.
-/// Bytes that are not UTF-8 become U+FFFD.
-fn unescaped(path: &str) -> Option<String> {
-    let mut parts = path.split('%');
-    let mut plain = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
-        plain.push(u8::from_str_radix(digits, 16).ok()?);
-        plain.extend_from_slice(&part.as_bytes()[2..]);
+/// Decodes escapes such as `%2F`.
+///
+/// # Errors
+/// The first `%` that lacks two hexadecimal digits, with the two bytes after it. Go refuses such a text.
+pub fn unescaped(text: &[u8]) -> Result<Vec<u8>, &[u8]> {
+    let mut escapes =
+        (0..text.len()).filter(|at| text[*at] == b'%').map(|at| &text[at..text.len().min(at + 3)]);
+    match escapes.find(|escape| escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit)) {
+        Some(malformed) => Err(malformed),
+        None => Ok(percent_encoding::percent_decode(text).collect()),
     }
-    Some(String::from_utf8_lossy(&plain).into_owned())
 }
 
 fn rewrite_beta(request: &mut HttpRequest) {
@@ -327,10 +328,10 @@ mod tests {
 
     #[test]
     fn escapes_are_decoded_once() {
-        assert_eq!(unescaped("/v3/kv%2Frange").as_deref(), Some("/v3/kv/range"));
-        assert_eq!(unescaped("/%76%65%252F").as_deref(), Some("/ve%2F"));
+        assert_eq!(unescaped(b"/v3/kv%2Frange").unwrap(), b"/v3/kv/range");
+        assert_eq!(unescaped(b"/%76%65%252F").unwrap(), b"/ve%2F");
         for wrong in ["/%", "/%2", "/%zz", "/%+1", "/%é"] {
-            assert_eq!(unescaped(wrong), None, "{wrong}");
+            assert_eq!(unescaped(wrong.as_bytes()), Err(&wrong.as_bytes()[1..]), "{wrong}");
         }
     }
 

@@ -176,7 +176,7 @@ impl Access {
 /// accept it.
 fn invalid(token: &str) -> RpcError {
     let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
-    let fingerprint: String = digest.as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect();
+    let fingerprint = hex::encode(&digest.as_ref()[..6]);
     tracing::warn!(token_fingerprint = fingerprint, "invalid auth token");
     refusal::INVALID_TOKEN
 }

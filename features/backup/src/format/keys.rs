@@ -153,15 +153,8 @@ fn keys(text: &str) -> Result<Vec<Key>, KeyFileError> {
 }
 
 fn key(line: &str) -> Option<Key> {
-    let digits = line.as_bytes();
-    if digits.len() != 2 * KEY_BYTES {
-        return None;
-    }
     let mut key = [0; KEY_BYTES];
-    for (byte, pair) in key.iter_mut().zip(digits.chunks(2)) {
-        let digit = |at: usize| char::from(pair[at]).to_digit(16);
-        *byte = u8::try_from(digit(0)? * 16 + digit(1)?).ok()?;
-    }
+    hex::decode_to_slice(line, &mut key).ok()?;
     Some(Key(key))
 }
 

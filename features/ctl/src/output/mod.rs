@@ -5,7 +5,7 @@ mod text;
 
 pub(crate) use stanchion_checks::text::{shell_word, size};
 pub(crate) use table::table;
-pub(crate) use text::{go_text, hex, is_printable, quoted};
+pub(crate) use text::{go_text, is_printable, quoted};
 
 /// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -46,10 +46,6 @@ pub(crate) fn is_printable(letter: char) -> bool {
     !String::from_iter(['a', letter]).escape_debug().any(|escaped| escaped == '\\')
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Returns the text of an I/O error as Go prints it: `no such file or directory`.
 pub(crate) fn go_text(cause: &io::Error) -> String {
     let text = cause.to_string();

@@ -99,7 +99,7 @@ impl Certificate {
 
     /// A name for messages.
     pub(crate) fn label(&self) -> String {
-        let serial = || self.serial.iter().map(|octet| format!("{octet:02x}")).collect::<String>();
+        let serial = || hex::encode(&self.serial);
         self.common_name.clone().unwrap_or_else(|| format!("serial number {}", serial()))
     }
 }

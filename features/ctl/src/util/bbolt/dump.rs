@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 
 use super::{at_least, database_error, file_and_numbers, open_raw};
 use crate::failure::Failure;
-use crate::output::hex;
 use crate::util::{Context, error};
 
 const SEPARATOR: &str = "===============================================";
@@ -41,7 +40,7 @@ fn dump(bytes: &[u8], start: u64) -> String {
         if line != before || i * LINE_BYTES == last {
             let _ = write!(text, "{address:07x}");
             for pair in line.chunks(2) {
-                let _ = write!(text, " {}", hex(pair));
+                let _ = write!(text, " {}", hex::encode(pair));
             }
             text.push('\n');
             skipped = false;

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use clap::Args;
 
-use super::value::{ENCODINGS, Encoding, from_hex};
+use super::value::{ENCODINGS, Encoding};
 use super::{at_least, begin, database_error, find_bucket};
 use crate::failure::Failure;
-use crate::output::{hex, quoted};
+use crate::output::quoted;
 use crate::util::{Context, error};
 
 #[derive(Debug, Args)]
@@ -31,7 +31,8 @@ pub(super) fn run(context: &mut Context, get: &Get) -> Result<(), Failure> {
     }
     let key = match get.parse_format.as_str() {
         "ascii-encoded" => key.as_bytes().to_vec(),
-        "hex" => from_hex(&key.to_string_lossy())
+        "hex" => hex::decode(&*key.to_string_lossy())
+            .ok()
             .ok_or_else(|| error(format_args!("key {key:?} is not hexadecimal")))?,
         other => return Err(error(format_args!("parseBytes: unsupported format: {other}"))),
     };
@@ -45,7 +46,7 @@ pub(super) fn run(context: &mut Context, get: &Get) -> Result<(), Failure> {
         return Err(error(format_args!(
             "Error key not found for key: {} hex: \"{}\"",
             quoted(&key),
-            hex(&key)
+            hex::encode(&key)
         )));
     };
     context.out.data_line(&encoding.encode(value));

@@ -9,7 +9,7 @@ use stanchion_bolt::{Error, RawContent, RawFile, RawMeta, RawPage};
 use super::value::{ENCODINGS, Encoding, is_text};
 use super::{database_error, file_and_numbers, number, open_raw};
 use crate::failure::Failure;
-use crate::output::{hex, quoted};
+use crate::output::quoted;
 use crate::util::{Context, error};
 
 const SEPARATOR: &str = "===============================================";
@@ -106,7 +106,7 @@ fn content(page: &RawPage, encoding: Encoding) -> Result<Vec<Vec<u8>>, Error> {
     lines.push(format!("Item Count: {}", page.count()).into_bytes());
     lines.push(Vec::new());
     for element in page.elements()? {
-        let key = if is_text(element.key) { quoted(element.key) } else { hex(element.key) };
+        let key = if is_text(element.key) { quoted(element.key) } else { hex::encode(element.key) };
         let content = match element.content {
             RawContent::Page(page) => format!("<pgid={page}>").into_bytes(),
             RawContent::Bucket { root, sequence, .. } => format!("<pgid={root},seq={sequence}>").into_bytes(),

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use ring::digest::{SHA256, digest};
 
 use crate::failure::Failure;
-use crate::output::{hex, is_printable, quoted};
+use crate::output::{is_printable, quoted};
 use crate::util::error;
 
 /// Output encodings of the `bbolt` program.
@@ -43,11 +43,11 @@ impl Encoding {
         match self {
             Self::Auto if is_text(bytes) => bytes.to_vec(),
             Self::Quoted => quoted(bytes).into_bytes(),
-            Self::Auto | Self::Hex => hex(bytes).into_bytes(),
+            Self::Auto | Self::Hex => hex::encode(bytes).into_bytes(),
             Self::Bytes => bytes.to_vec(),
             Self::Redacted => {
                 let hash = digest(&SHA256, bytes);
-                format!("<redacted len:{} sha256:{}>", bytes.len(), hex(hash.as_ref())).into_bytes()
+                format!("<redacted len:{} sha256:{}>", bytes.len(), hex::encode(hash)).into_bytes()
             }
         }
     }
@@ -56,12 +56,6 @@ impl Encoding {
 /// Tells whether all bytes are printable text.
 pub(super) fn is_text(bytes: &[u8]) -> bool {
     str::from_utf8(bytes).is_ok_and(|text| text.chars().all(is_printable))
-}
-
-/// Decodes hexadecimal digits. Returns `None` for other characters or an odd number of digits.
-pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u8> = text.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect::<Option<_>>()?;
-    digits.len().is_multiple_of(2).then(|| digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }
 
 #[cfg(test)]
@@ -87,7 +81,5 @@ mod tests {
             assert_eq!(encoding.encode(bytes), shown.as_bytes());
         }
         assert!("none".parse::<Encoding>().is_err());
-        assert_eq!(from_hex("6B0a"), Some(b"k\n".to_vec()));
-        assert_eq!((from_hex("6"), from_hex("6g")), (None, None));
     }
 }

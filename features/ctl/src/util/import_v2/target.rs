@@ -12,6 +12,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use stanchion_tls::Connector;
 use tokio::net::TcpStream;
@@ -26,6 +27,9 @@ const FIRST_ATTEMPTS: usize = 3;
 const ATTEMPTS: usize = 60;
 /// Maximum size of an answer in bytes. A value has at most 10 MiB, and escaping lengthens it up to six times.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
+
+/// Bytes of a key that are escaped in a URL.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
 /// Endpoints, with the connections that no request uses at the moment.
 pub(crate) struct Target {
@@ -170,7 +174,7 @@ impl Target {
         let (query, body) = if method == Method::PUT { ("", form) } else { (form, "") };
         let mut request = Request::new(Full::new(Bytes::copy_from_slice(body.as_bytes())));
         *request.method_mut() = method;
-        *request.uri_mut() = format!("/v2/keys{}?{query}", escaped(path, b"/")).parse()?;
+        *request.uri_mut() = format!("/v2/keys{}?{query}", percent_encode(path, ESCAPED)).parse()?;
         let headers = request.headers_mut();
         headers.insert(HOST, endpoint.authority.parse()?);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
@@ -208,17 +212,4 @@ impl Target {
         tokio::spawn(connection);
         Ok(sender)
     }
-}
-
-/// Escapes bytes for a URL or a form, except for letters, digits and `others`.
-pub(crate) fn escaped(bytes: &[u8], others: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for byte in bytes {
-        if byte.is_ascii_alphanumeric() || others.contains(byte) {
-            text.push(char::from(*byte));
-        } else {
-            text += &format!("%{byte:02X}");
-        }
-    }
-    text
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::task::{JoinError, JoinSet};
 
 use super::log::text;
-use super::target::{Found, Target, escaped};
+use super::target::{Found, Target};
 use super::tree::{Content, Id, Node, Tree};
 use crate::client::complain;
 use crate::progress::Progress;
@@ -147,7 +148,7 @@ async fn store(target: &Target, item: &Item, overwrites: bool) -> Result<Outcome
     }
     let ttl = ttl.map(|rest| rest / 1_000_000_000 + i64::from(rest % 1_000_000_000 > 0));
     let mut form = match &item.value {
-        Some(value) => format!("value={}", escaped(value, b"")),
+        Some(value) => format!("value={}", percent_encode(value, NON_ALPHANUMERIC)),
         None => "dir=true".to_owned(),
     };
     form.extend(ttl.map(|ttl| format!("&ttl={ttl}")));

@@ -13,7 +13,7 @@ use stanchion_snap::DIR_MODE;
 
 use super::missing;
 use crate::failure::Failure;
-use crate::output::{go_text, hex};
+use crate::output::go_text;
 use crate::progress::Ticker;
 use crate::util::error;
 
@@ -55,8 +55,8 @@ impl Check {
         }
         Err(error(format_args!(
             "expected sha256 {}, got {}: checksum mismatch\n{} is damaged. Use another snapshot.",
-            hex(&self.expected),
-            hex(found.as_ref()),
+            hex::encode(self.expected),
+            hex::encode(found),
             self.snapshot.display()
         )))
     }
