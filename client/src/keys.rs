@@ -17,15 +17,7 @@ pub(crate) const OPEN_END: &[u8] = &[0];
 /// ```
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.last_mut() {
-        if *last < 0xff {
-            *last += 1;
-            return end.into();
-        }
-        end.pop();
-    }
-    Bytes::from_static(OPEN_END)
+    stanchion_api::keys::prefix_end(prefix)
 }
 
 /// Translates the range of `key` and `range_end` to a store in which all keys begin with `prefix`.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use stanchion_api::keys::prefix_end;
 use stanchion_auth::{PermissionType, ROOT_ROLE, Role};
 
 /// Permissions of a role. A pattern is a path, or the beginning of paths and an asterisk.
@@ -88,7 +89,7 @@ fn pattern(key: &[u8], range_end: &[u8]) -> Option<String> {
     match range_end {
         b"" if !text.ends_with('*') => Some(text.to_owned()),
         b"\0" if key == b"\0" => Some("*".to_owned()),
-        end if end == after_prefix(key) => Some(format!("{text}*")),
+        end if *end == prefix_end(key)[..] => Some(format!("{text}*")),
         _ => None,
     }
 }
@@ -98,18 +99,9 @@ pub(crate) fn range(pattern: &str) -> (Bytes, Bytes) {
     match pattern.strip_suffix('*') {
         // A key cannot be empty, so the first one is a zero byte.
         Some("") => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
-        Some(prefix) => (prefix.to_owned().into(), after_prefix(prefix.as_bytes()).into()),
+        Some(prefix) => (prefix.to_owned().into(), prefix_end(prefix.as_bytes())),
         None => (pattern.to_owned().into(), Bytes::new()),
     }
-}
-
-/// Returns the smallest key after all keys with a prefix, in the form of a range end.
-fn after_prefix(prefix: &[u8]) -> Vec<u8> {
-    let kept = prefix.iter().rposition(|byte| *byte != 0xff);
-    let Some(last) = kept else { return vec![0] };
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    end
 }
 
 #[cfg(test)]

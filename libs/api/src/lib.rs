@@ -6,6 +6,7 @@
 
 #[cfg(feature = "json")]
 pub mod json;
+pub mod keys;
 mod methods;
 pub mod quota;
 pub mod raft_request;

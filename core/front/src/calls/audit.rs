@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
+use stanchion_api::keys::prefix_end;
 use stanchion_api::{authpb, v3electionpb as el, v3lockpb as lk};
 use tonic::Code;
 
@@ -13,7 +14,7 @@ use crate::Front;
 use crate::calls::admission::{Call, CallInfo};
 use crate::calls::routes::Route;
 use crate::services::check;
-use crate::services::concurrency::{prefix, prefix_end};
+use crate::services::concurrency::prefix;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{AUDIT_LOG_FULL, RpcError};
 use stanchion_observe::audit::{AuditLog, Effect, Facts, Pending};

@@ -10,6 +10,7 @@ use stanchion_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use stanchion_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use stanchion_api::etcdserverpb::request_op::Request;
 use stanchion_api::etcdserverpb::response_op::Response;
+use stanchion_api::keys::prefix_end;
 use stanchion_api::mvccpb::{Event, KeyValue, event::EventType};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
@@ -163,15 +164,6 @@ struct Place {
 
 pub(crate) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
-}
-
-/// Returns the exclusive end of the range of all keys with this prefix, which ends in a slash.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end.into()
 }
 
 fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
