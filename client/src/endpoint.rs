@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use stanchion_api::url::{join_host_port, split_host_port};
+use stanchion_api::url::{join_host_port, split_host_port, split_scheme};
 
 use crate::error::Error;
 
@@ -77,10 +77,7 @@ impl FromStr for Endpoint {
         let invalid = |why: &str| {
             Error::Invalid(format!("endpoint {text:?} {why}; write HOST:PORT, http://HOST:PORT or unix:PATH"))
         };
-        let (scheme, rest) = text.split_once("://").unwrap_or_else(|| match text.split_once(':') {
-            Some((scheme @ ("unix" | "unixs"), path)) => (scheme, path),
-            _ => ("", text),
-        });
+        let (scheme, rest) = split_scheme(text);
         let security = match scheme.to_ascii_lowercase().as_str() {
             "http" => Security::None,
             "https" | "unixs" => Security::Required,

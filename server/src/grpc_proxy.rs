@@ -86,12 +86,12 @@ async fn serve(start: &Start) -> Result<Stop> {
 
 /// Binds `--metrics-addr`. An `https` URL uses the certificate for clients.
 fn metrics_listener(url: &str, security: &Security) -> Result<(tokio::net::TcpListener, Security, Offer)> {
-    let (security, address) = match url.split_once("://") {
-        Some(("http", address)) => (Security::Plain, address),
-        Some(("https", _)) if matches!(security, Security::Plain) => {
+    let (security, address) = match stanchion_api::url::split_scheme(url) {
+        ("http", address) => (Security::Plain, address),
+        ("https", _) if matches!(security, Security::Plain) => {
             bail!("--metrics-addr={url} needs a certificate; give --cert-file and --key-file, or an http URL")
         }
-        Some(("https", address)) => (security.clone(), address),
+        ("https", address) => (security.clone(), address),
         _ => bail!("--metrics-addr={url} is no URL; write http://HOST:PORT"),
     };
     let listener = listeners::bind_proxy(address.trim_end_matches('/'))

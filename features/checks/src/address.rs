@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use stanchion_api::url::split_host_port;
+use stanchion_api::url::{split_host_port, split_scheme};
 
 /// Returns host and port of `http://HOST:PORT`, or `None` for a Unix socket.
 pub fn host_and_port(url: &str) -> Option<(&str, u16)> {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+    let (scheme, rest) = split_scheme(url);
     let authority = rest.split('/').next()?;
     let (host, port) = split_host_port(authority).ok()?;
     if scheme.starts_with("unix") {

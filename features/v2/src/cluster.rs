@@ -7,6 +7,7 @@ use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stanchion_api::etcdserverpb as pb;
+use stanchion_api::url::split_scheme;
 use stanchion_front::{Entrance, HttpRequest, HttpResponse, Need, Pass};
 use stanchion_member::refusal::{MEMBER_NOT_FOUND, PEER_URL_EXISTS, RpcError};
 use time::OffsetDateTime;
@@ -235,7 +236,7 @@ async fn peer_urls(head: &Parts, body: Body) -> Result<Vec<String>, HttpResponse
     }
     for text in &peer_urls {
         let url = Url::parse(text).map_err(|error| refuse(&format!("{text}: {error}")))?;
-        let authority = text.split_once("://").map_or("", |(_, authority)| authority);
+        let authority = split_scheme(text).1;
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if !matches!(url.scheme(), "http" | "https") || !has_port || url.path() != "/" {
             return Err(refuse(&format!("URL must have the form http://ADDRESS:PORT: {text}")));

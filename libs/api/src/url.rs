@@ -3,6 +3,14 @@
 use std::fmt;
 use std::net::IpAddr;
 
+/// Splits a URL into its scheme and the rest. The scheme is empty if there is none. As in Go, the path of a Unix socket may
+/// follow the colon directly.
+#[must_use]
+pub fn split_scheme(url: &str) -> (&str, &str) {
+    let socket = || url.split_once(':').filter(|(scheme, _)| matches!(*scheme, "unix" | "unixs"));
+    url.split_once("://").or_else(socket).unwrap_or(("", url))
+}
+
 /// Splits `host:port`, and removes the brackets of an IPv6 address. The port is not checked.
 ///
 /// # Errors

@@ -227,10 +227,7 @@ pub(super) fn normal(urls: &[String]) -> BTreeSet<String> {
 
 /// Returns the URLs without their schemes. Two members cannot listen on one port, even if only one of them uses TLS.
 fn addresses(urls: &[String]) -> BTreeSet<String> {
-    normal(urls)
-        .iter()
-        .map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest).to_owned())
-        .collect()
+    normal(urls).iter().map(|url| stanchion_api::url::split_scheme(url).1.to_owned()).collect()
 }
 
 #[cfg(test)]

@@ -90,25 +90,10 @@ fn urls(text: &str) -> Result<Vec<String>, Failure> {
         return Err(bad_arguments("member peer urls not provided"));
     }
     let urls: Vec<String> = text.split(',').map(|url| url.trim().to_owned()).collect();
-    match urls.iter().find_map(|url| fault(url)) {
+    match urls.iter().find_map(|url| stanchion_api::url::Endpoint::parse(url).err()) {
         Some(fault) => Err(Failure::new(exit_code::ERROR, fault)),
         None => Ok(urls),
     }
-}
-
-/// Returns the reason why `url` is not a valid peer URL.
-fn fault(url: &str) -> Option<String> {
-    let Some(("http" | "https" | "unix" | "unixs", place)) = url.split_once("://") else {
-        return Some(format!("URL scheme must be http, https, unix, or unixs: {url}"));
-    };
-    if url.starts_with("unix") {
-        return None;
-    }
-    let address = place.split('/').next().unwrap_or_default();
-    if !address.contains(':') {
-        return Some(format!(r#"URL address does not have the form "host:port": {url}"#));
-    }
-    (address != place).then(|| format!("URL must not contain a path: {url}"))
 }
 
 impl Member {

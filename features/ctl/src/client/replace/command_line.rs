@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use stanchion_api::url::{join_host_port, split_scheme};
 use stanchion_checks::address::{host_and_port, is_local};
 use stanchion_client::proto::Member;
 use stanchion_replica::membership::replacement::Replacement;
@@ -53,7 +54,7 @@ fn client_urls(members: &[Member], old: Option<&Member>, peer_urls: &[String]) -
     }
     let host = peer_urls.iter().find_map(|url| host_and_port(url)).map_or("localhost", |(host, _)| host);
     let mut known = old.into_iter().chain(members).flat_map(|member| &member.client_ur_ls);
-    let known = known.find_map(|url| Some((url.split_once("://")?.0, host_and_port(url)?.1)));
+    let known = known.find_map(|url| Some((split_scheme(url).0, host_and_port(url)?.1)));
     let (scheme, first) = known.unwrap_or(("http", DEFAULT_CLIENT_PORT));
     // Members with loopback addresses share one machine with the new one.
     let urls = members.iter().flat_map(|member| member.client_ur_ls.iter().chain(&member.peer_ur_ls));
@@ -61,15 +62,14 @@ fn client_urls(members: &[Member], old: Option<&Member>, peer_urls: &[String]) -
         urls.filter_map(|url| host_and_port(url).filter(|(other, _)| *other == host || is_local(url)));
     let taken: Vec<u16> = taken.map(|(_, port)| port).collect();
     let port = (first..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(first);
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    vec![format!("{scheme}://{host}:{port}")]
+    vec![format!("{scheme}://{}", join_host_port(host, port))]
 }
 
 /// Returns the URL to listen on. A server refuses host names there, and only its own machine knows its addresses.
 fn listen_url(url: &str) -> String {
-    match (url.split_once("://"), host_and_port(url)) {
-        (Some((scheme, _)), Some((host, port))) if host != "localhost" && host.parse::<IpAddr>().is_err() => {
-            format!("{scheme}://0.0.0.0:{port}")
+    match host_and_port(url) {
+        Some((host, port)) if host != "localhost" && host.parse::<IpAddr>().is_err() => {
+            format!("{}://0.0.0.0:{port}", split_scheme(url).0)
         }
         _ => url.to_owned(),
     }

@@ -14,6 +14,7 @@ use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
+use stanchion_api::url::split_scheme;
 use stanchion_tls::Connector;
 use tokio::net::TcpStream;
 
@@ -85,9 +86,11 @@ impl Target {
     /// `user` is `NAME:PASSWORD`.
     pub(crate) fn new(endpoints: &[String], tls: Connector, user: Option<&str>) -> Result<Target, String> {
         let endpoints = endpoints.iter().map(|url| {
-            let (scheme, rest) = url.trim().split_once("://").unwrap_or(("http", url.trim()));
+            let (scheme, rest) = split_scheme(url.trim());
             let authority = rest.trim_end_matches('/').to_owned();
-            if !["http", "https"].contains(&scheme) || authority.is_empty() || authority.contains(['/', '@'])
+            if !["", "http", "https"].contains(&scheme)
+                || authority.is_empty()
+                || authority.contains(['/', '@'])
             {
                 return Err(format!("endpoint {url:?}: expected http://HOST:PORT or https://HOST:PORT"));
             }
