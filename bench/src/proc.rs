@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io;
 use std::time::{Duration, Instant};
 
 use crate::address::Address;
@@ -135,11 +134,7 @@ fn busy_ticks(stat: &str) -> Option<u64> {
 
 /// Syncs of log and database, from the `/metrics` of a server.
 pub(crate) fn syncs(address: &Address) -> Result<u64, Failure> {
-    let unread = |error| Failure::local(format!("{address}/metrics"), &error);
-    let page = match address.tls() {
-        Some(_) => secure_metrics(address)?,
-        None => metrics(address.place()).map_err(unread)?,
-    };
+    let page = metrics(address)?;
     count_syncs(&page).ok_or_else(|| Failure::Foreign {
         endpoint: address.place().to_owned(),
         what: "/metrics has no count of syncs".to_owned(),
@@ -152,27 +147,26 @@ fn count_syncs(page: &str) -> Option<u64> {
     names.iter().map(|name| field(page, name)).sum()
 }
 
-/// Reads the metrics over TLS, on a connection that is then closed.
-fn secure_metrics(address: &Address) -> Result<String, Failure> {
+/// Reads the metrics on a connection that is then closed.
+fn metrics(address: &Address) -> Result<String, Failure> {
     let runtime = runtime()?;
     let late = |_| Failure::Unreachable {
         endpoint: address.place().to_owned(),
         reason: format!("no metrics within {METRICS_TIMEOUT:?}"),
     };
     let page = runtime.block_on(async {
-        let read = async { Connection::open(address, None).await?.page("/metrics").await };
+        let read = async {
+            if address.tls().is_some() {
+                return Connection::open(address, None).await?.page("/metrics").await;
+            }
+            // Servers without TLS expect HTTP/1.1.
+            let page = stanchion_http::page(address.place(), "/metrics").await;
+            let unread = |error| Failure::local(format!("{address}/metrics"), &io::Error::other(error));
+            Ok(page.map_err(unread)?.into_body())
+        };
         tokio::time::timeout(METRICS_TIMEOUT, read).await.map_err(late)?
     })?;
     Ok(String::from_utf8_lossy(&page).into_owned())
-}
-
-fn metrics(endpoint: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect(endpoint)?;
-    stream.set_read_timeout(Some(METRICS_TIMEOUT))?;
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n")?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page)?;
-    Ok(page)
 }
 
 /// An observed server process and the address of its metrics.

@@ -58,6 +58,7 @@ mod tests {
         ] {
             assert_eq!((is_local(url), is_unspecified(url)), (local, unspecified), "{url}");
         }
+        assert_eq!((host_and_port("http://a:1/"), host_and_port("unix:/x")), (Some(("a", 1)), None));
         assert_eq!(host_and_port("[::1]:2379"), Some(("::1", 2379)));
     }
 

@@ -3,16 +3,13 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Bytes;
-use hyper::header::{DATE, HOST};
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use http::Response;
+use http::header::DATE;
+use stanchion_api::url::{join_host_port, split_scheme};
 use stanchion_client::Client;
-use tokio::net::TcpStream;
 
-/// Maximum size of the page in bytes. A typical page has about 100 kB.
-const BODY_BYTES_MAX: usize = 16 << 20;
+use crate::address::host_and_port;
 
 /// Metrics of one member.
 #[derive(Clone, Debug, Default)]
@@ -39,11 +36,16 @@ impl Metrics {
     /// are unavailable.
     pub async fn fetch(client: &Client, endpoint: &str, limit: Duration) -> Result<Metrics, String> {
         let read = async {
-            match client.page("/metrics").await {
-                Ok(Some(page)) => Metrics::from_page(&page),
-                Err(error) if address(endpoint).is_err() => Err(error.into()),
-                // A process that is no voter yet closes connections for gRPC.
-                Ok(None) | Err(_) => Metrics::from_page(&plain_page(endpoint).await?),
+            let plain =
+                host_and_port(endpoint).filter(|_| !split_scheme(endpoint).0.eq_ignore_ascii_case("https"));
+            match (client.page("/metrics").await, plain) {
+                (Ok(Some(page)), _) => Metrics::from_page(&page),
+                // Servers without TLS expect HTTP/1.1. A process that is no voter yet closes connections for gRPC.
+                (_, Some((host, port))) => {
+                    Metrics::from_page(&stanchion_http::page(&join_host_port(host, port), "/metrics").await?)
+                }
+                (Ok(None), None) => Err("they are not read over Unix sockets".into()),
+                (Err(error), None) => Err(error.into()),
             }
         };
         match tokio::time::timeout(limit, read).await {
@@ -161,35 +163,6 @@ impl Histogram {
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Reads the page over HTTP/1.1, which servers without TLS expect.
-async fn plain_page(endpoint: &str) -> Result<Response<Bytes>, AnyError> {
-    let address = address(endpoint)?;
-    let stream = TcpStream::connect(address).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get("/metrics").header(HOST, address).body(Empty::<Bytes>::new())?;
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    let mut exchange = std::pin::pin!(exchange);
-    tokio::select! {
-        biased;
-        answer = &mut exchange => answer,
-        // The server may close the connection directly after the response, which is complete then.
-        ended = connection => { ended?; exchange.await }
-    }
-}
-
-/// Returns host and port of an endpoint.
-fn address(endpoint: &str) -> Result<&str, String> {
-    let (scheme, address) = endpoint.split_once("://").unwrap_or(("http", endpoint));
-    if !scheme.eq_ignore_ascii_case("http") || address.starts_with("unix:") {
-        return Err("they are not read over Unix sockets".to_owned());
-    }
-    Ok(address.trim_end_matches('/'))
-}
-
 fn seconds(time: SystemTime) -> f64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64())
 }
@@ -273,14 +246,5 @@ damaged{a="b
         assert_eq!(all.clone().since(&all).quantile(0.5), None, "nothing happened in between");
         let beyond = Metrics::parse("a_bucket{le=\"1\"} 1\na_bucket{le=\"+Inf\"} 4\n").histogram("a", None);
         assert_eq!(beyond.quantile(0.99), Some(1.0), "the largest bound");
-    }
-
-    #[test]
-    fn endpoints_have_an_address() {
-        for (endpoint, found) in
-            [("http://a:1/", Some("a:1")), ("[::1]:2379", Some("[::1]:2379")), ("unix:/x", None)]
-        {
-            assert_eq!(address(endpoint).ok(), found, "{endpoint}");
-        }
     }
 }

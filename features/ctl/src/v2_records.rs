@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::SystemTime;
 
-use hyper::Method;
+use http::Method;
 use prost::Message as _;
 use prost::bytes::Bytes;
 use stanchion_client::proto::{KeyValue, TxnRequest};

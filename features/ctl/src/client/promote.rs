@@ -4,18 +4,14 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::Request;
-use hyper::body::Bytes;
-use hyper::client::conn::http1::handshake;
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper_util::rt::TokioIo;
+use http::Request;
+use http::header::AUTHORIZATION;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use stanchion_api::url::split_scheme;
 use stanchion_client::proto::StatusRequest;
+use stanchion_http::Http;
 use stanchion_tls::Connector;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use crate::client::arguments::bad_arguments;
 use crate::client::global::{Global, Session};
@@ -108,33 +104,15 @@ async fn send(
     token: Option<String>,
     body: String,
 ) -> Result<Promoted, AnyError> {
-    let (is_secure, address) = match endpoint.split_once("://") {
-        Some((scheme, address)) => (scheme == "https", address.trim_end_matches('/')),
-        None => (false, endpoint),
-    };
-    let mut request = Request::post("/standby/promote").header(HOST, address);
+    let (scheme, address) = split_scheme(endpoint);
+    let tls = (scheme == "https").then(|| Connector::new(session.tls.clone())).transpose()?;
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let mut request = Request::post(format!("{scheme}://{}/standby/promote", address.trim_end_matches('/')));
     if let Some(token) = token {
         request = request.header(AUTHORIZATION, token);
     }
-    let request = request.body(Full::new(Bytes::from(body)))?;
-    let stream = TcpStream::connect(address).await?;
-    if !is_secure {
-        return exchange(stream, request).await;
-    }
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    exchange(Connector::new(session.tls.clone())?.connect(stream, host).await?, request).await
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<Promoted, AnyError> {
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // An error of the connection is also one of the request.
-    let connection = tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
-    connection.abort();
+    let (head, body) =
+        <Http>::new(tls).send(request.body(body.into())?, ANSWER_BYTES_MAX).await?.into_parts();
     if head.status == 404 {
         return Err("this is no standby".into());
     }

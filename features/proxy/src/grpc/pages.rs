@@ -4,25 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::HOST;
-use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
-use hyper::client::conn::http1::handshake;
-use hyper_util::rt::TokioIo;
+use http::{Response, StatusCode};
+use stanchion_api::url::join_host_port;
 use stanchion_client::proto::RangeRequest;
 use stanchion_client::{Client, Endpoint, Error};
 use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, http_response};
 use stanchion_observe::metrics::CONTENT_TYPE as METRICS;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tonic::body::Body;
 
 use super::Shared;
 
 /// Time limit for the answer of a member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum size of a member's page in bytes. A typical page has about 100 kB.
-const PAGE_BYTES_MAX: usize = 16 << 20;
 const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The pages. They replace those of a member, so that only the JSON gateway remains on other paths.
@@ -112,15 +105,8 @@ async fn page(client: &Client, endpoint: &str, path: &str) -> Result<Response<By
         return Ok(page);
     }
     let endpoint: Endpoint = endpoint.parse()?;
-    let address = endpoint.host_and_port().ok_or("pages are not read over Unix sockets")?;
-    let stream = TcpStream::connect(address).await?;
-    let host = if address.0.contains(':') { format!("[{}]", address.0) } else { address.0.to_owned() };
-    let request = Request::get(path).header(HOST, format!("{host}:{}", address.1)).body(Body::empty())?;
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // The connection ends when the sender and the response are dropped.
-    tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    Ok(Response::from_parts(head, Limited::new(body, PAGE_BYTES_MAX).collect().await?.to_bytes()))
+    let (host, port) = endpoint.host_and_port().ok_or("pages are not read over Unix sockets")?;
+    Ok(stanchion_http::page(&join_host_port(host, port), path).await?)
 }
 
 /// Returns the response of etcd's health pages.

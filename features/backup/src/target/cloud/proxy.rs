@@ -7,35 +7,21 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderValue, Uri};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
+use stanchion_http::{Proxy, is_secure, server};
 use url::Url;
 
 use crate::target::{InvalidAddress, Variables};
 
-/// An HTTP proxy.
-#[derive(Clone, Debug)]
-pub(super) struct Proxy {
-    pub(super) host: String,
-    pub(super) port: u16,
-    /// Value of `Proxy-Authorization`.
-    pub(super) authorization: Option<HeaderValue>,
-}
-
-impl Proxy {
-    fn parse(text: &str) -> Option<Proxy> {
-        let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("http://{text}")) };
-        let url = url.ok().filter(|url| url.scheme() == "http")?;
-        let mut authorization = None;
-        if !url.username().is_empty() {
-            let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-            let pair = STANDARD.encode(percent_decode_str(&pair).collect::<Vec<u8>>());
-            authorization.insert(HeaderValue::try_from(format!("Basic {pair}")).ok()?).set_sensitive(true);
-        }
-        Some(Proxy {
-            host: bare(url.host_str()?).to_owned(),
-            port: url.port_or_known_default()?,
-            authorization,
-        })
+fn parse_proxy(text: &str) -> Option<Proxy> {
+    let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("http://{text}")) };
+    let url = url.ok().filter(|url| url.scheme() == "http")?;
+    let mut authorization = None;
+    if !url.username().is_empty() {
+        let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+        let pair = STANDARD.encode(percent_decode_str(&pair).collect::<Vec<u8>>());
+        authorization.insert(HeaderValue::try_from(format!("Basic {pair}")).ok()?).set_sensitive(true);
     }
+    Some(Proxy { host: bare(url.host_str()?).to_owned(), port: url.port_or_known_default()?, authorization })
 }
 
 /// The proxies for both schemes, and their exceptions.
@@ -56,7 +42,7 @@ impl Proxies {
         let proxy = |names| {
             let problem = "must be a URL such as http://proxy:3128 or http://user:password@proxy:3128";
             let parse =
-                |(variable, text)| Proxy::parse(text).ok_or(InvalidAddress::Variable { variable, problem });
+                |(variable, text)| parse_proxy(text).ok_or(InvalidAddress::Variable { variable, problem });
             variables.get(names).map(parse).transpose()
         };
         let (_, listed) = variables.get(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
@@ -84,15 +70,6 @@ impl Proxies {
         let is_local = host.parse().is_ok_and(|address: Ipv4Addr| address.is_link_local());
         (!is_local && !self.direct.iter().any(covers)).then_some(proxy)
     }
-}
-
-pub(super) fn is_secure(uri: &Uri) -> bool {
-    uri.scheme_str() != Some("http")
-}
-
-/// Returns the host and the port of a URL.
-pub(super) fn server(uri: &Uri) -> (&str, u16) {
-    (bare(uri.host().unwrap_or_default()), uri.port_u16().unwrap_or(if is_secure(uri) { 443 } else { 80 }))
 }
 
 /// Removes the brackets of an IPv6 address.

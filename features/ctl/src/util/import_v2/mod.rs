@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use hyper::Method;
+use http::Method;
 use prost::Message;
 use prost::bytes::Bytes;
 use stanchion_bolt::{Db, Options};

@@ -1,22 +1,17 @@
 //! The v2 API of a running cluster, over HTTP/1.1.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use stanchion_api::url::split_scheme;
+use stanchion_http::{Error, Http};
 use stanchion_tls::Connector;
-use tokio::net::TcpStream;
 
 /// Time limit for one attempt.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -32,21 +27,19 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// Bytes of a key that are escaped in a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
-/// Endpoints, with the connections that no request uses at the moment.
+/// Endpoints of a cluster, and the connections to them.
 pub(crate) struct Target {
     endpoints: Vec<Endpoint>,
-    tls: Connector,
+    http: Http,
     /// Value of the header `Authorization`.
     authorization: Option<HeaderValue>,
-    idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
     has_answered: AtomicBool,
 }
 
 struct Endpoint {
     url: String,
-    is_secure: bool,
-    /// Host and port.
-    authority: String,
+    /// Scheme, host and port.
+    origin: String,
 }
 
 /// Answer of a member: `error_code` is 0 after a success.
@@ -96,18 +89,18 @@ impl Target {
             }
             let has_port = authority.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok());
             let authority = if has_port { authority } else { authority + ":2379" };
-            Ok(Endpoint { url: url.trim().to_owned(), is_secure: scheme == "https", authority })
+            let scheme = if scheme.is_empty() { "http" } else { scheme };
+            Ok(Endpoint { url: url.trim().to_owned(), origin: format!("{scheme}://{authority}") })
         });
         let authorization = user.map(|user| {
             let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(user)))?;
             value.set_sensitive(true);
-            Ok::<_, hyper::header::InvalidHeaderValue>(value)
+            Ok::<_, http::header::InvalidHeaderValue>(value)
         });
         Ok(Target {
             endpoints: endpoints.collect::<Result<_, _>>()?,
-            tls,
+            http: Http::new(Some(tls)),
             authorization: authorization.transpose().map_err(|error| error.to_string())?,
-            idle: Mutex::default(),
             has_answered: AtomicBool::new(false),
         })
     }
@@ -127,7 +120,7 @@ impl Target {
                 tokio::time::sleep(PAUSE).await;
             }
             let endpoint = &self.endpoints[attempt % self.endpoints.len()];
-            let exchange = self.exchange(endpoint, attempt == 0, method.clone(), path, form);
+            let exchange = self.exchange(endpoint, method.clone(), path, form);
             reason = match tokio::time::timeout(PATIENCE, exchange).await {
                 Ok(Ok(Some(answer))) if answer.error_code == 110 => {
                     return Err(format!(
@@ -157,35 +150,27 @@ impl Target {
     async fn exchange(
         &self,
         endpoint: &Endpoint,
-        reuses: bool,
         method: Method,
         path: &[u8],
         form: &str,
     ) -> Result<Option<Answer>, Box<dyn std::error::Error + Send + Sync>> {
-        let idle = if reuses { self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop() } else { None };
-        let mut sender = match idle.filter(|sender| !sender.is_closed()) {
-            Some(sender) => sender,
-            None => self.connect(endpoint).await?,
-        };
-        let ended = |error: hyper::Error| -> Box<dyn std::error::Error + Send + Sync> {
-            if endpoint.is_secure && (error.is_canceled() || error.is_closed()) {
-                return "the member ended the connection; it may want a certificate: --cert and --key".into();
-            }
-            error.into()
-        };
-        sender.ready().await.map_err(ended)?;
         let (query, body) = if method == Method::PUT { ("", form) } else { (form, "") };
-        let mut request = Request::new(Full::new(Bytes::copy_from_slice(body.as_bytes())));
-        *request.method_mut() = method;
-        *request.uri_mut() = format!("/v2/keys{}?{query}", percent_encode(path, ESCAPED)).parse()?;
-        let headers = request.headers_mut();
-        headers.insert(HOST, endpoint.authority.parse()?);
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-        headers.extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
-        let (head, body) = sender.send_request(request).await.map_err(ended)?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
+        let url = format!("{}/v2/keys{}?{query}", endpoint.origin, percent_encode(path, ESCAPED));
+        let request = Request::builder()
+            .method(method)
+            .uri(url)
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut request = request.body(body.to_owned().into())?;
+        request.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        let (head, body) = match self.http.send(request, ANSWER_BYTES_MAX).await {
+            Err(Error::Closed(_)) if endpoint.origin.starts_with("https") => {
+                return Err(
+                    "the member ended the connection; it may want a certificate: --cert and --key".into()
+                );
+            }
+            response => response?.into_parts(),
+        };
         let index = head.headers.get("x-etcd-index").and_then(|index| index.to_str().ok()?.parse().ok());
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
         if index.is_none() && head.status == 404 {
             return Ok(None);
         }
@@ -196,23 +181,5 @@ impl Target {
         }
         answer.index = index.unwrap_or_default();
         Ok(Some(answer))
-    }
-
-    async fn connect(
-        &self,
-        endpoint: &Endpoint,
-    ) -> Result<SendRequest<Full<Bytes>>, Box<dyn std::error::Error + Send + Sync>> {
-        let stream = TcpStream::connect(&endpoint.authority).await?;
-        stream.set_nodelay(true)?;
-        if !endpoint.is_secure {
-            let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-            tokio::spawn(connection);
-            return Ok(sender);
-        }
-        let host = endpoint.authority.rsplit_once(':').map_or("", |(host, _)| host);
-        let stream = self.tls.connect(stream, host.trim_matches(['[', ']'])).await?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        Ok(sender)
     }
 }

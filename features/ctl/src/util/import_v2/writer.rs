@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use hyper::Method;
+use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::task::{JoinError, JoinSet};
 
