@@ -14,7 +14,7 @@ use stanchion_replica::membership::auto::{Answer, Answers, List, NEWCOMER_PAUSE,
 use tokio::sync::watch;
 
 use super::compatibility;
-use super::joining::JoinError;
+use super::join_error::JoinError;
 
 /// Time after which the log repeats a wait as a warning.
 const REMINDER: Duration = Duration::from_secs(30);

@@ -3,64 +3,15 @@
 //! This module asks the members for the cluster version and compares it with this release. The list of
 //! members comes from `joining`.
 
-use std::fmt;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use stanchion_peer::{Asker, MemberInfo};
 use stanchion_replica::version::Version;
 
-use super::joining::JoinError;
-use stanchion_member::ETCD_VERSION;
+use super::join_error::{JoinError, Joinable};
 
 /// Timeout for a version request to one member.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Range of cluster versions that this release can join.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Joinable {
-    /// From the lowest supported version, 3.0, up to the version of this release.
-    UpTo(Version),
-    /// A downgrade is in progress. This release is its target, so the cluster version is still one minor
-    /// version higher.
-    Downgrading(Version),
-}
-
-impl Joinable {
-    fn new(downgrading: bool) -> Joinable {
-        let own = Version::parse(ETCD_VERSION).expect("our own version is one");
-        if downgrading {
-            Joinable::Downgrading(Version { minor: own.minor + 1, ..own })
-        } else {
-            Joinable::UpTo(own)
-        }
-    }
-
-    fn range(self) -> RangeInclusive<Version> {
-        match self {
-            Joinable::UpTo(own) => Version::LOWEST..=own,
-            Joinable::Downgrading(above) => above..=above,
-        }
-    }
-
-    /// Explains to the operator how to resolve a cluster version outside the range.
-    pub(super) fn advice(self, cluster: Version) -> &'static str {
-        match self {
-            Joinable::Downgrading(_) => {
-                "a downgrade is under way: wait until it is over, or cancel it (etcdctl downgrade cancel), then start this member again"
-            }
-            Joinable::UpTo(own) if cluster > own => "start a release that is at least as new as the cluster",
-            Joinable::UpTo(_) => "upgrade the members of the cluster first",
-        }
-    }
-}
-
-impl fmt::Display for Joinable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let range = self.range();
-        write!(f, "{} to {}", range.start(), range.end())
-    }
-}
 
 /// Requests the cluster version from the other members and checks that this release can join.
 ///
@@ -141,6 +92,8 @@ fn judge(joinable: Joinable, reported: &[(u64, String)]) -> Result<(), JoinError
 
 #[cfg(test)]
 mod tests {
+    use stanchion_member::ETCD_VERSION;
+
     use super::*;
 
     fn reported(versions: &[&str]) -> Vec<(u64, String)> {

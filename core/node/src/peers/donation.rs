@@ -8,7 +8,7 @@ use stanchion_member::MemberHandle;
 use stanchion_member::refusal::RpcError;
 use stanchion_peer::{Donation, DonationError};
 
-use super::Peers;
+use super::layer::Peers;
 use crate::inboxes::ToRaft;
 
 /// Time that a repaired member needs for its start, and the bytes per second that it receives and checks at least.

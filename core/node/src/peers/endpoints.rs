@@ -10,7 +10,7 @@ use stanchion_peer::{
     VersionInfo,
 };
 
-use super::Peers;
+use super::layer::Peers;
 use crate::shared::{Shared, client_member};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, MemberHandle};

@@ -6,9 +6,8 @@ use std::time::Instant;
 
 use stanchion_peer::{Handler, Refused, SnapshotOutcome, SnapshotSink};
 use stanchion_raft::Message;
-use stanchion_snap::Snapshotter;
+use stanchion_snap::{Receiver, Snapshotter};
 
-use super::snapshots;
 use crate::inboxes::{PeerMessage, RaftInbox, ToRaft, Waiting};
 use crate::shared::Shared;
 
@@ -77,6 +76,34 @@ impl Handler for Inbox {
 
     fn receive_snapshot(&self, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
         *self.shared.snapshot_began.lock() = Some(Instant::now());
-        snapshots::receive(&self.snapshots, message)
+        receive(&self.snapshots, message)
+    }
+}
+
+/// Receives a database snapshot from the leader into a file.
+struct Incoming {
+    receiver: Receiver,
+}
+
+/// Creates the file for the database of a `MsgSnap`.
+fn receive(snapshots: &Snapshotter, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
+    let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
+    if index == 0 {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message holds no snapshot"));
+    }
+    let receiver = snapshots.receive_database(index).map_err(io::Error::other)?;
+    Ok(Box::new(Incoming { receiver }))
+}
+
+impl SnapshotSink for Incoming {
+    fn write(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.receiver.write(piece).map_err(io::Error::other)
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        // The stream does not announce its length. Its regular end is the only sign that the database is
+        // complete.
+        let written = self.receiver.written();
+        self.receiver.finish(written).map(|_| ()).map_err(io::Error::other)
     }
 }

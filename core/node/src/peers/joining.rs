@@ -10,9 +10,9 @@ use stanchion_api::url::Endpoint;
 use stanchion_net::{Place, are_same_places, place_of};
 use stanchion_peer::{Asker, MemberInfo};
 use stanchion_replica::boot::{Identity, NewCluster};
-use stanchion_replica::version::Version;
 
-use super::compatibility::{self, Joinable};
+use super::compatibility;
+use super::join_error::JoinError;
 
 /// Timeout for requesting the member list from one URL.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,71 +26,6 @@ pub struct Joined {
     pub identity: Identity,
     /// The other members: id and peer URLs.
     pub others: Vec<(u64, Vec<String>)>,
-}
-
-/// Reason why a member cannot join or found a cluster.
-#[derive(Debug, thiserror::Error)]
-pub enum JoinError {
-    /// No member responds.
-    #[error(
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({urls}); start the other members, or correct --initial-cluster"
-    )]
-    Silent {
-        /// The URLs that were tried.
-        urls: String,
-    },
-    /// `--initial-cluster` names another number of members than the cluster has.
-    #[error(
-        "error validating peerURLs: member count is unequal: the cluster has {running} members, --initial-cluster names {given}; add this member first (etcdctl member add), and name all members"
-    )]
-    Count {
-        /// Members of the running cluster.
-        running: usize,
-        /// Members in `--initial-cluster`.
-        given: usize,
-    },
-    /// `--initial-cluster` does not name a running member.
-    #[error(
-        "error validating peerURLs: unmatched member {id:x} at {urls}; --initial-cluster must name it so"
-    )]
-    Unmatched {
-        /// The running member.
-        id: u64,
-        /// Its peer URLs.
-        urls: String,
-    },
-    /// This release cannot run at the cluster's version.
-    #[error(
-        "incompatible with current running cluster: its version is {cluster}, this member can join {joinable}; {}",
-        .joinable.advice(*.cluster)
-    )]
-    Version {
-        /// The cluster's version.
-        cluster: Version,
-        /// The cluster versions that this member can join.
-        joinable: Joinable,
-    },
-    /// No running member reports the cluster's version.
-    #[error(
-        "incompatible with current running cluster: no member tells the cluster's version; start this member again when the others have a leader and have agreed on one"
-    )]
-    NoVersion,
-    /// The cluster has more learners than `--max-learners` allows.
-    #[error("too many learner members in cluster: {learners}, --max-learners is {max}")]
-    Learners {
-        /// Learners in the cluster.
-        learners: usize,
-        /// Value of `--max-learners`.
-        max: usize,
-    },
-    /// The cluster already knows this member as started.
-    #[error(
-        "member {id:x} has already been bootstrapped; its data directory is gone: remove the member and add it again, then start it with --initial-cluster-state=existing"
-    )]
-    AlreadyBootstrapped {
-        /// Its id.
-        id: u64,
-    },
 }
 
 /// Requests the member list from the running cluster with `asker`, and finds this member in it.

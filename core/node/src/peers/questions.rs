@@ -12,7 +12,7 @@ use stanchion_replica::version::Version;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Peers;
+use super::layer::Peers;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{self, RpcError};
 

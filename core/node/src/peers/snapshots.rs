@@ -1,14 +1,13 @@
-//! Transfer of database snapshots between members.
+//! Sends database snapshots to other members.
 
 use std::io;
 use std::sync::Arc;
 
-use stanchion_peer::{OutgoingSnapshot, SnapshotSink};
+use stanchion_peer::OutgoingSnapshot;
 use stanchion_raft::Message;
 use stanchion_replica::snapshot::of_image;
-use stanchion_snap::{Receiver, Snapshotter};
 
-use super::Peers;
+use super::layer::Peers;
 use crate::inboxes::ToRaft;
 
 impl Peers {
@@ -39,33 +38,5 @@ impl Peers {
             database: Box::new(move |out| image.write_file_to(out).map(|_| ()).map_err(io::Error::other)),
         });
         Ok(())
-    }
-}
-
-/// Receives a database snapshot from the leader into a file.
-struct Incoming {
-    receiver: Receiver,
-}
-
-/// Creates the file for the database of a `MsgSnap`.
-pub(super) fn receive(snapshots: &Snapshotter, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
-    let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-    if index == 0 {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message holds no snapshot"));
-    }
-    let receiver = snapshots.receive_database(index).map_err(io::Error::other)?;
-    Ok(Box::new(Incoming { receiver }))
-}
-
-impl SnapshotSink for Incoming {
-    fn write(&mut self, piece: &[u8]) -> io::Result<()> {
-        self.receiver.write(piece).map_err(io::Error::other)
-    }
-
-    fn finish(self: Box<Self>) -> io::Result<()> {
-        // The stream does not announce its length. Its regular end is the only sign that the database is
-        // complete.
-        let written = self.receiver.written();
-        self.receiver.finish(written).map(|_| ()).map_err(io::Error::other)
     }
 }
