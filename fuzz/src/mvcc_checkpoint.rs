@@ -10,7 +10,7 @@ use arbitrary::{Arbitrary as _, Unstructured};
 use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
 use stanchion_mvcc::{
     CheckpointExtent, CheckpointSizes, CompactionStep, KeyRange, LeaseKey, Put, RangeOptions, Recovered,
-    Result, Store, StoreOptions,
+    Result, Store, StoreOptions, StoreSettings,
 };
 use stanchion_protobuf::{Excess, put_varint, take_varint};
 
@@ -114,14 +114,14 @@ fn disk_with(checkpoint: &[u8]) -> SimDisk {
 }
 
 fn open(disk: &SimDisk) -> (Store, Recovered) {
-    let options = StoreOptions {
+    let options = StoreSettings::from(StoreOptions {
         restore_threads: 1,
         sync: false,
         checkpoint: Some(CHECKPOINT.into()),
-        checkpoint_sizes: CheckpointSizes::SMALL,
         ..StoreOptions::default()
-    };
-    Store::open(Arc::new(disk.clone()), Path::new(DB), &options).expect("no checkpoint prevents a start")
+    })
+    .with_checkpoint_sizes(CheckpointSizes::SMALL);
+    Store::open_with(Arc::new(disk.clone()), Path::new(DB), &options).expect("no checkpoint prevents a start")
 }
 
 /// The pairs at the compact revision and at the current one, and their numbers.

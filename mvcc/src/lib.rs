@@ -65,5 +65,5 @@ pub use crate::records::RecordEditor;
 pub use crate::revision::{EncodedRowKey, REVISION_LEN, Revision, RowKey, TOMBSTONE_LEN};
 pub use crate::schema::Applied;
 pub use crate::shrink::ShrinkStep;
-pub use crate::store::{LeaseKey, Recovered, Store, StoreOptions};
+pub use crate::store::{LeaseKey, Recovered, Store, StoreOptions, StoreSettings};
 pub use crate::write::{Deleted, Event, Put, ROW_MAX, WriteTxn, Written};

@@ -60,6 +60,20 @@ pub struct StoreOptions {
     /// checkpoint, the time to open a store does not depend on its size. The caller then runs
     /// [`Store::finish_opening`] and, regularly, [`Store::checkpoint`]. The file may be deleted at any time.
     pub checkpoint: Option<PathBuf>,
+}
+
+impl Default for StoreOptions {
+    fn default() -> Self {
+        Self { restore_threads: 0, read_only: false, initial_map_size: 0, sync: true, checkpoint: None }
+    }
+}
+
+/// [`StoreOptions`] and further settings, for [`Store::open_with`]. Later versions may add fields.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct StoreSettings {
+    /// The options that [`Store::open`] takes.
+    pub options: StoreOptions,
     /// Sizes within the checkpoint.
     pub checkpoint_sizes: CheckpointSizes,
     /// Check all data that is read against checksums, and report damage to this function; `None`, the default, checks
@@ -68,17 +82,23 @@ pub struct StoreOptions {
     pub checksums: Option<DamageHandler>,
 }
 
-impl Default for StoreOptions {
-    fn default() -> Self {
-        Self {
-            restore_threads: 0,
-            read_only: false,
-            initial_map_size: 0,
-            sync: true,
-            checkpoint: None,
-            checkpoint_sizes: CheckpointSizes::default(),
-            checksums: None,
-        }
+impl From<StoreOptions> for StoreSettings {
+    fn from(options: StoreOptions) -> Self {
+        Self { options, ..Self::default() }
+    }
+}
+
+impl StoreSettings {
+    /// Sets [`checkpoint_sizes`](Self::checkpoint_sizes).
+    #[must_use]
+    pub fn with_checkpoint_sizes(self, checkpoint_sizes: CheckpointSizes) -> Self {
+        Self { checkpoint_sizes, ..self }
+    }
+
+    /// Enables [`checksums`](Self::checksums).
+    #[must_use]
+    pub fn with_checksums(self, handler: DamageHandler) -> Self {
+        Self { checksums: Some(handler), ..self }
     }
 }
 
@@ -163,6 +183,19 @@ impl Store {
     /// # Errors
     /// The file cannot be opened, has an unsupported storage version, or contains invalid records.
     pub fn open(disk: Arc<dyn Disk>, path: &Path, options: &StoreOptions) -> Result<(Self, Recovered)> {
+        Self::open_with(disk, path, &options.clone().into())
+    }
+
+    /// Same as [`open`](Self::open), with further settings.
+    ///
+    /// # Errors
+    /// Those of `open`.
+    pub fn open_with(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        settings: &StoreSettings,
+    ) -> Result<(Self, Recovered)> {
+        let options = &settings.options;
         let file_options = FileOptions {
             read_only: options.read_only,
             initial_map_size: options.initial_map_size,
@@ -172,7 +205,7 @@ impl Store {
         };
         let file = File::open(disk.clone(), path, &file_options)?;
         let image = Arc::new(file.image()?);
-        let opening = options.checksums.as_ref().map(|_| Opening::begin(&image)).transpose()?;
+        let opening = settings.checksums.as_ref().map(|_| Opening::begin(&image)).transpose()?;
         let mut rows = RowImage { image, frozen: None, active: Arc::new(Buffer::new(i64::MAX)) };
         schema::check_storage_version(&rows, path)?;
         let applied = schema::applied(&rows)?;
@@ -187,7 +220,7 @@ impl Store {
         let facts =
             Facts { compacted: compact_revision, revision, added: opening.as_ref().and_then(Opening::added) };
         let mut loaded =
-            from.map(|path| Checkpoints::load(&disk, path, &rows.image, facts, options)).transpose()?;
+            from.map(|path| Checkpoints::load(&disk, path, &rows.image, facts, settings)).transpose()?;
         let is_new = revision == 1 && applied.index == 0;
         let is_verified = opening.is_some() && (facts.added.is_some() || is_new);
         if let Some(opening) = opening {
@@ -196,7 +229,7 @@ impl Store {
         }
         let (index, lease_keys, checkpoints, unused_checkpoint) = match (from, loaded) {
             (Some(path), Some(Ok(loaded))) => {
-                let checkpoints = Checkpoints::continued(disk, path, options.checkpoint_sizes, &loaded);
+                let checkpoints = Checkpoints::continued(disk, path, settings.checkpoint_sizes, &loaded);
                 (loaded.index, loaded.lease_keys, Some(checkpoints), None)
             }
             (from, loaded) => {
@@ -204,7 +237,7 @@ impl Store {
                     restore::restore(&rows.image, revision, options.restore_threads)?;
                 let size = file.size();
                 let missing = |path| {
-                    Checkpoints::missing(disk, path, options.checkpoint_sizes, revision, &lease_keys, size)
+                    Checkpoints::missing(disk, path, settings.checkpoint_sizes, revision, &lease_keys, size)
                 };
                 let checkpoints = from.map(missing);
                 (index.finish(revision), lease_keys, checkpoints, loaded.and_then(std::result::Result::err))
@@ -219,7 +252,7 @@ impl Store {
             lease_keys,
             unused_checkpoint,
         };
-        if let Some(handler) = &options.checksums {
+        if let Some(handler) = &settings.checksums {
             file.reports.handler.get_or_init(|| handler.clone());
         }
         let store = Self {

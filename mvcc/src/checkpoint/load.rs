@@ -13,7 +13,7 @@ use crate::checksums::{RowSums, row_sum};
 use crate::file::Image;
 use crate::index::stored::{Outline, StoredChange};
 use crate::index::{IndexBuilder, KeyIndex, Part};
-use crate::{LeaseKey, Result, Revision, StoreOptions, restore};
+use crate::{LeaseKey, Result, Revision, StoreSettings, restore};
 
 /// The leases of all keys that have one.
 pub(super) type Leases = BTreeMap<Bytes, i64>;
@@ -138,7 +138,7 @@ pub(super) fn load(
     files: Files,
     image: &Arc<Image>,
     facts: Facts,
-    options: &StoreOptions,
+    settings: &StoreSettings,
 ) -> Result<std::result::Result<Loaded, Fault>> {
     let mut known = [0; SLOTS.len()];
     for (id, table) in known.iter_mut().zip(SLOTS) {
@@ -146,7 +146,7 @@ pub(super) fn load(
     }
     let opened = files.disk.open(&files.path, OpenOptions::write());
     let contents =
-        match opened.map_err(Fault::Io).and_then(|file| read(file, known, options.checksums.is_some())) {
+        match opened.map_err(Fault::Io).and_then(|file| read(file, known, settings.checksums.is_some())) {
             Ok(contents) => contents,
             Err(fault) => return Ok(Err(fault)),
         };
@@ -186,10 +186,10 @@ pub(super) fn load(
         file: loading.chain.file.clone(),
         damage: Damage::default(),
         image: image.clone(),
-        restore_threads: options.restore_threads,
+        restore_threads: settings.options.restore_threads,
         rebuilt: OnceLock::new(),
     };
-    Ok(loading.finish(&Arc::new(source), facts, options.checkpoint_sizes.new_keys_max))
+    Ok(loading.finish(&Arc::new(source), facts, settings.checkpoint_sizes.new_keys_max))
 }
 
 /// The parts of a checkpoint while later changes are assigned to them.

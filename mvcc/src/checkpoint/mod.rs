@@ -68,7 +68,7 @@ use crate::checksums::RowSums;
 use crate::file::{FileTxn, Image};
 use crate::index::KeyIndex;
 use crate::schema::Table;
-use crate::{Error, LeaseKey, Result, Revision, Store, StoreOptions, restore};
+use crate::{Error, LeaseKey, Result, Revision, Store, StoreSettings, restore};
 
 /// The buckets whose sequence numbers contain the IDs of the last two checkpoints.
 const SLOTS: [Table; 2] = [Table::Key, Table::Meta];
@@ -157,10 +157,10 @@ impl Checkpoints {
         path: &Path,
         image: &Arc<Image>,
         facts: Facts,
-        options: &StoreOptions,
+        settings: &StoreSettings,
     ) -> Result<std::result::Result<Loaded, String>> {
         let files = Files { disk: disk.clone(), path: path.to_path_buf() };
-        Ok(load::load(files, image, facts, options)?.map_err(|fault| match fault {
+        Ok(load::load(files, image, facts, settings)?.map_err(|fault| match fault {
             Fault::Io(error) if error.kind() == io::ErrorKind::NotFound => "there is none".to_owned(),
             fault => fault.to_string(),
         }))
@@ -239,7 +239,7 @@ enum Written {
 
 impl Store {
     /// Whether many rows have been written since the last checkpoint, or that one is [damaged](Self::checkpoint_damage).
-    /// False without [`StoreOptions::checkpoint`].
+    /// False without [`StoreOptions::checkpoint`](crate::StoreOptions::checkpoint).
     #[must_use]
     pub fn is_checkpoint_due(&self) -> bool {
         let due = |checkpoints: &Checkpoints| checkpoints.since.load(Ordering::Relaxed) >= ROWS_DUE;

@@ -318,7 +318,7 @@ impl Opening {
 
 impl Store {
     /// Whether the contents are known to be right. They are not if another program has written the file last, or if there are no
-    /// [checksums](crate::StoreOptions::checksums). Damage before the opening is then undetected.
+    /// [checksums](crate::StoreSettings::checksums). Damage before the opening is then undetected.
     #[must_use]
     pub fn is_verified(&self) -> bool {
         self.is_verified.load(Ordering::Relaxed)

@@ -100,7 +100,7 @@ impl Write for Withholding<'_> {
 }
 
 impl ReadTxn {
-    /// Reads the whole file, and checks the structure of its tree. With [checksums](crate::StoreOptions::checksums), also
+    /// Reads the whole file, and checks the structure of its tree. With [checksums](crate::StoreSettings::checksums), also
     /// checks all rows and records.
     ///
     /// Calls `go_on` regularly. The function may sleep to limit the load. If it returns false, so does this method.

@@ -8,7 +8,7 @@ use stanchion_bolt::{Db, Options};
 use stanchion_disk::{Disk, Faults, OpenOptions, SimDisk};
 use stanchion_mvcc::{
     CheckpointExtent, CheckpointSizes, CompactionStep, Error, KeyRange, Put, RangeOptions, Recovered, Store,
-    StoreOptions,
+    StoreOptions, StoreSettings,
 };
 
 const DB: &str = "db";
@@ -21,8 +21,9 @@ fn open(disk: &SimDisk, checkpoint: bool) -> (Store, Recovered) {
 fn open_with(disk: &SimDisk, checkpoint: bool, checkpoint_sizes: CheckpointSizes) -> (Store, Recovered) {
     let checkpoint = checkpoint.then(|| CHECKPOINT.into());
     let options =
-        StoreOptions { restore_threads: 1, checkpoint, checkpoint_sizes, ..StoreOptions::default() };
-    Store::open(Arc::new(disk.clone()), Path::new(DB), &options).expect("the store opens")
+        StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() })
+            .with_checkpoint_sizes(checkpoint_sizes);
+    Store::open_with(Arc::new(disk.clone()), Path::new(DB), &options).expect("the store opens")
 }
 
 /// Copies the files of a closed store.

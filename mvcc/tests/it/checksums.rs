@@ -11,7 +11,7 @@ use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
 use stanchion_mvcc::schema::{self, LeaseRecord};
 use stanchion_mvcc::{
     CheckpointExtent, CheckpointSizes, CompactionStep, DamageHandler, Error, KeyRange, Put, RangeOptions,
-    RecordEditor, Recovered, Store, StoreOptions,
+    RecordEditor, Recovered, Store, StoreOptions, StoreSettings,
 };
 
 const DB: &str = "db";
@@ -19,19 +19,19 @@ const CHECKPOINT: &str = "checkpoint";
 const PAGE: usize = 4096;
 const KEYS: u64 = 60;
 
-fn options(reports: &Arc<AtomicUsize>) -> StoreOptions {
+fn options(reports: &Arc<AtomicUsize>) -> StoreSettings {
     let reports = reports.clone();
-    StoreOptions {
+    StoreSettings::from(StoreOptions {
         restore_threads: 1,
         checkpoint: Some(CHECKPOINT.into()),
-        checkpoint_sizes: CheckpointSizes::SMALL,
-        checksums: Some(DamageHandler::new(move |_| _ = reports.fetch_add(1, Ordering::Relaxed))),
         ..StoreOptions::default()
-    }
+    })
+    .with_checkpoint_sizes(CheckpointSizes::SMALL)
+    .with_checksums(DamageHandler::new(move |_| _ = reports.fetch_add(1, Ordering::Relaxed)))
 }
 
-fn open_with(disk: &SimDisk, options: &StoreOptions) -> Result<(Store, Recovered), Error> {
-    Store::open(Arc::new(disk.clone()), Path::new(DB), options)
+fn open_with(disk: &SimDisk, options: &StoreSettings) -> Result<(Store, Recovered), Error> {
+    Store::open_with(Arc::new(disk.clone()), Path::new(DB), options)
 }
 
 fn open(disk: &SimDisk) -> Result<Store, Error> {
@@ -255,7 +255,7 @@ fn a_file_of_another_program_is_sealed_only_after_its_verification() {
 fn a_checkpoint_of_the_other_format_is_rebuilt() {
     let disk = SimDisk::new(1);
     let second = options(&Arc::default());
-    let first = StoreOptions { checksums: None, ..second.clone() };
+    let first = StoreSettings::from(second.options.clone()).with_checkpoint_sizes(second.checkpoint_sizes);
     let mut expected = ["there is none"].into_iter().chain(std::iter::repeat("it has another format"));
     for (count, (options, magic)) in
         (0..).zip([(&first, b"stanidx1"), (&second, b"stanidx2"), (&first, b"stanidx1")])

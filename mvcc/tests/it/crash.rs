@@ -10,7 +10,7 @@ use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use stanchion_disk::SimDisk;
 use stanchion_mvcc::{
     Applied, CheckpointExtent, CheckpointSizes, CompactionStep, Error, KeyRange, Put, Recovered, Store,
-    StoreOptions, schema,
+    StoreOptions, StoreSettings, schema,
 };
 
 use crate::seeds::each_seed;
@@ -20,13 +20,10 @@ const ENTRIES: u64 = 60;
 
 fn open(disk: &SimDisk) -> Result<(Store, Recovered), Error> {
     let checkpoint = Some("checkpoint".into());
-    let options = StoreOptions {
-        restore_threads: 1,
-        checkpoint,
-        checkpoint_sizes: CheckpointSizes::SMALL,
-        ..StoreOptions::default()
-    };
-    Store::open(Arc::new(disk.clone()), Path::new("db"), &options)
+    let options =
+        StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() })
+            .with_checkpoint_sizes(CheckpointSizes::SMALL);
+    Store::open_with(Arc::new(disk.clone()), Path::new("db"), &options)
 }
 
 /// Applies the log entry `index`. Its changes depend only on the seed and the index.

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stanchion_disk::{Disk, SimDisk};
-use stanchion_mvcc::{CheckpointExtent, CheckpointSizes, Error, Event, Recovered, Store, StoreOptions};
+use stanchion_mvcc::{
+    CheckpointExtent, CheckpointSizes, Error, Event, Recovered, Store, StoreOptions, StoreSettings,
+};
 
 use crate::model::{Model, ModelEvent, Pair};
 
@@ -52,15 +54,15 @@ impl World {
     fn try_open(&mut self) -> Result<Recovered, Error> {
         // These tests check only the contents, so syncs are disabled. The crash tests check durability.
         let checkpoint = self.keeps_checkpoints.then(|| "checkpoint".into());
-        let options = StoreOptions {
+        let options = StoreSettings::from(StoreOptions {
             restore_threads: 3,
             sync: false,
             checkpoint,
-            checkpoint_sizes: CheckpointSizes::SMALL,
             ..StoreOptions::default()
-        };
+        })
+        .with_checkpoint_sizes(CheckpointSizes::SMALL);
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let (store, recovered) = Store::open(disk, Path::new("db"), &options)?;
+        let (store, recovered) = Store::open_with(disk, Path::new("db"), &options)?;
         self.store = Some(store);
         Ok(recovered)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use stanchion_disk::Disk;
 use stanchion_member::ETCD_VERSION;
-use stanchion_mvcc::StoreOptions;
+use stanchion_mvcc::{StoreOptions, StoreSettings};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply;
 use stanchion_replica::boot::{BootError, Booted, Layout, boot};
@@ -87,12 +87,12 @@ pub(super) async fn open(
             checkpoint_interval_ms: config.lease_checkpoint_interval.map(millis),
         },
     };
-    let store_options = StoreOptions {
+    let mut store_options = StoreSettings::from(StoreOptions {
         sync: !config.unsafe_no_fsync,
         checkpoint: Some(layout.checkpoint.clone()),
-        checksums: Some(damage.handler()),
         ..StoreOptions::default()
-    };
+    })
+    .with_checksums(damage.handler());
     let wal_options =
         stanchion_wal::Options::default().sync(!config.unsafe_no_fsync).zero_fill(config.wal_zero_fill);
     let mut booted = if config.force_new_cluster {
@@ -144,8 +144,8 @@ pub(super) async fn open(
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
     damage.follow(booted.applier.cluster(), booted.identity.member_id);
-    let options = StoreOptions { restore_threads: restore_threads(), ..store_options };
-    let files = DatabaseFiles { disk, layout, options, snapshots: booted.snapshots.clone() };
+    store_options.options.restore_threads = restore_threads();
+    let files = DatabaseFiles { disk, layout, options: store_options, snapshots: booted.snapshots.clone() };
     Ok(Opened { booted, files, damage })
 }
 

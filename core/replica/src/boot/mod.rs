@@ -13,7 +13,7 @@ use std::sync::Arc;
 use prost::Message;
 use stanchion_api::etcdserverpb::Metadata;
 use stanchion_disk::Disk;
-use stanchion_mvcc::{Applied, Recovered, Store, StoreOptions, schema};
+use stanchion_mvcc::{Applied, Recovered, Store, StoreSettings, schema};
 use stanchion_raft::ConfState;
 use stanchion_snap::{DIR_MODE, Snapshotter};
 use stanchion_wal::{
@@ -151,7 +151,7 @@ pub fn boot(
     disk: Arc<dyn Disk>,
     layout: &Layout,
     config: Config,
-    options: &StoreOptions,
+    options: &StoreSettings,
     wal_options: Options,
     bootstrap: &Bootstrap,
 ) -> Result<Booted, BootError> {
@@ -169,7 +169,7 @@ struct Boot<'a> {
     disk: Arc<dyn Disk>,
     layout: &'a Layout,
     config: Config,
-    options: &'a StoreOptions,
+    options: &'a StoreSettings,
     wal_options: Options,
     bootstrap: &'a Bootstrap,
 }
@@ -304,7 +304,7 @@ impl Boot<'_> {
     }
 
     fn open_store(&self) -> Result<(Store, Recovered), BootError> {
-        Ok(Store::open(self.disk.clone(), &self.layout.db, self.options)?)
+        Ok(Store::open_with(self.disk.clone(), &self.layout.db, self.options)?)
     }
 
     /// Opens the database and returns the snapshot record from which the log continues. Installs a leader's
@@ -441,7 +441,7 @@ mod tests {
 
     fn start_as(dir: &Path, bootstrap: &Bootstrap) -> Result<Booted, BootError> {
         let layout = Layout::new(dir, None);
-        boot(Arc::new(RealDisk), &layout, config(), &StoreOptions::default(), Options::default(), bootstrap)
+        boot(Arc::new(RealDisk), &layout, config(), &StoreSettings::default(), Options::default(), bootstrap)
     }
 
     fn start(dir: &Path) -> Result<Booted, BootError> {

@@ -9,7 +9,7 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_disk::Disk;
 use stanchion_lease::{RenewError, Renewal};
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_mvcc::{Store, StoreSettings};
 use stanchion_raft::{ConfChange, Entry, EntryType, Role};
 use stanchion_snap::Snapshotter;
 
@@ -40,7 +40,7 @@ pub struct DatabaseFiles {
     /// Paths of the member's files.
     pub layout: Layout,
     /// Options for the store.
-    pub options: StoreOptions,
+    pub options: StoreSettings,
     /// Directory of received databases.
     pub snapshots: Arc<Snapshotter>,
 }
@@ -154,7 +154,7 @@ impl StateMachine {
         index: u64,
     ) -> Result<Arc<Store>, BootError> {
         install_database(&files.snapshots, &files.layout, index)?;
-        let (store, recovered) = Store::open(files.disk.clone(), &files.layout.db, &files.options)?;
+        let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;
         let store = Arc::new(store);
         self.applier.install(store.clone(), &recovered)?;
         self.settle_primary(now_ms);

@@ -3,7 +3,7 @@
 //! The log takes the database like a leader's snapshot: it keeps its later entries if it contains the database's last one, and
 //! otherwise continues from there. The repair stays pending until its end, so a crash repeats it.
 
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_mvcc::Store;
 use stanchion_raft::{ConfState, Snapshot};
 use stanchion_snap::{Receiver, Snapshotter};
 use stanchion_wal::{Entry, HardState, SnapshotMark, Wal, newest_snapshot};
@@ -102,9 +102,9 @@ impl Patient {
     /// Compares the whole database with its checksums, and returns its description.
     fn check(&self) -> Result<Snapshot, RepairError> {
         let path = self.snapshots.database(RECEIVED).map_err(BootError::from)?;
-        let options = StoreOptions { read_only: true, ..self.start.options.clone() };
+        let options = self.start.read_only();
         let read = || {
-            let (store, _) = Store::open(self.start.disk.clone(), &path, &options)?;
+            let (store, _) = Store::open_with(self.start.disk.clone(), &path, &options)?;
             Ok::<_, stanchion_mvcc::Error>((
                 store.is_verified(),
                 stored_cluster(&store.read())?,

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_mvcc::{Store, StoreSettings};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark, Wal, newest_snapshot};
 
@@ -108,7 +108,7 @@ pub struct Start {
     /// Settings of the applier.
     pub config: Config,
     /// Options of the store, with checksums.
-    pub options: StoreOptions,
+    pub options: StoreSettings,
     /// Options of the log.
     pub wal_options: Options,
     /// How a member without a log begins.
@@ -198,6 +198,13 @@ impl Start {
         }
     }
 
+    /// Settings with which the store is opened for a check.
+    fn read_only(&self) -> StoreSettings {
+        let mut settings = self.options.clone();
+        settings.options.read_only = true;
+        settings
+    }
+
     fn boot(&self) -> Result<Booted, BootError> {
         boot(
             self.disk.clone(),
@@ -220,11 +227,11 @@ impl Start {
             }
             let log = Wal::open_at(disk.clone(), &layout.wal, mark.id(), self.wal_options)?;
             let (_, recovery, entries) = log.read_all()?;
-            let options = StoreOptions { read_only: true, ..self.options.clone() };
+            let options = self.read_only();
             Ok::<_, BootError>(
                 recovery.hard_state.term == 1
                     && entries.is_empty()
-                    && !Store::open(disk.clone(), &layout.db, &options)?.0.is_verified(),
+                    && !Store::open_with(disk.clone(), &layout.db, &options)?.0.is_verified(),
             )
         };
         // The repair meets the same error, and reports it.
@@ -255,7 +262,7 @@ impl Start {
         let exists =
             disk.exists(&layout.db).map_err(|source| BootError::Io { path: layout.db.clone(), source })?;
         let opened = exists.then(|| {
-            let (store, _) = Store::open(disk.clone(), &layout.db, &self.options)?;
+            let (store, _) = Store::open_with(disk.clone(), &layout.db, &self.options)?;
             Ok::<_, stanchion_mvcc::Error>((of_image(&store.read())?, store.is_verified()))
         });
         let (snapshot, is_own) = match opened {

@@ -9,7 +9,7 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_disk::RealDisk;
-use stanchion_mvcc::StoreOptions;
+use stanchion_mvcc::StoreSettings;
 use stanchion_raft::{Message, MessageType, Role};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Booted, Bootstrap, Layout, NewCluster, boot};
@@ -67,7 +67,7 @@ impl Member {
         let layout = Layout::new(dir, None);
         let wal_options = Options::default().segment_size(1 << 16);
         let booted: Booted =
-            boot(Arc::new(RealDisk), &layout, config, &StoreOptions::default(), wal_options, bootstrap)
+            boot(Arc::new(RealDisk), &layout, config, &StoreSettings::default(), wal_options, bootstrap)
                 .expect("it starts");
         let id = booted.identity.member_id;
         let consensus_config = ConsensusConfig {
@@ -92,7 +92,7 @@ impl Member {
             files: DatabaseFiles {
                 disk: Arc::new(RealDisk),
                 layout,
-                options: StoreOptions::default(),
+                options: StoreSettings::default(),
                 snapshots: booted.snapshots,
             },
             sent: 0,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use stanchion_disk::SimDisk;
-use stanchion_mvcc::StoreOptions;
+use stanchion_mvcc::StoreSettings;
 use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_replica::apply::Config;
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout, boot};
@@ -22,7 +22,7 @@ fn layout() -> Layout {
 
 fn start(disk: &SimDisk) -> Booted {
     let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
-    let (store, wal) = (StoreOptions::default(), Options::default().segment_size(1 << 16));
+    let (store, wal) = (StoreSettings::default(), Options::default().segment_size(1 << 16));
     let joined = Bootstrap::Join(Identity { member_id: OWN, cluster_id: 1 });
     boot(Arc::new(disk.clone()), &layout(), config, &store, wal, &joined).unwrap()
 }

@@ -7,7 +7,7 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_disk::RealDisk;
-use stanchion_mvcc::StoreOptions;
+use stanchion_mvcc::StoreSettings;
 use stanchion_raft::ConfState;
 use stanchion_replica::apply::{Applier, Config};
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout, NewCluster, boot};
@@ -27,7 +27,7 @@ fn start(dir: &Path, names: &[&str]) -> Result<Booted, BootError> {
 
 fn start_as(dir: &Path, bootstrap: &Bootstrap) -> Result<Booted, BootError> {
     let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
-    let (layout, store) = (Layout::new(dir, None), StoreOptions::default());
+    let (layout, store) = (Layout::new(dir, None), StoreSettings::default());
     boot(Arc::new(RealDisk), &layout, config, &store, Options::default(), bootstrap)
 }
 

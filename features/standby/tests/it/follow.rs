@@ -9,7 +9,7 @@ use stanchion_backup::archiver::Next as Archiving;
 use stanchion_backup::format::{Batch, Keys};
 use stanchion_backup::replay;
 use stanchion_disk::{Disk, SimDisk};
-use stanchion_mvcc::StoreOptions;
+use stanchion_mvcc::StoreSettings;
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, NewCluster, boot};
 use stanchion_standby::follower::{Error, Follower, Next, Readers};
@@ -166,7 +166,7 @@ fn finish_with_kills(standby: &mut Standby) -> State {
     standby.restart();
     let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
     let (disk, bootstrap) = (Arc::new(standby.disk.clone()), Bootstrap::New(new_cluster()));
-    let options = StoreOptions::default();
+    let options = StoreSettings::default();
     let booted = boot(disk, &places().layout, config, &options, wal_options(), &bootstrap).unwrap();
     assert_eq!(booted.start.voters, [booted.identity.member_id]);
     state(&booted.applier)

@@ -66,7 +66,9 @@ impl SmallRsaKey {
             _ => return None,
         };
         let public = private.as_public_key().to_public_key_der().ok()?.into_vec().into();
-        (1024..2048).contains(&private.n().bit_width()).then(|| SmallRsaKey { private: Arc::new(private), public })
+        (1024..2048)
+            .contains(&private.n().bit_width())
+            .then(|| SmallRsaKey { private: Arc::new(private), public })
     }
 }
 

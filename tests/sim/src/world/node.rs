@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stanchion_disk::{Disk, SimDisk};
-use stanchion_mvcc::{CheckpointSizes, StoreOptions};
+use stanchion_mvcc::{CheckpointSizes, StoreOptions, StoreSettings};
 use stanchion_raft::{Entry, Message, Snapshot};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, Layout, boot};
@@ -171,12 +171,9 @@ impl Node {
         let mut checkpoint_random = Random::of(with.seed, "checkpoints", with.start);
         // Like etcd, some processes do not know the checkpoint. They write and compact without updating it.
         let checkpoint = checkpoint_random.chance(0.8).then(|| layout.checkpoint.clone());
-        let options = StoreOptions {
-            restore_threads: 1,
-            checkpoint,
-            checkpoint_sizes: CheckpointSizes::SMALL,
-            ..StoreOptions::default()
-        };
+        let options =
+            StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() })
+                .with_checkpoint_sizes(CheckpointSizes::SMALL);
         let damage = damage::Report::default();
         let (booted, options, end) = if scenario.damage_us.is_none() {
             (

@@ -178,7 +178,7 @@ fn older_directory(dir: &Path) -> u64 {
         lease: stanchion_lease::Config::default(),
     };
     let bootstrap = Bootstrap::New(founders());
-    let (store, wal) = (StoreOptions::default(), stanchion_wal::Options::default());
+    let (store, wal) = (StoreOptions::default().into(), stanchion_wal::Options::default());
     let mut booted = boot(Arc::new(RealDisk), &layout, config, &store, wal, &bootstrap).unwrap();
     let attributes = format!("/0/members/{:x}/attributes", booted.identity.member_id);
     let words = [

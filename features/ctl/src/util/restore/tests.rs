@@ -50,7 +50,7 @@ fn check(disk: &SimDisk, plan: &Plan) {
     let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
     let bootstrap = Bootstrap::New(plan.cluster.clone());
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let booted = boot(disk, &layout, config, &StoreOptions::default(), options(), &bootstrap).unwrap();
+    let booted = boot(disk, &layout, config, &StoreOptions::default().into(), options(), &bootstrap).unwrap();
     assert!(booted.recovery.is_some(), "the log was there");
     assert_eq!(booted.start.voters, [booted.identity.member_id]);
     let store = booted.applier.store();
