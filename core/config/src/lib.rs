@@ -53,6 +53,8 @@ use value::Value;
 /// Version and commit of this program, for example `stanchion-0.1.0-49cb337d1f00`. Debug builds name no commit.
 pub const VERSION: &str = env!("STANCHION_VERSION");
 
+const HOLD: &str = "hold-cluster-version";
+
 /// Error that prevents the process from starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidConfig {
@@ -174,8 +176,13 @@ pub fn load(args: &[String], vars: &[(String, String)]) -> Result<Command, Inval
             Settings::new(as_in_etcd(given, &mut notices), true)
         }
         None => {
-            let from_env =
-                env::apply(vars, |flag| parsed.set.iter().any(|(set, _)| *set == flag), &mut notices)?;
+            let is_given = |flag: &str| parsed.set.iter().any(|(set, _)| *set == flag);
+            let mut vars = vars.to_vec();
+            // Packages and images set this variable, so the flag overrides it.
+            if is_given(HOLD) {
+                vars.retain(|(name, _)| *name != flags::env_name(HOLD));
+            }
+            let from_env = env::apply(&vars, is_given, &mut notices)?;
             let given = parsed.set.into_iter().chain(from_env).collect();
             Settings::new(as_in_etcd(given, &mut notices), false)
         }
@@ -195,10 +202,9 @@ fn held(
     vars: &[(String, String)],
     notices: &mut Vec<Notice>,
 ) -> Result<Vec<(&'static str, Value)>, InvalidConfig> {
-    const FLAG: &str = "hold-cluster-version";
-    let variable: Vec<_> = vars.iter().filter(|(name, _)| *name == flags::env_name(FLAG)).cloned().collect();
+    let variable: Vec<_> = vars.iter().filter(|(name, _)| *name == flags::env_name(HOLD)).cloned().collect();
     let mut set = env::apply(&variable, |_| false, notices)?;
-    set.extend(parsed.set.iter().filter(|(name, _)| *name == FLAG).cloned());
+    set.extend(parsed.set.iter().filter(|(name, _)| *name == HOLD).cloned());
     Ok(set)
 }
 
@@ -254,6 +260,15 @@ mod tests {
         assert!(is_held("name: a", &[], "true"));
         assert!(is_held("name: a", &["--hold-cluster-version".to_owned()], ""));
         assert!(!is_held("hold-cluster-version: false", &[], "true"));
+    }
+
+    #[test]
+    fn the_flag_that_holds_the_version_overrides_its_variable() {
+        for is_held in [true, false] {
+            let flag = format!("--hold-cluster-version={is_held}");
+            let (config, _) = testing::run_with(&[&flag], &[("ETCD_HOLD_CLUSTER_VERSION", "true")]).unwrap();
+            assert_eq!(config.hold_cluster_version, is_held);
+        }
     }
 
     #[test]
