@@ -1,4 +1,4 @@
-//! Checks owner and permissions of the data directories before anything is written.
+//! Checks place, owner and permissions of the data directories before anything is written.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -7,6 +7,7 @@ use std::path::Path;
 use rustix::fs::Access;
 use rustix::io::Errno;
 
+use super::validate::has_log;
 use super::{Config, InvalidConfig, Notice};
 
 /// Rejects directories that this process cannot use, and warns if other users can read the data.
@@ -21,7 +22,24 @@ pub(super) fn check(c: &Config, notices: &mut Vec<Notice>) -> Result<(), Invalid
     for dir in std::iter::once(&member).chain(&inner) {
         usable(dir, &c.data_dir)?;
     }
+    if !has_log(&c.wal_dir) {
+        warn_if_near_member(&c.data_dir, notices);
+    }
     Ok(())
+}
+
+/// Warns if the directory of a new member is inside that of an existing one, or directly above it.
+fn warn_if_near_member(dir: &Path, notices: &mut Vec<Notice>) {
+    let Ok(dir) = std::path::absolute(dir) else { return };
+    let above = dir.ancestors().skip(1).take(2).map(Path::to_path_buf);
+    let below = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    if let Some(found) = above.chain(below).find(|other| has_log(&other.join("member/wal"))) {
+        notices.push(Notice::warn(format!(
+            "an empty member begins in {}; to continue with the existing one, set --data-dir={}",
+            dir.display(),
+            found.display()
+        )));
+    }
 }
 
 /// Checks one directory. The advice in the error names `root`, because subdirectories usually have the same
@@ -84,6 +102,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+    use crate::testing::{create_log, warnings};
     use crate::{Command, load};
 
     fn start(dir: &Path) -> Result<Vec<Notice>, InvalidConfig> {
@@ -108,6 +127,20 @@ mod tests {
         let text = warned(0o755).unwrap();
         assert!(text.contains("\"0755\"") && text.contains("chmod 700"), "{text}");
         assert!(warned(0o710).is_some());
+    }
+
+    #[test]
+    fn a_new_member_inside_or_above_an_existing_one_causes_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("default");
+        create_log(&data);
+        let remedy = format!("set --data-dir={}", data.display());
+        let is_warned = |path: &Path| warnings(&start(path).unwrap()).contains(&remedy);
+        for wrong in [dir.path().to_path_buf(), data.join("member"), data.join("member/wal")] {
+            assert!(is_warned(&wrong), "{wrong:?}");
+        }
+        assert!(!is_warned(&data));
+        assert!(!is_warned(&dir.path().join("production")));
     }
 
     #[test]
