@@ -50,6 +50,9 @@ term      index  request
     assert_eq!(place.succeed("wal dump log -w json --end-index 3").lines().count(), 2);
     place.fail("wal dump log --entry-type IRRPut", 1, "the types are v2, range, put,");
     place.fail("wal dump missing", 1, "missing");
+    let member = Place::with_directory();
+    assert_eq!(member.succeed("wal dump data/member"), member.succeed("wal dump data"));
+    member.fail("wal dump data/member/snap", 1, "has no log; name the data directory");
     assert!(
         Place::with_directory().succeed("wal dump data").contains(r#"conf_change {action:"add" member:"#)
     );

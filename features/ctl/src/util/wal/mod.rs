@@ -57,9 +57,15 @@ pub(super) fn run(context: &mut Context, Command::Dump(dump): &Command) -> Resul
             types.join(", ")
         )));
     }
-    let inner = dump.dir.join("member/wal");
-    let dir = if context.disk.metadata(&inner).is_ok() { &inner } else { &dump.dir };
-    let mut records = Records::open(context.disk.clone(), dir).map_err(error)?;
+    let inner = ["member/wal", "wal"].map(|path| dump.dir.join(path));
+    let dir = inner.iter().find(|path| context.disk.metadata(path).is_ok()).unwrap_or(&dump.dir);
+    let mut records = Records::open(context.disk.clone(), dir).map_err(|cause| match cause {
+        stanchion_wal::Error::NotALog { .. } => error(format_args!(
+            "{} has no log; name the data directory of a member, or its --wal-dir",
+            dir.display()
+        )),
+        cause => error(cause),
+    })?;
     let mut printer = Printer { out: &mut context.out, dump, is_json };
     let mut tail = Tail::default();
     let read = printer.committed(&mut records, &mut tail);
