@@ -29,6 +29,8 @@ pub(crate) fn parse(text: &str) -> Result<File, String> {
         let Some(key) = flag.file_key else { continue };
         match lookup(&document, key)? {
             None | Some(Json::Null) => {}
+            // etcd 3.4 reads a list here. Later releases ignore the key, so their files may still have a text.
+            Some(Json::String(_)) if key == "log-output" => file.unknown.push(key.to_owned()),
             Some(json) => file.set.push((flag.name, convert(flag, key, json)?)),
         }
     }
@@ -329,6 +331,15 @@ mod tests {
         let text = "Name: m1\npeers: 'off'\nsocket-options:\n  reuse-port: true\n  reuse: true\ndatadir: {a: 1}\n\
                     peer-transport-security:\n";
         assert_eq!(super::parse(text).unwrap().unknown, ["datadir", "peers", "socket-options.reuse"]);
+    }
+
+    #[test]
+    fn log_output_is_ignored_unless_it_is_a_list() {
+        let file = super::parse("log-output: default").unwrap();
+        assert!(file.set.is_empty());
+        assert_eq!(file.unknown, ["log-output"]);
+        let set = parse("log-output: [stdout]").unwrap();
+        assert_eq!(get(&set, "log-output"), &Value::List(vec!["stdout".to_owned()]));
     }
 
     #[test]
