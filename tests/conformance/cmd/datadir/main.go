@@ -192,7 +192,7 @@ func backAndForth(j *harness.Judge, release string, seed uint64) error {
 		if starts == 0 {
 			err = fmt.Errorf("the store was always opened without it")
 		}
-		j.Check(err, "after etcd %s, ours started from its checkpoint %d times", release, starts)
+		j.Check(err, "after etcd %s, a store without checksums started from its checkpoint %d times", release, starts)
 	}()
 	for round := range rounds() {
 		theirs, err := showing(release, dir, scratch)
@@ -223,6 +223,9 @@ func backAndForth(j *harness.Judge, release string, seed uint64) error {
 		if err != nil {
 			return nil
 		}
+		if _, err := checkpoint(dir); err != nil {
+			return err
+		}
 		if err := live(release, dir, h, 60); err != nil {
 			return err
 		}
@@ -235,10 +238,10 @@ func backAndForth(j *harness.Judge, release string, seed uint64) error {
 	return nil
 }
 
-// checkpoint writes a checkpoint of the key index for a stopped member. A small database would otherwise have none, but a
-// member continues it. It returns whether the store could be opened from the previous one.
+// checkpoint writes a checkpoint of the key index without checksums, and returns whether the store could be opened from the
+// previous one. The member's own checkpoint has checksums, which a change by etcd makes invalid.
 func checkpoint(dir string) (bool, error) {
-	db, index := filepath.Join(dir, "member", "snap", "db"), filepath.Join(dir, "index-checkpoint")
+	db, index := filepath.Join(dir, "member", "snap", "db"), dir+".checkpoint"
 	out, err := harness.Output([]byte("checkpoint\n"), harness.Example("mvcc-ops"), db, index)
 	if err == nil && !strings.HasPrefix(string(out), "ok ") {
 		err = fmt.Errorf("writing a checkpoint: %s", out)
