@@ -19,14 +19,15 @@ func serverFlags(report func(error, string, ...any)) {
 	names := flagInHelp.FindAllStringSubmatch(string(help), -1)
 	var differ []error
 	for _, name := range names {
-		if known("3.7", name[1]) != known(harness.Ours, name[1]) {
+		// The help still names flags that only older releases have. Stanchion starts with their settings too.
+		if (known("3.7", name[1]) || known("3.6", name[1])) != known(harness.Ours, name[1]) {
 			differ = append(differ, errors.New("--"+name[1]))
 		}
 	}
 	if len(names) < 100 {
 		differ = append(differ, errors.New("the help of etcd 3.7 names hardly any flag"))
 	}
-	report(errors.Join(differ...), "%d flags of the server are known where etcd 3.7 knows them", len(names))
+	report(errors.Join(differ...), "%d flags of the server are known where etcd 3.6 or 3.7 knows them", len(names))
 }
 
 // known returns whether a server has a flag. An invalid value or --version ends the program in both cases.
