@@ -43,6 +43,8 @@ exports.judge = async (page, browser, settings, tools) => {
 
   await check('a value is put as by its command', () => both(async () => {
     await put(page, '/app/put', 'old');
+    // An open page could still show the equal value of the first round, and a change of that revision is refused.
+    await open(page, first, 'keys');
     await open(page, first, 'keys/%2Fapp%2Fput');
     await page.getByRole('tabpanel').getByText('old').waitFor();
     await page.getByRole('button', { name: 'Edit' }).click();
@@ -52,6 +54,7 @@ exports.judge = async (page, browser, settings, tools) => {
   await check('an earlier value is restored as by its command', () => both(async () => {
     await put(page, '/app/restored', 'earlier');
     await put(page, '/app/restored', 'later');
+    await open(page, first, 'keys');
     await open(page, first, 'keys/%2Fapp%2Frestored');
     await page.getByRole('tab', { name: 'Text' }).click();
     await page.getByRole('tabpanel').getByText('later').waitFor();
