@@ -23,7 +23,7 @@
 //! | passwords in the write-ahead log | `server/tests/it/auth/secrets.rs` | `secrets_appear_nowhere` |
 //! | tokens in log lines | `server/tests/it/auth/secrets.rs` | `signed_tokens_are_not_logged` |
 //! | values in log lines | `server/tests/it/auth/secrets.rs` | `secrets_appear_nowhere` |
-//! | predictable tokens | `core/node/src/runtime/access.rs` | `simple_tokens_cannot_be_guessed` |
+//! | predictable tokens | `core/node/src/shared/access.rs` | `simple_tokens_cannot_be_guessed` |
 //! | files that other users can read (CVE-2020-15113) | `server/tests/it/auth/secrets.rs` | `other_users_cannot_read_the_data` |
 
 mod audit;
