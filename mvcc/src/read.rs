@@ -442,7 +442,7 @@ mod tests {
         store.commit().expect("a commit");
         let mut view = store.read();
         view.index.apply(b"lost", Change { main: 2, sub: 5, tombstone: false });
-        let expected = "the row of revision 2.5 is in the key index but not in the file";
+        let expected = r#"key "lost": the row of revision 2.5 is in the key index but not in the file"#;
         let error = view.get(b"lost", 0).expect_err("there is no such row");
         assert_eq!(error.to_string(), expected);
         let error = view.range(KeyRange::ALL, &RangeOptions::default()).expect_err("nor in a range");
