@@ -1,5 +1,5 @@
 //! Servers for clients: gRPC, the JSON gateway and the plain HTTP endpoints of the client port, on top of a
-//! [`MemberHandle`].
+//! [`Backend`].
 //!
 //! This crate validates requests and enforces limits. It has no access to storage engines, the log or the
 //! store.
