@@ -20,7 +20,7 @@ pub struct Backup {
     pub age_seconds: Option<u64>,
     /// Why the backup lacks writes.
     pub problem: Option<String>,
-    /// What ends the problem.
+    /// The remedy for the problem.
     pub remedy: Option<&'static str>,
     /// Members that archive nothing while they lead.
     pub members_without: Vec<String>,

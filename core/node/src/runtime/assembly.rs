@@ -196,7 +196,7 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    /// Starts a thread whose error or panic halts the member.
+    /// Starts a thread. Its error or panic halts the member.
     fn spawn(&mut self, name: &str, end: End, run: Main) -> io::Result<()> {
         let shared = self.handle.shared.clone();
         let thread = Builder::new().name(name.to_owned());

@@ -70,7 +70,7 @@ pub(super) struct Opened {
     pub(super) damage: Arc<Damage>,
 }
 
-/// Recovers or repairs the log and the store, or creates them. Logs what the recovery has found.
+/// Recovers or repairs the log and the store, or creates them. Logs the findings of the recovery.
 pub(super) async fn open(
     disk: Arc<dyn Disk>,
     config: &RuntimeConfig,

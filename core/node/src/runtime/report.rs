@@ -22,7 +22,7 @@ use crate::shared::Shared;
 /// Quota that the status shows if none is configured, in bytes.
 const DEFAULT_QUOTA: i64 = 2 * 1024 * 1024 * 1024;
 
-/// The parts of a member whose state is reported.
+/// The parts of a member that its report describes.
 pub(super) struct Reports {
     pub(super) shared: Arc<Shared>,
     pub(super) watch: Arc<WatchHub>,

@@ -58,7 +58,7 @@ pub struct Layout {
     pub forcing: PathBuf,
     /// Path of the file from which `--auto-join` derives the id of a member that has no log yet.
     pub ticket: PathBuf,
-    /// Directory to which `--auto-join` moves the files of a member whose id has ended.
+    /// Directory to which `--auto-join` moves the files of a member after the end of its id.
     pub former: PathBuf,
 }
 

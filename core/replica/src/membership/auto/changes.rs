@@ -106,7 +106,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Checks that a voter is what its entry says. A difference changes nothing now, but prevents its replacement later.
+    /// Checks that a voter matches its entry. A difference changes nothing now, but prevents its replacement later.
     fn check_entry(&self, listed: &Listed, voter: &Member, card: Option<&Card>) -> Result<(), String> {
         let answers = self.round.answers;
         let (stored, wanted) = (voter.peer_urls.join(","), listed.peer_urls.join(","));
