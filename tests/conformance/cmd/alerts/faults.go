@@ -236,7 +236,7 @@ func (c *cluster) kill(count int) (repair, error) {
 	}, nil
 }
 
-// fill writes up to this many bytes, or until the cluster refuses more. The repair is that of docs/operations.md.
+// fill writes up to this many bytes, or until the cluster refuses more. The repair is that of docs/emergencies.md.
 func (c *cluster) fill(bytes int) (repair, error) {
 	const piece = 1 << 20
 	err := c.Members()[0].Calmly(func(ctx context.Context, client *clientv3.Client) error {
