@@ -46,8 +46,8 @@ pub struct Options {
     /// A file system marks reserved space as unwritten. The first `fdatasync` after a write to such space must also
     /// change this mark in the journal. Filling with zeros avoids this and makes commits up to 1.7 times as fast on
     /// ext4. It doubles the amount of data written to the disk, unless the device can write zeros by itself
-    /// ([`File::write_zeros`]). One sync per MiB of records does it, which takes longer than the others. Enabled by
-    /// default with [`Prepare::Background`].
+    /// ([`File::write_zeros`]). One sync per MiB of records does it, which takes longer than the others. No zeros are
+    /// written while the syncs have 64 KiB or more on average. Enabled by default with [`Prepare::Background`].
     pub zero_fill: bool,
     /// Sync appended records to the disk; enabled by default. Otherwise acknowledged entries survive the end of the
     /// process, but not a power cut.

@@ -122,7 +122,7 @@ impl Wal {
             held: start.held,
             pending: Vec::new(),
             written: start.written,
-            zeros: Zeros::default(),
+            zeros: Zeros::new(start.written),
             spare: Vec::new(),
             needs_sync: false,
             dirty: false,
@@ -280,7 +280,7 @@ impl Wal {
         }
         self.crc = crc;
         self.written = head.len() as u64;
-        self.zeros = Zeros::default();
+        self.zeros.restart(self.written);
         self.held.push_back(HeldSegment { name, file: next });
         Ok(())
     }
@@ -379,7 +379,7 @@ impl Wal {
                 // Put the bytes back at the front of the buffer, at the same offset. Bytes that were already written
                 // are written again.
                 self.written -= bytes.len() as u64;
-                self.zeros = Zeros::default();
+                self.zeros.restart(self.written);
                 bytes.append(&mut self.pending);
                 self.pending = bytes;
                 self.needs_sync = true;

@@ -282,6 +282,35 @@ fn one_seed() {
     assert!(cut_everywhere(4711) > 10);
 }
 
+/// Small syncs write zeros behind their records, and large ones do not.
+#[test]
+fn syncs_of_changing_sizes_survive_power_cuts() {
+    let run = |disk: &SimDisk| {
+        disk.support_write_zeros();
+        let (mut history, options) = (History::default(), options().segment_size(4 << 20));
+        let Ok(mut wal) = Wal::create(Arc::new(disk.clone()), DIR, b"meta", options) else { return history };
+        let state = HardState { term: 1, vote: 1, commit: 0 };
+        for (index, len) in (1..).zip([90, 700_000, 600_000].into_iter().chain([90; 9])) {
+            let id = history.id();
+            history.push(Event::Entry { index, term: 1, id, len });
+            history.push(Event::State(state));
+            if wal.save(&state, &[EntryRef::new(index, 1, 0, &data(id, len))]).is_err() {
+                break;
+            }
+            history.synced = history.events.len();
+        }
+        history
+    };
+    let whole = SimDisk::new(1);
+    run(&whole);
+    for change in 1..=whole.changes() {
+        let disk = SimDisk::new(change);
+        disk.crash_at(change);
+        let history = run(&disk);
+        check(&disk.after_power_cut(change), history, &mut Random::new(change), change);
+    }
+}
+
 #[test]
 fn after_a_failed_sync_nothing_more_is_taken() {
     for seed in 0..200 {
