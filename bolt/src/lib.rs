@@ -4,6 +4,7 @@ mod ahead;
 mod backup;
 mod check;
 mod children;
+mod cold;
 mod collect;
 mod commit;
 mod compact;

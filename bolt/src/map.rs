@@ -7,6 +7,7 @@ pub(crate) use kind::Map;
 #[cfg(not(miri))]
 mod kind {
     use std::io::{self, IoSlice};
+    use std::ops::Range;
 
     use stanchion_disk::File;
 
@@ -40,6 +41,14 @@ mod kind {
             self.bytes.len()
         }
 
+        pub(crate) fn is_cached(&self, bytes: Range<usize>) -> bool {
+            self.bytes.is_cached(bytes)
+        }
+
+        pub(crate) fn read_ahead(&self, bytes: Range<usize>) {
+            self.bytes.read_ahead(bytes);
+        }
+
         /// Called after every write to pages of the file. Does nothing, because the kernel updates the map.
         #[inline]
         pub(crate) fn written(&self, _slices: &[IoSlice<'_>], _offset: u64) {}
@@ -49,6 +58,7 @@ mod kind {
 #[cfg(miri)]
 mod kind {
     use std::io::{self, IoSlice};
+    use std::ops::Range;
     use std::sync::Arc;
 
     use stanchion_disk::File;
@@ -113,6 +123,12 @@ mod kind {
         pub(crate) fn len(&self) -> usize {
             self.len
         }
+
+        pub(crate) fn is_cached(&self, _bytes: Range<usize>) -> bool {
+            true
+        }
+
+        pub(crate) fn read_ahead(&self, _bytes: Range<usize>) {}
 
         #[allow(unsafe_code)]
         pub(crate) fn written(&self, slices: &[IoSlice<'_>], offset: u64) {

@@ -1,8 +1,12 @@
 //! A read-only memory map of the start of a file.
 
 use std::fmt;
+use std::ops::Range;
 
-use stanchion_system::mapped::Registered;
+use stanchion_system::mapped::{Registered, is_resident};
+
+/// Maximum number of bytes per request to read ahead. Linux shortens longer ones to a limit of the device.
+const READ_AHEAD_MAX: usize = 128 << 10;
 
 /// A read-only, shared memory map of a file. It stays valid after the file handle is dropped.
 ///
@@ -38,6 +42,23 @@ impl Map {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether these bytes are in the page cache. True if the system cannot tell.
+    #[must_use]
+    pub fn is_cached(&self, bytes: Range<usize>) -> bool {
+        is_resident(self.as_ptr().wrapping_add(bytes.start), bytes.len()).unwrap_or(true)
+    }
+
+    /// Asks the system to read these bytes into the page cache, without waiting for them. A page fault would also read
+    /// the pages around them.
+    pub fn read_ahead(&self, bytes: Range<usize>) {
+        let end = bytes.end.min(self.len());
+        for start in (bytes.start..end).step_by(READ_AHEAD_MAX) {
+            // After an error, the first access reads the bytes.
+            let _ =
+                self.inner.advise_range(memmap2::Advice::WillNeed, start, READ_AHEAD_MAX.min(end - start));
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Survival of read errors in memory maps.
+//! Memory maps: survival of read errors, and the pages that are in memory.
 //!
 //! If the disk cannot read a page of a mapped file, or the file has become shorter, the kernel sends `SIGBUS`. After
 //! [`read_errors_as_zeros`], such a page of a [`Registered`] map contains zeros instead. The checks of its reader then fail.
@@ -43,6 +43,30 @@ impl Drop for Registered {
     }
 }
 
+/// Whether `len` mapped bytes at `start` can be read without waiting for a disk (`mincore`).
+///
+/// # Errors
+/// The bytes are not mapped.
+pub fn is_resident(start: *const u8, len: usize) -> io::Result<bool> {
+    let (page, mut flags) = (page_size()?, [0_u8; 64]);
+    let (first, end) = (start.addr() / page, start.addr().saturating_add(len).div_ceil(page));
+    for from in (first..end).step_by(flags.len()) {
+        let count = flags.len().min(end - from);
+        let address = start.with_addr(from * page).cast_mut().cast();
+        // SAFETY: the call reads no memory, and writes one byte per page to `flags`, which has at least `count`.
+        crate::done(unsafe { libc::mincore(address, count * page, flags.as_mut_ptr().cast()) })?;
+        if flags[..count].iter().any(|flag| flag & 1 == 0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn page_size() -> io::Result<usize> {
+    // SAFETY: the call takes only a number.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).map_err(io::Error::other)
+}
+
 /// Installs the handler of `SIGBUS` for the whole process. Other faults still get the former action.
 ///
 /// # Errors
@@ -52,8 +76,7 @@ pub fn read_errors_as_zeros() -> io::Result<()> {
     let [mut before, mut action]: [libc::sigaction; 2] = unsafe { mem::zeroed() };
     // SAFETY: without a new action, the call only writes the current one to `before`.
     crate::done(unsafe { libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut before) })?;
-    // SAFETY: the call takes only a number.
-    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).map_err(io::Error::other)?;
+    let page = page_size()?;
     BEFORE.get_or_init(|| (before, page));
     action.sa_sigaction = handle as *const () as usize;
     action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
