@@ -18,6 +18,7 @@ mod buffer;
 mod changes;
 mod checkpoint;
 mod checksums;
+mod cold;
 mod commit;
 mod compact;
 mod error;
@@ -48,6 +49,7 @@ pub use stanchion_disk as disk;
 
 pub use crate::checkpoint::{CheckpointExtent, CheckpointSizes};
 pub use crate::checksums::DamageHandler;
+pub use crate::cold::PlannedRead;
 pub use crate::commit::{CommitSchedule, Committed};
 pub use crate::compact::{CompactionProgress, CompactionStep};
 pub use crate::error::{Error, Result};

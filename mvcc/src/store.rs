@@ -17,7 +17,7 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -144,6 +144,8 @@ pub struct Store {
     pub(crate) hashes: Mutex<VecDeque<KvHash>>,
     pub(crate) checkpoints: Option<Checkpoints>,
     pub(crate) is_verified: AtomicBool,
+    /// Whether no part of the index waits in the checkpoint.
+    pub(crate) has_whole_index: AtomicBool,
     ranges: RangeCache,
     /// Held while the rest of the index is loaded and free pages are searched. True after that.
     opening: Mutex<bool>,
@@ -227,6 +229,7 @@ impl Store {
             let sums = loaded.as_mut().and_then(|loaded| loaded.as_mut().ok()?.sums.take());
             rows.image.set_checksums(opening.finish(&rows.image, sums, compact_revision, revision)?);
         }
+        let has_whole_index = !matches!(loaded, Some(Ok(_)));
         let (index, lease_keys, checkpoints, unused_checkpoint) = match (from, loaded) {
             (Some(path), Some(Ok(loaded))) => {
                 let checkpoints = Checkpoints::continued(disk, path, settings.checkpoint_sizes, &loaded);
@@ -267,6 +270,7 @@ impl Store {
             hashes: Mutex::default(),
             checkpoints,
             is_verified: is_verified.into(),
+            has_whole_index: has_whole_index.into(),
             ranges: RangeCache::default(),
             opening: Mutex::default(),
         };
@@ -307,6 +311,7 @@ impl Store {
                 return Ok(false);
             }
         }
+        self.has_whole_index.store(true, Ordering::Relaxed);
         *is_finished = self.file.find_free_pages(go_on).map_err(|error| self.file.reports.note(error))?;
         Ok(*is_finished)
     }
