@@ -100,11 +100,17 @@ impl Cluster {
             let first = RangeRequest { key: keys.at(0), ..Default::default() };
             let answer: RangeResponse =
                 in_spite_of_elections(|| connection.unary(Method::Range, &first)).await?;
-            if answer.kvs.first().is_some_and(|kv| kv.value.len() == values.size()) {
+            if answer.kvs.first().is_some_and(|kv| values.sizes().contains(&kv.value.len())) {
                 return Ok(());
             }
         }
-        let batch = FILL_OPERATIONS.min(FILL_BYTES / (values.size() + 32)).max(1) as u64;
+        self.put_all(keys, values).await
+    }
+
+    /// Puts `keys`.
+    pub(crate) async fn put_all(&self, keys: &Keys, values: &Values) -> Result<(), Failure> {
+        let connection = self.connect(0).await?;
+        let batch = FILL_OPERATIONS.min(FILL_BYTES / (values.sizes().end() + 32)).max(1) as u64;
         let mut next = 0;
         let mut under_way = tokio::task::JoinSet::new();
         let mut random = seeded(0, 0);

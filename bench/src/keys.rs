@@ -1,5 +1,6 @@
 //! Choice of keys and values for requests.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -124,10 +125,10 @@ impl Zipf {
     }
 }
 
-/// Incompressible values of one size: slices of one random block, which cost nothing to create.
+/// Incompressible values: slices of one random block, which cost nothing to create.
 pub(crate) struct Values {
     block: Bytes,
-    size: usize,
+    sizes: RangeInclusive<usize>,
 }
 
 impl Values {
@@ -137,16 +138,23 @@ impl Values {
     pub(crate) fn new(size: usize, seed: u64) -> Values {
         let mut block = vec![0; size + Values::DIFFERENT];
         seeded(seed, u64::MAX).fill_bytes(&mut block);
-        Values { block: Bytes::from(block), size }
+        Values { block: Bytes::from(block), sizes: size..=size }
     }
 
-    pub(crate) fn size(&self) -> usize {
-        self.size
+    /// Spreads the sizes evenly from `smallest` on.
+    pub(crate) fn down_to(self, smallest: usize) -> Values {
+        let largest = *self.sizes.end();
+        Values { sizes: smallest.min(largest)..=largest, ..self }
+    }
+
+    pub(crate) fn sizes(&self) -> &RangeInclusive<usize> {
+        &self.sizes
     }
 
     pub(crate) fn draw(&self, random: &mut Xoshiro256PlusPlus) -> Bytes {
         let from = below(random, Values::DIFFERENT as u64) as usize;
-        self.block.slice(from..from + self.size)
+        let spread = self.sizes.end() - self.sizes.start();
+        self.block.slice(from..from + self.sizes.start() + spread * from / (Values::DIFFERENT - 1))
     }
 }
 

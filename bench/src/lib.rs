@@ -15,6 +15,7 @@ mod engine;
 mod error;
 mod keys;
 pub mod load;
+mod page_cache;
 mod pause;
 mod proc;
 mod record;

@@ -4,7 +4,7 @@
 //! starts with it, after the files were removed from the system's page cache.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -30,6 +30,7 @@ use crate::compare::servers::{Cluster, Kind};
 use crate::connection::{Connection, Method};
 use crate::engine::runtime;
 use crate::error::Failure;
+use crate::page_cache::forget_directory;
 use crate::proc::Process;
 
 /// Length of each key in bytes.
@@ -165,7 +166,7 @@ fn measure(args: &Args, size: f64, directory: &Path) -> Result<Row, Failure> {
     let data = directory.join("m0");
     let keys = fill(&data, (size * 1e9) as u64, args.value)
         .map_err(|error| Failure::Local { what: data.display().to_string(), reason: error.to_string() })?;
-    forget_pages(&data)?;
+    forget_directory(&data)?;
 
     let mut row = Row { size, keys, ..Row::default() };
     row.start = cluster.restart()?;
@@ -243,24 +244,6 @@ fn fill(data: &Path, size: u64, value: usize) -> stanchion_mvcc::Result<u64> {
     // A running member does the same.
     store.checkpoint(CheckpointExtent::Usual, &mut || true)?;
     Ok(keys)
-}
-
-/// Removes the files of a directory from the system's page cache.
-fn forget_pages(directory: &Path) -> Result<(), Failure> {
-    let failure = |error: &std::io::Error| Failure::local(directory.display().to_string(), error);
-    for entry in fs::read_dir(directory).map_err(|error| failure(&error))? {
-        let path = entry.map_err(|error| failure(&error))?.path();
-        if path.is_dir() {
-            forget_pages(&path)?;
-            continue;
-        }
-        let file = File::open(&path).map_err(|error| failure(&error))?;
-        // Only written pages can be removed.
-        file.sync_all().map_err(|error| failure(&error))?;
-        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)
-            .map_err(|error| failure(&error.into()))?;
-    }
-    Ok(())
 }
 
 /// Anonymous memory of a process, after it no longer changes.

@@ -1,11 +1,17 @@
-//! Limits of the machine: file syncs and memory copies, measured in the same run as the servers.
+//! Limits of the machine: file syncs, rates of the disk and memory copies, measured in the same run as the servers.
 
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use rustix::fs::{Advice, fadvise};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Failure;
+use crate::keys::{Values, below, seeded};
+use crate::page_cache::forget_file;
 use crate::sync_file::SyncFile;
 
 /// More than the size of any cache.
@@ -30,6 +36,55 @@ impl Limits {
     }
 }
 
+/// Size of the file for [`DiskRates`] in bytes, and of one write.
+const FILE_BYTES: u64 = 1_000_000_000;
+const WRITE_BYTES: usize = 1_000_000;
+/// Number of threads that read pages at the same time, and the number of reads of each.
+const READERS: u64 = 64;
+const READS: u64 = 400;
+const PAGE_BYTES: u64 = 4096;
+
+/// Rates of a disk, for scenarios with much data.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct DiskRates {
+    /// Time to write and sync 1 GB, in seconds.
+    pub(crate) gigabyte_seconds: f64,
+    /// Random pages that 64 threads read per second.
+    pub(crate) pages_per_second: f64,
+}
+
+impl DiskRates {
+    /// Measures with a temporary file of 1 GB.
+    pub(crate) fn measure(directory: &Path) -> Result<DiskRates, Failure> {
+        let measure = || {
+            let mut file = tempfile::tempfile_in(directory)?;
+            let block = Values::new(WRITE_BYTES, 0).draw(&mut seeded(0, 0));
+            let begun = Instant::now();
+            (0..FILE_BYTES).step_by(WRITE_BYTES).try_for_each(|_| file.write_all(&block))?;
+            file.sync_all()?;
+            let gigabyte_seconds = begun.elapsed().as_secs_f64();
+            Ok(DiskRates { gigabyte_seconds, pages_per_second: pages_per_second(&file)? })
+        };
+        measure().map_err(|error| Failure::local(format!("a file in {}", directory.display()), &error))
+    }
+}
+
+fn pages_per_second(file: &File) -> io::Result<f64> {
+    forget_file(file)?;
+    fadvise(file, 0, None, Advice::Random)?;
+    let read = |reader| {
+        let (mut random, mut page) = (seeded(0, reader), [0; PAGE_BYTES as usize]);
+        let mut offset = || below(&mut random, FILE_BYTES / PAGE_BYTES) * PAGE_BYTES;
+        (0..READS).try_for_each(|_| file.read_exact_at(&mut page, offset()))
+    };
+    let begun = Instant::now();
+    std::thread::scope(|scope| {
+        let readers: Vec<_> = (0..READERS).map(|reader| scope.spawn(move || read(reader))).collect();
+        readers.into_iter().try_for_each(|reader| reader.join().expect("a reader does not panic"))
+    })?;
+    Ok((READERS * READS) as f64 / begun.elapsed().as_secs_f64())
+}
+
 /// Quantiles of 4 KiB writes with `fdatasync`, in microseconds.
 pub(crate) fn sync_quantiles_us<const N: usize>(
     directory: &Path,
@@ -42,7 +97,7 @@ pub(crate) fn sync_quantiles_us<const N: usize>(
 }
 
 /// Sorted durations of 4 KiB writes with `fdatasync`.
-fn syncs(directory: &Path, duration: Duration) -> std::io::Result<Vec<Duration>> {
+fn syncs(directory: &Path, duration: Duration) -> io::Result<Vec<Duration>> {
     let file = SyncFile::create(directory)?;
     let mut taken = Vec::new();
     let begun = Instant::now();

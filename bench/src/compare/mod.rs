@@ -22,12 +22,13 @@ use clap::{Parser, Subcommand};
 use serde::Serialize;
 
 use self::certificates::Certificates;
-use self::limits::{Limits, sync_quantiles_us};
-use self::scenario::{Figure, SCENARIOS, Scenario, Target};
+use self::limits::{DiskRates, Limits, sync_quantiles_us};
+use self::scenario::{Course, Figure, SCENARIOS, Scenario, Target};
 use self::servers::{Cluster, Kind};
 use self::table::{Group, Run, markdown, short};
 use crate::busy::Busy;
 use crate::error::Failure;
+use crate::page_cache::forget_directory;
 use crate::report::Report;
 
 /// Number of cores that other processes may use during a run. Above it, the run is repeated.
@@ -66,6 +67,9 @@ struct Args {
     /// Data directory as NAME=DIRECTORY; repeatable, for example for a disk and a tmpfs
     #[arg(long = "place", value_parser = place)]
     places: Vec<(String, PathBuf)>,
+    /// Directory of a control group with a memory limit of 512 MB, for the scenario get-beyond-memory
+    #[arg(long)]
+    cgroup: Option<PathBuf>,
     /// Number of runs per server and scenario
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -117,7 +121,7 @@ pub fn main(
         Some(Other::List) => {
             let list = SCENARIOS
                 .iter()
-                .try_for_each(|scenario| writeln!(out, "{:<18}{}", scenario.name, scenario.title));
+                .try_for_each(|scenario| writeln!(out, "{:<22}{}", scenario.name, scenario.title));
             list.map_err(|error| Failure::local("writing", &error))
         }
         Some(Other::Criterion { directories }) => criterion::table(directories, out),
@@ -134,7 +138,7 @@ pub fn main(
 }
 
 fn compare(args: &Args, out: &mut impl Write, log: &mut impl Write) -> Result<(), Failure> {
-    let scenarios = chosen(&args.scenarios)?;
+    let scenarios = chosen(args)?;
     let load = load_binary()?;
     let places = match &args.places[..] {
         [] => vec![("disk".to_owned(), std::env::temp_dir())],
@@ -148,16 +152,28 @@ fn compare(args: &Args, out: &mut impl Write, log: &mut impl Write) -> Result<()
     }
     let mut runs = Vec::new();
     for (place, directory) in &places {
+        let needs_rates = scenarios.iter().any(|scenario| scenario.needs_disk_rates());
+        let disk = needs_rates.then(|| DiskRates::measure(directory)).transpose()?;
         let members = args.members.iter();
         for (&members, &busy) in members.flat_map(|members| args.busy.iter().map(move |busy| (members, busy)))
         {
             let certificates = certificates.as_ref();
-            let turn =
-                Turn { args, load: &load, certificates, members, busy, place, interrupted: &interrupted };
+            let turn = Turn {
+                args,
+                load: &load,
+                certificates,
+                members,
+                busy,
+                place,
+                disk,
+                interrupted: &interrupted,
+            };
             // The directory and its files are deleted at the end of this turn.
             let work = tempfile::tempdir_in(directory)
                 .map_err(|error| Failure::local(directory.display().to_string(), &error))?;
-            for scenario in scenarios.iter().filter(|scenario| members > 2 || !scenario.replaces) {
+            for scenario in
+                scenarios.iter().filter(|scenario| members > 2 || scenario.course != Course::Replacement)
+            {
                 turn.rounds(scenario, work.path(), &mut runs, log)?;
                 // The files are written after each scenario, so that an interrupted comparison leaves
                 // results.
@@ -178,6 +194,7 @@ struct Turn<'a> {
     members: usize,
     busy: usize,
     place: &'a str,
+    disk: Option<DiskRates>,
     interrupted: &'a AtomicBool,
 }
 
@@ -231,16 +248,26 @@ impl Turn<'_> {
             .then(|| self.synced_echo_p50_us(work, echo))
             .transpose()?;
         let mut cluster = Cluster::start(kind, self.members, &directory, self.certificates)?;
+        if matches!(scenario.course, Course::ColdStart | Course::LittleMemory) {
+            self.fill(scenario, &cluster, self.members)?;
+            cluster.end();
+            forget_directory(&directory)?;
+            cluster.cgroup = self.args.cgroup.clone().filter(|_| scenario.course == Course::LittleMemory);
+            cluster.start = cluster.restart()?;
+        }
         if scenario.auth {
             cluster.enable_auth()?;
         }
         let busy = Busy::start(self.load, self.busy)?;
-        let report = if scenario.replaces {
+        let report = if scenario.course == Course::Replacement {
             self.replacement(scenario, &mut cluster)
         } else {
             let members = self.members;
             let loaded = self.load(scenario, &cluster, Load { members, echo, seconds: self.args.seconds });
-            loaded.and_then(|load| report(scenario.name, load)).map(|report| (report, None))
+            loaded.and_then(|load| report(scenario.name, load)).and_then(|report| {
+                let adds = scenario.course == Course::Addition;
+                Ok((report, adds.then(|| cluster.grow_and_shrink()).transpose()?))
+            })
         };
         drop(busy);
         let start_seconds = cluster.start.as_secs_f64();
@@ -250,7 +277,8 @@ impl Turn<'_> {
                 .map_err(|error| Failure::local(directory.display().to_string(), &error))?;
         }
         let (report, join) = report?;
-        let late = join.is_some_and(|join: Duration| join.as_secs_f64() > report.seconds);
+        let late = scenario.course == Course::Replacement
+            && join.is_some_and(|join: Duration| join.as_secs_f64() > report.seconds);
         let marked = marks(&report, self.busy)
             .or_else(|| late.then(|| "the new member was not there when the time was over".to_owned()));
         Ok(Run {
@@ -265,6 +293,7 @@ impl Turn<'_> {
             join_seconds: join.map(|join| join.as_secs_f64()),
             sync_p50_us: sync_p50_us.map(|[p50]| p50),
             synced_echo_p50_us,
+            disk: self.disk.filter(|_| scenario.needs_disk_rates()),
             report,
         })
     }
@@ -277,15 +306,26 @@ impl Turn<'_> {
         cluster: &mut Cluster<'_>,
     ) -> Result<(Report, Option<Duration>), Failure> {
         let members = self.members - 1;
-        // This run only writes the keys, which must exist before the new member starts.
-        let fill = self.load(scenario, cluster, Load { members, echo: 0.0, seconds: 0.1 })?;
-        report(scenario.name, fill)?;
+        self.fill(scenario, cluster, members)?;
         let seconds = REPLACEMENT_FACTOR * self.args.seconds;
         let load = self.load(scenario, cluster, Load { members, echo: 0.0, seconds })?;
         let join = cluster.replace_last();
         // The load generator must end even if the replacement failed.
         let report = report(scenario.name, load);
         Ok((report?, Some(join?)))
+    }
+
+    /// Writes the keys of a scenario through the first members, with a short run of its load.
+    fn fill(&self, scenario: &Scenario, cluster: &Cluster<'_>, members: usize) -> Result<(), Failure> {
+        let short = self
+            .command(scenario, cluster, Load { members, echo: 0.0, seconds: 0.1 })
+            .arg("--operations=1")
+            .spawn();
+        report(scenario.name, short.map_err(|error| self.unstarted(&error))?).map(drop)
+    }
+
+    fn unstarted(&self, error: &std::io::Error) -> Failure {
+        Failure::local(self.load.display().to_string(), error)
     }
 
     /// Median response time in microseconds of an echo server that syncs a file in `directory` first.
@@ -299,16 +339,21 @@ impl Turn<'_> {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| Failure::local(self.load.display().to_string(), &error))?;
+            .map_err(|error| self.unstarted(&error))?;
         Ok(report("an echo with a sync", echo)?.kinds[0].p50_us)
     }
 
     /// Starts the load generator for the first members.
     fn load(&self, scenario: &Scenario, cluster: &Cluster<'_>, load: Load) -> Result<Child, Failure> {
+        self.command(scenario, cluster, load).spawn().map_err(|error| self.unstarted(&error))
+    }
+
+    fn command(&self, scenario: &Scenario, cluster: &Cluster<'_>, load: Load) -> Command {
         let pids: Vec<String> = cluster.pids()[..load.members].iter().map(u32::to_string).collect();
         let endpoints: Vec<String> =
             cluster.addresses[..load.members].iter().map(ToString::to_string).collect();
-        Command::new(self.load)
+        let mut command = Command::new(self.load);
+        command
             .arg("--json")
             .arg(format!("--endpoints={}", endpoints.join(",")))
             .arg(format!("--pids={}", pids.join(",")))
@@ -320,9 +365,8 @@ impl Turn<'_> {
             .args(scenario.load.split(' '))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|error| Failure::local(self.load.display().to_string(), &error))
+            .stderr(Stdio::piped());
+        command
     }
 }
 
@@ -439,15 +483,27 @@ fn write_files(
     Ok(text)
 }
 
-fn chosen(names: &[String]) -> Result<Vec<&'static Scenario>, Failure> {
-    if names.is_empty() {
-        return Ok(SCENARIOS.iter().collect());
+fn chosen(args: &Args) -> Result<Vec<&'static Scenario>, Failure> {
+    let can_run = |scenario: &&Scenario| match scenario.course {
+        Course::LittleMemory => args.cgroup.is_some(),
+        Course::Addition => !args.tls,
+        _ => true,
+    };
+    if args.scenarios.is_empty() {
+        return Ok(SCENARIOS.iter().filter(can_run).collect());
     }
     let find = |name: &String| {
-        let found = SCENARIOS.iter().find(|scenario| scenario.name == name);
-        found.ok_or_else(|| Failure::Settings(format!("no scenario {name:?}; `compare list` names them")))
+        let reason = match SCENARIOS.iter().find(|scenario| scenario.name == name) {
+            Some(scenario) if can_run(&scenario) => return Ok(scenario),
+            Some(scenario) if scenario.course == Course::Addition => {
+                format!("{name} does not run with --tls")
+            }
+            Some(_) => format!("{name} needs --cgroup"),
+            None => format!("no scenario {name:?}; `compare list` names them"),
+        };
+        Err(Failure::Settings(reason))
     };
-    names.iter().map(find).collect()
+    args.scenarios.iter().map(find).collect()
 }
 
 /// Path of the load generator from the same build.

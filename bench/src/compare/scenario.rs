@@ -11,6 +11,12 @@ pub(crate) enum Figure {
     P99,
     /// 99th percentile of puts while new clients connect or log in, in milliseconds.
     NewClientsP99,
+    /// 99th percentile of the reads of one key that is in memory, in milliseconds.
+    HotKeyP99,
+    /// 99th percentile during maintenance tasks, divided by that between them. The higher of puts and reads counts.
+    Disturbance,
+    /// Duration of the longest maintenance task in seconds.
+    Task,
     /// Longest latency of a read by the foreground clients, in milliseconds.
     ReadMax,
     /// CPU seconds of the servers per 100,000 operations.
@@ -45,6 +51,9 @@ impl Figure {
             Figure::P50 => "p50, ms",
             Figure::P99 => "p99, ms",
             Figure::NewClientsP99 => "p99 during the work of new clients, ms",
+            Figure::HotKeyP99 => "p99 of a key in memory, ms",
+            Figure::Disturbance => "p99 during the task ÷ p99 without it",
+            Figure::Task => "longest task, s",
             Figure::ReadMax => "longest read, ms",
             Figure::Cpu => "server CPU, s per 100,000",
             Figure::EventCpu => "server CPU, s per 100,000 events",
@@ -76,6 +85,24 @@ pub(crate) enum Target {
     SyncAndEcho(f64),
     /// Maximum ratio to the first server's result in the named scenario of the same run.
     Growth(&'static str, Figure, f64),
+    /// Maximum ratio of a duration to the time in which the disk writes 1 GB.
+    DiskWrite(Figure, f64),
+    /// Minimum ratio of the rate to the random pages that the disk reads.
+    DiskReads(f64),
+}
+
+/// What happens to the servers of a scenario besides its load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Course {
+    Steady,
+    /// The last of three or more members is replaced during the load. Clients use only the other members.
+    Replacement,
+    /// An empty member joins after the load.
+    Addition,
+    /// The servers start with their data, but without its pages in the cache.
+    ColdStart,
+    /// The same, in the control group of `--cgroup`.
+    LittleMemory,
 }
 
 /// A compared workload.
@@ -88,26 +115,34 @@ pub(crate) struct Scenario {
     pub(crate) echo: bool,
     /// Scenarios with the same name share a data directory per server, which is filled once.
     pub(crate) data: Option<&'static str>,
-    /// Whether the last of several members is replaced during the run. Clients then use only the other
-    /// members.
-    pub(crate) replaces: bool,
+    pub(crate) course: Course,
     /// Whether the cluster demands authentication.
     pub(crate) auth: bool,
     pub(crate) targets: &'static [Target],
 }
 
-use Figure::{Cpu, EventCpu, LeaseMemory, Memory, P50, P99, Rate, ReadMax, Start, WatcherMemory};
-use Target::{Absolute, AtLeast, AtMost, EchoCpu, Growth, SyncAndEcho};
+impl Scenario {
+    /// Whether a target refers to the rates of the disk.
+    pub(crate) fn needs_disk_rates(&self) -> bool {
+        self.targets.iter().any(|target| matches!(target, DiskWrite(..) | DiskReads(_)))
+    }
+}
+
+use Figure::{
+    Cpu, Disturbance, EventCpu, HotKeyP99, Join, LeaseMemory, Memory, P50, P99, Rate, ReadMax, Start, Task,
+    WatcherMemory,
+};
+use Target::{Absolute, AtLeast, AtMost, DiskReads, DiskWrite, EchoCpu, Growth, SyncAndEcho};
 
 macro_rules! scenario {
-    ($name:literal, $title:literal, $load:literal, echo: $echo:literal, data: $data:expr, $(replaces: $replaces:literal,)? $(auth: $auth:literal,)? [$($target:expr),*]) => {
+    ($name:literal, $title:literal, $load:literal, echo: $echo:literal, data: $data:expr, $(course: $course:ident,)? $(auth: $auth:literal,)? [$($target:expr),*]) => {
         Scenario {
             name: $name,
             title: $title,
             load: $load,
             echo: $echo,
             data: $data,
-            replaces: false $(|| $replaces)?,
+            course: [$(Course::$course,)? Course::Steady][0],
             auth: false $(|| $auth)?,
             targets: &[$($target),*],
         }
@@ -161,10 +196,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "--clients=1000 --connections=100 lease --shape=grant", echo: true, data: None,
         [AtLeast(Rate, 2.5), AtMost(LeaseMemory, 0.2)]),
     scenario!("replacement-few", "gets and puts, 1,000 a second, while an empty member takes over 1,000 keys",
-        "--clients=50 --rate=1000 mixed --reads=0.5 --keys=1000", echo: false, data: None, replaces: true,
+        "--clients=50 --rate=1000 mixed --reads=0.5 --keys=1000", echo: false, data: None, course: Replacement,
         [Absolute(ReadMax, 50.0)]),
     scenario!("kube", "the mix of kube-apiserver, 64 clients on 4 connections",
         "--clients=64 --connections=4 kube --keys=5000 --value-size=1024", echo: false, data: None, []),
+    scenario!("put-20k", "put, 64 clients on 8 connections, 20 kB",
+        "--clients=64 --connections=8 put --value-size=20000", echo: false, data: None,
+        [AtLeast(Rate, 2.0), AtMost(Cpu, 0.4)]),
+    scenario!("kube-large", "kube-apiserver with objects of 10 to 20 kB, three watchers and a compaction each minute",
+        "--clients=64 --connections=4 --rate=1000 kube --keys=10000 --smallest-value=10000 --value-size=20000 --watches=3 \
+         --list-one-in=5000 --compact-every=60", echo: false, data: None, [AtMost(Cpu, 0.5), AtMost(P99, 1.0)]),
     scenario!("churn", "a new connection for each get, 16 clients", "--clients=16 churn", echo: false, data: None, []),
     scenario!("put-connections", "put, 100 clients, while 2,000 other clients connect",
         "--clients=100 --connections=100 new-clients --task=connect --count=2000", echo: false, data: None, []),
@@ -192,7 +233,31 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         echo: false, data: Some("million"), [Absolute(ReadMax, 50.0)]),
     scenario!("replacement", "gets and puts, 1,000 a second, while an empty member takes over 1 million keys",
         "--clients=50 --rate=1000 mixed --reads=0.5 --keys=1000000 --value-size=256", echo: false,
-        data: Some("million"), replaces: true, [Absolute(ReadMax, 50.0)]),
+        data: Some("million"), course: Replacement, [Absolute(ReadMax, 50.0)]),
+    scenario!("compaction-idle", "a compaction that removes 1 million revisions, without other load",
+        "--operations=1 --warm-up=0 --duration=600 maintenance --task=compaction --rewrite --reads=1 --keys=1000000",
+        echo: false, data: Some("million"), [Absolute(Task, 3.0)]),
+    scenario!("compaction-busy", "gets and puts, 1,000 a second, before and during such a compaction",
+        "--clients=50 --rate=1000 --operations=10000 --duration=600 maintenance --task=compaction --rewrite --every=5 \
+         --reads=0.5 --keys=1000000", echo: false, data: Some("million"), [Absolute(Disturbance, 1.5)]),
+    scenario!("defragmentation-busy", "the same with a defragmentation that halves the file",
+        "--clients=50 --rate=1000 --operations=10000 --duration=600 maintenance --task=defragmentation --rewrite --every=5 \
+         --reads=0.5 --keys=1000000", echo: false, data: Some("million"), [Absolute(Disturbance, 1.5)]),
+    scenario!("snapshot-1g", "a snapshot of 1 GB, without other load",
+        "--operations=1 --warm-up=0 --duration=600 maintenance --task=snapshot --reads=1 --keys=500000 --value-size=1800",
+        echo: false, data: Some("gigabyte"), [AtMost(Task, 0.6), DiskWrite(Task, 1.25)]),
+    scenario!("transfer-1g", "a new member receives 1 GB, without other load",
+        "--operations=1 --warm-up=0 range --keys=500000 --value-size=1800", echo: false, data: Some("gigabyte"),
+        course: Addition, [DiskWrite(Join, 1.6)]),
+    scenario!("get-cold-start", "gets of 64 clients in the first 3 seconds after a start with 1 GB and a cold cache",
+        "--clients=64 --connections=8 --warm-up=0 --duration=3 range --keys=500000 --value-size=1800", echo: false,
+        data: Some("gigabyte"), course: ColdStart, [AtMost(P99, 1.0)]),
+    scenario!("get-beyond-memory", "gets of 64 clients from 1 GB with the memory of --cgroup, and of one key in memory",
+        "--clients=64 --connections=8 range --hot-key --keys=500000 --value-size=1800", echo: false,
+        data: Some("gigabyte"), course: LittleMemory, [DiskReads(0.5), Absolute(HotKeyP99, 5.0)]),
+    scenario!("snapshot-busy", "gets and puts, 1,000 a second, before and during a snapshot of 1 GB",
+        "--clients=50 --rate=1000 --operations=10000 --duration=600 maintenance --task=snapshot --every=5 --reads=0.5 \
+         --keys=500000 --value-size=1800", echo: false, data: Some("gigabyte"), [Absolute(Disturbance, 1.5)]),
     scenario!("get-10m", "linearizable get of 10 million keys, 1,000 clients on 100 connections",
         "--clients=1000 --connections=100 range --keys=10000000 --value-size=256", echo: true,
         data: Some("ten-million"), [Growth("get", Cpu, 1.5), AtMost(Memory, 0.2)]),

@@ -56,6 +56,8 @@ pub(crate) struct Cluster<'a> {
     peers: Vec<String>,
     /// Time from the start of the processes to the first linearizable read.
     pub(crate) start: Duration,
+    /// Directory of the control group of the processes that start from now on.
+    pub(crate) cgroup: Option<PathBuf>,
 }
 
 impl<'a> Cluster<'a> {
@@ -66,7 +68,7 @@ impl<'a> Cluster<'a> {
         directory: &Path,
         certificates: Option<&'a Certificates>,
     ) -> Result<Cluster<'a>, Failure> {
-        let ports = ports(2 * members)?;
+        let ports = kept_ports(directory, 2 * members)?;
         let scheme = if certificates.is_some() { "https" } else { "http" };
         let url = |port: &u16| format!("{scheme}://127.0.0.1:{port}");
         let clients: Vec<String> = ports[..members].iter().map(url).collect();
@@ -81,6 +83,7 @@ impl<'a> Cluster<'a> {
             addresses,
             peers: ports[members..].iter().map(url).collect(),
             start: Duration::ZERO,
+            cgroup: None,
         };
         for at in 0..members {
             let child = cluster.spawn(at, "new")?;
@@ -102,7 +105,7 @@ impl<'a> Cluster<'a> {
             File::create(&log)
         };
         let log = open_log().map_err(|error| Failure::local(log.display().to_string(), &error))?;
-        Command::new(&self.kind.binary)
+        let mut child = Command::new(&self.kind.binary)
             .current_dir(&self.directory)
             .arg(format!("--name=m{at}"))
             .arg(format!("--data-dir={}", self.data(at).display()))
@@ -123,16 +126,22 @@ impl<'a> Cluster<'a> {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .map_err(|error| Failure::local(format!("starting {}", self.kind.binary.display()), &error))
+            .map_err(|error| Failure::local(format!("starting {}", self.kind.binary.display()), &error))?;
+        if let Some(procs) = self.cgroup.as_ref().map(|cgroup| cgroup.join("cgroup.procs"))
+            && let Err(error) = fs::write(&procs, child.id().to_string())
+        {
+            let _ = child.kill().and_then(|()| child.wait());
+            return Err(Failure::local(procs.display().to_string(), &error));
+        }
+        Ok(child)
     }
 
     fn data(&self, at: usize) -> PathBuf {
         self.directory.join(format!("m{at}"))
     }
 
-    /// Removes the last member with its data and starts an empty one in its place. Returns the time until it
-    /// serves reads.
-    pub(crate) fn replace_last(&mut self) -> Result<Duration, Failure> {
+    /// Removes the last member with its process and data. Its addresses stay.
+    fn remove_last(&mut self) -> Result<(), Failure> {
         let at = self.children.len() - 1;
         let runtime = runtime()?;
         let address = &self.addresses[0];
@@ -149,18 +158,31 @@ impl<'a> Cluster<'a> {
         accepted(|| {
             runtime.block_on(connection.unary::<MemberRemoveResponse>(Method::MemberRemove, &removal))
         })?;
-        let child = &mut self.children[at];
+        let mut child = self.children.remove(at);
         // A removed member may have stopped by itself.
         let _ = child.kill();
         let _ = child.wait();
         let data = self.data(at);
-        fs::remove_dir_all(&data).map_err(|error| Failure::local(data.display().to_string(), &error))?;
+        fs::remove_dir_all(&data).map_err(|error| Failure::local(data.display().to_string(), &error))
+    }
+
+    /// Adds an empty member with the next addresses. Returns the time until it serves reads.
+    fn add_next(&mut self, patience: Duration) -> Result<Duration, Failure> {
+        let (at, runtime) = (self.children.len(), runtime()?);
+        let connection = runtime.block_on(Connection::open(&self.addresses[0], None))?;
         let addition = MemberAddRequest { peer_ur_ls: vec![self.peers[at].clone()], is_learner: false };
         accepted(|| runtime.block_on(connection.unary::<MemberAddResponse>(Method::MemberAdd, &addition)))?;
         let begun = Instant::now();
-        self.children[at] = self.spawn(at, "existing")?;
-        self.wait_until_it_reads(at..at + 1, START_TIMEOUT)?;
+        let child = self.spawn(at, "existing")?;
+        self.children.push(child);
+        self.wait_until_it_reads(at..at + 1, patience)?;
         Ok(begun.elapsed())
+    }
+
+    /// Replaces the last member by an empty one. Returns the time until it serves reads.
+    pub(crate) fn replace_last(&mut self) -> Result<Duration, Failure> {
+        self.remove_last()?;
+        self.add_next(START_TIMEOUT)
     }
 
     /// Creates a user with all permissions and enables authentication.
@@ -210,20 +232,20 @@ impl<'a> Cluster<'a> {
 
     /// Adds an empty member. Returns the time until it serves reads.
     pub(crate) fn grow(&mut self) -> Result<Duration, Failure> {
-        let (at, ports) = (self.children.len(), ports(2)?);
+        let ports = ports(2)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let peer = url(ports[1]);
-        let runtime = runtime()?;
-        let connection = runtime.block_on(Connection::open(&self.addresses[0], None))?;
-        let addition = MemberAddRequest { peer_ur_ls: vec![peer.clone()], is_learner: false };
-        accepted(|| runtime.block_on(connection.unary::<MemberAddResponse>(Method::MemberAdd, &addition)))?;
         self.addresses.extend(Address::parse(&[url(ports[0])], &TlsFiles::default())?);
-        self.peers.push(peer);
-        let begun = Instant::now();
-        let child = self.spawn(at, "existing")?;
-        self.children.push(child);
-        self.wait_until_it_reads(at..at + 1, LONG_PATIENCE)?;
-        Ok(begun.elapsed())
+        self.peers.push(url(ports[1]));
+        self.add_next(LONG_PATIENCE)
+    }
+
+    /// Same as [`grow`](Self::grow), but removes the member afterwards.
+    pub(crate) fn grow_and_shrink(&mut self) -> Result<Duration, Failure> {
+        let took = self.grow()?;
+        self.remove_last()?;
+        self.addresses.pop();
+        self.peers.pop();
+        Ok(took)
     }
 
     /// Starts all members again after [`end`](Self::end). Returns the time until they serve reads.
@@ -288,6 +310,17 @@ async fn reads(address: &Address) -> Result<(), Failure> {
     let timeout =
         |_| Failure::Unreachable { endpoint: address.place().to_owned(), reason: "no answer".to_owned() };
     tokio::time::timeout(Duration::from_secs(5), read).await.map_err(timeout)?.map(|_| ())
+}
+
+/// Returns the ports of the cluster in `directory`. They stay the same, because its data contains the peer URLs.
+fn kept_ports(directory: &Path, count: usize) -> Result<Vec<u16>, Failure> {
+    let path = directory.join("ports.json");
+    if let Some(kept) = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok()) {
+        return Ok(kept);
+    }
+    let ports = ports(count)?;
+    let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, format!("{ports:?}")));
+    written.map(|()| ports).map_err(|error| Failure::local(path.display().to_string(), &error))
 }
 
 /// Finds free ports.

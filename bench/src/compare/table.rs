@@ -5,10 +5,12 @@ use std::fmt::Write as _;
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
 
-use super::limits::Limits;
+use super::limits::{DiskRates, Limits};
 use super::scenario::{Figure, Scenario, Target};
 use crate::report::Report;
+use crate::workloads::maintenance::{DURING, TASK, WITHOUT};
 use crate::workloads::new_clients::MEANWHILE;
+use crate::workloads::range::HOT_KEY;
 
 /// Result of one run of a scenario with one server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,6 +33,8 @@ pub(crate) struct Run {
     pub(crate) sync_p50_us: Option<f64>,
     /// Median response time of an echo server with such a write, in microseconds.
     pub(crate) synced_echo_p50_us: Option<f64>,
+    /// Only for scenarios with a target that refers to them.
+    pub(crate) disk: Option<DiskRates>,
     pub(crate) report: Report,
 }
 
@@ -65,12 +69,20 @@ impl Run {
                      to: fn(&crate::report::ServerReport) -> u64| {
             report.servers.iter().map(|server| to(server) as f64 - from(server) as f64).sum::<f64>() / 1024.0
         };
+        let p99_ms = |name| report.kind(name).filter(|kind| kind.count > 0).map(|kind| kind.p99_us / 1e3);
         match figure {
             Figure::Rate => Some(report.rate),
             Figure::P50 => Some(first.p50_us / 1e3),
             Figure::P99 => Some(first.p99_us / 1e3),
-            Figure::NewClientsP99 => {
-                report.kind(MEANWHILE).filter(|kind| kind.count > 0).map(|kind| kind.p99_us / 1e3)
+            Figure::NewClientsP99 => p99_ms(MEANWHILE),
+            Figure::HotKeyP99 => p99_ms(HOT_KEY),
+            Figure::Disturbance => {
+                let ratio = |(during, without)| Some(p99_ms(during)? / p99_ms(without)?);
+                DURING.into_iter().zip(WITHOUT).filter_map(ratio).reduce(f64::max)
+            }
+            Figure::Task => {
+                let task = report.kind(DURING[0]).and(report.kinds.get(TASK))?;
+                (task.count > 0).then_some(task.max_us / 1e6)
             }
             Figure::ReadMax => report.kind("range").map(|kind| kind.max_us / 1e3),
             Figure::Cpu => report.server_cpu_per_100k(),
@@ -219,6 +231,20 @@ impl Group<'_> {
             Target::Growth(base, figure, limit) => {
                 let ratio = self.growth(base, figure, all)?;
                 Some((format!("{} {ratio:.2}× that of `{base}` (≤ {limit})", figure.title()), ratio <= limit))
+            }
+            Target::DiskWrite(figure, limit) => {
+                let disk = self.runs.first()?.disk?.gigabyte_seconds;
+                let ratio = self.spread(self.servers.first()?, figure)?.median / disk;
+                let words =
+                    format!("{} {ratio:.2}× a synced write of 1 GB, {disk:.2} s (≤ {limit})", figure.title());
+                Some((words, ratio <= limit))
+            }
+            Target::DiskReads(limit) => {
+                let disk = self.runs.first()?.disk?.pages_per_second;
+                let ratio = self.spread(self.servers.first()?, Figure::Rate)?.median / disk;
+                let words =
+                    format!("rate {ratio:.2}× the disk's random pages, {disk:.0} a second (≥ {limit})");
+                Some((words, ratio >= limit))
             }
             // Several members cannot be compared with a single sync and echo.
             Target::EchoCpu(_) | Target::SyncAndEcho(_) if self.members > 1 => None,
@@ -424,6 +450,16 @@ mod tests {
     }
 
     #[test]
+    fn bulk_work_is_measured_by_the_disk() {
+        let scenario = scenario(&[Target::DiskWrite(Figure::Join, 1.6), Target::DiskReads(0.5)]);
+        let servers = ["ours".to_owned()];
+        let disk = Some(DiskRates { gigabyte_seconds: 2.0, pages_per_second: 4000.0 });
+        let run = Run { disk, join_seconds: Some(3.0), ..run("ours", 1000.0, None) };
+        let verdicts = group(&scenario, &servers, std::slice::from_ref(&run)).verdicts(&[]);
+        assert_eq!(verdicts.iter().map(|(_, met)| *met).collect::<Vec<_>>(), [true, false]);
+    }
+
+    #[test]
     fn disturbed_runs_are_no_grounds_for_a_verdict() {
         let scenario = scenario(&[Target::AtLeast(Figure::Rate, 1.8)]);
         let servers = ["ours".to_owned(), "etcd".to_owned()];
@@ -441,7 +477,7 @@ mod tests {
             load: "put",
             echo: true,
             data: None,
-            replaces: false,
+            course: super::super::scenario::Course::Steady,
             auth: false,
             targets,
         }
@@ -513,6 +549,7 @@ mod tests {
             join_seconds: None,
             sync_p50_us: None,
             synced_echo_p50_us: None,
+            disk: None,
             report,
         }
     }

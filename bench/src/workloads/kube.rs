@@ -13,6 +13,7 @@ use stanchion_api::etcdserverpb::{
 };
 
 use super::lease::grant;
+use super::maintenance::{compact, revision};
 use super::range::Summary;
 use super::txn::{compare_and_swap, get, unchanged_since};
 use super::{Common, Data, DataArgs, list, wrong_answer};
@@ -31,14 +32,13 @@ const EVENT_TTL: i64 = 3600;
 /// Interval of progress requests of a watch cache.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-/// Positions of the kinds, and their shares in per cent.
+/// Positions of the kinds, and their shares of the operations besides lists.
 const UPDATE: usize = 0;
 const GET: usize = 1;
 const EVENT: usize = 2;
 const LIST: usize = 3;
-const UPDATES_IN_100: u64 = 50;
-const GETS_IN_100: u64 = 35;
-const EVENTS_IN_100: u64 = 14;
+const UPDATES_IN_99: u64 = 50;
+const GETS_IN_99: u64 = 35;
 
 /// Flags of `load kube`.
 #[derive(Clone, Debug, clap::Args)]
@@ -48,13 +48,20 @@ pub(crate) struct KubeArgs {
     /// Number of watches over all objects, with previous values and progress notifications
     #[arg(long, default_value_t = 4)]
     watches: usize,
+    /// One in this many operations is a complete list
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    list_one_in: u64,
+    /// Seconds between two compactions, each up to the revision of half that time before
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    compact_every: Option<u64>,
 }
 
-/// Out of 100 operations, 50 are guarded updates, 35 reads, 14 events with a lease, and one is a complete
-/// list.
+/// Out of 99 operations besides lists, 50 are guarded updates, 35 reads, and 14 events with a lease.
 pub(crate) struct Kube {
     data: Data,
     watches: usize,
+    list_one_in: u64,
+    compact_every: Option<Duration>,
     events: String,
 }
 
@@ -63,6 +70,8 @@ impl KubeArgs {
         Kube {
             data: self.data.data(common),
             watches: self.watches,
+            list_one_in: self.list_one_in,
+            compact_every: self.compact_every.map(Duration::from_secs),
             events: format!("{}events/", common.prefix),
         }
     }
@@ -150,6 +159,16 @@ async fn watch_cache(thread: Rc<Thread>, mut stream: Stream) {
     }
 }
 
+/// Compacts once per `period`. Ends only with an error.
+async fn keep_compacting(connection: &Connection, period: Duration) -> Result<(), Failure> {
+    loop {
+        let revision = revision(connection).await?;
+        tokio::time::sleep(period / 2).await;
+        let (compacted, ()) = tokio::join!(compact(connection, revision), tokio::time::sleep(period / 2));
+        compacted?;
+    }
+}
+
 impl Workload for Kube {
     type Client = ApiServer;
 
@@ -162,6 +181,12 @@ impl Workload for Kube {
     }
 
     async fn run_alongside(&self, thread: &Rc<Thread>) -> Result<(), Failure> {
+        if let Some(period) = self.compact_every.filter(|_| thread.number == 0) {
+            let (thread, connection) = (thread.clone(), thread.cluster.connect(0).await?);
+            tokio::task::spawn_local(async move {
+                keep_compacting(&connection, period).await.unwrap_or_else(|failure| thread.stop(failure));
+            });
+        }
         for number in (thread.number..self.watches).step_by(thread.threads) {
             let connection = &thread.connections[number % thread.connections.len()];
             let mut stream = connection.stream(Method::Watch).await?;
@@ -190,20 +215,17 @@ impl Workload for Kube {
         client: &mut ApiServer,
         _due: Instant,
     ) -> Result<usize, Failure> {
-        let drawn = below(&mut thread.random.borrow_mut(), 100);
-        if drawn < UPDATES_IN_100 {
-            self.update(thread, client).await?;
-            return Ok(UPDATE);
+        if below(&mut thread.random.borrow_mut(), self.list_one_in) == 0 {
+            list::pages(thread, &client.connection, &self.data, PAGE, &Cell::new(0)).await?;
+            return Ok(LIST);
         }
-        if drawn < UPDATES_IN_100 + GETS_IN_100 {
-            self.get(thread, client).await?;
-            return Ok(GET);
+        let drawn = below(&mut thread.random.borrow_mut(), 99);
+        if drawn < UPDATES_IN_99 {
+            self.update(thread, client).await.map(|()| UPDATE)
+        } else if drawn < UPDATES_IN_99 + GETS_IN_99 {
+            self.get(thread, client).await.map(|()| GET)
+        } else {
+            self.event(thread, client).await.map(|()| EVENT)
         }
-        if drawn < UPDATES_IN_100 + GETS_IN_100 + EVENTS_IN_100 {
-            self.event(thread, client).await?;
-            return Ok(EVENT);
-        }
-        list::pages(thread, &client.connection, &self.data, PAGE, &Cell::new(0)).await?;
-        Ok(LIST)
     }
 }

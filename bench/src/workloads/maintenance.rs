@@ -2,6 +2,8 @@
 //! background.
 
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use stanchion_api::etcdserverpb::{
@@ -18,7 +20,10 @@ use crate::engine::{Thread, Workload};
 use crate::error::Failure;
 
 /// Position of the maintenance task. Earlier kinds belong to the foreground.
-const TASK: usize = 2;
+pub(crate) const TASK: usize = 2;
+/// Further kinds that divide the foreground's puts and reads: those that end during a task, and the others.
+pub(crate) const DURING: [&str; 2] = ["+ put, during", "+ range, during"];
+pub(crate) const WITHOUT: [&str; 2] = ["+ put, without", "+ range, without"];
 
 /// Maintenance task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -42,6 +47,9 @@ pub(crate) struct MaintenanceArgs {
     /// Pause between two tasks in seconds
     #[arg(long, default_value_t = 1.0)]
     every: f64,
+    /// Write all keys once more before the run, so that the first compaction or defragmentation has much to do
+    #[arg(long)]
+    rewrite: bool,
 }
 
 /// Each operation belongs to the foreground. The maintenance task runs on a separate connection.
@@ -49,30 +57,45 @@ pub(crate) struct Maintenance {
     foreground: Mixed,
     task: Task,
     every: Duration,
+    rewrite: bool,
+    is_running: Arc<AtomicBool>,
 }
 
 impl MaintenanceArgs {
     pub(crate) fn workload(&self, common: &Common) -> Result<Maintenance, Failure> {
         let every = Duration::try_from_secs_f64(self.every)
             .map_err(|error| Failure::Settings(format!("--every {}: {error}", self.every)))?;
-        Ok(Maintenance { foreground: self.foreground.workload(common)?, task: self.task, every })
+        Ok(Maintenance {
+            foreground: self.foreground.workload(common)?,
+            task: self.task,
+            every,
+            rewrite: self.rewrite,
+            is_running: Arc::default(),
+        })
+    }
+}
+
+/// The current revision.
+pub(super) async fn revision(connection: &Connection) -> Result<i64, Failure> {
+    let newest = RangeRequest { key: bytes::Bytes::from_static(b"\0"), ..Default::default() };
+    let header = connection.unary::<Summary>(Method::Range, &newest).await?.header;
+    Ok(header.map_or(0, |header| header.revision))
+}
+
+/// Compacts, and waits until the revisions are removed from the file.
+pub(super) async fn compact(connection: &Connection, revision: i64) -> Result<(), Failure> {
+    let question = CompactionRequest { revision, physical: true };
+    match connection.unary::<CompactionResponse>(Method::Compact, &question).await {
+        // No key has changed since the last compaction.
+        Err(Failure::Refused { message, .. }) if message.contains("has been compacted") => Ok(()),
+        answer => answer.map(drop),
     }
 }
 
 /// Performs the task once. Returns the number of received bytes.
 async fn once(connection: &Connection, task: Task) -> Result<u64, Failure> {
     match task {
-        Task::Compaction => {
-            let newest = RangeRequest { key: bytes::Bytes::from_static(b"\0"), ..Default::default() };
-            let header = connection.unary::<Summary>(Method::Range, &newest).await?.header;
-            let revision = header.map_or(0, |header| header.revision);
-            let question = CompactionRequest { revision, physical: true };
-            match connection.unary::<CompactionResponse>(Method::Compact, &question).await {
-                // No key has changed since the last compaction.
-                Err(Failure::Refused { message, .. }) if message.contains("has been compacted") => Ok(0),
-                answer => answer.map(|_| 0),
-            }
-        }
+        Task::Compaction => compact(connection, revision(connection).await?).await.map(|()| 0),
         Task::Defragmentation => {
             let answer =
                 connection.unary::<DefragmentResponse>(Method::Defragment, &DefragmentRequest {}).await;
@@ -90,12 +113,21 @@ async fn once(connection: &Connection, task: Task) -> Result<u64, Failure> {
     }
 }
 
-async fn again_and_again(thread: Rc<Thread>, connection: Connection, task: Task, every: Duration) {
+async fn again_and_again(
+    thread: Rc<Thread>,
+    connection: Connection,
+    task: Task,
+    every: Duration,
+    is_running: Arc<AtomicBool>,
+) {
     let mut owed = true;
     loop {
         tokio::time::sleep(every).await;
         let begun = Instant::now();
-        match once(&connection, task).await {
+        is_running.store(true, Ordering::Relaxed);
+        let done = once(&connection, task).await;
+        is_running.store(false, Ordering::Relaxed);
+        match done {
             Ok(bytes) => {
                 let mut recorder = thread.recorder.borrow_mut();
                 recorder.took(TASK, begun, begun.elapsed());
@@ -122,18 +154,31 @@ impl Workload for Maintenance {
             Task::Defragmentation => "+ defragmentation",
             Task::Snapshot => "+ snapshot",
         };
-        vec!["put", "range", task]
+        [&["put", "range", task][..], &DURING, &WITHOUT].concat()
     }
 
     async fn prepare(&self, cluster: &Cluster) -> Result<(), Failure> {
-        self.foreground.fill(cluster).await
+        self.foreground.fill(cluster).await?;
+        if self.rewrite {
+            self.foreground.rewrite(cluster).await?;
+            if self.task == Task::Defragmentation {
+                once(&cluster.connect(0).await?, Task::Compaction).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn run_alongside(&self, thread: &Rc<Thread>) -> Result<(), Failure> {
         if thread.number == 0 {
             let connection = thread.cluster.connect(0).await?;
             thread.owe();
-            tokio::task::spawn_local(again_and_again(thread.clone(), connection, self.task, self.every));
+            tokio::task::spawn_local(again_and_again(
+                thread.clone(),
+                connection,
+                self.task,
+                self.every,
+                self.is_running.clone(),
+            ));
         }
         Ok(())
     }
@@ -142,7 +187,10 @@ impl Workload for Maintenance {
         Ok(Reader::new(connection))
     }
 
-    async fn operate(&self, thread: &Thread, client: &mut Reader, _due: Instant) -> Result<usize, Failure> {
-        self.foreground.one(thread, client).await
+    async fn operate(&self, thread: &Thread, client: &mut Reader, due: Instant) -> Result<usize, Failure> {
+        let kind = self.foreground.one(thread, client).await?;
+        let first = TASK + 1 + if self.is_running.load(Ordering::Relaxed) { 0 } else { DURING.len() };
+        thread.recorder.borrow_mut().took(first + kind, due, due.elapsed());
+        Ok(kind)
     }
 }

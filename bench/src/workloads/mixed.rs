@@ -58,6 +58,11 @@ impl Mixed {
     pub(super) async fn fill(&self, cluster: &Cluster) -> Result<(), Failure> {
         cluster.fill(&self.data.keys, &self.data.values).await
     }
+
+    /// Puts all keys, also those that exist.
+    pub(super) async fn rewrite(&self, cluster: &Cluster) -> Result<(), Failure> {
+        cluster.put_all(&self.data.keys, &self.data.values).await
+    }
 }
 
 impl Workload for Mixed {

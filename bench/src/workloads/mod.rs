@@ -36,6 +36,9 @@ pub(crate) struct DataArgs {
     /// Size of a value in bytes, up to 1 MiB
     #[arg(long, default_value_t = 256, value_parser = value_size)]
     value_size: usize,
+    /// Spread the sizes of the values evenly between this one and --value-size
+    #[arg(long)]
+    smallest_value: Option<usize>,
 }
 
 /// Settings for all workloads.
@@ -58,7 +61,10 @@ impl DataArgs {
         let prefix = format!("{}k{}/", common.prefix, self.keys);
         Data {
             keys: Arc::new(Keys::new(&prefix, self.keys, self.order)),
-            values: Arc::new(Values::new(self.value_size, common.seed)),
+            values: Arc::new(
+                Values::new(self.value_size, common.seed)
+                    .down_to(self.smallest_value.unwrap_or(self.value_size)),
+            ),
         }
     }
 }

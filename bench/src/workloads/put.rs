@@ -31,7 +31,7 @@ impl PutArgs {
 impl Put {
     /// Ten thousand keys in random order.
     pub(crate) fn of_size(common: &Common, value_size: usize) -> Put {
-        let data = DataArgs { keys: 10_000, order: Order::Random, value_size };
+        let data = DataArgs { keys: 10_000, order: Order::Random, value_size, smallest_value: None };
         Put { data: data.data(common) }
     }
 }

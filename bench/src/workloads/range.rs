@@ -1,7 +1,8 @@
 //! Workload with reads: single keys, ranges, pages and counts, at current or past revisions.
 
 use std::cell::Cell;
-use std::time::Instant;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use stanchion_api::etcdserverpb::{RangeRequest, ResponseHeader};
@@ -12,6 +13,11 @@ use crate::connection::{Connection, Method};
 use crate::engine::{Thread, Workload};
 use crate::error::Failure;
 use crate::keys::below;
+
+/// Kind of the reads of `--hot-key`.
+pub(crate) const HOT_KEY: &str = "+ hot key";
+/// Pause between two of them.
+const HOT_KEY_PAUSE: Duration = Duration::from_millis(2);
 
 /// Kind of read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -53,12 +59,16 @@ pub(crate) struct RangeArgs {
     data: DataArgs,
     #[command(flatten)]
     read: ReadArgs,
+    /// Another client reads one key again and again, on a connection of its own
+    #[arg(long)]
+    hot_key: bool,
 }
 
 /// Each operation reads once.
 pub(crate) struct Range {
     data: Data,
     read: ReadArgs,
+    hot_key: bool,
 }
 
 /// Checked fields of a response. The client does not decode the pairs, because it shares the cores with the
@@ -77,7 +87,7 @@ impl RangeArgs {
     pub(crate) fn workload(&self, common: &Common) -> Result<Range, Failure> {
         let data = self.data.data(common);
         self.read.check(&data)?;
-        Ok(Range { data, read: self.read.clone() })
+        Ok(Range { data, read: self.read.clone(), hot_key: self.hot_key })
     }
 }
 
@@ -154,15 +164,36 @@ impl Reader {
     }
 }
 
+/// Reads `key` until the end of the run.
+async fn keep_reading(thread: Rc<Thread>, connection: Connection, key: Bytes) {
+    let request = RangeRequest { key, ..Default::default() };
+    loop {
+        tokio::time::sleep(HOT_KEY_PAUSE).await;
+        let begun = Instant::now();
+        match connection.unary::<Summary>(Method::Range, &request).await {
+            Ok(_) => thread.recorder.borrow_mut().took(1, begun, begun.elapsed()),
+            Err(failure) => return thread.stop(failure),
+        }
+    }
+}
+
 impl Workload for Range {
     type Client = Reader;
 
     fn kinds(&self) -> Vec<&'static str> {
-        vec!["range"]
+        if self.hot_key { vec!["range", HOT_KEY] } else { vec!["range"] }
     }
 
     async fn prepare(&self, cluster: &Cluster) -> Result<(), Failure> {
         cluster.fill(&self.data.keys, &self.data.values).await
+    }
+
+    async fn run_alongside(&self, thread: &Rc<Thread>) -> Result<(), Failure> {
+        if self.hot_key && thread.number == 0 {
+            let connection = thread.cluster.connect(0).await?;
+            tokio::task::spawn_local(keep_reading(thread.clone(), connection, self.data.keys.at(0)));
+        }
+        Ok(())
     }
 
     async fn client(&self, _thread: &Thread, connection: &Connection) -> Result<Reader, Failure> {

@@ -122,6 +122,7 @@ fn wrong_flags_are_named() {
         (&[], "--server"),
         (&["--server=a=/bin/sh", "--members=0"], "1 to 9"),
         (&["--server=a=/bin/sh", "--scenarios=flying"], "no scenario \"flying\""),
+        (&["--server=a=/bin/sh", "--scenarios=get-beyond-memory"], "needs --cgroup"),
         (&["--server=a=/bin/sh", "--place=x=/no/such/directory"], "is not a directory"),
     ] {
         let output = compare(args);

@@ -74,13 +74,14 @@ fn leases_watches_kube_and_maintenance() {
     }
     let kube = runs(
         &member,
-        "--operations=1500 --clients=4 kube --keys=600",
+        "--operations=1500 --clients=4 kube --keys=600 --smallest-value=100 --compact-every=60",
         &["update", "get", "create event", "list"],
     );
     assert!(kube.figures["events"] > 0.0);
+    runs(&member, "--operations=50 --rate=500 range --hot-key --keys=50", &["range", "+ hot key"]);
     for task in ["compaction", "defragmentation", "snapshot"] {
         let flags = format!(
-            "--operations=200 --clients=2 maintenance --keys=500 --every=0.01 --reads=0.5 --task={task}"
+            "--operations=200 --clients=2 maintenance --keys=500 --every=0.01 --rewrite --reads=0.5 --task={task}"
         );
         runs(&member, &flags, &["put", "range", &format!("+ {task}")]);
     }
