@@ -400,9 +400,9 @@ flags! {
         flag("corrupt-check-time", Duration, "0s");
         /// Period of the comparison of compaction hashes.
         flag("compact-hash-check-time", Duration, "1m0s");
-        /// Revisions deleted per compaction batch (0: 1000).
+        /// Revisions deleted per compaction batch (0: 1000, more on an idle member).
         flag("compaction-batch-limit", Int, "0");
-        /// Pause between compaction batches (0: 10ms).
+        /// Pause between compaction batches (0: follows the load).
         flag("compaction-sleep-interval", Duration, "0s");
         /// Period of watch progress notifications (0: 10m).
         flag("watch-progress-notify-interval", Duration, "0s");
@@ -414,7 +414,7 @@ flags! {
         flag("bootstrap-defrag-threshold-megabytes", Uint(64), "0");
         /// Period of the downgrade monitor.
         flag("downgrade-check-time", Duration, "5s");
-        /// Fill log segments with zeros before use: faster syncs, more bytes written.
+        /// Fill log segments with zeros before small syncs: faster syncs, more bytes written.
         flag("wal-zero-fill", Bool, "true");
         /// Skip fsync: a crash loses data.
         flag("unsafe-no-fsync", Bool, "false");

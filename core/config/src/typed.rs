@@ -213,6 +213,10 @@ pub struct Config {
     pub compaction_batch_limit: usize,
     /// Pause between compaction batches.
     pub compaction_sleep_interval: Duration,
+    /// Whether a flag has set one of the two, so that the size of the batches does not follow the load.
+    pub fixes_compaction_batch: bool,
+    /// Whether a flag has set the pause, so that it does not follow the load.
+    pub fixes_compaction_pause: bool,
     /// Interval of watch progress notifications.
     pub watch_progress_notify_interval: Duration,
     /// Duration after which an apply is logged as slow.
@@ -392,6 +396,9 @@ impl Config {
             audit_log: audit_log(s),
             extensive_metrics: s.text("metrics") == "extensive",
             compaction_batch_limit: positive_count(s, "compaction-batch-limit", 1_000),
+            fixes_compaction_batch: s.int("compaction-batch-limit") > 0
+                || s.nanos("compaction-sleep-interval") > 0,
+            fixes_compaction_pause: s.nanos("compaction-sleep-interval") > 0,
             compaction_sleep_interval: positive(s, "compaction-sleep-interval", Duration::from_millis(10)),
             watch_progress_notify_interval: positive(
                 s,

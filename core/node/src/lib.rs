@@ -7,6 +7,7 @@
 pub mod auto_compaction;
 pub mod free_space;
 mod inboxes;
+mod pacer;
 pub mod peers;
 pub mod runtime;
 mod shared;

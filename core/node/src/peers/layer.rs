@@ -183,9 +183,14 @@ impl Peers {
 }
 
 /// Timeouts of peer connections. Heartbeats and probes keep their default interval, because the other member
-/// may have shorter timeouts.
+/// may have shorter timeouts. The pacer limits the rate of snapshots.
 fn timing(config: &PeersConfig) -> Timing {
-    Timing { read: config.read_timeout, write: config.write_timeout, ..Timing::for_election(config.election) }
+    Timing {
+        read: config.read_timeout,
+        write: config.write_timeout,
+        snapshot_rate: u64::MAX,
+        ..Timing::for_election(config.election)
+    }
 }
 
 /// Positions of the append responses worth sending. For each target and term, the response with the highest

@@ -32,10 +32,13 @@ impl Peers {
         let index = snapshot.metadata.index;
         message.snapshot = Some(Box::new(snapshot));
         tracing::info!(peer = %format_args!("{:x}", message.to), index, "sending database snapshot");
+        let pacing = self.shared.pacing.clone();
         self.transport.send_snapshot(OutgoingSnapshot {
             message,
             size: image.file_size(),
-            database: Box::new(move |out| image.write_file_to(out).map(|_| ()).map_err(io::Error::other)),
+            database: Box::new(move |out| {
+                image.write_file_to(&mut pacing.job().writer(out)).map(|_| ()).map_err(io::Error::other)
+            }),
         });
         Ok(())
     }

@@ -171,6 +171,7 @@ impl ApplierLoop {
         if self.is_halted {
             return Ok(());
         }
+        self.shared.cold.load_for(work.entries());
         let now_ms = self.now_ms();
         self.apply_metrics.begin();
         let (apply_metrics, Shared { access, damage, .. }) = (&mut self.apply_metrics, &*self.shared);

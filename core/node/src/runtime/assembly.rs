@@ -107,6 +107,7 @@ pub(super) fn assemble(
     let checkpoints = Checkpoints {
         store: shared.store.clone(),
         damage: shared.damage.clone(),
+        pacing: shared.pacing.clone(),
         disk: disk.clone(),
         stop: inboxes.checkpoints.clone(),
         to_committer: inboxes.committer.clone(),

@@ -13,18 +13,12 @@ use stanchion_sync::Queue;
 
 use super::disk_space::{self, DiskSpace};
 use crate::inboxes::{CommitterInbox, ToCommitter};
-use crate::shared::{Damage, StoreCell};
+use crate::shared::{Damage, Pacing, StoreCell};
 
 /// Interval at which the thread checks whether a checkpoint is due.
 const LOOK: Duration = Duration::from_secs(1);
 /// Maximum time until the checksum of a new row is stored. Before that, a start can tell that a row is damaged, but not which.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// The thread works for this time, and then rests a multiple of it, so that clients have processors and disk.
-const WORK: Duration = Duration::from_millis(2);
-/// Rest after the start. Compactions and defragmentations wait for the end of this work.
-const OPENING_REST: u32 = 1;
-/// Rest during a checkpoint.
-const CHECKPOINT_REST: u32 = 4;
 /// Free space in bytes that a checkpoint leaves on the disk.
 const SPACE_LEFT: u64 = 64 << 20;
 /// Assumed size of a key in a checkpoint, in bytes.
@@ -33,6 +27,7 @@ const KEY_BYTES: u64 = 64;
 pub(super) struct Checkpoints {
     pub(super) store: Arc<StoreCell>,
     pub(super) damage: Arc<Damage>,
+    pub(super) pacing: Arc<Pacing>,
     /// This thread measures it while the committer sleeps.
     pub(super) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
@@ -57,7 +52,7 @@ impl Checkpoints {
     fn keep(&self, store: &Store, last: &mut Option<(Instant, i64)>) -> stanchion_mvcc::Result<()> {
         let is_old =
             last.is_none_or(|(at, revision)| at.elapsed() >= AGE_MAX && revision != store.revision());
-        if !store.finish_opening(&mut paced(&self.stop, OPENING_REST))?
+        if !store.finish_opening(&mut self.pacing.job().until(&self.stop))?
             || !(is_old || store.is_checkpoint_due())
         {
             return Ok(());
@@ -68,7 +63,7 @@ impl Checkpoints {
         }
         let damage = store.checkpoint_damage();
         *last = Some((Instant::now(), store.revision()));
-        match store.checkpoint(CheckpointExtent::Usual, &mut paced(&self.stop, CHECKPOINT_REST)) {
+        match store.checkpoint(CheckpointExtent::Usual, &mut self.pacing.job().until(&self.stop)) {
             // The last checkpoint stays, and a single member goes on with its other rows.
             Err(error) if error.is_damage() => self.damage.found(Part::Database, &error),
             written => warn(written)?,
@@ -77,19 +72,6 @@ impl Checkpoints {
             self.damage.rewritten(Part::Checkpoint, &damage);
         }
         Ok(())
-    }
-}
-
-/// Returns a function that rests between pieces of work. It returns false when `stop` has an item.
-pub(super) fn paced(stop: &Queue<()>, rest: u32) -> impl FnMut() -> bool {
-    let mut began = Instant::now();
-    move || {
-        let worked = began.elapsed();
-        if worked >= WORK {
-            stop.wait_until(Instant::now() + worked * rest);
-            began = Instant::now();
-        }
-        stop.is_empty()
     }
 }
 

@@ -14,12 +14,13 @@ use tokio::sync::oneshot;
 
 use super::config::RuntimeConfig;
 use super::disk_space::{self, DiskSpace};
+use super::steps::Steps;
 use crate::inboxes::{CommitterInbox, Inboxes, ToCommitter, ToWriter};
 use crate::shared::{Fatal, Shared};
 
-/// Pause between two defragmentation steps. Commits and compactions run meanwhile.
-const DEFRAGMENTATION_PAUSE: Duration = Duration::from_millis(1);
-/// Maximum number of pages that one step moves. This is about as much as a normal commit writes.
+/// Usual number of rows that a compaction step removes, as in etcd.
+const COMPACTION_ROWS: usize = 1000;
+/// Usual number of pages that a defragmentation step moves. This is about as much as a normal commit writes.
 const DEFRAGMENTATION_PAGES: u64 = 256;
 /// Maximum time that a defragmentation waits for open read transactions, such as a slow snapshot download.
 /// Then it ends early.
@@ -40,6 +41,7 @@ struct Defragmentation {
     /// Start of the current wait for readers, if only readers block the progress.
     blocked_since: Option<Instant>,
     waiting: Vec<oneshot::Sender<()>>,
+    steps: Steps,
 }
 
 pub(super) struct Committer {
@@ -49,8 +51,8 @@ pub(super) struct Committer {
     to_writer: Arc<Queue<ToWriter>>,
     schedule: CommitSchedule,
     config: Arc<RuntimeConfig>,
-    /// End of the last compaction step.
-    stepped: Instant,
+    /// Present while the store has compactions to do.
+    compaction_steps: Option<Steps>,
     clock: Instant,
     /// The compaction in progress: its start, and the number of removed rows already counted in the metrics.
     compacting: Option<(Instant, u64)>,
@@ -72,7 +74,7 @@ impl Committer {
             inbox: inboxes.committer.clone(),
             to_writer: inboxes.writer.clone(),
             config,
-            stepped: clock,
+            compaction_steps: None,
             clock,
             compacting: None,
             defragmentation: None,
@@ -119,20 +121,18 @@ impl Committer {
                     self.to_writer.push(ToWriter::Truncate(Box::new(truncation)));
                 }
                 Some(ToCommitter::Defragment(reply)) => self.begin_defragmentation(reply),
+                Some(ToCommitter::Compact) => {
+                    self.compaction_steps.iter_mut().for_each(|steps| steps.is_behind = true)
+                }
                 // The code below checks for commits and compactions after every input.
-                Some(ToCommitter::Changes | ToCommitter::Compact) | None => {}
+                Some(ToCommitter::Changes) | None => {}
                 Some(ToCommitter::Failed(error)) => return Err(error),
                 Some(ToCommitter::Stop) => return Ok(()),
             }
             let began = Instant::now();
             let committed = self.schedule.step(&self.shared.store.now(), self.clock.elapsed())?;
             count(&self.shared.metrics, began, committed);
-            if self.shared.store.now().is_compacting()
-                && self.stepped.elapsed() >= self.config.compaction_pause
-            {
-                self.compact()?;
-                self.stepped = Instant::now();
-            }
+            self.compaction_step()?;
             self.defragment_step()?;
         }
     }
@@ -152,7 +152,7 @@ impl Committer {
         self.shared.disk_is_full.store(true, Ordering::Relaxed);
         tracing::error!(%error, "the disk is full: writes are refused, reads continue; free some space");
         // The callers of a running defragmentation get an error.
-        self.defragmentation = None;
+        (self.defragmentation, self.compaction_steps) = (None, None);
         self.shared.metrics.backend.defrag_inflight.set(0);
         loop {
             self.inbox.queue.wait_until(Instant::now() + SPACE_CHECK_INTERVAL);
@@ -180,12 +180,12 @@ impl Committer {
         if store.pending() >= awaited {
             return;
         }
-        let until = [
-            (!idle).then_some(due),
-            store.is_compacting().then(|| self.stepped + self.config.compaction_pause),
-            self.defragmentation.is_some().then(|| now + DEFRAGMENTATION_PAUSE),
-        ];
-        match until.into_iter().flatten().min() {
+        let step = match &self.compaction_steps {
+            Some(steps) => Some(steps.next),
+            None if store.is_compacting() => Some(now),
+            None => self.defragmentation.as_ref().map(|defragmentation| defragmentation.steps.next),
+        };
+        match (!idle).then_some(due).into_iter().chain(step).min() {
             Some(until) => self.inbox.queue.wait_until(until),
             None => self.inbox.queue.wait(),
         }
@@ -198,7 +198,14 @@ impl Committer {
         let size_before = self.shared.store.now().size();
         let defragmentation = self.defragmentation.get_or_insert_with(|| {
             self.shared.metrics.backend.defrag_inflight.set(1);
-            Defragmentation { began: Instant::now(), size_before, blocked_since: None, waiting: Vec::new() }
+            let steps = Steps::new(self.shared.pacing.job());
+            Defragmentation {
+                began: Instant::now(),
+                size_before,
+                blocked_since: None,
+                waiting: Vec::new(),
+                steps,
+            }
         });
         defragmentation.waiting.push(reply);
     }
@@ -207,10 +214,12 @@ impl Committer {
     fn defragment_step(&mut self) -> stanchion_mvcc::Result<()> {
         let Some(defragmentation) = &mut self.defragmentation else { return Ok(()) };
         // The compaction frees the pages that the caller wants to return.
-        if self.shared.store.now().is_compacting() {
+        let (store, began) = (self.shared.store.now(), Instant::now());
+        if store.is_compacting() || began < defragmentation.steps.next {
             return Ok(());
         }
-        let step = self.shared.store.now().shrink_step(DEFRAGMENTATION_PAGES)?;
+        let step = store.shrink_step(DEFRAGMENTATION_PAGES * defragmentation.steps.scale() as u64)?;
+        defragmentation.steps.stepped(began.elapsed(), step.pages_moved > 0);
         let blocked =
             step.waits_for_readers.then(|| *defragmentation.blocked_since.get_or_insert_with(Instant::now));
         defragmentation.blocked_since = blocked;
@@ -242,16 +251,36 @@ impl Committer {
         }
     }
 
-    fn compact(&mut self) -> stanchion_mvcc::Result<()> {
+    /// Runs a step of a compaction if one is due.
+    fn compaction_step(&mut self) -> stanchion_mvcc::Result<()> {
+        let store = self.shared.store.now();
+        let steps = self.compaction_steps.take();
+        if !store.is_compacting() {
+            return Ok(());
+        }
+        let mut steps = steps.unwrap_or_else(|| Steps::new(self.shared.pacing.job()));
         let began = Instant::now();
-        let step = match self.shared.store.now().compaction_step(self.config.compaction_batch) {
+        if began >= steps.next {
+            let rows = self.config.compaction_batch.unwrap_or_else(|| COMPACTION_ROWS * steps.scale());
+            let has_removed = self.compact(&store, rows)?;
+            steps.stepped(began.elapsed(), has_removed);
+            steps.next = self.config.compaction_pause.map_or(steps.next, |pause| Instant::now() + pause);
+        }
+        self.compaction_steps = store.is_compacting().then_some(steps);
+        Ok(())
+    }
+
+    /// Removes up to `rows` rows. Returns whether there were any.
+    fn compact(&mut self, store: &Store, rows: usize) -> stanchion_mvcc::Result<bool> {
+        let began = Instant::now();
+        let step = match store.compaction_step(rows) {
             // The store has reported it, and ends the compaction.
-            Err(error) if error.is_damage() => return Ok(()),
+            Err(error) if error.is_damage() => return Ok(false),
             step => step?,
         };
         let families = &self.shared.metrics.debugging;
         let (CompactionStep::Working(progress) | CompactionStep::Finished(progress)) = step else {
-            return Ok(());
+            return Ok(false);
         };
         families.compaction_pause.observe(millis(began.elapsed()));
         let (since, counted) = self.compacting.unwrap_or((began, 0));
@@ -269,7 +298,7 @@ impl Committer {
                 "finished scheduled compaction"
             );
         }
-        Ok(())
+        Ok(progress.rows_removed > counted)
     }
 }
 

@@ -47,10 +47,10 @@ pub struct RuntimeConfig {
     pub commit_interval: Duration,
     /// Number of pending operations that triggers a commit.
     pub commit_changes: usize,
-    /// Number of rows that one compaction step examines.
-    pub compaction_batch: usize,
-    /// Pause between two compaction steps.
-    pub compaction_pause: Duration,
+    /// Number of rows that one compaction step removes. `None` adapts it to the load.
+    pub compaction_batch: Option<usize>,
+    /// Pause between two compaction steps. `None` leaves it to the pacer.
+    pub compaction_pause: Option<Duration>,
     /// Interval between lease checkpoints. `None` disables them.
     pub lease_checkpoint_interval: Option<Duration>,
     /// Fill segments of the WAL with zeros before use, see [`stanchion_wal::Options::zero_fill`].

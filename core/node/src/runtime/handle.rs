@@ -320,6 +320,13 @@ impl Writes for Handle {
         request: &pb::TxnRequest,
     ) -> Answer<Option<Encoded<pb::TxnResponse>>> {
         let none = || -> Answer<_> { Box::pin(std::future::ready(Ok(None))) };
+        // The rows arrive before the proposal, so that the applier does not wait for them.
+        if let Some(loading) = self.shared.cold.loading(|plan| plan.txn(request)) {
+            return Box::pin(async move {
+                loading.await;
+                Ok(None)
+            });
+        }
         if !reads::seems_to_fail(&self.shared.store.now(), request) {
             return none();
         }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::committer::commit_now;
 use super::reads::read_failed;
-use crate::shared::Shared;
+use crate::shared::{Job, Shared};
 
 /// Number of chunks of a database snapshot that are buffered for a slow reader. Memory per reader is limited
 /// to this times [`PIECE`].
@@ -58,7 +58,7 @@ pub(super) fn hash_history(shared: Arc<Shared>, revision: i64) -> Answer<pb::Has
 pub(super) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
     Box::pin(async move {
         let version = shared.versions().storage.unwrap_or_default();
-        let metrics = shared.metrics.clone();
+        let (metrics, pacing) = (shared.metrics.clone(), shared.pacing.clone());
         let image = on_disk(move || {
             let store = shared.store.now();
             if shared.disk_is_full.load(Ordering::Relaxed) {
@@ -76,7 +76,7 @@ pub(super) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
         // The task ends after the last chunk, or when the receiver is dropped.
         drop(tokio::task::spawn_blocking(move || {
             let _timer = metrics.backend.snapshot_duration.start_timer();
-            send_image(&image, sender);
+            send_image(&image, pacing.job(), sender);
         }));
         Ok(Image { size, version, pieces })
     })
@@ -99,11 +99,12 @@ impl Write for Pieces {
     }
 }
 
-fn send_image(image: &ReadTxn, sender: mpsc::Sender<Result<Bytes, RpcError>>) {
+fn send_image(image: &ReadTxn, job: Job, sender: mpsc::Sender<Result<Bytes, RpcError>>) {
     let (began, total_bytes) = (Instant::now(), image.file_size());
     tracing::info!(total_bytes, "sending database snapshot to client");
     let mut pieces = Pieces { sender };
-    match image.write_file_to(&mut pieces) {
+    let written = image.write_file_to(&mut job.writer(&mut pieces));
+    match written {
         Ok(_) => {
             tracing::info!(total_bytes, took = ?began.elapsed(), "successfully sent database snapshot to client");
         }

@@ -42,6 +42,7 @@ mod repair;
 mod replies;
 mod report;
 mod scrubber;
+mod steps;
 mod steward;
 mod time_slices;
 mod timer;

@@ -37,6 +37,9 @@ pub(super) fn range(
     Box::pin(async move {
         let may_read = |identity: &Identity| identity.check_read(&request.key, &request.range_end);
         let (identity, began) = begin_read(barrier, &shared.access, &caller, &mut trace, may_read).await?;
+        if let Some(loading) = shared.cold.loading(|plan| plan.range(&request)) {
+            loading.await;
+        }
         let store = shared.store.now();
         let options = range_options(&request).map_err(error_of)?;
         let result = store
@@ -136,6 +139,9 @@ async fn run_txn(
     let mut trace = Trace::since("transaction", Instant::now());
     let may_read = |identity: &Identity| check_read_txn(identity, request);
     let (identity, began) = begin_read(barrier, &shared.access, caller, &mut trace, may_read).await?;
+    if let Some(loading) = shared.cold.loading(|plan| plan.txn(request)) {
+        loading.await;
+    }
     let store = shared.store.now();
     let response = read_txn(&mut store.read(), request).map_err(|failure| read_failed(shared, failure));
     shared.request_metrics.read_txn(request, began, response.is_ok());

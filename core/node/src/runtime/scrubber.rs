@@ -11,7 +11,6 @@ use stanchion_replica::repair::{Part, Remedy, Verdict, is_comparable, judge, rea
 use stanchion_replica::snapshot::of_image;
 use stanchion_sync::Queue;
 
-use super::checkpoints::paced;
 use super::corruption::others;
 use super::handle::Handle;
 use crate::inboxes::{ToCommitter, ToWriter};
@@ -22,8 +21,6 @@ use crate::shared::Shared;
 const FIRST_PASS: Duration = Duration::from_secs(300);
 /// Maximum pause after an incomplete pass.
 const RETRY: Duration = Duration::from_secs(60);
-/// The thread rests this multiple of the time that it has worked.
-const REST: u32 = 4;
 /// Growth of the database in bytes from which a pass no longer rests. Its read keeps pages from being used again.
 const GROWTH_MAX: u64 = 16 << 20;
 
@@ -68,14 +65,18 @@ impl Scrubber {
     /// Checks all files. Returns false if it was interrupted.
     fn pass(&self) -> bool {
         let store = self.shared.store.now();
-        store.verify_checkpoint(&mut paced(&self.stop, REST));
+        store.verify_checkpoint(&mut self.paced());
         self.check_snapshot(&store);
         let has_read_log = self.check_log();
         self.check_database(&store) && has_read_log
     }
 
+    fn paced(&self) -> impl FnMut() -> bool {
+        self.shared.pacing.job().until(&self.stop)
+    }
+
     fn check_database(&self, store: &Store) -> bool {
-        let (size, mut rest) = (store.size(), paced(&self.stop, REST));
+        let (size, mut rest) = (store.size(), self.paced());
         let mut go_on = || {
             let defragments = self.shared.metrics.backend.defrag_inflight.get() > 0;
             !defragments && if store.size() > size + GROWTH_MAX { self.stop.is_empty() } else { rest() }
@@ -89,7 +90,7 @@ impl Scrubber {
         let check = || {
             // The log writer replaces a damaged end at its next sync.
             let Some(end) = read_log_end(&**disk, layout) else { return Ok(true) };
-            end.check(disk.clone(), &layout.wal, &mut paced(&self.stop, REST))
+            end.check(disk.clone(), &layout.wal, &mut self.paced())
         };
         // The log writer may have removed or added a segment meanwhile.
         check().or_else(|_| check()).unwrap_or_else(|error| {

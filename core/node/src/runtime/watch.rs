@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::previous::PreviousPairs;
-use crate::shared::StoreCell;
+use crate::shared::{ColdReads, Plan, StoreCell};
 use stanchion_member::{
     NewWatcher, WATCH_STREAM_CAPACITY, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
     WatcherRefused,
@@ -31,6 +31,8 @@ pub(super) struct WatchHub {
     behind: Condvar,
     store: Arc<StoreCell>,
     previous: PreviousPairs,
+    /// Loads previous pairs.
+    cold: Arc<ColdReads>,
     /// Workers that prepare responses with [`WORKER_EVENTS_MIN`] events or more.
     workers: Handle,
 }
@@ -72,6 +74,7 @@ impl WatchHub {
         Arc::new(WatchHub {
             state: Mutex::new(state),
             behind: Condvar::new(),
+            cold: ColdReads::new(store.clone()),
             store,
             previous: PreviousPairs::default(),
             workers,
@@ -225,15 +228,22 @@ struct Stream {
 }
 
 impl Stream {
-    /// Starts a task that prepares `response` if it is large. Otherwise returns it.
+    /// Starts a task that prepares `response` if it is large or needs the disk. Otherwise returns it.
     fn prepare_on_worker(&mut self, response: Response) -> Result<(), Response> {
-        if !matches!(&response.kind, ResponseKind::Events { events, .. } if events.len() >= WORKER_EVENTS_MIN)
-        {
+        let ResponseKind::Events { events, prev_kv, .. } = &response.kind else { return Err(response) };
+        let changes = events.iter().filter(|event| !event.created).take(WORKER_EVENTS_MIN);
+        let previous =
+            |plan: &mut Plan<'_>| changes.for_each(|event| plan.pair(&event.key, event.revision - 1));
+        let loading = prev_kv.then(|| self.hub.cold.loading(previous)).flatten();
+        if loading.is_none() && events.len() < WORKER_EVENTS_MIN {
             return Err(response);
         }
         let (hub, response_bytes) = (self.hub.clone(), self.response_bytes);
         let workers = hub.workers.clone();
         self.preparing = Some(workers.spawn(async move {
+            if let Some(loading) = loading {
+                loading.await;
+            }
             let mut rest = None;
             (hub.delivery(response, response_bytes, &mut rest), rest)
         }));

@@ -1,8 +1,10 @@
 //! State that several threads read: log positions, leadership, members, and waiting requests.
 
 mod access;
+mod cold;
 mod damage;
 mod halt;
+mod pacing;
 mod request_metrics;
 mod traced_writes;
 mod waiters;
@@ -30,8 +32,10 @@ use stanchion_sync::{Mutex, RwLock};
 
 use crate::unix_ms;
 pub(crate) use access::Access;
+pub(crate) use cold::{ColdReads, Plan};
 pub(crate) use damage::{Damage, damaged};
 pub use halt::Fatal;
+pub(crate) use pacing::{Job, Pacing};
 use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
 pub(crate) use traced_writes::{Step, TracedWrites};
@@ -72,6 +76,8 @@ impl StoreCell {
 pub(crate) struct Shared {
     pub(crate) identity: Identity,
     pub(crate) store: Arc<StoreCell>,
+    pub(crate) cold: Arc<ColdReads>,
+    pub(crate) pacing: Arc<Pacing>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) request_metrics: RequestMetrics,
     pub(crate) audit: Option<AuditLog>,
@@ -151,10 +157,13 @@ impl Shared {
         audit: Option<AuditLog>,
     ) -> Arc<Shared> {
         let applied = applier.applied();
+        let (store, pacing) = (StoreCell::new(applier.store().clone()), Pacing::new());
         Arc::new(Shared {
             identity,
-            store: StoreCell::new(applier.store().clone()),
-            request_metrics: RequestMetrics::new(metrics.clone(), slow),
+            cold: ColdReads::new(store.clone()),
+            store,
+            request_metrics: RequestMetrics::new(metrics.clone(), slow, pacing.clone()),
+            pacing,
             metrics,
             audit,
             ids: Mutex::new(RequestIds::new(identity.member_id, unix_ms())),

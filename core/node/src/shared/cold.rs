@@ -1,0 +1,224 @@
+//! Reads whose rows are not in the page cache. They wait for the disk on other threads, many at a time.
+//!
+//! A check of the cache takes system calls. So only some reads are checked, until one misses. After that, all are checked
+//! until many in sequence have found their rows.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use bytes::Bytes;
+use prost::Message;
+use stanchion_api::etcdserverpb as pb;
+use stanchion_api::etcdserverpb::compare::CompareTarget;
+use stanchion_api::etcdserverpb::request_op::Request;
+use stanchion_api::raft_request::{RaftRequest, RequestKind};
+use stanchion_mvcc::{PlannedRead, Store};
+use stanchion_raft::{Entry, EntryType};
+use stanchion_replica::apply::{fails, range_options};
+use tokio::sync::Semaphore;
+
+use super::StoreCell;
+
+/// One in this many reads is checked while none has missed. A prime does not follow a pattern of the clients.
+const SAMPLED_READS: u32 = 61;
+/// Number of rows that such a check covers.
+const SAMPLED_ROWS: usize = 8;
+/// Number of reads that are checked after a miss, and after the start.
+const CHECKED_READS: u32 = 4096;
+/// Maximum number of rows that are checked or loaded for a request. Further ones cause page faults.
+const ROWS_MAX: usize = 10_000;
+/// Maximum number of threads that wait for the disk.
+const THREADS_MAX: usize = 64;
+
+/// Finds and loads the missing rows of reads.
+#[derive(Debug)]
+pub(crate) struct ColdReads {
+    store: Arc<StoreCell>,
+    /// Number of further reads to check.
+    to_check: AtomicU32,
+    unchecked: AtomicU32,
+    threads: Arc<Semaphore>,
+}
+
+impl ColdReads {
+    pub(crate) fn new(store: Arc<StoreCell>) -> Arc<ColdReads> {
+        let threads = Arc::new(Semaphore::new(THREADS_MAX));
+        Arc::new(ColdReads { store, to_check: CHECKED_READS.into(), unchecked: 0.into(), threads })
+    }
+
+    /// Returns a future that loads the rows of the planned reads, if some are known to be missing.
+    pub(crate) fn loading(
+        &self,
+        plan: impl FnOnce(&mut Plan<'_>),
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        let (store, reads) = self.missing(plan)?;
+        let threads = self.threads.clone();
+        Some(Box::pin(async move {
+            let turn = threads.acquire_owned().await;
+            let load = tokio::task::spawn_blocking(move || {
+                store.load(&reads, ROWS_MAX);
+                drop(turn);
+            });
+            // After a failure, the read loads its rows itself.
+            let _ = load.await;
+        }))
+    }
+
+    /// Loads the rows that applying `entries` reads. The calling thread waits for all of them together.
+    pub(crate) fn load_for(&self, entries: &[Entry]) {
+        if let Some((store, reads)) =
+            self.missing(|plan| entries.iter().for_each(|entry| _ = plan.entry(entry)))
+        {
+            store.load(&reads, ROWS_MAX);
+        }
+    }
+
+    fn missing(&self, plan: impl FnOnce(&mut Plan<'_>)) -> Option<(Arc<Store>, Vec<PlannedRead>)> {
+        let rows = self.rows_to_check()?;
+        let store = self.store.now();
+        let mut planned = Plan { store: &store, reads: Vec::new() };
+        plan(&mut planned);
+        let reads = planned.reads;
+        if reads.is_empty() || store.is_cached(&reads, rows) {
+            return None;
+        }
+        self.to_check.store(CHECKED_READS, Relaxed);
+        Some((store, reads))
+    }
+
+    /// The number of rows to check for the next read, if any.
+    fn rows_to_check(&self) -> Option<usize> {
+        if self.to_check.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+            return Some(ROWS_MAX);
+        }
+        self.unchecked.fetch_add(1, Relaxed).is_multiple_of(SAMPLED_READS).then_some(SAMPLED_ROWS)
+    }
+}
+
+/// Collects the reads of requests.
+pub(crate) struct Plan<'a> {
+    store: &'a Store,
+    reads: Vec<PlannedRead>,
+}
+
+impl Plan<'_> {
+    /// Adds the pair that a key had at `revision`.
+    pub(crate) fn pair(&mut self, key: &Bytes, revision: i64) {
+        self.range(&pb::RangeRequest { key: key.clone(), revision, ..Default::default() });
+    }
+
+    pub(crate) fn range(&mut self, request: &pb::RangeRequest) {
+        let (key, range_end) = (request.key.clone(), request.range_end.clone());
+        self.reads.extend(range_options(request).map(|options| PlannedRead { key, range_end, options }));
+    }
+
+    /// Adds the compares that need rows, and the branch that will probably run. If the rows decide that, adds both.
+    pub(crate) fn txn(&mut self, request: &pb::TxnRequest) {
+        let before = self.reads.len();
+        for pb::Compare { key, range_end, target, .. } in &request.compare {
+            let is_of_row = [CompareTarget::Value as i32, CompareTarget::Lease as i32].contains(target);
+            if is_of_row || !range_end.is_empty() {
+                self.keys(key, range_end);
+            }
+        }
+        let branches = match self.reads.len() > before {
+            true => [&request.success[..], &request.failure],
+            false if fails(&mut self.store.read(), &request.compare) => [&request.failure[..], &[]],
+            false => [&request.success[..], &[]],
+        };
+        let operations = branches.into_iter().flatten().filter_map(|operation| operation.request.as_ref());
+        operations.for_each(|operation| self.operation(operation));
+    }
+
+    fn operation(&mut self, operation: &Request) {
+        match operation {
+            Request::RequestRange(range) => self.range(range),
+            Request::RequestPut(put) if put.prev_kv || put.ignore_value || put.ignore_lease => {
+                self.pair(&put.key, 0)
+            }
+            Request::RequestDeleteRange(delete) if delete.prev_kv => {
+                self.keys(&delete.key, &delete.range_end)
+            }
+            Request::RequestTxn(txn) => self.txn(txn),
+            Request::RequestPut(_) | Request::RequestDeleteRange(_) => {}
+        }
+    }
+
+    fn keys(&mut self, key: &Bytes, range_end: &Bytes) {
+        self.reads.push(PlannedRead {
+            key: key.clone(),
+            range_end: range_end.clone(),
+            ..PlannedRead::default()
+        });
+    }
+
+    /// Returns `None` if the entry has no request for keys.
+    fn entry(&mut self, entry: &Entry) -> Option<()> {
+        let data = (entry.entry_type == EntryType::Normal).then(|| entry.data.clone())?;
+        let operation = match RaftRequest::parse(data).ok()?.request? {
+            (RequestKind::Put, body) => Request::RequestPut(Message::decode(body).ok()?),
+            (RequestKind::DeleteRange, body) => Request::RequestDeleteRange(Message::decode(body).ok()?),
+            (RequestKind::Txn, body) => Request::RequestTxn(Message::decode(body).ok()?),
+            _ => return None,
+        };
+        self.operation(&operation);
+        Some(())
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::path::Path;
+
+    use rustix::fs::{Advice, fadvise};
+    use stanchion_api::raft_request::wrap;
+    use stanchion_disk::RealDisk;
+    use stanchion_mvcc::{Put, StoreOptions};
+
+    use super::*;
+
+    fn key(number: u32) -> Bytes {
+        format!("k{number:05}").into()
+    }
+
+    fn compare(number: u32, target: CompareTarget) -> pb::TxnRequest {
+        let compare = vec![pb::Compare { key: key(number), target: target.into(), ..Default::default() }];
+        pb::TxnRequest { compare, ..Default::default() }
+    }
+
+    /// Opens a store with 400 large values. Removes the file from the page cache before the rows are mapped.
+    fn cold_store(dir: &Path) -> Arc<StoreCell> {
+        let (store, _) = Store::open(Arc::new(RealDisk), &dir.join("db"), &StoreOptions::default()).unwrap();
+        let mut txn = store.write();
+        (0..400).for_each(|number| _ = txn.put(Put::new(&key(number), &[7; 20_000])).unwrap());
+        drop(txn.end());
+        store.commit().unwrap();
+        fadvise(std::fs::File::open(dir.join("db")).unwrap(), 0, None, Advice::DontNeed).unwrap();
+        StoreCell::new(Arc::new(store))
+    }
+
+    #[tokio::test]
+    async fn missing_rows_are_loaded_without_their_neighbours() {
+        // The usual temporary directory may be in memory, where no page is ever missing.
+        let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let cold = ColdReads::new(cold_store(dir.path()));
+        let is_missing = |number| cold.loading(|plan| plan.pair(&key(number), 0)).is_some();
+        cold.loading(|plan| plan.pair(&key(100), 0)).unwrap().await;
+        assert_eq!([96, 100, 104].map(is_missing), [true, false, true]);
+
+        assert!(
+            cold.loading(|plan| plan.txn(&compare(200, CompareTarget::Mod))).is_none(),
+            "the index has it"
+        );
+        let txn = compare(200, CompareTarget::Value).encode_to_vec();
+        let data = wrap(&pb::RequestHeader::default(), RequestKind::Txn, &txn);
+        cold.load_for(&[Entry { data, ..Entry::default() }]);
+        assert_eq!([196, 200, 204].map(is_missing), [true, false, true]);
+
+        // After many hits, only samples are checked. The first miss among them ends that.
+        (0..CHECKED_READS).for_each(|_| assert!(!is_missing(100)));
+        let unchecked = (0..SAMPLED_READS).take_while(|_| !is_missing(300)).count();
+        assert!(unchecked < SAMPLED_READS as usize && is_missing(304));
+    }
+}
