@@ -143,7 +143,9 @@ pub(crate) fn put_bytes(out: &mut impl BufMut, field: u8, bytes: &[u8]) {
 pub(crate) fn put_message(out: &mut impl BufMut, field: u8, bytes: &[u8]) {
     out.put_u8(field << 3 | 2);
     put_varint(out, bytes.len() as u64);
-    out.put_slice(bytes);
+    // For longer copies, the C library uses an instruction that is several times slower on some processors if source and target
+    // have almost the same offset in their pages. That is the rule between a request, its row and its event.
+    bytes.chunks(2048).for_each(|part| out.put_slice(part));
 }
 
 #[cfg(test)]
