@@ -265,7 +265,7 @@ impl Turn<'_> {
             let members = self.members;
             let loaded = self.load(scenario, &cluster, Load { members, echo, seconds: self.args.seconds });
             loaded.and_then(|load| report(scenario.name, load)).and_then(|report| {
-                let adds = scenario.course == Course::Addition;
+                let adds = scenario.course == Course::Addition && first;
                 Ok((report, adds.then(|| cluster.grow_and_shrink()).transpose()?))
             })
         };

@@ -19,6 +19,7 @@ use crate::address::{Address, TlsFiles};
 use crate::connection::{Connection, Method};
 use crate::engine::runtime;
 use crate::error::Failure;
+use crate::workloads::maintenance::revision;
 
 /// Time limit for the start of a cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -89,7 +90,7 @@ impl<'a> Cluster<'a> {
             let child = cluster.spawn(at, "new")?;
             cluster.children.push(child);
         }
-        cluster.wait_until_it_reads(0..members, START_TIMEOUT)?;
+        cluster.wait_until_it_reads(0..members, &read(), START_TIMEOUT)?;
         cluster.start = begun.elapsed();
         Ok(cluster)
     }
@@ -166,23 +167,26 @@ impl<'a> Cluster<'a> {
         fs::remove_dir_all(&data).map_err(|error| Failure::local(data.display().to_string(), &error))
     }
 
-    /// Adds an empty member with the next addresses. Returns the time until it serves reads.
-    fn add_next(&mut self, patience: Duration) -> Result<Duration, Failure> {
+    /// Adds an empty member with the next addresses. Returns the time until it serves current data.
+    fn add_next(&mut self, is_learner: bool, patience: Duration) -> Result<Duration, Failure> {
         let (at, runtime) = (self.children.len(), runtime()?);
         let connection = runtime.block_on(Connection::open(&self.addresses[0], None))?;
-        let addition = MemberAddRequest { peer_ur_ls: vec![self.peers[at].clone()], is_learner: false };
+        let revision = runtime.block_on(revision(&connection))?;
+        let addition = MemberAddRequest { peer_ur_ls: vec![self.peers[at].clone()], is_learner };
         accepted(|| runtime.block_on(connection.unary::<MemberAddResponse>(Method::MemberAdd, &addition)))?;
+        // A learner refuses linearizable reads.
+        let read = if is_learner { RangeRequest { serializable: true, revision, ..read() } } else { read() };
         let begun = Instant::now();
         let child = self.spawn(at, "existing")?;
         self.children.push(child);
-        self.wait_until_it_reads(at..at + 1, patience)?;
+        self.wait_until_it_reads(at..at + 1, &read, patience)?;
         Ok(begun.elapsed())
     }
 
     /// Replaces the last member by an empty one. Returns the time until it serves reads.
     pub(crate) fn replace_last(&mut self) -> Result<Duration, Failure> {
         self.remove_last()?;
-        self.add_next(START_TIMEOUT)
+        self.add_next(false, START_TIMEOUT)
     }
 
     /// Creates a user with all permissions and enables authentication.
@@ -208,12 +212,17 @@ impl<'a> Cluster<'a> {
         self.children.iter().map(Child::id).collect()
     }
 
-    /// Waits until each of these members answers a linearizable read.
-    fn wait_until_it_reads(&mut self, members: Range<usize>, patience: Duration) -> Result<(), Failure> {
+    /// Waits until each of these members answers `read`.
+    fn wait_until_it_reads(
+        &mut self,
+        members: Range<usize>,
+        read: &RangeRequest,
+        patience: Duration,
+    ) -> Result<(), Failure> {
         let runtime = runtime()?;
         let deadline = Instant::now() + patience;
         for at in members {
-            while let Err(failure) = runtime.block_on(reads(&self.addresses[at])) {
+            while let Err(failure) = runtime.block_on(reads(&self.addresses[at], read)) {
                 let ended = self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
                 if ended || Instant::now() >= deadline {
                     return Err(Failure::Local {
@@ -230,13 +239,13 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Adds an empty member. Returns the time until it serves reads.
+    /// Adds an empty learner. Returns the time until it serves reads. A second voter would first wait for an election.
     pub(crate) fn grow(&mut self) -> Result<Duration, Failure> {
         let ports = ports(2)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         self.addresses.extend(Address::parse(&[url(ports[0])], &TlsFiles::default())?);
         self.peers.push(url(ports[1]));
-        self.add_next(LONG_PATIENCE)
+        self.add_next(true, LONG_PATIENCE)
     }
 
     /// Same as [`grow`](Self::grow), but removes the member afterwards.
@@ -255,7 +264,7 @@ impl<'a> Cluster<'a> {
             let child = self.spawn(at, "existing")?;
             self.children.push(child);
         }
-        self.wait_until_it_reads(0..self.addresses.len(), LONG_PATIENCE)?;
+        self.wait_until_it_reads(0..self.addresses.len(), &read(), LONG_PATIENCE)?;
         Ok(begun.elapsed())
     }
 
@@ -303,10 +312,14 @@ fn accepted<A>(ask: impl Fn() -> Result<A, Failure>) -> Result<A, Failure> {
     }
 }
 
-async fn reads(address: &Address) -> Result<(), Failure> {
+/// A linearizable read of a key that does not exist.
+fn read() -> RangeRequest {
+    RangeRequest { key: Bytes::from_static(b"\0"), ..Default::default() }
+}
+
+async fn reads(address: &Address, question: &RangeRequest) -> Result<(), Failure> {
     let connection = Connection::open(address, None).await?;
-    let question = RangeRequest { key: Bytes::from_static(b"\0"), ..Default::default() };
-    let read = connection.unary::<RangeResponse>(Method::Range, &question);
+    let read = connection.unary::<RangeResponse>(Method::Range, question);
     let timeout =
         |_| Failure::Unreachable { endpoint: address.place().to_owned(), reason: "no answer".to_owned() };
     tokio::time::timeout(Duration::from_secs(5), read).await.map_err(timeout)?.map(|_| ())

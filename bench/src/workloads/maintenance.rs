@@ -76,7 +76,7 @@ impl MaintenanceArgs {
 }
 
 /// The current revision.
-pub(super) async fn revision(connection: &Connection) -> Result<i64, Failure> {
+pub(crate) async fn revision(connection: &Connection) -> Result<i64, Failure> {
     let newest = RangeRequest { key: bytes::Bytes::from_static(b"\0"), ..Default::default() };
     let header = connection.unary::<Summary>(Method::Range, &newest).await?.header;
     Ok(header.map_or(0, |header| header.revision))
