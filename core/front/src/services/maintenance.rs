@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use sha2::{Digest, Sha256};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
@@ -18,6 +20,10 @@ use stanchion_member::{Encoded, Image};
 
 /// Size of a snapshot chunk in bytes.
 const SNAPSHOT_CHUNK: usize = 32 * 1024;
+/// Number of chunks that wait for the connection. With fewer, the two threads would wake each other for each one.
+const CHUNKS_AHEAD: usize = 16;
+/// Number of the field `blob` of a `SnapshotResponse`.
+const BLOB_FIELD: u32 = 3;
 
 /// Error for an unknown alarm action. Such an action must never reach the log, because etcd members stop when
 /// they apply it.
@@ -106,7 +112,7 @@ pub(crate) async fn snapshot(
     _: Raw<pb::SnapshotRequest>,
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
     let image = front.backend.reader()?.image().await?;
-    let (chunks, out) = mpsc::channel(2);
+    let (chunks, out) = mpsc::channel(CHUNKS_AHEAD);
     // A worker runs it, because computing the checksum takes CPU time.
     front.event_loops.workers().spawn(async move {
         if let Err(refusal) = send_image(image, &chunks).await {
@@ -121,24 +127,19 @@ type Chunks = mpsc::Sender<Result<Encoded<pb::SnapshotResponse>, Status>>;
 
 async fn send_image(mut image: Image, chunks: &Chunks) -> Result<(), RpcError> {
     let mut digest = Sha256::new();
-    let mut waiting = BytesMut::new();
+    let mut begun = BytesMut::new();
     let mut left = image.size;
-    loop {
-        let piece = image.pieces.recv().await;
-        let ended = piece.is_none();
-        if let Some(piece) = piece {
-            waiting.extend_from_slice(&piece?);
+    while let Some(piece) = image.pieces.recv().await {
+        let mut piece = piece?;
+        if (begun.len() + piece.len()) as u64 > left {
+            return Err(wrong_size(image.size));
         }
-        while waiting.len() >= SNAPSHOT_CHUNK || (ended && !waiting.is_empty()) {
-            let blob = waiting.split_to(waiting.len().min(SNAPSHOT_CHUNK)).freeze();
-            left = left.checked_sub(blob.len() as u64).ok_or_else(|| wrong_size(image.size))?;
-            digest.update(&blob);
+        digest.update(&piece);
+        while let Some(blob) = next_chunk(&mut begun, &mut piece, left.min(SNAPSHOT_CHUNK as u64) as usize) {
+            left -= blob.len() as u64;
             if !send_chunk(chunks, blob, left, &image.version).await {
                 return Ok(());
             }
-        }
-        if ended {
-            break;
         }
     }
     if left != 0 {
@@ -149,11 +150,57 @@ async fn send_image(mut image: Image, chunks: &Chunks) -> Result<(), RpcError> {
     Ok(())
 }
 
+/// Takes the next chunk of `len` bytes, or moves the rest of `piece` to `begun`. Only chunks from several pieces are copied.
+fn next_chunk(begun: &mut BytesMut, piece: &mut Bytes, len: usize) -> Option<Bytes> {
+    if piece.is_empty() {
+        return None;
+    }
+    let part = piece.split_to(piece.len().min(len - begun.len()));
+    if part.len() == len {
+        return Some(part);
+    }
+    begun.extend_from_slice(&part);
+    (begun.len() == len).then(|| begun.split().freeze())
+}
+
 async fn send_chunk(chunks: &Chunks, blob: Bytes, remaining_bytes: u64, version: &str) -> bool {
-    let chunk = pb::SnapshotResponse { header: None, remaining_bytes, blob, version: version.to_owned() };
-    chunks.send(Ok(chunk.into())).await.is_ok()
+    chunks.send(Ok(encode_chunk(blob, remaining_bytes, version))).await.is_ok()
+}
+
+/// Encodes a response around its blob, which is not copied.
+fn encode_chunk(blob: Bytes, remaining_bytes: u64, version: &str) -> Encoded<pb::SnapshotResponse> {
+    let mut head = pb::SnapshotResponse { remaining_bytes, ..Default::default() }.encode_to_vec();
+    encode_key(BLOB_FIELD, WireType::LengthDelimited, &mut head);
+    encode_varint(blob.len() as u64, &mut head);
+    let tail = pb::SnapshotResponse { version: version.to_owned(), ..Default::default() }.encode_to_vec();
+    Encoded::from_parts(head.into(), vec![blob, tail.into()])
 }
 
 fn wrong_size(size: u64) -> RpcError {
     RpcError::unknown(format_args!("the database image does not have its {size} bytes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn pieces_of_any_size_become_chunks_of_one_size() {
+        let file: Bytes = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
+        for (piece, size) in [(1000, 100_000), (70_000, 100_000), (70_000, 99_999), (70_000, 100_001)] {
+            let ((sender, pieces), (chunks, mut out)) = (mpsc::channel(100), mpsc::channel(100));
+            file.chunks(piece).for_each(|piece| sender.try_send(Ok(file.slice_ref(piece))).unwrap());
+            drop(sender);
+            let sent = send_image(Image { size, version: "3.7.0".to_owned(), pieces }, &chunks).await;
+            assert_eq!(sent.is_ok(), size == 100_000);
+            let blobs =
+                file.chunks(SNAPSHOT_CHUNK).map(<[u8]>::to_vec).chain([Sha256::digest(&file).to_vec()]);
+            for (blob, remaining_bytes) in blobs.zip([67_232, 34_464, 1696, 0, 0]).filter(|_| sent.is_ok()) {
+                let version = "3.7.0".to_owned();
+                let expected =
+                    pb::SnapshotResponse { header: None, remaining_bytes, blob: blob.into(), version };
+                assert_eq!(out.try_recv().unwrap().unwrap().into_bytes(), expected.encode_to_vec());
+            }
+        }
+    }
 }
