@@ -207,8 +207,11 @@ impl Turn<'_> {
         runs: &mut Vec<Run>,
         log: &mut impl Write,
     ) -> Result<(), Failure> {
+        // The disk is the reference of these. etcd would need minutes for them.
+        let is_alone = matches!(scenario.course, Course::Addition | Course::LittleMemory);
+        let servers = if is_alone { 1 } else { self.args.servers.len() };
         for round in 1..=self.args.rounds as usize {
-            for (at, kind) in self.args.servers.iter().enumerate() {
+            for (at, kind) in self.args.servers.iter().enumerate().take(servers) {
                 let mut tries = 0;
                 let run = loop {
                     let begun = Instant::now();
@@ -265,7 +268,7 @@ impl Turn<'_> {
             let members = self.members;
             let loaded = self.load(scenario, &cluster, Load { members, echo, seconds: self.args.seconds });
             loaded.and_then(|load| report(scenario.name, load)).and_then(|report| {
-                let adds = scenario.course == Course::Addition && first;
+                let adds = scenario.course == Course::Addition;
                 Ok((report, adds.then(|| cluster.grow_and_shrink()).transpose()?))
             })
         };

@@ -97,7 +97,7 @@ pub(crate) enum Course {
     Steady,
     /// The last of three or more members is replaced during the load. Clients use only the other members.
     Replacement,
-    /// An empty learner joins the first server after the load. The disk is its reference.
+    /// An empty learner joins after the load.
     Addition,
     /// The servers start with their data, but without its pages in the cache.
     ColdStart,

@@ -186,11 +186,11 @@ impl Group<'_> {
         )
     }
 
-    /// Whether every server has an undisturbed run. Otherwise there are no verdicts.
+    /// Whether every measured server has an undisturbed run. Otherwise there are no verdicts.
     fn undisturbed(&self) -> bool {
         let clean =
             |server: &String| self.runs.iter().any(|run| run.server == *server && run.marked.is_none());
-        self.servers.iter().all(clean)
+        self.runs.iter().all(|run| clean(&run.server))
     }
 
     /// Description of each target, and whether it was met. `all` contains the groups for comparisons between
