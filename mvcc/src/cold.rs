@@ -1,4 +1,4 @@
-//! Preparation of reads whose rows may not be in the page cache.
+//! Preparation of reads of rows that may not be in the page cache.
 //!
 //! A read waits for each missing page in turn. A thread that must not wait asks [`Store::is_cached`] first, and lets another
 //! thread call [`Store::load`]. Both are hints: they change no result, and leave all errors to the read.

@@ -91,7 +91,7 @@ pub(crate) enum Target {
     DiskReads(f64),
 }
 
-/// What happens to the servers of a scenario besides its load.
+/// Events at the servers of a scenario besides its load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Course {
     Steady,

@@ -1,4 +1,4 @@
-//! Reads whose rows are not in the page cache. They wait for the disk on other threads, many at a time.
+//! Reads of rows that are not in the page cache. They wait for the disk on other threads, many at a time.
 //!
 //! A check of the cache takes system calls. So only some reads are checked, until one misses. After that, all are checked
 //! until many in sequence have found their rows.
