@@ -201,6 +201,8 @@ const FRAME_MAX: usize = 11;
 const TAILROOM: usize = 32;
 /// Upper bound in bytes for the initial buffer size, which is extrapolated from the first row (4 MiB).
 const FORESIGHT_MAX: usize = 4 << 20;
+/// Upper bound in bytes for a later extension that is extrapolated (64 MiB).
+const GROWTH_MAX: usize = 64 << 20;
 
 /// Collects rows into one buffer.
 #[derive(Debug, Default)]
@@ -234,8 +236,12 @@ impl RowsBuilder {
             let all = (len + FRAME_MAX).saturating_mul(self.expected).min(FORESIGHT_MAX);
             self.buffer.reserve(HEADROOM + needed.max(all + TAILROOM));
             self.buffer.put_bytes(0, HEADROOM);
-        } else {
-            self.buffer.reserve(needed);
+        } else if self.buffer.capacity() - self.buffer.len() < needed {
+            // Each step of growth leaves a copy behind, so the rows so far predict the rest.
+            let rest = (self.buffer.len() / self.len().max(1))
+                .saturating_mul(self.expected.saturating_sub(self.len()));
+            self.buffer
+                .reserve(needed + rest.saturating_add(rest / 16).min(16 * self.buffer.len()).min(GROWTH_MAX));
         }
     }
 
