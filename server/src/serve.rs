@@ -33,11 +33,12 @@ use crate::embedded::{Error, Host};
 use crate::existing;
 use crate::free_space;
 use crate::front::{
-    EventLoops, Front, HttpService, Limits, Listener, Offer, max_connections, memory_limit, serve, serve_with,
+    EventLoops, Front, HttpService, Limits, LimitsFile, Listener, Offer, max_connections, memory_limit,
+    serve, serve_with,
 };
 use crate::listeners;
 use crate::log::{start_audit_log, start_tracing};
-use crate::member::{Caller, MemberHandle};
+use crate::member::{Budget, Caller, MemberHandle};
 use crate::metrics::Metrics;
 use crate::peers::{self, PeersConfig};
 use crate::refusal;
@@ -50,6 +51,9 @@ pub use crate::process::run;
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
+
+/// Smallest size of the entries between two truncations of the log, in bytes. Each truncation delays writes by several syncs.
+const SNAPSHOT_BYTES_MIN: u64 = 8 << 20;
 
 /// Runs a member on this thread until it has ended, and reports that to `host`. Returns when its threads, ports and locks are
 /// released, so the next call can start it again.
@@ -104,6 +108,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     let token_provider = token_provider(config)?;
     let root_password = config.root_password_file.as_ref();
     let root_password = root_password.map(|file| RootPassword::read(file, config.bcrypt_cost)).transpose()?;
+    let limits_file = limits_file(config)?;
     // Bind before opening the data directory, so that a port in use is reported immediately.
     let listeners = listeners::bind(config)?;
     let peer_listeners = listeners::bind_for_peers(config)?;
@@ -272,6 +277,9 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     upkeep.spawn(auto_compaction::run(config.auto_compaction, member.clone()));
     if config.auto_free_space {
         upkeep.spawn(free_space::run(config.auto_compaction, config.max_request_bytes, member.clone()));
+    }
+    if let Some(file) = limits_file {
+        upkeep.spawn(front.clone().limit_with(file).await);
     }
     tracing::info!("ready to serve client requests");
     let addresses: Vec<String> = for_clients.iter().map(|bound| bound.address.clone()).collect();
@@ -458,6 +466,7 @@ fn runtime_config(
     token_provider: Arc<TokenProvider>,
 ) -> Result<RuntimeConfig> {
     let checkpoints = config.feature_gates.enabled("LeaseCheckpoint");
+    let (budget, log) = (budget(config), TruncationPolicy::default());
     Ok(RuntimeConfig {
         data_dir: config.data_dir.clone(),
         wal_dir: config.dedicated_wal_dir.then(|| config.wal_dir.clone()),
@@ -466,14 +475,16 @@ fn runtime_config(
         election_ticks: u32::try_from(config.election_ticks()).context("--election-timeout")?,
         request_timeout: config.request_timeout(),
         max_request_bytes: config.max_request_bytes,
-        watch_memory: client_memory(config.client_memory_percent),
+        watch_memory: budget.events(),
+        write_buffer_memory: budget.write_buffer(),
         quota_bytes: config.quota_backend_bytes,
         max_learners: config.max_learners,
         pre_vote: config.pre_vote,
         truncation: TruncationPolicy {
             snapshot_count: config.snapshot_count,
             catch_up_entries: config.snapshot_catchup_entries,
-            ..TruncationPolicy::default()
+            snapshot_bytes: (budget.log() as u64 / 2).clamp(SNAPSHOT_BYTES_MIN, log.snapshot_bytes),
+            log_bytes: log.log_bytes.min(budget.log() as u64 / 2),
         },
         retention: Retention { segments: count(config.max_wals), snapshots: count(config.max_snapshots) },
         commit_interval: config.backend_batch_interval,
@@ -546,7 +557,7 @@ pub(crate) fn limits(config: &Config, max_connections: usize) -> Limits {
         max_request_bytes: config.max_request_bytes,
         max_txn_ops: config.max_txn_ops,
         max_connections,
-        client_memory: client_memory(config.client_memory_percent),
+        client_memory: budget(config).0,
         max_concurrent_streams: config.max_concurrent_streams,
         watch_progress_interval: config.watch_progress_notify_interval,
         election_timeout: config.election_timeout,
@@ -579,9 +590,8 @@ fn http_services(
     #[cfg(feature = "v2")]
     if config.enable_v2 {
         let settings = stanchion_v2::Settings {
-            memory: client_memory(config.client_memory_percent),
+            memory: budget(config).events(),
             request_timeout: config.request_timeout(),
-            bcrypt_cost: config.bcrypt_cost,
             compacts: config.v2_compacts,
         };
         services.push(Arc::new(stanchion_v2::V2::start(member.clone(), metrics.clone(), settings)));
@@ -590,9 +600,16 @@ fn http_services(
 }
 
 /// Converts `--client-memory-percent` to bytes.
-pub(crate) fn client_memory(percent: u64) -> usize {
+pub(crate) fn budget(config: &Config) -> Budget {
+    let percent = config.client_memory_percent;
     let bytes = if percent == 0 { u64::MAX } else { (memory_limit() / 100).saturating_mul(percent) };
-    usize::try_from(bytes).unwrap_or(usize::MAX)
+    Budget(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// Reads the file of `--limits-file`.
+pub(crate) fn limits_file(config: &Config) -> Result<Option<LimitsFile>> {
+    let read = config.limits_file.as_deref().map(LimitsFile::read).transpose();
+    read.map_err(|error| anyhow::anyhow!("--limits-file {error}"))
 }
 
 /// Publishes this member's name and client URLs through the log, and waits until they are applied. Clients

@@ -31,7 +31,7 @@ use crate::log::{start_audit_log, start_log, start_tracing};
 use crate::logging::Control;
 use crate::memory_lock::lock_memory;
 use crate::metrics::Metrics;
-use crate::serve::{self, client_memory, limits, token_provider};
+use crate::serve::{self, budget, limits, limits_file, token_provider};
 use crate::tls::Tls;
 
 /// Time for calls to finish after the signal to stop or a promotion.
@@ -146,7 +146,7 @@ fn settings(from: &str, config: &Config, places: Places, cluster: &NewCluster) -
             identity: cluster.identity()?,
             token_provider: token_provider(config)?,
             simple_token_ttl: config.auth_token_ttl,
-            watch_memory: client_memory(config.client_memory_percent),
+            watch_memory: budget(config).events(),
             warning_apply_duration: config.warning_apply_duration,
             audit: None,
         },
@@ -192,6 +192,10 @@ async fn follow(
         Some(log),
         pages,
     );
+    let mut upkeep = JoinSet::new();
+    if let Some(file) = limits_file(config)? {
+        upkeep.spawn(front.clone().limit_with(file).await);
+    }
     let exporter = start_tracing(config, &front);
     let (stop_serving, stopping) = tokio::sync::watch::channel(false);
     let mut serving = JoinSet::new();

@@ -370,7 +370,7 @@ impl Hub {
 
     /// Maximum number of event bytes of a scan: an eighth of a stream's share of the memory, within limits.
     pub(crate) fn scan_bytes_max(&self) -> usize {
-        const MIN: usize = 64 << 10;
+        const MIN: usize = 16 << 10;
         (self.memory / self.streams.len().max(1) / 8).clamp(MIN, CATCH_UP_BYTES_MAX)
     }
 

@@ -168,8 +168,10 @@ flags! {
         flag("max-txn-ops", Uint(64), "128");
         /// Largest client request in bytes.
         flag("max-request-bytes", Uint(64), "1572864");
-        /// Share of memory for large requests under way, and as much again for unread answers (0: no limit).
+        /// Share of memory for the traffic of clients: messages, queues, events, log and write buffer (0: no limit).
         flag("client-memory-percent", Uint(64), "25");
+        /// File with rates of clients and sizes of prefixes; changes need no restart (not in etcd).
+        flag("limits-file", Text, "");
         /// Concurrent streams per client connection.
         flag("max-concurrent-streams", Uint(32), "4294967295");
         /// Clients that ping more often are disconnected.

@@ -96,9 +96,10 @@ pub struct Config {
     pub max_txn_ops: usize,
     /// Maximum request size in bytes.
     pub max_request_bytes: usize,
-    /// Percentage of memory for large requests in progress, and the same again for unread responses; 0 means
-    /// unlimited.
+    /// Percentage of memory for the traffic of clients; 0 means unlimited.
     pub client_memory_percent: u64,
+    /// File with rates of clients and sizes of prefixes.
+    pub limits_file: Option<PathBuf>,
     /// Maximum number of HTTP/2 streams per connection.
     pub max_concurrent_streams: u32,
     /// Minimum accepted interval between client pings.
@@ -327,6 +328,7 @@ impl Config {
             // gRPC encodes the message length in 32 bits.
             max_request_bytes: to_usize(s.uint("max-request-bytes").min(u64::from(u32::MAX))),
             client_memory_percent: s.uint("client-memory-percent"),
+            limits_file: path(s, "limits-file"),
             // 0 means unlimited, as in grpc-go.
             max_concurrent_streams: match u32::try_from(s.uint("max-concurrent-streams")) {
                 Ok(0) | Err(_) => u32::MAX,

@@ -6,9 +6,9 @@
 
 mod calls;
 mod connection;
+mod flows;
 mod grpc;
 mod http;
-mod memory;
 mod memory_limit;
 mod services;
 mod waiting;
@@ -23,7 +23,7 @@ use tokio_stream::Stream;
 use tonic::Status;
 use tonic_health::server::HealthReporter;
 
-use stanchion_member::{Backend, Encoded};
+use stanchion_member::{Backend, Budget, Encoded};
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::logging::Control;
 use stanchion_observe::metrics::Metrics;
@@ -37,9 +37,9 @@ pub use connection::descriptors::{max_connections, raise_limit};
 pub use connection::event_loops::{EventLoopThreads, EventLoops};
 pub use connection::handshakes::Handshakes;
 pub use connection::{Offer, serve, serve_with};
+pub use flows::{LimitsFile, Room};
 pub use http::service::{HttpAnswer, HttpService};
 pub use http::{HttpRequest, HttpResponse, text as http_response, unescaped};
-pub use memory::Memory;
 pub use memory_limit::memory_limit;
 pub use services::passwords::Passwords;
 pub use waiting::serve_waiting;
@@ -53,8 +53,7 @@ pub struct Limits {
     pub max_txn_ops: usize,
     /// Maximum number of client connections; further ones wait. Metrics listeners do not count.
     pub max_connections: usize,
-    /// Memory limit for large requests in progress, in bytes. The same limit applies separately to large
-    /// unsent responses.
+    /// The [`Budget`] of memory for the traffic of clients, in bytes.
     pub client_memory: usize,
     /// `--max-concurrent-streams` per connection.
     pub max_concurrent_streams: u32,
@@ -62,7 +61,7 @@ pub struct Limits {
     pub watch_progress_interval: Duration,
     /// Election timeout. Streams that require a leader check for one at this interval.
     pub election_timeout: Duration,
-    /// Timeout of a health check.
+    /// Timeout of a health check, and the time for which a stalled transfer may hold memory.
     pub request_timeout: Duration,
     /// Feature gate `StopGRPCServiceOnDefrag`: the health service reports `NOT_SERVING` during a
     /// defragmentation.
@@ -134,7 +133,7 @@ pub struct Front {
     event_loops: EventLoops,
     passwords: services::passwords::Passwords,
     permits: connection::descriptors::Permits,
-    memory: memory::Memory,
+    flows: Arc<flows::Flows>,
     /// Control of this process's log, if it has one.
     log: Option<Control>,
     audit: Option<AuditLog>,
@@ -157,10 +156,19 @@ impl Front {
         services: Vec<Arc<dyn HttpService>>,
     ) -> Arc<Self> {
         let backend = backend.into();
+        let flows = Arc::new(flows::Flows::new(
+            Budget(limits.client_memory),
+            limits.request_timeout,
+            metrics.clone(),
+        ));
+        if let Ok(member) = backend.member() {
+            let flows = flows.clone();
+            member.offer_flows(Arc::new(move || flows.report()));
+        }
         Arc::new(Front {
             passwords: services::passwords::Passwords::new(limits.bcrypt_cost),
             permits: connection::descriptors::Permits::new(limits.max_connections),
-            memory: memory::Memory::new(limits.client_memory, limits.request_timeout),
+            flows,
             audit: backend.audit_log(),
             tracer: OnceLock::new(),
             backend,
@@ -199,6 +207,7 @@ impl Front {
     /// Returns all metrics in Prometheus' text format, with current gauges.
     fn metrics_text(&self) -> Vec<u8> {
         self.backend.refresh(&self.metrics);
+        self.flows.set_gauges();
         self.metrics.render().unwrap_or_else(|error| format!("# {error}\n").into_bytes())
     }
 }

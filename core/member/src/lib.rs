@@ -12,6 +12,8 @@
 
 pub mod audit;
 mod backend;
+mod budget;
+pub mod flows;
 pub mod refusal;
 mod services;
 mod upstream;
@@ -31,6 +33,7 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
 pub use backend::Backend;
+pub use budget::Budget;
 use refusal::RpcError;
 pub use services::{
     Administration, Inspection, Leases, Member, MemberHandle, Reader, Reads, State, Users, Writes,
@@ -133,13 +136,43 @@ pub struct Encoded<M> {
     bytes: Bytes,
     /// Parts that follow `bytes`.
     rest: Vec<Bytes>,
+    /// Number of key-value pairs that were read for it.
+    rows: u32,
     message: PhantomData<fn() -> M>,
 }
 
 impl<M> Encoded<M> {
     /// Creates a message from parts that form the encoding of an `M` together.
     pub fn from_parts(first: Bytes, rest: Vec<Bytes>) -> Self {
-        Encoded { bytes: first, rest, message: PhantomData }
+        Encoded { bytes: first, rest, rows: 0, message: PhantomData }
+    }
+
+    /// Notes the number of key-value pairs that were read for the message.
+    #[must_use]
+    pub fn with_rows(self, rows: usize) -> Self {
+        Encoded { rows: u32::try_from(rows).unwrap_or(u32::MAX), ..self }
+    }
+
+    /// Returns the number from [`with_rows`](Self::with_rows), or 0.
+    pub fn rows(&self) -> u32 {
+        self.rows
+    }
+
+    /// Appends a part.
+    #[must_use]
+    pub fn followed_by(mut self, part: Bytes) -> Self {
+        self.rest.push(part);
+        self
+    }
+
+    /// Returns the last part, unless there is only one.
+    pub fn last_part(&self) -> Option<&Bytes> {
+        self.rest.last()
+    }
+
+    /// Forgets the type of the message.
+    pub fn untyped(self) -> Encoded<()> {
+        Encoded { bytes: self.bytes, rest: self.rest, rows: self.rows, message: PhantomData }
     }
 
     /// Returns the first part and all others.
@@ -166,7 +199,7 @@ impl<M: Message + Default> Encoded<M> {
 
     /// Returns the encoding as one buffer. Several parts are copied.
     pub fn into_bytes(self) -> Bytes {
-        if self.rest.is_empty() {
+        if self.rest.iter().all(Bytes::is_empty) {
             return self.bytes;
         }
         let mut whole = BytesMut::with_capacity(self.encoded_len());
@@ -240,6 +273,17 @@ pub struct Space {
     pub quota: Option<u64>,
     /// Whether the member's disk is full.
     pub disk_is_full: bool,
+}
+
+/// Size of a range read, as far as it is known without reading rows.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Extent {
+    /// Number of key-value pairs in the result, if no filter removes any.
+    pub rows: u64,
+    /// Number of keys that the read visits.
+    pub visited_keys: u64,
+    /// Size of the database for each of its keys in bytes, with old revisions.
+    pub row_bytes: u64,
 }
 
 /// Parameters of a new watcher.

@@ -10,8 +10,11 @@ use stanchion_auth::AuthStore;
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 
+use crate::flows::{FlowReport, FlowSource};
 use crate::refusal::RpcError;
-use crate::{Answer, Caller, Encoded, Identity, Image, RaftStatus, Space, Standing, Versions, WatchStream};
+use crate::{
+    Answer, Caller, Encoded, Extent, Identity, Image, RaftStatus, Space, Standing, Versions, WatchStream,
+};
 
 /// A server with a store that it can read.
 pub trait Reader: State + Users + Reads + Inspection {}
@@ -56,6 +59,10 @@ pub trait State: Send + Sync + 'static {
     /// Authenticates a caller. Returns `None` while authentication is disabled, and an error for an invalid
     /// token.
     fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError>;
+    /// Returns the user of valid credentials. Unlike [`identify`](Self::identify), it does not log invalid ones.
+    fn user(&self, caller: &Caller) -> Option<Arc<str>> {
+        Some(self.identify(caller).ok()??.username)
+    }
     /// Waits until this member has applied the login that issued the caller's token, at most for the request
     /// timeout. Returns `None` if no wait is necessary.
     fn await_token(&self, _caller: &Caller) -> Option<Answer<()>> {
@@ -79,6 +86,8 @@ pub trait Reads {
     fn range(&self, caller: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>>;
     /// Whether [`range`](Reads::range) computes this request quickly once the read barrier has passed.
     fn reads_briefly(&self, request: &pb::RangeRequest) -> bool;
+    /// Estimates the size of [`range`](Reads::range) from the index.
+    fn extent(&self, request: &pb::RangeRequest) -> Extent;
     /// Runs a read-only transaction on one snapshot of the store. A read barrier comes first unless all
     /// operations are serializable or there are none. The response includes its headers.
     fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>>;
@@ -109,6 +118,11 @@ pub trait Writes {
     ///
     /// Errors are TOO_MANY_REQUESTS, REQUEST_TOO_LARGE, timeouts and the errors of applying the entry.
     fn propose(&self, caller: Caller, kind: RequestKind, request: Bytes) -> Answer<Bytes>;
+    /// Waits until the member has applied and stored enough earlier entries for a write of `bytes`, at most for the request
+    /// timeout. Returns `None` if no wait is necessary.
+    fn await_room(&self, _bytes: usize) -> Option<Answer<()>> {
+        None
+    }
     /// Answers a transaction without a log entry if its compares fail after a read barrier and its failure branch only
     /// reads. Returns `None` if the transaction must be proposed.
     fn failed_txn(
@@ -148,6 +162,12 @@ pub trait Administration {
     fn move_leader(&self, target: u64) -> Answer<()>;
     /// Returns the state of any member, this one included. Fails if the member does not answer.
     fn report(&self, id: u64) -> Answer<MemberReport>;
+    /// Gives the member the source of its report of flows, which other members request.
+    fn offer_flows(&self, _source: FlowSource) {}
+    /// Returns the flows of any member, this one included. `None` if it has no report, because it runs etcd.
+    fn flows(&self, _id: u64) -> Answer<Option<FlowReport>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Returns free pages of the database file to the file system. Resolves at the end.
     fn defragment(&self) -> Answer<()>;
 }

@@ -131,7 +131,19 @@ impl Asker {
     /// # Errors
     /// [`AskError`].
     pub async fn card(&self, url: &str) -> Result<Option<Bytes>, AskError> {
-        match self.ask(url, Method::GET, CARD, CARD, None, HeaderMap::new()).await {
+        self.optional(url, CARD).await
+    }
+
+    /// The load of the clients at `url`; see [`Endpoints::flows`](crate::Endpoints::flows). `None` for a member that runs etcd.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn flows(&self, url: &str) -> Result<Option<Bytes>, AskError> {
+        self.optional(url, "/members/flows").await
+    }
+
+    async fn optional(&self, url: &str, path: &'static str) -> Result<Option<Bytes>, AskError> {
+        match self.ask(url, Method::GET, path, path, None, HeaderMap::new()).await {
             Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
             asked => Ok(Some(asked?.body)),
         }

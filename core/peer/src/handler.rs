@@ -244,6 +244,10 @@ pub trait Endpoints: Send + Sync + 'static {
     fn card(&self) -> Option<Bytes> {
         None
     }
+    /// The encoded report of the load of this member's clients. Without it, other members get status 404, as from etcd.
+    fn flows(&self) -> Option<Bytes> {
+        None
+    }
 }
 
 /// Receives events for metrics. By default every method does nothing.

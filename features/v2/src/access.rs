@@ -8,7 +8,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use sha2::{Digest as _, Sha256};
-use stanchion_front::{Entrance, Need, Pass, Passwords};
+use stanchion_front::{Entrance, Need, Pass};
 use stanchion_member::refusal::{AUTH_FAILED, INVALID_TOKEN, RpcError};
 use stanchion_member::{Caller, Identity, MemberHandle};
 use stanchion_observe::audit::{Effect, Facts};
@@ -26,14 +26,13 @@ const VERIFIED_MAX: usize = 10_000;
 /// Access control of the member for requests of v2.
 pub(crate) struct Access {
     member: MemberHandle,
-    passwords: Passwords,
     /// Digests of users with their passwords and the stored hashes that matched. A new password has a new hash.
     verified: Mutex<HashSet<[u8; 32]>>,
 }
 
 impl Access {
-    pub(crate) fn new(member: MemberHandle, bcrypt_cost: u32) -> Access {
-        Access { member, passwords: Passwords::new(bcrypt_cost), verified: Mutex::default() }
+    pub(crate) fn new(member: MemberHandle) -> Access {
+        Access { member, verified: Mutex::default() }
     }
 
     /// Admits a request about users, members or statistics. `call` is its name in the audit log.
@@ -92,19 +91,19 @@ impl Access {
         };
         let (name, password) = header.to_str().ok().and_then(credentials).ok_or(INVALID_TOKEN)?;
         let known = self.member.auth().revision();
-        if self.verify(&name, &password).await? {
+        if self.verify(entrance, &name, &password).await? {
             return Ok(Caller::CommonName(name.into()));
         }
         // The password may be newer than this member's state.
         self.member.read_barrier().await?;
-        if self.member.auth().revision() != known && self.verify(&name, &password).await? {
+        if self.member.auth().revision() != known && self.verify(entrance, &name, &password).await? {
             return Ok(Caller::CommonName(name.into()));
         }
         tracing::warn!(user = name, "invalid authentication was requested");
         Err(AUTH_FAILED)
     }
 
-    async fn verify(&self, name: &str, password: &str) -> Result<bool, RpcError> {
+    async fn verify(&self, entrance: &Entrance, name: &str, password: &str) -> Result<bool, RpcError> {
         let auth = self.member.auth();
         let Some(user) = auth.user(name).filter(|user| user.no_password != Some(true)) else {
             return Ok(false);
@@ -118,7 +117,7 @@ impl Access {
         if self.verified.lock().contains(&digest) {
             return Ok(true);
         }
-        let is_valid = self.passwords.verify(password.to_owned(), user.password.clone()).await?;
+        let is_valid = entrance.verify_password(password.to_owned(), user.password.clone()).await?;
         if is_valid {
             let mut verified = self.verified.lock();
             if verified.len() >= VERIFIED_MAX {

@@ -108,7 +108,7 @@ impl Follower {
 
     /// JSON of an event for its readers. Returns `None` if the memory for answers is used up.
     pub(crate) fn render(&self, event: &Event) -> Option<Bytes> {
-        self.store.memory.answer(event.json().into()).ok()
+        self.store.unsent.count(event.json().into())
     }
 
     /// Processes all changes until the member stops.

@@ -15,7 +15,7 @@ use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
-use stanchion_front::{Entrance, HttpRequest, HttpResponse, Pass};
+use stanchion_front::{Entrance, HttpRequest, HttpResponse, Pass, Room};
 use stanchion_member::refusal::{
     AUTH_OLD_REVISION, COMPACTED, LEARNER, LEASE_NOT_FOUND, RpcError, TIMEOUT, USER_EMPTY,
 };
@@ -64,6 +64,23 @@ struct Client<'a> {
     verified: u64,
 }
 
+/// Reads a form. A large one waits for its memory.
+async fn read_form(
+    entrance: &Entrance,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(Bytes, Option<Room>), Error> {
+    let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let memory = entrance.await_memory(length.unwrap_or(FORM_MAX).min(FORM_MAX)).await?;
+    match Limited::new(body, FORM_MAX).collect().await {
+        Ok(form) => Ok((form.to_bytes(), memory)),
+        Err(error) if error.is::<LengthLimitError>() => {
+            Err(Error::new(Code::InvalidForm, "http: POST too large"))
+        }
+        Err(error) => Err(Error::new(Code::InvalidForm, error.to_string())),
+    }
+}
+
 impl Service {
     /// Answers a request for the node `path`.
     pub(crate) async fn keys(&self, path: Path, request: HttpRequest, entrance: &Entrance) -> HttpResponse {
@@ -94,13 +111,16 @@ impl Service {
     ) -> Result<HttpResponse, Failure> {
         let (head, body) = request.into_parts();
         let has_form = matches!(head.method, Method::PUT | Method::POST) && is_form(&head.headers);
-        let (form, _memory) =
-            if has_form { self.read_form(&head.headers, body).await? } else { Default::default() };
+        let (form, memory) =
+            if has_form { read_form(entrance, &head.headers, body).await? } else { Default::default() };
         let parameters = Parameters::parse(&head.method, head.uri.query().unwrap_or_default(), &form)?;
-        drop(form);
+        let bytes = form.len();
+        // The queues for rates and writes count the request from now on.
+        drop((form, memory));
         // The password is verified for users and roles of this revision or a later one.
         let verified = self.store.member.auth().revision();
-        let pass = self.access.admit_keys(entrance, &head, &path, &parameters).await?;
+        let mut pass = self.access.admit_keys(entrance, &head, &path, &parameters).await?;
+        pass.count(path.as_bytes(), bytes, head.method == Method::DELETE).await?;
         let mut client = Client { entrance, head: &head, pass, verified };
         let answered = self.serve(&mut client, path, parameters).await;
         let status =
@@ -126,7 +146,7 @@ impl Service {
         if parameters.wait && !parameters.quorum {
             return self.wait(&client.pass, path, &parameters).await;
         }
-        let read = self.read(&client.pass, &path, &parameters).await;
+        let read = self.read(&mut client.pass, &path, &parameters).await;
         self.figures.count_read(read.is_ok());
         let (body, index) = read?;
         let mut response = json(StatusCode::OK, body);
@@ -134,25 +154,13 @@ impl Service {
         Ok(response)
     }
 
-    /// Reads a form, and counts it towards the memory for requests.
-    async fn read_form(
-        &self,
-        headers: &HeaderMap,
-        body: Body,
-    ) -> Result<(Bytes, Option<tokio::sync::OwnedSemaphorePermit>), Error> {
-        let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        let memory = self.store.memory.request(length.unwrap_or(FORM_MAX).min(FORM_MAX)).await?;
-        match Limited::new(body, FORM_MAX).collect().await {
-            Ok(form) => Ok((form.to_bytes(), memory)),
-            Err(error) if error.is::<LengthLimitError>() => {
-                Err(Error::new(Code::InvalidForm, "http: POST too large"))
-            }
-            Err(error) => Err(Error::new(Code::InvalidForm, error.to_string())),
-        }
-    }
-
     /// Returns the JSON of a node and the index of the store.
-    async fn read(&self, pass: &Pass, path: &Path, parameters: &Parameters) -> Result<(Bytes, i64), Failure> {
+    async fn read(
+        &self,
+        pass: &mut Pass,
+        path: &Path,
+        parameters: &Parameters,
+    ) -> Result<(Bytes, i64), Failure> {
         loop {
             let seen = self.store.see(path, parameters.quorum).await?;
             let index = seen.revision;
@@ -160,16 +168,20 @@ impl Service {
             let Some(node) = seen.node.clone() else {
                 return Err(Failure { error: missing(path, &seen), index });
             };
-            let listing = if node.dir {
-                match self.store.list(node, parameters.recursive, index).await {
-                    // The listing took longer than the time until the next compaction.
-                    Err(error) if error == COMPACTED => continue,
-                    listing => listing?,
-                }
-            } else {
-                Listing::new(node, false)
+            let (key, range_end) = path.inside(b"");
+            let inside = node.dir.then(|| pb::RangeRequest { key, range_end, ..Default::default() });
+            let read = || async {
+                let listing = match node.dir {
+                    true => self.store.list(node.clone(), parameters.recursive, index).await?,
+                    false => Listing::new(node.clone(), false),
+                };
+                Ok(listing.json(now()).into())
             };
-            return Ok((self.store.memory.answer(listing.json(now()).into())?, index));
+            match pass.read(inside.as_ref(), read).await {
+                // The listing took longer than the time until the next compaction.
+                Err(error) if error == COMPACTED => {}
+                body => return Ok((body?, index)),
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Memory, Need};
+use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, Need};
 use stanchion_member::MemberHandle;
 use stanchion_observe::metrics::Metrics;
 use tokio::task::JoinSet;
@@ -20,6 +20,7 @@ use crate::path::{Location, Path, locate};
 use crate::record::RESERVED;
 use crate::retention::Retention;
 use crate::store::Store;
+use crate::unsent::Unsent;
 
 /// Number of locks that order the writes of this member.
 const TURNS: usize = 1024;
@@ -27,12 +28,10 @@ const TURNS: usize = 1024;
 /// Configured limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Memory limit for large requests in progress, in bytes. The same limit applies separately to large answers.
+    /// Memory for large events that wait for their readers, in bytes.
     pub memory: usize,
     /// Maximum duration of a write.
     pub request_timeout: Duration,
-    /// Binary logarithm of the number of hashing rounds for a password.
-    pub bcrypt_cost: u32,
     /// Whether the service compacts the history of the store.
     pub compacts: bool,
 }
@@ -60,8 +59,7 @@ impl V2 {
     /// Creates the service and starts its background tasks. Must be called on a tokio runtime.
     #[must_use]
     pub fn start(member: MemberHandle, metrics: Arc<Metrics>, settings: Settings) -> V2 {
-        let memory = Arc::new(Memory::new(settings.memory, settings.request_timeout));
-        let store = Store { member: member.clone(), memory };
+        let store = Store { member: member.clone(), unsent: Unsent::new(settings.memory) };
         let retention = settings.compacts.then(|| Retention::new(member.space().quota));
         if let Some(Retention { kept_bytes, .. }) = retention {
             tracing::info!(
@@ -76,7 +74,7 @@ impl V2 {
         tasks.spawn(async move { sweeping.sweep().await });
         let service = Arc::new(Service {
             store,
-            access: Access::new(member, settings.bcrypt_cost),
+            access: Access::new(member),
             follower,
             figures: Figures::default(),
             settings,

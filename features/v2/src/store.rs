@@ -1,7 +1,5 @@
 //! Reads nodes from the member's store.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
@@ -9,7 +7,6 @@ use stanchion_api::etcdserverpb::request_op::Request;
 use stanchion_api::etcdserverpb::response_op::Response;
 use stanchion_api::mvccpb::KeyValue;
 use stanchion_api::quota;
-use stanchion_front::Memory;
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Caller, MemberHandle};
 
@@ -17,6 +14,7 @@ use crate::listing::Listing;
 use crate::node::Node;
 use crate::path::Path;
 use crate::record::{self, Record};
+use crate::unsent::Unsent;
 use crate::write::{Above, Seen};
 
 /// Size of a page of a listing at which the next page has half or twice as many keys, in bytes.
@@ -27,8 +25,7 @@ const PAGE_KEYS_FIRST: i64 = 64;
 #[derive(Clone)]
 pub(crate) struct Store {
     pub(crate) member: MemberHandle,
-    /// Limits the memory for large answers.
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) unsent: Unsent,
 }
 
 /// Keys and records at one path.
@@ -115,8 +112,7 @@ impl Store {
         let success = ranges.into_iter().map(operation).collect();
         let request = pb::TxnRequest { success, ..Default::default() };
         let answer = self.member.read_txn(Caller::Server, request).await?;
-        let answer = self.memory.answer(answer.into_bytes())?;
-        let answer = pb::TxnResponse::decode(answer).map_err(RpcError::unknown)?;
+        let answer = answer.decode()?;
         let revision = answer.header.unwrap_or_default().revision;
         let kvs = answer.responses.into_iter().map(|response| match response.response {
             Some(Response::ResponseRange(range)) => range.kvs,
@@ -189,7 +185,7 @@ impl Store {
             };
             let page = self.member.range(Caller::Server, request).await?.into_bytes();
             let size = page.len();
-            let page = pb::RangeResponse::decode(self.memory.answer(page)?).map_err(RpcError::unknown)?;
+            let page = pb::RangeResponse::decode(page).map_err(RpcError::unknown)?;
             let mut last = None;
             for kv in page.kvs {
                 if kv.key >= key {

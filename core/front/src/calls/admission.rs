@@ -10,8 +10,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use stanchion_api::version::Version;
 
 use crate::Front;
-use crate::calls::audit::Origin;
 use crate::calls::routes::{Route, ServedBy};
+use crate::connection::accept::ClientInfo;
+use crate::connection::origin::Origin;
+use crate::flows::{Party, Room};
 use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 
@@ -32,8 +34,10 @@ pub struct CommonName(pub Arc<str>);
 pub(crate) struct CallInfo<'a> {
     pub(crate) metadata: &'a HeaderMap,
     pub(crate) caller: Caller,
-    pub(crate) origin: Option<&'a Origin>,
+    pub(crate) party: Party,
     pub(crate) seen: Option<&'a SeenRevision>,
+    /// Memory of a large request.
+    pub(crate) room: Option<Box<Room>>,
 }
 
 impl CallInfo<'_> {
@@ -54,11 +58,11 @@ impl CallInfo<'_> {
 }
 
 /// An admitted call.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) caller: Caller,
     pub(crate) needs_leader: bool,
-    pub(crate) origin: Option<Origin>,
+    pub(crate) party: Party,
     pub(crate) seen: Option<SeenRevision>,
 }
 
@@ -83,9 +87,20 @@ fn caller(metadata: &HeaderMap, certified: Option<&CommonName>) -> Caller {
 impl Front {
     /// Prepares a gRPC call for admission. The caller is identified by its token, or else by its client
     /// certificate.
-    pub(crate) fn call_info<'a>(&self, metadata: &'a HeaderMap, extensions: &'a Extensions) -> CallInfo<'a> {
-        let caller = caller(metadata, self.certified(extensions));
-        CallInfo { metadata, caller, origin: extensions.get(), seen: extensions.get() }
+    pub(crate) fn call_info<'a>(&self, metadata: &'a HeaderMap, client: &'a ClientInfo) -> CallInfo<'a> {
+        let caller = caller(metadata, client.common_name.as_ref().filter(|_| self.limits.client_cert_auth));
+        self.call_of(metadata, caller, client.origin.clone(), client.seen.as_ref())
+    }
+
+    /// Prepares a call of any entrance for admission. Its flow has no prefix until the request is known.
+    pub(crate) fn call_of<'a>(
+        &self,
+        metadata: &'a HeaderMap,
+        caller: Caller,
+        origin: Origin,
+        seen: Option<&'a SeenRevision>,
+    ) -> CallInfo<'a> {
+        CallInfo { metadata, party: self.party(origin, &caller, b""), caller, seen, room: None }
     }
 
     /// Returns the common name of the client's certificate if it identifies callers.
@@ -106,7 +121,7 @@ impl Front {
         kind: &'static str,
     ) -> Result<Call, RpcError> {
         let needs_leader = call_info.needs_leader();
-        let CallInfo { metadata, caller, origin, seen } = call_info;
+        let CallInfo { metadata, caller, party, seen, .. } = call_info;
         let standing = self.backend.standing();
         if standing.is_learner && route.served_by == ServedBy::Voter {
             return Err(LEARNER);
@@ -125,7 +140,7 @@ impl Front {
             return Err(NO_LEADER);
         }
         self.permit(route.need, &caller).await?;
-        Ok(Call { caller, needs_leader, origin: origin.cloned(), seen: seen.cloned() })
+        Ok(Call { caller, needs_leader, party, seen: seen.cloned() })
     }
 
     /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves

@@ -2,7 +2,6 @@
 //! and keys, never values or passwords.
 
 use std::any::Any;
-use std::sync::Arc;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
@@ -13,15 +12,12 @@ use tonic::Code;
 use crate::Front;
 use crate::calls::admission::{Call, CallInfo};
 use crate::calls::routes::Route;
+use crate::connection::origin::Origin;
 use crate::services::check;
 use crate::services::concurrency::prefix;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{AUDIT_LOG_FULL, RpcError};
 use stanchion_observe::audit::{AuditLog, Effect, Facts, Pending};
-
-/// Client address of a connection. It is attached to each request while an audit log is configured.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Origin(pub(crate) Arc<str>);
 
 impl Front {
     /// Same as [`admit`](Self::admit), and starts the audit record if the call needs one. Rejected calls are
@@ -37,9 +33,9 @@ impl Front {
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {
             return self.admit(call_info, route, kind).await;
         };
-        let (caller, origin) = (call_info.caller.clone(), call_info.origin.cloned());
+        let (caller, origin) = (call_info.caller.clone(), call_info.party.origin.clone());
         let admitted = self.admit(call_info, route, kind).await;
-        *line = self.begin_line(audit, facts(route.path, request), &caller, origin.as_ref()).await?;
+        *line = self.begin_line(audit, facts(route.path, request), &caller, &origin).await?;
         admitted
     }
 
@@ -54,7 +50,7 @@ impl Front {
         audit: &AuditLog,
         facts: Facts,
         caller: &Caller,
-        origin: Option<&Origin>,
+        origin: &Origin,
     ) -> Result<Option<(AuditLog, Pending)>, RpcError> {
         let facts = self.with_client(facts, caller, origin);
         let pending = audit.begin(&facts, self.limits.request_timeout).await.map_err(|_| AUDIT_LOG_FULL)?;
@@ -73,7 +69,7 @@ impl Front {
     pub(crate) fn begin_watcher(
         &self,
         caller: &Caller,
-        origin: Option<&Origin>,
+        origin: &Origin,
         request: &pb::WatchCreateRequest,
     ) -> Result<Option<(AuditLog, Pending)>, RpcError> {
         let Some(audit) = self.audit_of(Effect::Nothing) else {
@@ -85,8 +81,8 @@ impl Front {
     }
 
     /// Adds the user and the address of the client.
-    fn with_client(&self, mut facts: Facts, caller: &Caller, origin: Option<&Origin>) -> Facts {
-        facts.address = origin.map_or_else(String::new, |Origin(address)| address.to_string());
+    fn with_client(&self, mut facts: Facts, caller: &Caller, origin: &Origin) -> Facts {
+        facts.address = origin.address().to_owned();
         facts.user = match caller {
             Caller::CommonName(name) => name.to_string(),
             Caller::Anonymous => String::new(),
@@ -108,7 +104,7 @@ fn facts(path: &'static str, request: &dyn Any) -> Facts {
 }
 
 /// Returns the kind of change that a request of this method can cause.
-fn effect(route: Route, request: &dyn Any) -> Effect {
+pub(super) fn effect(route: Route, request: &dyn Any) -> Effect {
     let reads = match request.downcast_ref::<pb::TxnRequest>() {
         Some(txn) => check::is_read_only(txn),
         None => request.downcast_ref::<pb::AlarmRequest>().is_some_and(|alarm| alarm.action == 0),

@@ -6,22 +6,25 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, StatusCode};
 use prost::Message;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
+use stanchion_member::flows::Usage;
 use stanchion_member::refusal::RpcError;
-use stanchion_member::{Caller, Identity};
+use stanchion_member::{Caller, Encoded, Identity};
 use stanchion_observe::audit::{AuditLog, Effect, Facts, Pending};
 use tonic::Code;
 
-use crate::calls::admission::{CallInfo, token_caller};
-use crate::calls::audit::Origin;
+use crate::calls::admission::token_caller;
 use crate::calls::permissions::Need;
 use crate::calls::reserved::writes_of;
 use crate::calls::routes::{Handler, Method, by_path};
+use crate::connection::origin::Origin;
+use crate::flows::{LARGE, Party, Room, keeping, micros};
 use crate::{Front, calls};
 
 /// The connection of a request that is not admitted yet.
@@ -29,7 +32,7 @@ use crate::{Front, calls};
 pub struct Entrance {
     front: Arc<Front>,
     certified: Caller,
-    origin: Option<Origin>,
+    origin: Origin,
     /// Prefix of the keys that the request's service has reserved.
     own_keys: Option<&'static [u8]>,
 }
@@ -47,7 +50,7 @@ impl Entrance {
         own_keys: Option<&'static [u8]>,
     ) -> Entrance {
         let certified = front.certified_caller(extensions);
-        Entrance { front, certified, origin: extensions.get().cloned(), own_keys }
+        Entrance { front, certified, origin: Origin::of(extensions), own_keys }
     }
 
     /// Returns the user of the client's certificate with `--client-cert-auth`, and otherwise [`Caller::Anonymous`].
@@ -63,6 +66,29 @@ impl Entrance {
             Caller::Anonymous => self.certified.clone(),
             caller => caller,
         }
+    }
+
+    /// Waits for the memory of a request body of `bytes`. A small one needs none.
+    ///
+    /// # Errors
+    /// The client's queue is full.
+    pub async fn await_memory(&self, bytes: usize) -> Result<Option<Room>, RpcError> {
+        if bytes < LARGE {
+            return Ok(None);
+        }
+        self.front.receive_in_turn(&self.party(&self.certified, b""), bytes).await.map(Some)
+    }
+
+    /// Waits for the client's turn, and returns whether a password matches a stored hash.
+    ///
+    /// # Errors
+    /// The client's queue is full.
+    pub async fn verify_password(&self, password: String, stored: Bytes) -> Result<bool, RpcError> {
+        self.front.verify_in_turn(&self.party(&self.certified, b""), password, stored).await
+    }
+
+    fn party(&self, caller: &Caller, key: &[u8]) -> Party {
+        self.front.party(self.origin.clone(), caller, key)
     }
 
     /// Admits a request. `caller` is an error if the service has found its credentials invalid. `facts` describes the
@@ -86,10 +112,11 @@ impl Entrance {
             Err(refusal) => (Caller::Anonymous, Err(refusal)),
         };
         let line = match front.audit_of(effect) {
-            Some(audit) => front.begin_line(audit, facts(), &caller, self.origin.as_ref()).await?,
+            Some(audit) => front.begin_line(audit, facts(), &caller, &self.origin).await?,
             None => None,
         };
-        let pass = Pass { entrance: self.clone(), caller, line, code: Code::Cancelled, revision: 0 };
+        let pass =
+            Pass { entrance: self.clone(), caller, line, code: Code::Cancelled, revision: 0, counted: None };
         match permitted {
             Ok(()) => Ok(pass),
             Err(refusal) => {
@@ -109,6 +136,8 @@ pub struct Pass {
     code: Code,
     /// Revision of its write, or 0.
     revision: i64,
+    /// Its sender, start and traffic, after [`count`](Self::count).
+    counted: Option<(Party, Instant, Usage)>,
 }
 
 /// The parts of a `TxnResponse` that tell whether a write took effect.
@@ -129,6 +158,56 @@ impl Pass {
         self.entrance.front.backend.identify(&self.caller)
     }
 
+    /// Makes the request count as traffic for `key`, with a body of `bytes`. Waits for the client's rate, unless the request
+    /// deletes. Services need this for reads and writes that are no [calls](Self::call).
+    ///
+    /// # Errors
+    /// The client is far above its rate.
+    pub async fn count(&mut self, key: &[u8], bytes: usize, deletes: bool) -> Result<(), RpcError> {
+        let usage = Usage { requests: 1, received_bytes: bytes as u64, ..Usage::default() };
+        let party = self.entrance.party(&self.caller, key);
+        let (party, ..) = self.counted.insert((party, Instant::now(), usage));
+        let flows = &self.entrance.front.flows;
+        if !deletes && let Some(delay) = flows.delay(party, bytes)? {
+            delay.wait().await;
+        }
+        if !deletes {
+            flows.charge(party, bytes as u64);
+        }
+        Ok(())
+    }
+
+    /// Runs `read`, which builds the body of a response from the keys of `range`, when there are memory and a processor
+    /// for it. It runs again if the body is larger than expected. Without a range, the read is short.
+    ///
+    /// # Errors
+    /// Those of `read`, or the client's queue is full.
+    pub async fn read<F: Future<Output = Result<Bytes, RpcError>>>(
+        &mut self,
+        range: Option<&pb::RangeRequest>,
+        read: impl Fn() -> F,
+    ) -> Result<Bytes, RpcError> {
+        let (front, party) = (&self.entrance.front, self.party());
+        let estimate = range.map(|range| front.estimate(&party, [range])).transpose()?;
+        let estimate = estimate.filter(|estimate| estimate.bytes >= LARGE);
+        let read = || {
+            let reading = read();
+            async { reading.await.map(Encoded::<()>::from_bytes) }
+        };
+        let (body, memory) = front.read_in_turn(&party, 0, estimate, read).await?.into_parts();
+        front.flows.charge(&party, body.len() as u64);
+        if let Some((.., usage)) = &mut self.counted {
+            usage.sent_bytes += body.len() as u64;
+        }
+        Ok(if memory.is_empty() { body } else { keeping(body, memory) })
+    }
+
+    fn party(&self) -> Party {
+        self.counted
+            .as_ref()
+            .map_or_else(|| self.entrance.party(&self.caller, b""), |(party, ..)| party.clone())
+    }
+
     /// Makes a unary call for the client, with the checks and the audit record of the gRPC method at `path`. These records
     /// replace that of the request. Returns the encoded response.
     ///
@@ -146,12 +225,7 @@ impl Pass {
         self.line = None;
         let Entrance { front, origin, .. } = &self.entrance;
         let metadata = HeaderMap::new();
-        let call_info = CallInfo {
-            metadata: &metadata,
-            caller: self.caller.clone(),
-            origin: origin.as_ref(),
-            seen: None,
-        };
+        let call_info = front.call_of(&metadata, self.caller.clone(), origin.clone(), None);
         let answer = calls::unary(front.clone(), *route, call_info, None, request).await;
         Ok(answer.map_err(refusal)?.into_bytes())
     }
@@ -178,8 +252,9 @@ impl Pass {
         })?;
         front.check_quota(quota::txn_cost(txn)).await?;
         let proposer = identity.map_or(Caller::Anonymous, |identity| Caller::Checked(identity.revision));
+        let (party, request) = (self.party(), txn.encode_to_vec().into());
         let applied =
-            front.backend.member()?.propose(proposer, RequestKind::Txn, txn.encode_to_vec().into()).await?;
+            front.write_in_turn::<()>(&party, proposer, RequestKind::Txn, request).await?.into_bytes();
         let Outcome { header, succeeded } = Outcome::decode(applied).map_err(RpcError::unknown)?;
         let revision = succeeded.then(|| header.unwrap_or_default().revision);
         self.revision = revision.unwrap_or(0);
@@ -206,6 +281,12 @@ impl Pass {
 
 impl Drop for Pass {
     fn drop(&mut self) {
+        if let Some((party, began, usage)) = &self.counted {
+            self.entrance
+                .front
+                .flows
+                .count(&party.flow, &Usage { micros: micros(began.elapsed()), ..*usage });
+        }
         self.entrance.front.end_line(self.line.take(), self.code, self.revision);
     }
 }

@@ -1,7 +1,7 @@
 //! A call of a method, from gRPC or JSON: admission, deadline and metrics.
 //!
-//! Every request of a client passes the rules in this folder: `permissions`, `reserved` and `audit`. Those of other HTTP
-//! services reach them through `entrance`.
+//! Every request of a client passes the rules in this folder: `permissions`, `reserved`, `audit` and `turns`. Those of other
+//! HTTP services reach them through `entrance`.
 
 pub(crate) mod admission;
 pub(crate) mod audit;
@@ -11,6 +11,8 @@ pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod routes;
 pub(crate) mod spans;
+pub(crate) mod subject;
+pub(crate) mod turns;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -29,10 +31,13 @@ use crate::calls::admission::{Call, CallInfo};
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::routes::Route;
 use crate::calls::spans::CallSpans;
+use crate::calls::subject::{Subject, logged};
+use crate::flows::{LARGE, Party, Prefix, Room, micros};
 use crate::{Front, Inbound, Outbound, Raw};
+use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
-use stanchion_observe::audit::{AuditLog, Pending};
+use stanchion_observe::audit::{AuditLog, Effect, Pending};
 use stanchion_observe::metrics::Method;
 
 /// A call in progress. Dropping it updates the metrics and ends the audit record and the spans. A call that is dropped
@@ -40,7 +45,13 @@ use stanchion_observe::metrics::Method;
 struct Counted {
     front: Arc<Front>,
     method: Arc<Method>,
+    path: &'static str,
     began: Instant,
+    party: Party,
+    subject: Subject,
+    /// Traffic that the table of flows lacks.
+    usage: Usage,
+    is_unary: bool,
     code: Code,
     /// Whether it lacked a permission. Locks and elections report this to the client with the code `Unknown`.
     is_denied: bool,
@@ -53,13 +64,19 @@ struct Counted {
 }
 
 impl Counted {
-    fn begin(front: &Arc<Front>, route: Route, call_info: &CallInfo<'_>) -> Counted {
+    fn begin(front: &Arc<Front>, route: Route, call_info: &mut CallInfo<'_>, subject: Subject) -> Counted {
+        Arc::make_mut(&mut call_info.party).flow.prefix = Prefix::of(&subject.key);
         let method = front.metrics.grpc.method(route.path);
         method.started.inc();
         Counted {
             front: front.clone(),
             method,
+            path: route.path,
             began: Instant::now(),
+            party: call_info.party.clone(),
+            subject,
+            usage: Usage { requests: 1, ..Usage::default() },
+            is_unary: false,
             code: Code::Cancelled,
             is_denied: false,
             line: None,
@@ -96,12 +113,51 @@ impl Counted {
         }
     }
 
-    fn received(&self, bytes: usize) {
+    /// Waits for the client's rate. A delayed request gives up its `room`, so that other clients do not wait with it.
+    async fn await_rate(&self, room: &mut Option<Box<Room>>) -> Result<(), RpcError> {
+        if self.subject.is_rated
+            && let Some(delay) = self.front.flows.delay(&self.party, self.usage.received_bytes as usize)?
+        {
+            *room = None;
+            delay.wait().await;
+        }
+        Ok(())
+    }
+
+    /// Adds the traffic since the last call to the table of flows, and to the client's rate if it has an answer.
+    fn count(&mut self, now: Instant) {
+        let usage = std::mem::take(&mut self.usage);
+        self.front.flows.count_ended(now, &self.party.flow, &usage);
+        if self.subject.is_rated && usage.sent_bytes > 0 {
+            self.front.flows.charge(&self.party, usage.received_bytes + usage.sent_bytes);
+        }
+    }
+
+    fn log_slow(&self, took: Duration) {
+        tracing::warn!(
+            method = self.path,
+            ?took,
+            client = &*self.party.flow.client,
+            remote = self.party.origin.address(),
+            key = logged(&self.subject.key),
+            range_end = logged(&self.subject.range_end),
+            request_size = self.usage.received_bytes,
+            response_size = self.usage.sent_bytes,
+            response_count = self.usage.rows,
+            "request stats"
+        );
+    }
+
+    fn received(&mut self, bytes: usize) {
+        self.usage.received_bytes += bytes as u64;
         self.method.received.inc();
         self.front.metrics.network.client_received_bytes.inc_by(bytes as u64);
     }
 
-    fn sent(&self, bytes: usize) {
+    fn sent(&mut self, answer: &Encoded<()>) {
+        let bytes = answer.encoded_len();
+        self.usage.sent_bytes += bytes as u64;
+        self.usage.rows += u64::from(answer.rows());
         self.method.sent.inc();
         self.front.metrics.network.client_sent_bytes.inc_by(bytes as u64);
     }
@@ -109,7 +165,16 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.method.handled(self.code as i32, self.began.elapsed().as_secs_f64());
+        let now = Instant::now();
+        let took = now - self.began;
+        self.method.handled(self.code as i32, took.as_secs_f64());
+        if self.is_unary {
+            if took > self.front.limits.warn_unary {
+                self.log_slow(took);
+            }
+            self.usage.micros = micros(took);
+            self.count(now);
+        }
         let code = if self.is_denied { Code::PermissionDenied } else { self.code };
         self.front.end_line(self.line.take(), code, self.revision);
         if let Some(spans) = self.spans.take() {
@@ -122,49 +187,47 @@ impl Drop for Counted {
 pub(crate) async fn unary(
     front: Arc<Front>,
     route: Route,
-    call_info: CallInfo<'_>,
+    mut call_info: CallInfo<'_>,
     deadline: Option<Duration>,
     request: Box<dyn Request<Encoded<()>>>,
 ) -> Result<Encoded<()>, Status> {
-    let mut counted = Counted::begin(&front, route, &call_info);
-    let size = request.bytes().len();
-    counted.received(size);
+    let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
+    counted.is_unary = true;
+    counted.received(request.bytes().len());
+    // A write keeps the memory of its request until the result. Reads and locks must be free to wait for other memory.
+    let is_write = || {
+        route.path.starts_with("/etcdserverpb.KV/") && audit::effect(route, request.message()) == Effect::Data
+    };
+    let mut room = call_info.room.take().filter(|_| request.bytes().len() >= LARGE && is_write());
     let answer = {
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
             if let Some(upstream) = front.upstream_of(route) {
+                let is_limited =
+                    room.is_none() && route.path.starts_with("/etcdserverpb.KV/") && counted.subject.is_rated;
+                let memory =
+                    if is_limited { Box::pin(front.await_overdraft(&counted.party, 0)).await? } else { None };
                 let answer = upstream.call(call_info.forwarded(route.path, request.bytes())).await?;
-                return front.unread(Encoded::from_bytes(answer));
+                return Ok(front.keep(&counted.party, memory, Encoded::from_bytes(answer)));
             }
             let message = request.message();
             let call = front.admit_recorded(call_info, route, "unary", message, &mut counted.line).await?;
+            if front.flows.has_limits() {
+                Box::pin(counted.await_rate(&mut room)).await?;
+            }
             counted.serve(route, call, request).await
         });
         within(deadline, answer).await
     };
-    let answered = match &answer {
+    match &answer {
         Ok(answer) => {
             counted.code = Code::Ok;
-            counted.sent(answer.encoded_len());
+            counted.sent(answer);
             if counted.line.is_some() {
                 counted.revision = revision(answer.bytes());
             }
-            answer.encoded_len()
         }
-        Err(refusal) => {
-            counted.fail(refusal.code, &refusal.message);
-            0
-        }
-    };
-    let took = counted.began.elapsed();
-    if took > front.limits.warn_unary {
-        tracing::warn!(
-            method = route.path,
-            ?took,
-            request_size = size,
-            response_size = answered,
-            "request stats"
-        );
+        Err(refusal) => counted.fail(refusal.code, &refusal.message),
     }
     answer.map_err(Status::from)
 }
@@ -209,51 +272,56 @@ async fn within<T>(
 pub(crate) async fn server_stream(
     front: Arc<Front>,
     route: Route,
-    call_info: CallInfo<'_>,
+    mut call_info: CallInfo<'_>,
     request: Box<dyn Request<Outbound<()>>>,
 ) -> Result<Outbound<()>, Status> {
-    let mut counted = Counted::begin(&front, route, &call_info);
+    let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.received(request.bytes().len());
     if let Some(upstream) = front.upstream_of(route) {
         let opened = upstream.stream(call_info.forwarded(route.path, request.bytes())).await;
-        return answers(counted, route, opened.map(forwarded));
+        return answers(counted, route, opened.map(forwarded), true);
     }
-    let admitted =
-        front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line).await;
-    let opened = match admitted {
-        Ok(call) => counted.serve(route, call, request).await,
-        Err(refusal) => Err(refusal),
+    let opened = async {
+        let call =
+            front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line).await?;
+        counted.await_rate(&mut None).await?;
+        counted.serve(route, call, request).await
     };
-    answers(counted, route, opened)
+    let opened = opened.await;
+    answers(counted, route, opened, true)
 }
 
 /// Serves a call with a stream of requests and a stream of responses.
 pub(crate) async fn both_stream<Req: 'static>(
     front: Arc<Front>,
     route: Route,
-    call_info: CallInfo<'_>,
+    mut call_info: CallInfo<'_>,
     requests: Inbound<Req>,
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
-    let mut counted = Counted::begin(&front, route, &call_info);
+    let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
     let received = Received {
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },
         front: front.clone(),
+        party: counted.party.clone(),
         requests,
     };
     let opened = match front.admit_recorded(call_info, route, "stream", &(), &mut counted.line).await {
         Ok(call) => counted.traced(serve(front, call, Box::pin(received))).await,
         Err(refusal) => Err(refusal),
     };
-    answers(counted, route, opened)
+    // A watch counts its events under their prefixes.
+    answers(counted, route, opened, false)
 }
 
 fn answers(
     mut counted: Counted,
     route: Route,
     opened: Result<Outbound<()>, RpcError>,
+    counts_responses: bool,
 ) -> Result<Outbound<()>, Status> {
+    counted.count(Instant::now());
     match opened {
         Ok(answers) => {
             let mut stopping = counted.front.stopping.subscribe();
@@ -263,7 +331,13 @@ fn answers(
                 let _ = stopping.wait_for(|stopping| *stopping && route.is_endless).await.map(|_| ());
             });
             let stopped = Box::pin(stopped);
-            Ok(Box::pin(Answers { counted, answers, stopped, waker: Waker::noop().clone() }))
+            Ok(Box::pin(Answers {
+                counted,
+                answers,
+                counts_responses,
+                stopped,
+                waker: Waker::noop().clone(),
+            }))
         }
         Err(refusal) => {
             counted.fail(refusal.code, &refusal.message);
@@ -277,6 +351,7 @@ struct Received<Req> {
     front: Arc<Front>,
     method: Arc<Method>,
     api: &'static str,
+    party: Party,
     requests: Inbound<Req>,
 }
 
@@ -287,6 +362,9 @@ impl<Req> Stream for Received<Req> {
         let next = self.requests.as_mut().poll_next(context);
         match &next {
             Poll::Ready(Some(Ok(request))) => {
+                let usage =
+                    Usage { requests: 1, received_bytes: request.bytes.len() as u64, ..Usage::default() };
+                self.front.flows.count(&self.party.flow, &usage);
                 self.method.received.inc();
                 self.front.metrics.network.client_received_bytes.inc_by(request.bytes.len() as u64);
             }
@@ -303,6 +381,8 @@ impl<Req> Stream for Received<Req> {
 struct Answers {
     counted: Counted,
     answers: Outbound<()>,
+    /// Whether the table of flows gets each response.
+    counts_responses: bool,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// The waker that `stopped` has.
     waker: Waker,
@@ -330,7 +410,12 @@ impl Stream for Answers {
             next = Poll::Ready(Some(Err(STOPPED.into())));
         }
         match &next {
-            Poll::Ready(Some(Ok(answer))) => self.counted.sent(answer.encoded_len()),
+            Poll::Ready(Some(Ok(answer))) => {
+                self.counted.sent(answer);
+                if self.counts_responses {
+                    self.counted.count(Instant::now());
+                }
+            }
             Poll::Ready(Some(Err(status))) => self.counted.fail(status.code(), status.message()),
             // An earlier error remains the result of the call.
             Poll::Ready(None) if self.counted.code == Code::Cancelled => self.counted.code = Code::Ok,

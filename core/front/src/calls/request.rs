@@ -62,8 +62,7 @@ impl<Req: Message + 'static, Out> Request<Out> for Typed<Req, Out> {
 
 /// Hides the type of a response.
 pub(crate) fn response<M>(response: Encoded<M>) -> Encoded<()> {
-    let (first, rest) = response.into_parts();
-    Encoded::from_parts(first, rest)
+    response.untyped()
 }
 
 /// Hides the type of a stream's responses.

@@ -61,7 +61,8 @@ pub(crate) fn writes_of(txn: &pb::TxnRequest, check: Check<'_>) -> Result<(), Rp
     requests.try_for_each(|request| each_write(request, check))
 }
 
-fn each_write(request: &Request, check: Check<'_>) -> Result<(), RpcError> {
+/// Checks each key and range that an operation can write.
+pub(crate) fn each_write(request: &Request, check: Check<'_>) -> Result<(), RpcError> {
     match request {
         Request::RequestPut(put) => check(&put.key, b""),
         Request::RequestDeleteRange(delete) => check(&delete.key, &delete.range_end),

@@ -13,6 +13,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::calls::permissions::Need;
 use crate::calls::request::{self, Request, Serve, response, responses};
+use crate::connection::accept::ClientInfo;
 use crate::http::gateway::WriteJson;
 use crate::http::{HttpRequest, gateway};
 use crate::services::grpc_health::{HealthListRequest, HealthListResponse};
@@ -78,7 +79,7 @@ pub(crate) struct Json<Out: 'static> {
 /// Functions for a method with a stream of requests and a stream of responses.
 pub(crate) struct RequestStream {
     /// Serves a gRPC call.
-    pub(crate) serve: fn(Arc<Front>, grpc::GrpcRequest, Route) -> grpc::Serving,
+    pub(crate) serve: fn(Arc<Front>, grpc::GrpcRequest, Arc<ClientInfo>, Route) -> grpc::Serving,
     /// Serves a call through the JSON gateway.
     pub(crate) serve_json: fn(Arc<Front>, HttpRequest, Route) -> gateway::Serving,
 }
@@ -124,7 +125,7 @@ macro_rules! handler {
             Box::pin(async move { $handler(front, call, requests).await.map(responses::<$response>) })
         };
         Handler::BothStreams(RequestStream {
-            serve: |front, request, route| Box::pin(grpc::both_stream(front, request, route, SERVE)),
+            serve: |front, request, client, route| Box::pin(grpc::both_stream(front, request, client, route, SERVE)),
             serve_json: |front, request, route| {
                 Box::pin(gateway::both_stream(front, request, route, SERVE, gateway::write::<$response>))
             },

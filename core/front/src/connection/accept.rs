@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::calls::admission::CommonName;
-use crate::calls::audit::Origin;
 use crate::connection::handshakes::Handshakes;
+use crate::connection::origin::Origin;
 use crate::connection::tls_socket::TlsSocket;
 
 /// A listening socket for clients.
@@ -115,11 +115,11 @@ impl Protocol {
 
 impl Socket {
     /// Returns the client's address. Clients of a Unix socket have none.
-    fn origin(&self) -> Origin {
-        Origin(match self {
-            Socket::Tcp(_, remote) => remote.to_string().into(),
-            Socket::Unix(_) => "unix".into(),
-        })
+    fn remote(&self) -> Option<SocketAddr> {
+        match self {
+            Socket::Tcp(_, remote) => Some(*remote),
+            Socket::Unix(_) => None,
+        }
     }
 
     /// Waits for the client's first bytes, which stay in the receive buffer.
@@ -148,11 +148,10 @@ pub(crate) enum Connection {
 }
 
 /// Facts about the client that apply to each request of its connection.
-#[derive(Clone, Default)]
 pub(crate) struct ClientInfo {
     pub(crate) is_secure: bool,
     pub(crate) common_name: Option<CommonName>,
-    pub(crate) origin: Option<Origin>,
+    pub(crate) origin: Origin,
     /// Only for connections to a proxy.
     pub(crate) seen: Option<SeenRevision>,
 }
@@ -189,7 +188,8 @@ pub(crate) async fn accept(socket: Socket, security: &Security) -> io::Result<Op
         Security::Plain | Security::Either(_) => match (socket.protocol().await?, security) {
             (Protocol::Tls, Security::Either(handshakes)) => handshakes,
             (protocol, _) => {
-                let client_info = ClientInfo { origin: Some(socket.origin()), ..ClientInfo::default() };
+                let origin = Origin::new(socket.remote(), None);
+                let client_info = ClientInfo { is_secure: false, common_name: None, origin, seen: None };
                 return Ok(Some(Client {
                     connection: Connection::Plain(socket),
                     is_http2: protocol == Protocol::Http2,
@@ -198,7 +198,6 @@ pub(crate) async fn accept(socket: Socket, security: &Security) -> io::Result<Op
             }
         },
     };
-    let origin = Some(socket.origin());
     let (socket, remote) = match socket {
         Socket::Tcp(stream, remote) => (TlsSocket::Tcp(stream), Some(remote)),
         Socket::Unix(stream) => (TlsSocket::Unix(stream), None),
@@ -208,8 +207,8 @@ pub(crate) async fn accept(socket: Socket, security: &Security) -> io::Result<Op
         is_http2: accepted.is_http2,
         client_info: ClientInfo {
             is_secure: true,
+            origin: Origin::new(remote, accepted.common_name.as_ref()),
             common_name: accepted.common_name.map(CommonName),
-            origin,
             seen: None,
         },
     }))

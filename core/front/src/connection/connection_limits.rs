@@ -29,7 +29,11 @@ const ABANDONED_CALLS: usize = 65_536;
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// Flow-control window of a stream for unread request bytes.
-const STREAM_WINDOW: u32 = 256 << 10;
+pub(crate) const STREAM_WINDOW: u32 = 256 << 10;
+
+/// Maximum number of a connection's requests that wait for memory before they are read. More would use up its window, so that
+/// no request of the connection could arrive.
+pub(crate) const UNREAD_STREAMS_MAX: usize = (CONNECTION_WINDOW / STREAM_WINDOW) as usize * 7 / 8;
 
 /// Length of a gRPC message prefix in bytes. It is the smallest DATA frame that clients send.
 const SMALLEST_FRAME: u32 = 5;

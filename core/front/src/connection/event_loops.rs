@@ -3,17 +3,14 @@
 //! gains.
 //!
 //! Long computations would block all connections of an event loop. They run on separate workers: see
-//! [`EventLoops::run_on_worker`].
+//! [`EventLoops::workers`].
 
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
-
-use stanchion_member::refusal::{RpcError, STOPPED};
 
 /// The event loops, and the workers for long computations.
 #[derive(Debug)]
@@ -95,14 +92,6 @@ impl EventLoops {
     pub(crate) fn workers(&self) -> &Handle {
         &self.workers
     }
-
-    /// Runs a potentially long computation on a worker, so that it does not delay other calls.
-    pub(crate) async fn run_on_worker<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = Result<T, RpcError>> + Send + 'static,
-    ) -> Result<T, RpcError> {
-        self.workers.spawn(work).await.unwrap_or(Err(STOPPED))
-    }
 }
 
 impl EventLoop {
@@ -153,7 +142,7 @@ mod tests {
         let name = || thread::current().name().map(str::to_owned);
         let slot = event_loops.slot();
         assert_eq!(slot.runtime.spawn(async move { name() }).await.unwrap().as_deref(), Some("serve-0"));
-        let worker = event_loops.run_on_worker(async move { Ok(name()) }).await.unwrap();
+        let worker = event_loops.workers().spawn(async move { name() }).await.unwrap();
         assert_eq!(worker, name());
     }
 }

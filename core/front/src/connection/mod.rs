@@ -8,6 +8,7 @@ pub(crate) mod event_loops;
 pub(crate) mod executor;
 pub(crate) mod half_closed;
 pub(crate) mod handshakes;
+pub(crate) mod origin;
 pub(crate) mod pings;
 pub(crate) mod tls_socket;
 pub(crate) mod wake_flag;
@@ -216,7 +217,7 @@ async fn connection(
     let stream = PingLimited::new(writer.clone(), ping_interval_min, permit);
     let pending_response = PendingResponse::default();
     let stream = HalfClosed::new(stream, pending_response.clone());
-    let serving = front.clone();
+    let (serving, origin, client_info) = (front.clone(), client_info.origin.clone(), Arc::new(client_info));
     let service = service_fn(move |request: http::Request<Incoming>| {
         let answer = answer(serving.clone(), request, &client_info, offer, pending_response.clone());
         async move { Ok::<_, Infallible>(answer.await) }
@@ -233,9 +234,15 @@ async fn connection(
         }
     };
     // Over HTTP/1.1, an upgrade takes the socket over after a flush.
-    let ended = executor.drive(writer.run(pin!(until_stopped), is_http2)).await;
-    if let Err(error) = ended {
-        tracing::debug!(%error, "connection ended");
+    let until_stopped = pin!(until_stopped);
+    tokio::select! {
+        biased;
+        ended = executor.drive(writer.run(until_stopped, is_http2)) => {
+            if let Err(error) = ended {
+                tracing::debug!(%error, "connection ended");
+            }
+        }
+        () = origin.closed() => {}
     }
 }
 
@@ -244,24 +251,19 @@ async fn connection(
 fn answer(
     front: Arc<Front>,
     mut request: http::Request<Incoming>,
-    client_info: &ClientInfo,
+    client_info: &Arc<ClientInfo>,
     offer: Offer,
     pending_response: PendingResponse,
 ) -> grpc::Serving {
-    if let Some(name) = &client_info.common_name {
-        request.extensions_mut().insert(name.clone());
-    }
-    if let Some(origin) = client_info.origin.as_ref().filter(|_| front.audit.is_some()) {
-        request.extensions_mut().insert(origin.clone());
-    }
-    if let Some(seen) = &client_info.seen {
-        request.extensions_mut().insert(seen.clone());
-    }
     let http2 = request.version() == http::Version::HTTP_2;
     let is_grpc = http2 && (!client_info.is_secure || offer == Offer::Grpc || has_grpc_type(&request));
     if is_grpc && matches!(offer, Offer::Everything | Offer::Grpc) {
-        return grpc::serve(front, request);
+        return grpc::serve(front, request, client_info.clone());
     }
+    if let Some(name) = &client_info.common_name {
+        request.extensions_mut().insert(name.clone());
+    }
+    request.extensions_mut().insert(client_info.origin.clone());
     if client_info.is_secure {
         request.extensions_mut().insert(plain::Encrypted);
     }

@@ -10,36 +10,37 @@ use flate2::read::GzDecoder;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 
+use crate::flows::{LARGE, Room};
 use crate::grpc::messages::Messages;
 use crate::grpc::prefixed::{PREFIX_LEN, Prefixed};
 use crate::grpc::status;
-use crate::memory::Memory;
 use stanchion_member::Encoded;
+use stanchion_member::refusal::RpcError;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// A received message with its share of the memory limit for large requests.
+/// A received message with its memory from the budget, if it is large.
 pub(crate) struct Received {
     pub(crate) message: Bytes,
-    pub(crate) room: Option<OwnedSemaphorePermit>,
+    pub(crate) room: Option<Box<Room>>,
 }
 
-/// Receives the single message of a request, at most `limit` bytes. A large one waits for memory in `memory`.
-pub(crate) async fn receive<B>(
+/// Receives the single message of a request, at most `limit` bytes. A large one waits for `memory` of its size.
+pub(crate) async fn receive<B, F>(
     mut body: B,
     headers: &HeaderMap,
     limit: usize,
-    memory: &Memory,
+    memory: impl Fn(usize) -> F,
 ) -> Result<Received, Status>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
+    F: Future<Output = Result<Room, RpcError>>,
 {
     let mut whole = Bytes::new();
     let mut room = None;
@@ -55,10 +56,16 @@ where
         if body.is_end_stream() {
             break;
         }
-        if room.is_none() {
-            room = memory.request(announced(&whole).unwrap_or(0)).await?;
+        if room.is_none()
+            && let Some(len) = announced(&whole).filter(|len| *len >= LARGE)
+        {
+            room = Some(Box::new(Box::pin(memory(len)).await?));
+            let mut all = BytesMut::with_capacity(PREFIX_LEN + len);
+            all.put(whole);
+            whole = all.freeze();
         }
     }
+    room.iter_mut().for_each(|room| room.arrived());
     let Some(len) = announced(&whole) else { return Err(Status::internal("Missing request message.")) };
     if len > limit {
         return Err(too_large(len, limit));
@@ -233,7 +240,6 @@ impl HttpBody for Answer {
 #[cfg(test)]
 mod tests {
     use std::io::{IoSlice, Write as _};
-    use std::time::Duration;
 
     use flate2::Compression;
     use flate2::write::GzEncoder;
@@ -253,9 +259,12 @@ mod tests {
         HeaderMap::from_iter([(GRPC_ENCODING, HeaderValue::from_static(name))])
     }
 
+    async fn no_memory(_: usize) -> Result<Room, RpcError> {
+        unreachable!("the messages are small")
+    }
+
     async fn received(whole: Vec<u8>, headers: &HeaderMap) -> Result<Bytes, Code> {
-        let memory = Memory::new(usize::MAX, Duration::ZERO);
-        let received = receive(Full::new(Bytes::from(whole)), headers, 1000, &memory).await;
+        let received = receive(Full::new(Bytes::from(whole)), headers, 1000, no_memory).await;
         received.map(|received| received.message).map_err(|status| status.code())
     }
 
@@ -266,8 +275,7 @@ mod tests {
             let pieces: Vec<_> = whole.chunks(piece).map(Bytes::copy_from_slice).collect();
             let frames = pieces.into_iter().map(|piece| Ok::<_, Status>(Frame::data(piece)));
             let body = StreamBody::new(tokio_stream::iter(frames));
-            let memory = Memory::new(usize::MAX, Duration::ZERO);
-            let received = receive(body, &HeaderMap::new(), 1000, &memory).await.unwrap();
+            let received = receive(body, &HeaderMap::new(), 1000, no_memory).await.unwrap();
             assert_eq!(received.message, "some message");
         }
         assert_eq!(received(framed(0, b""), &HeaderMap::new()).await, Ok(Bytes::new()));

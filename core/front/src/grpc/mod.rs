@@ -20,6 +20,7 @@ use tonic::{Status, Streaming};
 
 use crate::calls::request::Serve;
 use crate::calls::routes::{Handler, OneRequest, Route, by_path, is_service};
+use crate::connection::accept::ClientInfo;
 use crate::grpc::codec::RawDecoder;
 use crate::grpc::message::{Answer, refused};
 use crate::http::unread;
@@ -37,7 +38,7 @@ type GrpcResponse = http::Response<Answer>;
 pub(crate) type Serving = Pin<Box<dyn Future<Output = GrpcResponse> + Send>>;
 
 /// Serves a gRPC call.
-pub(crate) fn serve(front: Arc<Front>, request: GrpcRequest) -> Serving {
+pub(crate) fn serve(front: Arc<Front>, request: GrpcRequest, client: Arc<ClientInfo>) -> Serving {
     let path = request.uri().path();
     let Some(method) = by_path(path) else {
         let unknown = unknown(path);
@@ -45,9 +46,11 @@ pub(crate) fn serve(front: Arc<Front>, request: GrpcRequest) -> Serving {
         return Box::pin(async { unknown });
     };
     match &method.handler {
-        Handler::Unary(handler) => Box::pin(unary(front, request, method.route, handler)),
-        Handler::ServerStream(handler) => Box::pin(server_stream(front, request, method.route, handler)),
-        Handler::BothStreams(handler) => (handler.serve)(front, request, method.route),
+        Handler::Unary(handler) => Box::pin(unary(front, request, client, method.route, handler)),
+        Handler::ServerStream(handler) => {
+            Box::pin(server_stream(front, request, client, method.route, handler))
+        }
+        Handler::BothStreams(handler) => (handler.serve)(front, request, client, method.route),
     }
 }
 
@@ -66,6 +69,7 @@ fn unknown(path: &str) -> GrpcResponse {
 async fn unary(
     front: Arc<Front>,
     request: GrpcRequest,
+    client: Arc<ClientInfo>,
     route: Route,
     handler: &'static OneRequest<Encoded<()>>,
 ) -> GrpcResponse {
@@ -73,11 +77,11 @@ async fn unary(
     let deadline = timeout_of(request.headers());
     let (head, body) = request.into_parts();
     let answer = async {
-        let received = message::receive(body, &head.headers, limit, &front.memory).await?;
-        // A large request holds its share of the memory limit until the response is ready.
-        let _room = received.room;
+        let mut call_info = front.call_info(&head.headers, &client);
+        let memory = |bytes| front.receive_in_turn(&call_info.party, bytes);
+        let received = message::receive(body, &head.headers, limit, memory).await?;
+        call_info.room = received.room;
         let request = (handler.decode)(received.message)?;
-        let call_info = front.call_info(&head.headers, &head.extensions);
         calls::unary(front, route, call_info, deadline, request).await
     };
     match answer.await {
@@ -89,15 +93,16 @@ async fn unary(
 async fn server_stream(
     front: Arc<Front>,
     request: GrpcRequest,
+    client: Arc<ClientInfo>,
     route: Route,
     handler: &'static OneRequest<Outbound<()>>,
 ) -> GrpcResponse {
     let limit = front.limits.max_message_bytes();
     let (head, body) = request.into_parts();
     let answers = async {
-        let received = message::receive(body, &head.headers, limit, &front.memory).await?;
-        let request = (handler.decode)(received.message)?;
-        let call_info = front.call_info(&head.headers, &head.extensions);
+        let call_info = front.call_info(&head.headers, &client);
+        let memory = |bytes| front.receive_in_turn(&call_info.party, bytes);
+        let request = (handler.decode)(message::receive(body, &head.headers, limit, memory).await?.message)?;
         calls::server_stream(front, route, call_info, request).await
     };
     answers.await.map_or_else(|status| refused(&status), messages::answer)
@@ -107,6 +112,7 @@ async fn server_stream(
 pub(crate) async fn both_stream<Req: Message + Default + 'static>(
     front: Arc<Front>,
     request: GrpcRequest,
+    client: Arc<ClientInfo>,
     route: Route,
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> GrpcResponse {
@@ -115,7 +121,7 @@ pub(crate) async fn both_stream<Req: Message + Default + 'static>(
     let answers = async {
         let encoding = message::encoding(&head.headers)?;
         let requests = Streaming::new_request(RawDecoder::default(), body, encoding, Some(limit));
-        let call_info = front.call_info(&head.headers, &head.extensions);
+        let call_info = front.call_info(&head.headers, &client);
         calls::both_stream(front, route, call_info, Box::pin(requests), serve).await
     };
     answers.await.map_or_else(|status| refused(&status), messages::answer)

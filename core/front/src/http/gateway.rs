@@ -11,7 +11,7 @@ use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stanchion_api::json;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
@@ -20,9 +20,10 @@ use tonic::{Code, Status};
 use crate::calls::admission::{CallInfo, token_caller};
 use crate::calls::request::Serve;
 use crate::calls::routes::{Handler, Json, Method, OneRequest, Route, by_json_path};
+use crate::connection::origin::Origin;
+use crate::flows::{LARGE, Lane, READ_BYTES_MAX, Room, keeping};
 use crate::grpc::parse_timeout;
 use crate::http::{HttpRequest, HttpResponse};
-use crate::memory::SMALL;
 use crate::{Front, Inbound, Outbound, Raw, calls};
 use stanchion_member::Encoded;
 use stanchion_member::refusal::RpcError;
@@ -79,15 +80,36 @@ async fn answer(
 ) -> Result<Bytes, Status> {
     let (parts, body) = request.into_parts();
     let deadline = deadline(&parts.headers)?;
-    let (text, _room) = receive(&front, body).await?;
-    let request = (json.read)(&text, front.limits.max_message_bytes())?;
     let metadata = metadata(&parts.headers);
-    let call_info = call_info(&metadata, &parts.extensions);
+    let mut call_info = call_info(&front, &metadata, &parts.extensions);
+    let (text, room) = receive(&front, &call_info, body).await?;
+    call_info.room = room.map(Box::new);
+    let request = (json.read)(&text, front.limits.max_message_bytes())?;
+    drop(text);
+    let party = call_info.party.clone();
     let answer = calls::unary(front.clone(), route, call_info, deadline, request).await?;
-    let text = Bytes::from((json.write)(answer)?);
-    // Beyond the memory limit the response is sent uncounted. A completed write must be reported, and the
-    // result of a read was already counted once.
-    Ok(front.memory.answer(text.clone()).unwrap_or(text))
+    let bytes = answer.encoded_len();
+    // A completed write must be reported, so this wait is never refused.
+    let _processor = match bytes {
+        ..LARGE => None,
+        _ => Some(
+            front.flows.take_patiently(Lane::Reads, &party, (bytes * EXPANSION).min(READ_BYTES_MAX)).await,
+        ),
+    };
+    convert(answer, |answer| (json.write)(answer).map(Bytes::from))
+}
+
+/// Converts a response. The result keeps its memory from the budget, which is in its last part.
+fn convert(
+    answer: Encoded<()>,
+    write: impl FnOnce(Encoded<()>) -> Result<Bytes, Status>,
+) -> Result<Bytes, Status> {
+    let memory = answer.last_part().cloned();
+    let text = write(answer)?;
+    Ok(match memory {
+        Some(memory) => keeping(text, memory),
+        None => text,
+    })
 }
 
 async fn server_stream(
@@ -98,10 +120,10 @@ async fn server_stream(
 ) -> HttpResponse {
     let (parts, body) = request.into_parts();
     let opened = async {
-        let (text, _room) = receive(&front, body).await?;
-        let request = (json.read)(&text, front.limits.max_message_bytes())?;
         let metadata = metadata(&parts.headers);
-        let call_info = call_info(&metadata, &parts.extensions);
+        let call_info = call_info(&front, &metadata, &parts.extensions);
+        let (text, _) = receive(&front, &call_info, body).await?;
+        let request = (json.read)(&text, front.limits.max_message_bytes())?;
         calls::server_stream(front, route, call_info, request).await
     };
     stream(opened.await, json.write).await
@@ -120,15 +142,17 @@ pub(crate) async fn both_stream<Req: FromJson>(
     tokio::spawn(read_all(body, front.limits.max_message_bytes(), requests));
     let inbound = Box::pin(ReceiverStream::new(inbound));
     let metadata = metadata(&parts.headers);
-    let call_info = call_info(&metadata, &parts.extensions);
+    let call_info = call_info(&front, &metadata, &parts.extensions);
     let opened = calls::both_stream(front, route, call_info, inbound, serve).await;
     stream(opened, write).await
 }
 
 /// Prepares a call for admission. The client certificate does not identify the caller here, and several clients may share
 /// the connection.
-fn call_info<'a>(metadata: &'a HeaderMap, extensions: &'a Extensions) -> CallInfo<'a> {
-    CallInfo { metadata, caller: token_caller(metadata), origin: extensions.get(), seen: None }
+fn call_info<'a>(front: &Front, metadata: &'a HeaderMap, extensions: &Extensions) -> CallInfo<'a> {
+    let mut call_info = front.call_of(metadata, token_caller(metadata), Origin::of(extensions), None);
+    Arc::make_mut(&mut call_info.party).expansion = EXPANSION;
+    call_info
 }
 
 /// Returns the gRPC metadata of a gateway request: the token and the headers `Grpc-Metadata-*`.
@@ -177,8 +201,15 @@ fn too_large(size: usize, limit: usize) -> Status {
 /// Maximum ratio of JSON to message size, including base64, field names and whitespace.
 const JSON_ROOM: usize = 4;
 
-/// Receives the body of a request. The permit holds its share of the memory limit for large requests.
-async fn receive(front: &Front, mut body: Body) -> Result<(BytesMut, Option<OwnedSemaphorePermit>), Status> {
+/// Memory for each byte of an encoded response while it becomes JSON: its copy in one piece, and the text in Base64.
+const EXPANSION: usize = 3;
+
+/// Receives the body of a request. A large one comes with its memory from the budget.
+async fn receive(
+    front: &Front,
+    call_info: &CallInfo<'_>,
+    mut body: Body,
+) -> Result<(BytesMut, Option<Room>), Status> {
     let limit = front.limits.max_message_bytes();
     let mut text = BytesMut::new();
     let mut room = None;
@@ -188,11 +219,12 @@ async fn receive(front: &Front, mut body: Body) -> Result<(BytesMut, Option<Owne
         if text.len() > limit * JSON_ROOM {
             return Err(too_large(text.len(), limit));
         }
-        if room.is_none() && text.len() >= SMALL {
+        if room.is_none() && text.len() >= LARGE {
             // The length is unknown, so the maximum is reserved.
-            room = front.memory.request(limit).await?;
+            room = Some(front.receive_in_turn(&call_info.party, limit).await?);
         }
     }
+    room.iter_mut().for_each(Room::arrived);
     Ok((text, room))
 }
 
@@ -265,7 +297,8 @@ async fn stream(opened: Result<Outbound<()>, Status>, write: WriteJson) -> HttpR
         None => None,
     };
     let lines = tokio_stream::iter(first).chain(answers).map(move |answer| {
-        let line = answer.and_then(write).map(line).unwrap_or_else(|status| error_line(&status));
+        let line = answer.and_then(|answer| convert(answer, |answer| write(answer).map(line)));
+        let line = line.unwrap_or_else(|status| error_line(&status));
         Ok::<_, Status>(http_body::Frame::data(line))
     });
     ok(Body::new(StreamBody::new(lines)))

@@ -21,7 +21,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::Front;
-use crate::calls::audit::Origin;
+use crate::connection::origin::Origin;
 use crate::http::{HttpRequest, HttpResponse, gateway, refusal};
 
 /// Subprotocol name that announces a token.

@@ -47,7 +47,7 @@ proposed! {
 /// Logs a user in with a password. The member issues the token.
 pub(crate) async fn authenticate(
     front: Arc<Front>,
-    _: Call,
+    call: Call,
     request: Raw<pb::AuthenticateRequest>,
 ) -> Result<Encoded<pb::AuthenticateResponse>, RpcError> {
     let pb::AuthenticateRequest { name, password } = request.message;
@@ -59,7 +59,11 @@ pub(crate) async fn authenticate(
         }
         let verified = match auth.user(&name) {
             Some(user) if user.no_password == Some(true) => Err(NO_PASSWORD_USER),
-            Some(user) if front.passwords.verify(password.clone(), user.password.clone()).await? => Ok(()),
+            Some(user)
+                if front.verify_in_turn(&call.party, password.clone(), user.password.clone()).await? =>
+            {
+                Ok(())
+            }
             _ => Err(AUTH_FAILED),
         };
         if let Err(refusal) = verified {
@@ -85,8 +89,11 @@ pub(crate) async fn user_add(
     let mut message = request.message;
     let password = std::mem::take(&mut message.password);
     let no_password = message.options.is_some_and(|options| options.no_password);
-    message.hashed_password =
-        if no_password { String::new() } else { STANDARD.encode(front.passwords.hash(password).await?) };
+    message.hashed_password = if no_password {
+        String::new()
+    } else {
+        STANDARD.encode(front.hash_in_turn(&call.party, password).await?)
+    };
     front.propose(call, RequestKind::AuthUserAdd, message.encode_to_vec().into()).await
 }
 
@@ -100,7 +107,7 @@ pub(crate) async fn user_change_password(
     let mut message = request.message;
     let password = std::mem::take(&mut message.password);
     if !password.is_empty() {
-        message.hashed_password = STANDARD.encode(front.passwords.hash(password).await?);
+        message.hashed_password = STANDARD.encode(front.hash_in_turn(&call.party, password).await?);
     }
     front.propose(call, RequestKind::AuthUserChangePassword, message.encode_to_vec().into()).await
 }

@@ -4,22 +4,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use stanchion_api::etcdserverpb::request_op::Request as Op;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::calls::admission::Call;
+use crate::calls::turns::Estimate;
+use crate::flows::LARGE;
 use crate::services::check;
 use crate::{Front, Outbound, Raw};
-use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError};
-use stanchion_member::{Caller, Encoded};
+use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
+use stanchion_member::{Answer, Caller, Encoded, Reader};
 
 /// Number of keys in the first chunk of a streamed range.
 const FIRST_CHUNK: i64 = 10;
 /// Number of chunks buffered for a slow reader.
 const CHUNKS_AHEAD: usize = 2;
+/// Number of rows up to which a brief read needs no estimate of its size.
+const FEW_ROWS: i64 = 16;
 
 pub(crate) async fn range(
     front: Arc<Front>,
@@ -30,7 +36,7 @@ pub(crate) async fn range(
         return Err(LEARNER);
     }
     check::range(&request.message)?;
-    front.read(call.caller, request.message).await
+    front.read(&call, request.message).await
 }
 
 pub(crate) async fn put(
@@ -60,16 +66,12 @@ pub(crate) async fn txn(
     front.check_quota(quota::txn_cost(&request.message)).await?;
     check::txn(&request.message, front.limits.max_txn_ops)?;
     if check::is_read_only(&request.message) {
-        let answer = front
-            .event_loops
-            .run_on_worker(front.backend.reader()?.read_txn(call.caller, request.message))
-            .await?;
-        return front.unread(answer);
+        return Box::pin(front.read_txn(&call, request.message)).await;
     }
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
     if let Some(answer) = front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
-        return Ok(answer);
+        return Ok(front.keep(&call.party, None, answer));
     }
     front.propose(call, RequestKind::Txn, request.bytes).await
 }
@@ -102,7 +104,7 @@ pub(crate) async fn range_stream(
 type Chunks = mpsc::Sender<Result<Encoded<pb::RangeStreamResponse>, Status>>;
 
 async fn send_chunks(
-    front: &Front,
+    front: &Arc<Front>,
     call: &Call,
     mut request: pb::RangeRequest,
     chunks: &Chunks,
@@ -110,8 +112,8 @@ async fn send_chunks(
     use pb::range_request::{SortOrder, SortTarget};
     if request.sort_target() != SortTarget::Key {
         // Sorting needs the complete result, which is then sent as one message.
-        let answer = front.backend.reader()?.range(call.caller.clone(), request).await?.decode()?;
-        let message = front.unread(pb::RangeStreamResponse { range_response: Some(answer) }.into())?;
+        let answer = front.read(call, request).await?.decode()?;
+        let message = stream_response(front, call, answer);
         // Fails if the client has disconnected.
         let _ = chunks.send(Ok(message)).await;
         return Ok(());
@@ -122,8 +124,7 @@ async fn send_chunks(
     let mut pinned: Option<(pb::ResponseHeader, i64)> = None;
     loop {
         request.limit = if request.count_only { 0 } else { left.map_or(size, |left| left.min(size)) };
-        let mut chunk =
-            front.backend.reader()?.range(call.caller.clone(), request.clone()).await?.decode()?;
+        let mut chunk = front.read(call, request.clone()).await?.decode()?;
         let (header, count) = *pinned.get_or_insert((chunk.header.unwrap_or_default(), chunk.count));
         left = left.map(|left| left - chunk.kvs.len() as i64);
         let last = !chunk.more || left == Some(0);
@@ -132,7 +133,7 @@ async fn send_chunks(
         chunk.header = last.then_some(header);
         chunk.count = if last { count } else { 0 };
         chunk.more = last && chunk.more;
-        let message = front.unread(pb::RangeStreamResponse { range_response: Some(chunk) }.into())?;
+        let message = stream_response(front, call, chunk);
         if chunks.send(Ok(message)).await.is_err() || last {
             return Ok(());
         }
@@ -144,6 +145,20 @@ async fn send_chunks(
         }
         size = next_size(size, encoded, front.limits.max_request_bytes);
     }
+}
+
+fn stream_response(front: &Front, call: &Call, chunk: pb::RangeResponse) -> Encoded<pb::RangeStreamResponse> {
+    let rows = chunk.kvs.len();
+    let response = Encoded::from(pb::RangeStreamResponse { range_response: Some(chunk) });
+    front.keep(&call.party, None, response.with_rows(rows))
+}
+
+/// Returns the ranges of a read-only transaction.
+fn ranges(txn: &mut pb::TxnRequest) -> impl Iterator<Item = &mut pb::RangeRequest> {
+    txn.success.iter_mut().chain(&mut txn.failure).filter_map(|op| match &mut op.request {
+        Some(Op::RequestRange(range)) => Some(range),
+        _ => None,
+    })
 }
 
 fn next_size(size: i64, encoded: usize, target: usize) -> i64 {
@@ -161,22 +176,77 @@ impl Front {
     /// much as the read. Long ones run on a worker, because they would block the other connections of the
     /// event loop.
     pub(crate) async fn read(
-        &self,
-        caller: Caller,
-        request: pb::RangeRequest,
+        self: &Arc<Self>,
+        call: &Call,
+        mut request: pb::RangeRequest,
     ) -> Result<Encoded<pb::RangeResponse>, RpcError> {
-        let brief = self.backend.reader()?.reads_briefly(&request);
-        let read = self.backend.reader()?.range(caller, request);
-        let answer = if brief { read.await } else { self.event_loops.run_on_worker(read).await };
-        self.unread(answer?)
+        let store = self.backend.reader()?;
+        let is_brief = store.reads_briefly(&request);
+        let has_few_rows =
+            request.range_end.is_empty() || request.count_only || (1..=FEW_ROWS).contains(&request.limit);
+        let estimate =
+            if is_brief && has_few_rows { None } else { Some(self.estimate(&call.party, [&request])?) };
+        let estimate = estimate.filter(|estimate| !is_brief || estimate.bytes >= LARGE);
+        if estimate.is_some() {
+            Box::pin(self.pass_barrier([&mut request])).await?;
+        }
+        let bytes = request.key.len() + request.range_end.len();
+        if is_brief {
+            let read = || store.range(call.caller.clone(), request.clone());
+            return self.read_in_turn(&call.party, bytes, estimate, read).await;
+        }
+        let read = move |store: &dyn Reader, caller| store.range(caller, request.clone());
+        Box::pin(self.read_on_worker(call, bytes, estimate, read)).await
     }
 
-    /// Counts a response towards the memory limit until it is sent. Returns an error if too many response
-    /// bytes are unsent.
-    pub(crate) fn unread<M: Message + Default>(&self, answer: Encoded<M>) -> Result<Encoded<M>, RpcError> {
-        let (first, rest) = answer.into_parts();
-        let rest = rest.into_iter().map(|part| self.memory.answer(part)).collect::<Result<_, _>>()?;
-        Ok(Encoded::from_parts(self.memory.answer(first)?, rest))
+    /// Runs a read-only transaction on a worker.
+    async fn read_txn(
+        self: &Arc<Self>,
+        call: &Call,
+        mut request: pb::TxnRequest,
+    ) -> Result<Encoded<pb::TxnResponse>, RpcError> {
+        let store = self.backend.reader()?;
+        let is_brief = ranges(&mut request).all(|range| store.reads_briefly(range));
+        let estimate = self.estimate(&call.party, ranges(&mut request).map(|range| &*range))?;
+        let estimate = Some(estimate).filter(|estimate| !is_brief || estimate.bytes >= LARGE);
+        if estimate.is_some() {
+            self.pass_barrier(ranges(&mut request).collect::<Vec<_>>()).await?;
+        }
+        let bytes = request.encoded_len();
+        self.read_on_worker(call, bytes, estimate, move |store, caller| {
+            store.read_txn(caller, request.clone())
+        })
+        .await
+    }
+
+    /// Waits for the barrier of linearizable ranges, and makes them serializable. A read would otherwise hold its turn during
+    /// a round trip to other members.
+    async fn pass_barrier(
+        &self,
+        ranges: impl IntoIterator<Item = &mut pb::RangeRequest>,
+    ) -> Result<(), RpcError> {
+        // A standby refuses linearizable reads.
+        let Ok(member) = self.backend.member() else { return Ok(()) };
+        let changed = ranges.into_iter().map(|range| !std::mem::replace(&mut range.serializable, true));
+        let is_linearizable = changed.filter(|changed| *changed).count() > 0;
+        if is_linearizable { member.read_barrier().await } else { Ok(()) }
+    }
+
+    /// Runs a read in its turn on a worker. If the call is cancelled, a running read keeps the turn until its end.
+    async fn read_on_worker<M: 'static>(
+        self: &Arc<Self>,
+        call: &Call,
+        bytes: usize,
+        estimate: Option<Estimate>,
+        read: impl Fn(&dyn Reader, Caller) -> Answer<Encoded<M>> + Send + Sync + 'static,
+    ) -> Result<Encoded<M>, RpcError> {
+        let (front, call, mut task) = (self.clone(), call.clone(), JoinSet::new());
+        let reading = async move {
+            let store = front.backend.reader()?;
+            front.read_in_turn(&call.party, bytes, estimate, || read(store, call.caller.clone())).await
+        };
+        task.spawn_on(reading, self.event_loops.workers());
+        task.join_next().await.and_then(Result::ok).unwrap_or(Err(STOPPED))
     }
 
     /// Proposes the original bytes of a client's request, unless it writes reserved keys. Returns the response as type `M`.
@@ -187,7 +257,7 @@ impl Front {
         request: Bytes,
     ) -> Result<Encoded<M>, RpcError> {
         self.reserved.check(kind, &request)?;
-        self.backend.member()?.propose(call.caller, kind, request).await.map(Encoded::from_bytes)
+        self.write_in_turn(&call.party, call.caller, kind, request).await
     }
 
     /// Checks the database quota. A request that would exceed it raises this member's `NOSPACE` alarm and is

@@ -15,6 +15,7 @@ use tonic_health::ServingStatus;
 
 use crate::calls::admission::Call;
 use crate::{Front, Outbound, Raw};
+use stanchion_member::flows::{FlowReport, FlowsRequest, FlowsResponse};
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Encoded, Image};
 
@@ -47,12 +48,23 @@ pub(crate) async fn alarm(
 
 pub(crate) async fn status(
     front: Arc<Front>,
-    _: Call,
-    _: Raw<pb::StatusRequest>,
+    call: Call,
+    request: Raw<pb::StatusRequest>,
 ) -> Result<Encoded<pb::StatusResponse>, RpcError> {
     let mut status = front.backend.reader()?.status().await?;
     status.header = Some(front.header());
-    Ok(status.into())
+    let status = Encoded::from(status);
+    if !FlowsRequest::decode(request.bytes).is_ok_and(|flows| flows.is_wanted) {
+        return Ok(status);
+    }
+    let mut report = front.flows.report();
+    // The names of clients and prefixes are not public.
+    if front.require_root(&call.caller).is_err() {
+        let mut flows = report.flows;
+        flows.retain(|flow| flow.client == *call.party.flow.client);
+        report = FlowReport { millis: report.millis, flows, is_partial: true, ..FlowReport::default() };
+    }
+    Ok(status.followed_by(FlowsResponse { report: Some(report) }.encode_to_vec().into()))
 }
 
 pub(crate) async fn defragment(

@@ -15,7 +15,8 @@ use tonic::Code;
 
 use stanchion_member::refusal::{RpcError, STOPPED, TOO_MANY_REQUESTS};
 
-/// Maximum number of requests that wait for a thread. Further ones are rejected.
+/// Maximum number of requests that wait for a thread. Further ones are rejected. Those of clients wait in
+/// their own queue before, and do not reach it.
 const WAITING_MAX: usize = 10_000;
 
 /// Maximum length of a password in bytes. bcrypt ignores the rest, and etcd rejects longer passwords.
@@ -74,12 +75,16 @@ impl Passwords {
     }
 }
 
-/// Starts one thread for every two processors. They end when the pool is dropped.
+/// Returns the number of threads: one for every two processors.
+pub(crate) fn threads() -> usize {
+    thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
+}
+
+/// Starts the threads. They end when the pool is dropped.
 fn start() -> SyncSender<Job> {
     let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
     let waiting = Arc::new(Mutex::new(waiting));
-    let processors = thread::available_parallelism().map_or(1, usize::from);
-    for _ in 0..processors.div_ceil(2) {
+    for _ in 0..threads() {
         let waiting = waiting.clone();
         let started = thread::Builder::new().name("passwords".to_owned()).spawn(move || serve(&waiting));
         if let Err(error) = started {

@@ -6,24 +6,26 @@ use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint, key_len};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
+use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
-use crate::calls::audit::Origin;
 use crate::calls::spans::WatcherSpans;
 use crate::connection::wake_flag::WakeFlag;
+use crate::flows::{LARGE, Lane, Party, Prefix, READ_BYTES_MAX, Room};
 use crate::{Front, Inbound, Outbound};
+use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Deliveries, Encoded, NewWatcher, WatchControl, WatchDelivery};
 
@@ -57,6 +59,13 @@ const DELIVERIES_MAX: usize = 16;
 /// events that it holds, but not for those that it has delivered.
 const DELIVERY_BYTES_MAX: usize = 64 << 10;
 
+/// Size from which a response needs memory from the budget, in bytes. It is lower than for other messages, because one
+/// change causes responses on many streams at once.
+const LARGE_RESPONSE: usize = 16 << 10;
+
+/// Work of the event loop for a byte of events, which it copies and sends, relative to a byte of a range.
+const EVENT_WORK: usize = 4;
+
 /// A watch stream: processes the client's requests and the member's deliveries.
 ///
 /// It runs only when the connection polls for the next response. So concurrent events are written together,
@@ -64,7 +73,11 @@ const DELIVERY_BYTES_MAX: usize = 64 << 10;
 struct Session {
     front: Arc<Front>,
     caller: Caller,
-    origin: Option<Origin>,
+    /// Its prefix is that of the last events.
+    party: Party,
+    /// The wait for the memory of the next response. It is a task, so that the deadline of the transfer begins even if
+    /// the connection no longer polls the stream.
+    memory: Option<JoinSet<Room>>,
     control: Box<dyn WatchControl>,
     deliveries: Deliveries,
     /// New watcher of a proxy whose permission the cluster checks. Later requests wait for it.
@@ -113,7 +126,17 @@ impl Stream for Session {
             match item {
                 Item::Response(response) => return Poll::Ready(Some(Ok(response.into()))),
                 Item::Events(parts) => {
-                    let (part, rest) = parts.cut();
+                    let Poll::Ready(room) = self.poll_memory(&parts, context) else {
+                        self.output.push_front(Item::Events(parts));
+                        return Poll::Pending;
+                    };
+                    let events = parts.next.len() as u64;
+                    let (mut part, rest) = parts.cut();
+                    let usage = Usage { events, sent_bytes: part.encoded_len() as u64, ..Usage::default() };
+                    self.front.flows.count(&self.party.flow, &usage);
+                    if let Some(room) = room {
+                        part = room.until_sent(part);
+                    }
                     if let Some(rest) = rest {
                         self.output.push_front(Item::Events(rest));
                     }
@@ -143,7 +166,8 @@ impl Session {
         Ok(Session {
             front,
             caller: call.caller.clone(),
-            origin: call.origin.clone(),
+            party: call.party.clone(),
+            memory: None,
             control,
             deliveries,
             permitting: None,
@@ -157,6 +181,38 @@ impl Session {
             ended: false,
             spans: WatcherSpans::of_call(),
         })
+    }
+
+    /// Waits for the memory and the turn of the next response of `parts`. A small one needs neither.
+    fn poll_memory(&mut self, parts: &Parts, context: &mut Context<'_>) -> Poll<Option<Room>> {
+        if self.memory.is_none() {
+            let events = &parts.events[parts.next.clone()];
+            Arc::make_mut(&mut self.party).flow.prefix =
+                Prefix::of(events.first().and_then(|event| key_of(event)).unwrap_or_default());
+            let bytes: usize = events.iter().map(Bytes::len).sum();
+            if bytes < LARGE_RESPONSE {
+                return Poll::Ready(None);
+            }
+            let (flows, amount) = (&self.front.flows, bytes * self.party.expansion);
+            if bytes < LARGE
+                && let Some(permit) = flows.gate(Lane::Memory).try_take(&self.party.flow, amount)
+            {
+                return Poll::Ready(Some(flows.transfer(&self.party, permit, bytes)));
+            }
+            let (flows, party) = (flows.clone(), self.party.clone());
+            self.memory.insert(JoinSet::new()).spawn(async move {
+                let memory = flows.take_patiently(Lane::Memory, &party, amount).await;
+                // The turn lasts until the other connections have run, which limits the responses between their requests.
+                let _processor = flows
+                    .take_patiently(Lane::Reads, &party, (amount * EVENT_WORK).min(READ_BYTES_MAX))
+                    .await;
+                tokio::task::yield_now().await;
+                flows.transfer(&party, memory, bytes)
+            });
+        }
+        let room = ready!(self.memory.get_or_insert_default().poll_join_next(context));
+        self.memory = None;
+        Poll::Ready(room.and_then(Result::ok))
     }
 
     /// Processes input from the client, the member and the timers. Returns `false` if there was none.
@@ -242,7 +298,7 @@ impl Session {
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
         }
-        match self.front.begin_watcher(&self.caller, self.origin.as_ref(), &create) {
+        match self.front.begin_watcher(&self.caller, &self.party.origin, &create) {
             Ok(line) => {
                 let code = self.create_unrecorded(create);
                 if let Some((audit, line)) = line {
@@ -422,6 +478,16 @@ impl Parts {
     }
 }
 
+/// Returns the key of an encoded event. Its pair follows an optional type, and begins with the key.
+fn key_of(event: &[u8]) -> Option<&[u8]> {
+    let field = |tag: u8, bytes| {
+        let mut bytes = <[u8]>::strip_prefix(bytes, &[tag])?;
+        let len = decode_varint(&mut bytes).ok()?;
+        bytes.get(..usize::try_from(len).ok()?)
+    };
+    field(0x0a, field(0x12, event.strip_prefix(&[0x08, 1]).unwrap_or(event))?)
+}
+
 fn field_len(event: &Bytes) -> usize {
     key_len(EVENTS_FIELD) + encoded_len_varint(event.len() as u64) + event.len()
 }
@@ -460,6 +526,15 @@ mod tests {
             Event { kv: Some(kv), ..Default::default() }.encode_to_vec().into()
         };
         sizes.iter().map(event).collect()
+    }
+
+    #[test]
+    fn the_key_of_an_event_is_found_without_decoding() {
+        let deletion =
+            Event { r#type: 1, kv: Some(KeyValue { key: "d".into(), ..Default::default() }), prev_kv: None };
+        assert_eq!(key_of(&events(&[300])[0]), Some(&b"k"[..]));
+        assert_eq!(key_of(&deletion.encode_to_vec()), Some(&b"d"[..]));
+        assert_eq!(key_of(b"\x12\x05\x0a"), None);
     }
 
     #[test]

@@ -34,6 +34,8 @@ pub(crate) struct State {
     pub(crate) leaving: Vec<(i64, mpsc::Sender<WatchDelivery>)>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
+    /// If set, proposals return only after it has become true.
+    pub(crate) hold_proposals: Option<tokio::sync::watch::Receiver<bool>>,
     watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
     ids: u64,
 }
@@ -300,6 +302,10 @@ impl Reads for Fake {
     fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
         request.range_end.is_empty()
     }
+    fn extent(&self, request: &pb::RangeRequest) -> Extent {
+        let rows = self.0.lock().unwrap().range(request).kvs.len() as u64;
+        Extent { rows, visited_keys: rows, row_bytes: 100 }
+    }
     fn read_txn(&self, _: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {
         done(Ok(self.0.lock().unwrap().txn(request).into()))
     }
@@ -356,7 +362,13 @@ impl Writes for Fake {
             }
             _ => return not_faked(),
         };
-        done(Ok(answer.into()))
+        let held = state.hold_proposals.clone();
+        Box::pin(async move {
+            if let Some(mut held) = held {
+                held.wait_for(|is_over| *is_over).await.unwrap();
+            }
+            Ok(answer.into())
+        })
     }
     fn failed_txn(&self, _: &Caller, _: &pb::TxnRequest) -> Answer<Option<Encoded<pb::TxnResponse>>> {
         done(Ok(None))

@@ -157,30 +157,3 @@ async fn events_stay_in_the_member_while_a_client_does_not_read() {
     let waiting = server.fake.waiting_deliveries();
     assert!(waiting[0] >= 27, "{waiting:?} of 30 are left");
 }
-
-#[tokio::test]
-async fn large_reads_are_refused_while_clients_leave_too_much_unread() {
-    let server = start_with(Limits { client_memory: 300 << 10, ..Limits::default() }).await;
-    server.kv().put(put("large", &"v".repeat(200 << 10))).await.unwrap();
-    let large = pb::RangeRequest { key: "large".into(), ..Default::default() };
-
-    let mut silent = wire::connect(&server.address, 0).await;
-    let mut frames = Frames::default();
-    frames.call(1, "/etcdserverpb.KV/Range");
-    frames.message(END_STREAM, 1, &large.encode_to_vec());
-    frames.send(&mut silent).await;
-    while wire::receive(&mut silent).await.0 != HEADERS {}
-
-    let refused = server.kv().range(large.clone()).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: too many requests");
-    let (status, body) = server.http("POST", "/v3/kv/range", r#"{"key":"bGFyZ2U="}"#).await;
-    assert!(status == 500 && body.contains("too many requests"), "{status} {body}");
-    // Small reads and large writes still succeed.
-    server.kv().range(pb::RangeRequest { key: "small".into(), ..Default::default() }).await.unwrap();
-    server.kv().put(put("large", &"w".repeat(200 << 10))).await.unwrap();
-
-    drop(silent);
-    while server.kv().range(large.clone()).await.is_err() {
-        tokio::task::yield_now().await;
-    }
-}

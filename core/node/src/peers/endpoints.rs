@@ -133,6 +133,10 @@ impl Endpoints for Questions {
         Box::pin(self.peers.clone().donate(self.member.clone(), member_id))
     }
 
+    fn flows(&self) -> Option<Bytes> {
+        self.shared.flows.get().map(|flows| prost::Message::encode_to_vec(&flows.0()).into())
+    }
+
     fn card(&self) -> Option<Bytes> {
         self.shared.card.lock().clone()
     }

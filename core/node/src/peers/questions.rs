@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
+use stanchion_member::flows::FlowReport;
 use stanchion_peer::{AskError, Asker, MemberInfo, PromoteError, VersionInfo};
 use stanchion_replica::corruption::PeerHash;
 use stanchion_replica::version::Version;
@@ -170,6 +171,21 @@ impl Peers {
             };
             match asked {
                 Ok(report) => return Ok(report),
+                Err(error) => failure = RpcError::unknown(error),
+            }
+        }
+        Err(failure)
+    }
+
+    /// Requests the flows of another member at its URLs in turn.
+    pub(crate) async fn ask_flows(self: Arc<Self>, id: u64) -> Result<Option<FlowReport>, RpcError> {
+        let urls = self.known.lock().get(&id).cloned().ok_or(refusal::MEMBER_NOT_FOUND)?;
+        let mut failure = refusal::TIMEOUT;
+        for url in urls {
+            match self.asker.flows(&url).await {
+                Ok(report) => {
+                    return report.map(prost::Message::decode).transpose().map_err(RpcError::unknown);
+                }
                 Err(error) => failure = RpcError::unknown(error),
             }
         }

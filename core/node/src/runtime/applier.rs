@@ -215,6 +215,9 @@ impl ApplierLoop {
             tracing::warn!("message exceeded backend quota; raising alarm");
             self.propose(&requests);
         }
+        if self.shared.write_buffer.add(report.work.entries().iter().map(|entry| entry.data.len()).sum()) {
+            self.inboxes.committer.push(ToCommitter::Changes);
+        }
         let compacts = effects.iter().any(|effect| effect.kind == Some(RequestKind::Compaction));
         self.watch.publish(effects.iter_mut().filter_map(|effect| effect.events.take()));
         let outcomes: Vec<_> = effects.into_iter().map(|effect| (effect.id, effect.result)).collect();

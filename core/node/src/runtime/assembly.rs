@@ -61,6 +61,7 @@ pub(super) fn assemble(
         Access::new(booted.applier.auth().clone(), config.token_provider.clone(), config.simple_token_ttl);
     let (slow, audit) = (config.warning_apply_duration, config.audit.clone());
     let shared = Shared::new(booted.identity, &booted.applier, access, damage, metrics.clone(), slow, audit);
+    shared.write_buffer.limit(config.write_buffer_memory);
     let watch = WatchHub::new(shared.store.clone(), config.watch_memory);
     let inboxes = Inboxes::new();
     let network = Network::new()?;

@@ -130,7 +130,13 @@ impl Committer {
                 Some(ToCommitter::Stop) => return Ok(()),
             }
             let began = Instant::now();
-            let committed = self.schedule.step(&self.shared.store.now(), self.clock.elapsed())?;
+            let (store, buffered) = (self.shared.store.now(), self.shared.write_buffer.bytes());
+            let is_due = self.shared.write_buffer.is_due();
+            let committed =
+                if is_due { store.commit()? } else { self.schedule.step(&store, self.clock.elapsed())? };
+            if is_due || committed.is_some() {
+                self.shared.write_buffer.committed(buffered);
+            }
             count(&self.shared.metrics, began, committed);
             self.compaction_step()?;
             self.defragment_step()?;
@@ -177,7 +183,7 @@ impl Committer {
         let store = self.shared.store.now();
         // Stored before the changes are counted, so that the applier sees it with the next change.
         self.inbox.wake_at.store(awaited, Ordering::SeqCst);
-        if store.pending() >= awaited {
+        if store.pending() >= awaited || self.shared.write_buffer.is_due() {
             return;
         }
         let step = match &self.compaction_steps {

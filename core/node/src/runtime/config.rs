@@ -33,6 +33,8 @@ pub struct RuntimeConfig {
     pub max_request_bytes: usize,
     /// Maximum size of the events that wait for watchers, in bytes.
     pub watch_memory: usize,
+    /// Memory for changes that the database file lacks, and for their commit, in bytes.
+    pub write_buffer_memory: usize,
     /// Quota of the database in bytes. `None` disables it.
     pub quota_bytes: Option<u64>,
     /// Maximum number of learners.

@@ -12,10 +12,11 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
+use stanchion_member::flows::{FlowReport, FlowSource};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{
-    Administration, Answer, Caller, Encoded, Identity, Image, Inspection, Leases, RaftStatus, Reads, Space,
-    Standing, State, Users, Versions, WatchStream, Writes, refused,
+    Administration, Answer, Caller, Encoded, Extent, Identity, Image, Inspection, Leases, RaftStatus, Reads,
+    Space, Standing, State, Users, Versions, WatchStream, Writes, refused,
 };
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
@@ -36,12 +37,16 @@ use super::watch::WatchHub;
 use super::{maintenance, reads};
 use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
 use crate::peers::Peers;
-use crate::shared::Shared;
+use crate::shared::{Flows, Shared};
 
-/// Maximum number of committed entries that are not applied yet. Beyond it, new requests are rejected.
+/// Maximum number of committed entries that are not applied yet. Beyond it, new requests are rejected. Writes that ask for
+/// room wait from half of it.
 const BACKLOG_MAX: u64 = 5_000;
-/// Maximum number of requests that wait for their result. Beyond it, new requests are rejected.
+/// Maximum number of requests that wait for their result. Beyond it, new requests are rejected. Only those without a queue,
+/// such as revocations of leases, can reach it.
 const WAITING_MAX: usize = 100_000;
+/// Time between two checks of a write that waits for room.
+const ROOM_PAUSE: Duration = Duration::from_millis(1);
 
 /// Whether clients send these requests to change keys. Others, such as logins, are small.
 fn needs_space(kind: RequestKind) -> bool {
@@ -178,6 +183,10 @@ impl State for Handle {
         self.shared.access.is_enabled()
     }
 
+    fn user(&self, caller: &Caller) -> Option<Arc<str>> {
+        self.shared.access.user(caller)
+    }
+
     fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError> {
         self.shared.access.identify(caller)
     }
@@ -228,6 +237,10 @@ impl Reads for Handle {
 
     fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
         reads::is_short_range(&self.shared.store.now(), request)
+    }
+
+    fn extent(&self, request: &pb::RangeRequest) -> Extent {
+        reads::extent(&self.shared.store.now(), request)
     }
 
     fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {
@@ -314,6 +327,29 @@ impl Writes for Handle {
         })
     }
 
+    fn await_room(&self, bytes: usize) -> Option<Answer<()>> {
+        // A full disk ends the commits, and the proposal gets its error.
+        let has_room = move |shared: &Shared| {
+            shared.backlog() <= BACKLOG_MAX / 2 && shared.write_buffer.has_room(bytes)
+                || shared.disk_is_full.load(Ordering::Relaxed)
+        };
+        if has_room(&self.shared) {
+            return None;
+        }
+        let (shared, end) = (self.shared.clone(), Instant::now() + self.config.request_timeout);
+        Some(Box::pin(async move {
+            let mut pause = ROOM_PAUSE;
+            while !has_room(&shared) {
+                if Instant::now() >= end {
+                    return Err(refusal::TOO_MANY_REQUESTS);
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause + ROOM_PAUSE).min(20 * ROOM_PAUSE);
+            }
+            Ok(())
+        }))
+    }
+
     fn failed_txn(
         &self,
         caller: &Caller,
@@ -386,6 +422,17 @@ impl Administration for Handle {
 
     fn report(&self, id: u64) -> Answer<MemberReport> {
         self.reports.report_of(id)
+    }
+
+    fn offer_flows(&self, source: FlowSource) {
+        self.shared.flows.get_or_init(|| Flows(source));
+    }
+
+    fn flows(&self, id: u64) -> Answer<Option<FlowReport>> {
+        if id != self.shared.identity.member_id {
+            return Box::pin(self.peers.clone().ask_flows(id));
+        }
+        Box::pin(std::future::ready(Ok(self.shared.flows.get().map(|Flows(source)| source()))))
     }
 
     /// Resolves when no more free pages can be returned to the file system.

@@ -24,6 +24,7 @@ mod disk_space;
 mod fatal;
 mod first_election;
 mod handle;
+mod history;
 mod leases;
 mod log_writer;
 mod lost_proposals;

@@ -15,8 +15,8 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_auth::AuthStore;
 use stanchion_member::refusal::{RpcError, STANDBY_READ};
 use stanchion_member::{
-    Answer, Caller, Encoded, Identity, Image, Inspection, RaftStatus, Reads, Space, Standing, State, Users,
-    Versions, WatchStream, refused,
+    Answer, Caller, Encoded, Extent, Identity, Image, Inspection, RaftStatus, Reads, Space, Standing, State,
+    Users, Versions, WatchStream, refused,
 };
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
@@ -226,6 +226,10 @@ impl State for ReadReplica {
         self.shared.access.is_enabled()
     }
 
+    fn user(&self, caller: &Caller) -> Option<Arc<str>> {
+        self.shared.access.user(caller)
+    }
+
     fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError> {
         self.shared.access.identify(caller)
     }
@@ -267,6 +271,10 @@ impl Reads for ReadReplica {
 
     fn reads_briefly(&self, request: &pb::RangeRequest) -> bool {
         reads::is_short_range(&self.shared.store.now(), request)
+    }
+
+    fn extent(&self, request: &pb::RangeRequest) -> Extent {
+        reads::extent(&self.shared.store.now(), request)
     }
 
     fn read_txn(&self, caller: Caller, request: pb::TxnRequest) -> Answer<Encoded<pb::TxnResponse>> {

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request;
-use stanchion_mvcc::{KeyRange, RangeResult, Store};
+use stanchion_mvcc::{KeyRange, RangeOptions, RangeResult, Store};
 use stanchion_replica::apply::{ReadFailure, Reply, fails, range_options, read_txn};
 
 use super::replies::{encode, error_of};
 use crate::shared::{Access, Shared, StoreCell, Trace};
 use stanchion_member::refusal::RpcError;
-use stanchion_member::{Answer, Caller, Encoded, Identity};
+use stanchion_member::{Answer, Caller, Encoded, Extent, Identity};
 
 /// Maximum number of pairs in a short read, which takes some tenths of a millisecond.
 const SHORT_READ_PAIRS: u64 = 1_000;
@@ -50,7 +50,7 @@ pub(super) fn range(
         trace.step("range keys from the store");
         let (result, revision) = result?;
         shared.access.confirm(identity.as_ref())?;
-        let answer = range_response(result, shared.header(revision));
+        let answer = range_response(result, shared.header(revision)).with_rows(rows.unwrap_or(0));
         trace.step("assemble the response");
         trace.end(|| {
             let key = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
@@ -148,10 +148,15 @@ async fn run_txn(
     trace.step("read the operations' ranges");
     let response = response?;
     let succeeded = response.succeeded;
+    let rows = response.responses.iter().map(|op| match &op.response {
+        Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.len(),
+        _ => 0,
+    });
+    let rows = rows.sum();
     shared.access.confirm(identity.as_ref())?;
     trace.end(|| vec![("read_only", "true".to_owned())]);
     let answer = encode(Reply::Txn(response), shared.header(store.revision()));
-    Ok((Encoded::from_bytes(answer), succeeded))
+    Ok((Encoded::from_bytes(answer).with_rows(rows), succeeded))
 }
 
 /// Waits for `barrier`, which a linearizable read has, and checks the caller's permissions. Returns the caller, and the
@@ -186,6 +191,21 @@ fn check_read_txn(identity: &Identity, request: &pb::TxnRequest) -> Result<(), R
         }
     }
     Ok(())
+}
+
+/// Estimates the size of [`range`] from the keys of the current revision.
+pub(super) fn extent(store: &Store, request: &pb::RangeRequest) -> Extent {
+    let row_bytes = store.size_in_use() / store.key_count().max(1);
+    if request.range_end.is_empty() {
+        return Extent { rows: 1, visited_keys: 1, row_bytes };
+    }
+    let (txn, range) = (store.read(), KeyRange::from_request(&request.key, &request.range_end));
+    let keys = txn.count(range, 0).unwrap_or(0);
+    let rows = if request.limit > 0 { keys.min(request.limit.unsigned_abs()) } else { keys };
+    // Sorting and filters visit all keys.
+    let options = range_options(request).map(|options| RangeOptions { revision: 0, ..options });
+    let visited = options.ok().and_then(|options| txn.pairs_at_most(range, &options));
+    Extent { rows, visited_keys: visited.unwrap_or(keys), row_bytes }
 }
 
 /// Whether [`range`] takes no longer than the other work of a serving thread for the call.

@@ -16,6 +16,7 @@ use stanchion_watch::{
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use super::history::HistoryMemory;
 use super::previous::PreviousPairs;
 use crate::shared::{ColdReads, Plan, StoreCell};
 use stanchion_member::{
@@ -29,6 +30,8 @@ pub(super) struct WatchHub {
     state: Mutex<State>,
     /// Notified when a watcher needs history, and at the end.
     behind: Condvar,
+    /// Memory for queued events in bytes. Events from history have as much while they are sent.
+    memory: usize,
     store: Arc<StoreCell>,
     previous: PreviousPairs,
     /// Loads previous pairs.
@@ -66,8 +69,7 @@ impl WatchHub {
     /// tokio runtime whose workers prepare large responses.
     pub(super) fn new(store: Arc<StoreCell>, memory: usize) -> Arc<WatchHub> {
         let mut hub = Hub::new(store.now().revision(), WATCH_STREAM_CAPACITY - TAKEN);
-        // The rest is for responses that have left the hub and are not sent yet.
-        hub.set_memory(memory / 3);
+        hub.set_memory(memory);
         let state =
             State { hub, readers: HashMap::new(), reader_sleeps: false, ended: false, stopped: false };
         let workers = Handle::current();
@@ -75,6 +77,7 @@ impl WatchHub {
             state: Mutex::new(state),
             behind: Condvar::new(),
             cold: ColdReads::new(store.clone()),
+            memory,
             store,
             previous: PreviousPairs::default(),
             workers,
@@ -298,7 +301,9 @@ impl tokio_stream::Stream for Stream {
 /// Main loop of the thread that reads history for slow watchers.
 pub(super) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
     Box::new(move || {
+        let mut memory = HistoryMemory::new(watch.memory);
         loop {
+            memory.await_room();
             let job = {
                 let mut state = watch.state.lock();
                 loop {
@@ -313,7 +318,7 @@ pub(super) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
                 }
             };
             // The store is read after the job was created, so that it contains all events published by then.
-            let caught_up = job.run(&watch.store.now().read());
+            let caught_up = job.run(&memory.counting(watch.store.now().read()));
             let failed = caught_up.error.clone();
             watch.with(|state| state.hub.finish_catch_up(caught_up));
             if let Some(error) = failed {

@@ -84,6 +84,16 @@ impl Access {
     /// # Errors
     /// [`refusal::INVALID_TOKEN`].
     pub(crate) fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError> {
+        self.resolve(caller).map_err(invalid)
+    }
+
+    /// Returns the user of valid credentials, and logs nothing.
+    pub(crate) fn user(&self, caller: &Caller) -> Option<Arc<str>> {
+        Some(self.resolve(caller).ok()??.username)
+    }
+
+    /// The error is an invalid token.
+    fn resolve<'a>(&self, caller: &'a Caller) -> Result<Option<Identity>, &'a str> {
         if !self.is_enabled() {
             return Ok(None);
         }
@@ -97,13 +107,13 @@ impl Access {
             Caller::Token(token) => match &*self.provider {
                 TokenProvider::Simple => {
                     let user = self.tokens.read().user(self.now_ms(), token);
-                    (user.ok_or_else(|| invalid(token))?, current)
+                    (user.ok_or(&**token)?, current)
                 }
                 TokenProvider::Signed(tokens) => {
-                    let claims = tokens.verify(since_1970(), token).ok_or_else(|| invalid(token))?;
+                    let claims = tokens.verify(since_1970(), token).ok_or(&**token)?;
                     (claims.username.into(), claims.revision)
                 }
-                TokenProvider::None => return Err(invalid(token)),
+                TokenProvider::None => return Err(token),
             },
         };
         Ok(Some(Identity { auth, username, revision }))

@@ -8,15 +8,17 @@ mod pacing;
 mod request_metrics;
 mod traced_writes;
 mod waiters;
+mod write_buffer;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
+use stanchion_member::flows::FlowSource;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{ETCD_VERSION, RaftStatus, Standing, Versions, audit};
 use stanchion_mvcc::{Store, schema};
@@ -40,6 +42,7 @@ use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
 pub(crate) use traced_writes::{Step, TracedWrites};
 use waiters::Waiters;
+use write_buffer::WriteBuffer;
 
 const APPLY_PAUSE: Duration = Duration::from_millis(2);
 /// Maximum pause between two checks while waiting for a token's entry. Clients can invent tokens whose entry
@@ -71,6 +74,15 @@ impl StoreCell {
     }
 }
 
+/// Source of the report about the member's clients.
+pub(crate) struct Flows(pub(crate) FlowSource);
+
+impl std::fmt::Debug for Flows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Flows")
+    }
+}
+
 /// State that all threads share.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -99,6 +111,9 @@ pub(crate) struct Shared {
     /// Users, permissions and tokens.
     pub(crate) access: Access,
     pub(crate) waiters: Waiters,
+    pub(crate) write_buffer: WriteBuffer,
+    /// Empty until the member serves clients.
+    pub(crate) flows: OnceLock<Flows>,
     pub(crate) traced_writes: Arc<TracedWrites>,
     /// Time at which the last transfer of a snapshot to this member began.
     pub(crate) snapshot_began: Mutex<Option<Instant>>,
@@ -179,6 +194,8 @@ impl Shared {
             damage,
             scrubbed: Mutex::new(Instant::now()),
             waiters: Waiters::new(),
+            write_buffer: WriteBuffer::unlimited(),
+            flows: OnceLock::new(),
             traced_writes: Arc::default(),
             snapshot_began: Mutex::default(),
             member_versions: Mutex::default(),

@@ -7,6 +7,7 @@
 mod appends;
 mod backend;
 mod buckets;
+mod clients;
 mod constant;
 mod debugging;
 mod disk;
@@ -20,6 +21,7 @@ mod server;
 
 pub use appends::{Appends, Follower, Volume};
 pub use backend::{Backend, Snap};
+pub use clients::Clients;
 pub use debugging::Debugging;
 pub use disk::Wal;
 pub use grpc::{Grpc, Method, code_name};
@@ -60,6 +62,8 @@ pub struct Metrics {
     pub appends: Appends,
     /// `etcd_debugging_*`.
     pub debugging: Debugging,
+    /// `stanchion_client_*`.
+    pub clients: Clients,
     /// `grpc_server_*`.
     pub grpc: Grpc,
     /// `etcd_grpc_proxy_*`.
@@ -98,6 +102,7 @@ impl Metrics {
             network: Network::register(&r)?,
             appends: Appends::default(),
             debugging,
+            clients: Clients::register(&r)?,
             grpc: Grpc::register(&r, extensive)?,
             proxy: Proxy::register(&r)?,
             scrapes_in_flight: r.gauge(

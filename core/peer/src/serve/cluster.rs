@@ -41,6 +41,9 @@ pub(super) async fn answer(
             if answered { reply::of_cluster(response, identity) } else { response }
         }
         "/members/status" => reply::of_cluster(report(endpoints).await, identity),
+        "/members/flows" => endpoints
+            .flows()
+            .map_or_else(reply::not_found, |flows| reply::with_type(StatusCode::OK, PROTOBUF, flows)),
         CARD => endpoints
             .card()
             .map_or_else(reply::not_found, |card| reply::with_type(StatusCode::OK, JSON, card)),

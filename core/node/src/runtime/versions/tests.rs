@@ -212,6 +212,7 @@ pub(in crate::runtime) fn config(dir: &Path) -> RuntimeConfig {
         request_timeout: limit,
         max_request_bytes: 1 << 20,
         watch_memory: usize::MAX,
+        write_buffer_memory: usize::MAX,
         quota_bytes: None,
         max_learners: 1,
         pre_vote: true,

@@ -1,0 +1,140 @@
+//! A scheduler for several threads. Permits and waits return their shares when they are dropped.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use stanchion_sync::Mutex;
+use tokio::sync::oneshot;
+
+use super::flow::Flow;
+use super::scheduler::{Grant, Scheduler, Sizes, Ticket};
+
+type Waker = oneshot::Sender<Permit>;
+
+/// The entrance to one resource.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    scheduler: Mutex<Scheduler<Waker>>,
+    /// Copy of the scheduler's state, which each write reads.
+    is_overdrawn: AtomicBool,
+}
+
+/// An amount of a resource.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    gate: Arc<Gate>,
+    grant: Grant,
+}
+
+/// A place in the queue.
+pub(crate) struct Waiting<'a> {
+    gate: &'a Arc<Gate>,
+    /// `None` after the turn.
+    ticket: Option<Ticket>,
+    turn: oneshot::Receiver<Permit>,
+}
+
+impl Gate {
+    pub(crate) fn new(sizes: Sizes) -> Arc<Gate> {
+        Arc::new(Gate { scheduler: Mutex::new(Scheduler::new(sizes)), is_overdrawn: AtomicBool::new(false) })
+    }
+
+    /// Takes an amount if that needs no wait.
+    pub(crate) fn try_take(self: &Arc<Self>, flow: &Flow, amount: usize) -> Option<Permit> {
+        let grant = self.scheduler.lock().try_take(flow, amount)?;
+        Some(Permit { gate: self.clone(), grant })
+    }
+
+    /// Takes a place for a request that occupies `bytes` while it waits. Returns `None` if the queue is full.
+    pub(crate) fn enqueue(self: &Arc<Self>, flow: &Flow, amount: usize, bytes: usize) -> Option<Waiting<'_>> {
+        let (waker, turn) = oneshot::channel();
+        let ticket = self.change(|scheduler| scheduler.enqueue(flow, amount, bytes, waker))?;
+        Some(Waiting { gate: self, ticket: Some(ticket), turn })
+    }
+
+    /// Returns a permit without an amount, for [`Permit::force`].
+    pub(crate) fn nothing(self: &Arc<Self>) -> Permit {
+        Permit { gate: self.clone(), grant: Grant::default() }
+    }
+
+    /// Whether more than the resource's size is in use.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.is_overdrawn.load(Ordering::Relaxed)
+    }
+
+    /// Returns the amount in use, and the number of waiting requests.
+    pub(crate) fn state(&self) -> (usize, usize) {
+        self.scheduler.lock().state()
+    }
+
+    /// Changes the scheduler, and wakes the requests that then have room.
+    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut Scheduler<Waker>) -> T) -> T {
+        let mut scheduler = self.scheduler.lock();
+        let result = change(&mut scheduler);
+        let ready: Vec<_> = std::iter::from_fn(|| scheduler.next()).collect();
+        self.is_overdrawn.store(scheduler.is_overdrawn(), Ordering::Relaxed);
+        drop(scheduler);
+        for (waker, grant) in ready {
+            // If the request has just been cancelled, its permit is dropped here, which needs the lock.
+            let _ = waker.send(Permit { gate: self.clone(), grant });
+        }
+        result
+    }
+}
+
+impl Permit {
+    /// Changes the amount if there is room.
+    pub(crate) fn try_resize(&mut self, amount: usize) -> bool {
+        self.gate.change(|scheduler| scheduler.try_resize(&mut self.grant, amount))
+    }
+
+    /// Changes the amount to one that is already in use.
+    pub(crate) fn force(&mut self, amount: usize) {
+        self.gate.change(|scheduler| scheduler.force(&mut self.grant, amount));
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.gate.change(|scheduler| scheduler.release(std::mem::take(&mut self.grant)));
+    }
+}
+
+impl Waiting<'_> {
+    /// Waits for the turn. The place remains if the future is dropped.
+    pub(crate) async fn turn(&mut self) -> Permit {
+        let permit = (&mut self.turn).await.expect("the scheduler keeps the sender until the turn");
+        self.ticket = None;
+        permit
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = &self.ticket {
+            self.gate.change(|scheduler| scheduler.cancel(ticket));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn dropped_waits_and_permits_return_their_shares() {
+        let (gate, flow) =
+            (Gate::new(Sizes { main: 1, narrow: 1, reserve: 0, queue_bytes: 100 }), Flow::new("a", ""));
+        let first = gate.try_take(&flow, 1).unwrap();
+        let [before_turn, after_turn, mut last] = [(); 3].map(|()| gate.enqueue(&flow, 1, 1).unwrap());
+        drop(before_turn);
+        assert_eq!(gate.state(), (1, 2));
+        drop(first);
+        assert!(last.turn().now_or_never().is_none());
+        drop(after_turn);
+        drop(last.turn().now_or_never().unwrap());
+        assert_eq!(gate.state(), (0, 0));
+    }
+}

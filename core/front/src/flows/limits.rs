@@ -1,0 +1,291 @@
+//! The limits file: its reload, and the checks of rates and sizes. Only a request's own member checks it, before the
+//! proposal. All members therefore apply the same entries, also those that run etcd.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use stanchion_api::etcdserverpb as pb;
+use stanchion_api::etcdserverpb::request_op::Request;
+use stanchion_member::flows::{FlowReport, PrefixSize, Usage};
+use stanchion_member::refusal::{PREFIX_FULL, RpcError, TOO_MANY_REQUESTS};
+use stanchion_member::{Caller, Reader};
+use stanchion_sync::Mutex;
+
+use super::rates::{Rate, Rates};
+use super::rules::{Mode, Rules};
+use super::sizes::{Claim, Size, pair_bytes};
+use super::{CALL_BYTES, Flows, Party, WAIT_MAX, micros};
+use crate::Front;
+
+/// Time between two reads of the file.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum size of the file in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A limits file with valid content.
+#[derive(Debug)]
+pub struct LimitsFile {
+    path: PathBuf,
+    text: String,
+}
+
+impl LimitsFile {
+    /// Reads and checks the file.
+    ///
+    /// # Errors
+    /// The path with the cause, and with the place of a mistake.
+    pub fn read(path: &Path) -> Result<LimitsFile, String> {
+        let checked = read(path).and_then(|text| Rules::parse(&text).map(|_| text));
+        let text = checked.map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok(LimitsFile { path: path.to_owned(), text })
+    }
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let mut text = String::new();
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    match read.map_err(|error| error.to_string())? as u64 {
+        ..=FILE_BYTES_MAX => Ok(text),
+        _ => Err("it is larger than 1 MiB".to_owned()),
+    }
+}
+
+/// The rules in force, with the use of their limits.
+pub(super) struct InForce {
+    rules: Rules,
+    rates: Mutex<Rates>,
+    /// Each prefix with its limit in bytes.
+    sizes: Vec<(Arc<Size>, u64)>,
+}
+
+impl InForce {
+    pub(super) fn describe(&self, report: &mut FlowReport) {
+        let size = |(size, limit): &(Arc<Size>, u64)| PrefixSize {
+            prefix: size.prefix.clone(),
+            bytes: size.bytes(),
+            limit: *limit,
+        };
+        report.sizes = self.sizes.iter().map(size).collect();
+        report.only_counts = self.rules.mode == Mode::Count;
+    }
+}
+
+impl Front {
+    /// Puts the limits of `file` in force, which reads its prefixes. The returned future follows the changes of the file.
+    pub async fn limit_with(self: Arc<Self>, file: LimitsFile) -> impl Future<Output = ()> {
+        let LimitsFile { path, text } = file;
+        let mut loaded = None;
+        self.reload(&path, Ok(text), &mut loaded).await;
+        async move {
+            loop {
+                tokio::time::sleep(RELOAD_INTERVAL).await;
+                let reading = path.clone();
+                let Ok(text) = tokio::task::spawn_blocking(move || read(&reading)).await else { return };
+                self.reload(&path, text, &mut loaded).await;
+            }
+        }
+    }
+
+    /// Takes the content of the file. `loaded` is the content in force. After an error, its limits remain.
+    async fn reload(&self, path: &Path, text: Result<String, String>, loaded: &mut Option<String>) {
+        let result = async {
+            let store = self.backend.reader().map_err(|error| error.to_string())?;
+            let present = self.flows.limits();
+            let present = present.as_ref().map_or(&[][..], |limits| &limits.sizes);
+            refresh(present, store).await?;
+            let text = text?;
+            if loaded.as_ref() == Some(&text) {
+                return Ok(());
+            }
+            let rules = Rules::parse(&text)?;
+            let size = |prefix: &str| {
+                let known = present.iter().find(|(size, _)| size.prefix == prefix);
+                known.map_or_else(|| Size::new(prefix), |(size, _)| size.clone())
+            };
+            let sizes: Vec<_> = rules.sizes().map(|(prefix, limit)| (size(prefix), limit)).collect();
+            refresh(&sizes, store).await?;
+            tracing::info!(file = %path.display(), mode = ?rules.mode, "limits are in force");
+            *self.flows.limits.write() = Some(Arc::new(InForce { rules, rates: Mutex::default(), sizes }));
+            self.flows.has_limits.store(true, Ordering::Release);
+            *loaded = Some(text);
+            Ok::<_, String>(())
+        };
+        let error =
+            result.await.err().map(|error| format!("{}: {error}", path.display())).unwrap_or_default();
+        self.metrics.clients.limits_file_invalid.set(i64::from(!error.is_empty()));
+        if std::mem::replace(&mut *self.flows.limits_error.lock(), error.clone()) != error
+            && !error.is_empty()
+        {
+            tracing::warn!(error, "the limits file is not loaded; the previous limits remain");
+        }
+    }
+}
+
+async fn refresh(sizes: &[(Arc<Size>, u64)], store: &dyn Reader) -> Result<(), String> {
+    for (size, _) in sizes {
+        size.refresh(store).await.map_err(|error| format!("{:?} cannot be read: {error}", size.prefix))?;
+    }
+    Ok(())
+}
+
+/// A request that waits for its client's rate. Dropping it before the end gives the rate back.
+pub(crate) struct Delay<'a> {
+    flows: &'a Flows,
+    party: &'a Party,
+    limits: Arc<InForce>,
+    rate: Rate,
+    bytes: usize,
+    began: Duration,
+    /// Zero after the wait.
+    time: Duration,
+}
+
+impl Delay<'_> {
+    pub(crate) async fn wait(mut self) {
+        tokio::time::sleep(self.time).await;
+        self.time = Duration::ZERO;
+    }
+}
+
+impl Drop for Delay<'_> {
+    fn drop(&mut self) {
+        let (now, client) = (self.flows.now(), &self.party.flow.client);
+        let mut rates = self.limits.rates.lock();
+        *rates.delayed_bytes(now, client) -= self.bytes;
+        if !self.time.is_zero() {
+            rates.refund(client, self.rate);
+        }
+        self.flows
+            .count(&self.party.flow, &Usage { waited_micros: micros(now - self.began), ..Usage::default() });
+    }
+}
+
+impl Flows {
+    pub(super) fn limits(&self) -> Option<Arc<InForce>> {
+        self.has_limits().then(|| self.limits.read().clone()).flatten()
+    }
+
+    pub(crate) fn has_limits(&self) -> bool {
+        self.has_limits.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_sizes(&self) -> bool {
+        self.limits().is_some_and(|limits| !limits.sizes.is_empty())
+    }
+
+    /// Counts a request of `bytes` towards its client's rate. Returns its delay, if it has one.
+    pub(crate) fn delay<'a>(&'a self, party: &'a Party, bytes: usize) -> Result<Option<Delay<'a>>, RpcError> {
+        let Some(limits) = self.limits() else { return Ok(None) };
+        let (now, client, bytes) = (self.now(), &party.flow.client, bytes + CALL_BYTES);
+        let Some(rate) = limits.rules.rate(client) else { return Ok(None) };
+        let mut rates = limits.rates.lock();
+        let time = rates.begin(now, client, rate);
+        if time.is_zero() {
+            return Ok(None);
+        }
+        self.note_limited(party, "rate");
+        if limits.rules.mode == Mode::Count {
+            rates.refund(client, rate);
+            return Ok(None);
+        }
+        if time > WAIT_MAX || *rates.delayed_bytes(now, client) > self.budget.waiting() / 4 {
+            rates.refund(client, rate);
+            return Err(self.refuse(party, "rate", TOO_MANY_REQUESTS));
+        }
+        *rates.delayed_bytes(now, client) += bytes;
+        drop(rates);
+        Ok(Some(Delay { flows: self, party, limits, rate, bytes, began: now, time }))
+    }
+
+    /// Counts the bytes of a request and its response towards its client's rate.
+    pub(crate) fn charge(&self, party: &Party, bytes: u64) {
+        if let Some(limits) = self.limits()
+            && let Some(rate) = limits.rules.rate(&party.flow.client)
+        {
+            // A client that is not delayed would collect a debt without end.
+            let delay_max = if limits.rules.mode == Mode::Count { RELOAD_INTERVAL } else { Duration::MAX };
+            limits.rates.lock().add_bytes(self.now(), &party.flow.client, rate, bytes, delay_max);
+        }
+    }
+
+    /// Takes space for the puts of `write` in all prefixes that have a limit.
+    pub(crate) async fn claim(
+        &self,
+        party: &Party,
+        write: &Request,
+        store: &dyn Reader,
+    ) -> Result<Vec<Claim>, RpcError> {
+        let mut claims = Vec::new();
+        let Some(limits) = self.limits() else { return Ok(claims) };
+        for (size, limit) in &limits.sizes {
+            let puts = puts_below(size.prefix.as_bytes(), write);
+            if puts.is_empty() {
+                continue;
+            }
+            let mut claim = size.claim(put_bytes(&puts), *limit).await;
+            if claim.is_none() {
+                // Another member may have confirmed a deletion, and a put may replace a value.
+                if limits.rules.mode == Mode::Enforce {
+                    store.read_barrier().await?;
+                }
+                let growth = put_bytes(&puts).saturating_sub(present_bytes(&puts, store).await?);
+                claim = size.claim(growth, if growth == 0 { u64::MAX } else { *limit }).await;
+            }
+            if claim.is_none() {
+                self.note_limited(party, "size");
+                if limits.rules.mode == Mode::Enforce {
+                    let message =
+                        format!("{}: {:?} may have {limit} bytes", PREFIX_FULL.message, size.prefix);
+                    return Err(self.refuse(
+                        party,
+                        "size",
+                        RpcError { message: message.into(), ..PREFIX_FULL },
+                    ));
+                }
+            }
+            claims.extend(claim);
+        }
+        Ok(claims)
+    }
+
+    fn note_limited(&self, party: &Party, limit: &str) {
+        self.metrics.clients.limited.with_label_values(&[limit]).inc();
+        self.count(&party.flow, &Usage { limited: 1, ..Usage::default() });
+    }
+}
+
+/// Returns the puts with this prefix. Of two branches, the one with more bytes counts.
+fn puts_below<'a>(prefix: &[u8], request: &'a Request) -> Vec<&'a pb::PutRequest> {
+    match request {
+        Request::RequestPut(put) if put.key.starts_with(prefix) && !put.ignore_value => vec![put],
+        Request::RequestTxn(txn) => {
+            let branch = |ops: &'a [pb::RequestOp]| -> Vec<_> {
+                ops.iter()
+                    .flat_map(|op| &op.request)
+                    .flat_map(|request| puts_below(prefix, request))
+                    .collect()
+            };
+            std::cmp::max_by_key(branch(&txn.failure), branch(&txn.success), |puts| put_bytes(puts))
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn put_bytes(puts: &[&pb::PutRequest]) -> u64 {
+    puts.iter().map(|put| (put.key.len() + put.value.len()) as u64).sum()
+}
+
+/// Returns the size of the pairs that the puts replace, in bytes.
+async fn present_bytes(puts: &[&pb::PutRequest], store: &dyn Reader) -> Result<u64, RpcError> {
+    let mut bytes = 0;
+    for put in puts {
+        let request = pb::RangeRequest { key: put.key.clone(), serializable: true, ..Default::default() };
+        bytes +=
+            store.range(Caller::Server, request).await?.decode()?.kvs.iter().map(pair_bytes).sum::<u64>();
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,159 @@
+//! The content of the limits file.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Deserialize;
+use serde::de::{Deserializer, Error, Visitor};
+
+use super::rates::Rate;
+
+/// Name in the file that stands for each client without an entry.
+const EACH_CLIENT: &str = "*";
+
+/// Rates of clients and sizes of prefixes.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Rules {
+    pub(crate) mode: Mode,
+    clients: BTreeMap<String, ClientRule>,
+    prefixes: BTreeMap<String, PrefixRule>,
+}
+
+/// Effect of an exceeded limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Mode {
+    /// The request waits or fails.
+    #[default]
+    Enforce,
+    /// The request is only counted.
+    Count,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+struct ClientRule {
+    requests_per_second: Option<Amount>,
+    bytes_per_second: Option<Amount>,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PrefixRule {
+    size: Amount,
+}
+
+/// A positive number, which may have a unit of bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Amount(u64);
+
+impl Rules {
+    /// Parses the file. The error has the cause and its place.
+    pub(crate) fn parse(text: &str) -> Result<Rules, String> {
+        let rules: Option<Rules> = serde_saphyr::from_str(text).map_err(|error| {
+            // The further lines quote the file.
+            let error = error.to_string();
+            error.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
+        })?;
+        // An editor empties a file before it writes it, and that must not end the limits.
+        rules
+            .filter(|_| !text.trim().is_empty())
+            .ok_or_else(|| "it is empty; write {} for no limits".to_owned())
+    }
+
+    /// Returns the rate of a client, if it has one.
+    pub(crate) fn rate(&self, client: &str) -> Option<Rate> {
+        let rule = self.clients.get(client).or_else(|| self.clients.get(EACH_CLIENT))?;
+        let number = |amount: Option<Amount>| amount.map(|Amount(number)| number);
+        Some(Rate { requests: number(rule.requests_per_second), bytes: number(rule.bytes_per_second) })
+            .filter(|rate| *rate != Rate::default())
+    }
+
+    /// Returns the prefixes with their limits in bytes.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.prefixes.iter().map(|(prefix, rule)| (prefix.as_str(), rule.size.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Amount {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Amount, D::Error> {
+        deserializer.deserialize_any(Amounts)
+    }
+}
+
+struct Amounts;
+
+impl Visitor<'_> for Amounts {
+    type Value = Amount;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a whole number above 0, with or without a unit: kB, MB, GB, TB, KiB, MiB, GiB or TiB")
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Amount, E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<Amount, E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Amount, E> {
+        let (digits, unit) =
+            text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()));
+        let factor: Option<u64> = match unit.trim() {
+            "" | "B" => Some(1),
+            "kB" | "KB" => Some(1_000),
+            "MB" => Some(1_000_000),
+            "GB" => Some(1_000_000_000),
+            "TB" => Some(1_000_000_000_000),
+            "KiB" => Some(1 << 10),
+            "MiB" => Some(1 << 20),
+            "GiB" => Some(1 << 30),
+            "TiB" => Some(1 << 40),
+            _ => None,
+        };
+        let number = factor.and_then(|factor| factor.checked_mul(digits.parse().ok()?));
+        let wrong = || E::custom(format_args!("{text:?} is not {}", &self as &dyn serde::de::Expected));
+        number.filter(|number| *number > 0).map(Amount).ok_or_else(wrong)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_has_its_own_rate_or_that_of_each() {
+        let rules = Rules::parse(
+            "mode: count\nclients:\n  '*': {requests-per-second: 100}\n  root: {}\n  \
+             10.0.0.1: {bytes-per-second: 2 MiB}\nprefixes:\n  /a/: {size: 3GB}\n  /b/: {size: 17}\n",
+        )
+        .unwrap();
+        assert_eq!(rules.mode, Mode::Count);
+        assert_eq!(rules.rate("ann"), Some(Rate { requests: Some(100), bytes: None }));
+        assert_eq!(rules.rate("10.0.0.1"), Some(Rate { requests: None, bytes: Some(2 << 20) }));
+        assert_eq!(rules.rate("root"), None);
+        assert_eq!(rules.sizes().collect::<Vec<_>>(), [("/a/", 3_000_000_000), ("/b/", 17)]);
+        assert_eq!(Rules::parse("{}"), Ok(Rules::default()));
+    }
+
+    #[test]
+    fn a_mistake_is_reported_with_its_place() {
+        for (text, words) in [
+            ("mode: counting", &["counting", "line 1"][..]),
+            ("clients:\n  a: {request-per-second: 1}", &["request-per-second", "line 2"]),
+            ("clients:\n  a: {requests-per-second: 0}", &["above 0", "line 2"]),
+            ("prefixes:\n  /a/: {size: 1 Gb}", &["GiB", "line 2"]),
+            ("prefixes:\n  /a/: {size: 99999999999TB}", &["whole number"]),
+            ("prefixes:\n  /a/: {size: -1}", &["above 0"]),
+            ("prefixes:\n  /a/: {size: 1.5}", &["whole number"]),
+            ("prefixes:\n  /a/: {}", &["size"]),
+            ("\n", &["empty"]),
+        ] {
+            let error = Rules::parse(text).unwrap_err();
+            assert!(words.iter().all(|word| error.contains(word)), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The memory of applied entries that the database file lacks. It hastens commits, and delays writes while they lag.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Writes of this size wait for a full buffer, in bytes. Smaller ones wait only if it has twice its size.
+const LARGE_WRITE: usize = 16 << 10;
+
+/// Size of the store's write buffer, estimated from the log entries.
+#[derive(Debug)]
+pub(crate) struct WriteBuffer {
+    bytes: AtomicUsize,
+    /// Size at which writes wait. A commit needs as much memory again for its pages.
+    bytes_max: AtomicUsize,
+}
+
+impl WriteBuffer {
+    pub(crate) fn unlimited() -> WriteBuffer {
+        WriteBuffer { bytes: AtomicUsize::new(0), bytes_max: AtomicUsize::new(usize::MAX) }
+    }
+
+    /// Sets the memory for the buffer and its commit, in bytes.
+    pub(crate) fn limit(&self, memory: usize) {
+        self.bytes_max.store(memory / 2, Ordering::Relaxed);
+    }
+
+    /// Counts applied entries. Returns whether a commit has just become due.
+    pub(crate) fn add(&self, bytes: usize) -> bool {
+        let before = self.bytes.fetch_add(bytes, Ordering::SeqCst);
+        (before..before + bytes).contains(&(self.bytes_max() / 2))
+    }
+
+    /// Whether a commit should begin before its interval has passed.
+    pub(crate) fn is_due(&self) -> bool {
+        self.bytes() > self.bytes_max() / 2
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::SeqCst)
+    }
+
+    /// Takes the result of [`bytes`](Self::bytes) from before a commit.
+    pub(crate) fn committed(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::SeqCst);
+    }
+
+    /// Whether a write of `bytes` may be proposed.
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        self.bytes() / if bytes < LARGE_WRITE { 2 } else { 1 } <= self.bytes_max()
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_begins_before_large_writes_wait_and_small_ones_wait_last() {
+        let buffer = WriteBuffer::unlimited();
+        buffer.limit(400);
+        let add =
+            |bytes| (buffer.add(bytes), buffer.is_due(), buffer.has_room(LARGE_WRITE), buffer.has_room(1));
+        assert_eq!(add(100), (false, false, true, true));
+        assert_eq!(add(1), (true, true, true, true));
+        assert_eq!(add(100), (false, true, false, true));
+        assert_eq!(add(300), (false, true, false, false));
+        buffer.committed(500);
+        assert_eq!(add(0), (false, false, true, true));
+    }
+}
