@@ -11,6 +11,7 @@ use stanchion_replica::membership;
 use stanchion_replica::space::disk::Room;
 use tokio::task::JoinSet;
 
+use crate::flows::{self, Flows};
 use crate::metrics::Metrics;
 
 /// Time limit for the response of one member.
@@ -226,6 +227,20 @@ impl Survey {
             Seen { member, answer }
         });
         Ok(Cluster { members: members.collect(), unusable, at: Instant::now() })
+    }
+
+    /// Asks the members that have answered in a round for the load of their clients.
+    pub async fn flows(&mut self, cluster: &Cluster) -> Flows {
+        let mut asked = JoinSet::new();
+        for seen in &cluster.members {
+            let client = match &seen.answer {
+                Ok(answer) => self.client_at(&answer.endpoint).map_err(|error| error.to_string()),
+                Err(_) => Err("it does not answer".to_owned()),
+            };
+            let name = seen.name();
+            asked.spawn(async move { (name, async { flows::ask(&client?).await }.await) });
+        }
+        Flows::of(asked.join_all().await)
     }
 
     async fn ask_at(&mut self, endpoints: Vec<String>) -> Vec<(String, Result<Answer, String>)> {

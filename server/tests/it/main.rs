@@ -2,6 +2,7 @@
 
 mod answering;
 mod auth;
+mod clients;
 mod cluster;
 mod ctl;
 mod ctl_more;

@@ -3,6 +3,7 @@
 mod access;
 mod alarms;
 mod backup;
+mod clients;
 mod connection;
 mod damage;
 mod directory;
@@ -31,7 +32,8 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     if let Some(standbys) = Standby::at(client).await {
         return standbys.iter().map(backup::standby).collect();
     }
-    let cluster = match Survey::new(client).ask().await {
+    let mut survey = Survey::new(client);
+    let cluster = match survey.ask().await {
         Ok(cluster) => cluster,
         Err(error) if access::wants_user(&error.to_string()) => {
             return vec![Finding { severity: Severity::Error, ..access::unchecked("members", &error) }];
@@ -44,10 +46,12 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     };
     let now =
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
+    let flows = survey.flows(&cluster).await;
     let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
     let mut findings = membership::check(&cluster, data.as_ref());
     findings.extend(alarms::check(&cluster, data.as_ref()));
     findings.extend(measurements::check(&cluster, now));
+    findings.extend(clients::check(&flows));
     findings.extend(backup::check(&cluster));
     findings.extend(damage::check(&cluster));
     // Without a leader, these requests would time out.

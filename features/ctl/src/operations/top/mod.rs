@@ -1,5 +1,6 @@
-//! The `top` command: a live view of the members of a cluster.
+//! The `top` command: a live view of the members of a cluster, and of its heaviest clients.
 
+mod clients;
 mod load;
 mod screen;
 mod view;
@@ -8,6 +9,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use serde_json::json;
+use stanchion_checks::flows::Flows;
 use stanchion_checks::survey::{Cluster, Survey};
 use stanchion_client::{Client, Error};
 use tokio::signal::unix::{SignalKind, signal};
@@ -24,11 +26,15 @@ use crate::failure::{Failure, exit_code};
 const INTERVAL: Duration = Duration::from_secs(1);
 const CONTROL_C: u8 = 3;
 
-/// Shows members, load, latency and database sizes, updated each second
+/// Shows members, load, latency, database sizes and the heaviest clients, updated each second
 ///
 /// LAG is the number of log entries that the leader has committed and the member has not applied. P99 is the
 /// 99th percentile of the request durations in the last second. QUOTA is the used share of the database
 /// quota. REQ/S, P99 and WATCH come from `/metrics` of each member.
+///
+/// The rows of clients are averages of the last 5 to 10 s on all members. SHARE is the part of the members' work. TIME is
+/// the number of requests in progress, and WAIT the number of those in a queue. LIMITED/S counts requests above the limits
+/// of `--limits-file`. Users without the role root see only their own rows.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  stanchion ctl top --once")]
 pub(crate) struct Top {
@@ -50,17 +56,27 @@ async fn once(client: &Client, is_json: bool) -> Result<(), Failure> {
     // Rates need two rounds of measurements.
     view.add(survey.ask().await.map_err(refused)?);
     tokio::time::sleep(INTERVAL).await;
-    view.add(survey.ask().await.map_err(refused)?);
+    let (cluster, flows) = round(&mut survey).await.map_err(refused)?;
+    view.add(cluster);
+    view.flows = flows;
     match &view.now {
         Some(now) if is_json => {
-            print(format!("{}\n", json!({ "members": load::loads(now, view.before.as_ref()) })))
+            let mut all = json!(view.flows);
+            all["members"] = json!(load::loads(now, view.before.as_ref()));
+            print(format!("{all}\n"))
         }
         _ => print(view.report().join("\n") + "\n"),
     }
 }
 
+async fn round(survey: &mut Survey) -> Result<(Cluster, Flows), Error> {
+    let cluster = survey.ask().await?;
+    let flows = survey.flows(&cluster).await;
+    Ok((cluster, flows))
+}
+
 enum Event {
-    Round(Result<Cluster, Error>),
+    Round(Result<(Cluster, Flows), Error>),
     Prefixes(Result<Usage, Error>),
 }
 
@@ -77,7 +93,10 @@ async fn live(client: &Client) -> io::Result<()> {
         Screen::draw(&view.screen(width, height))?;
         tokio::select! {
             Some(event) = events.recv() => match event {
-                Event::Round(Ok(cluster)) => view.add(cluster),
+                Event::Round(Ok((cluster, flows))) => {
+                    view.add(cluster);
+                    view.flows = flows;
+                }
                 Event::Round(Err(error)) => view.error = Some(error.to_string()),
                 Event::Prefixes(Ok(usage)) => view.prefixes = Prefixes::Read(usage),
                 Event::Prefixes(Err(error)) => view.prefixes = Prefixes::Failed(error.to_string()),
@@ -98,7 +117,7 @@ async fn live(client: &Client) -> io::Result<()> {
 
 /// Queries the members each second until the receiver is dropped.
 async fn ask_each_second(mut survey: Survey, events: mpsc::Sender<Event>) {
-    while events.send(Event::Round(survey.ask().await)).await.is_ok() {
+    while events.send(Event::Round(round(&mut survey).await)).await.is_ok() {
         tokio::time::sleep(INTERVAL).await;
     }
 }

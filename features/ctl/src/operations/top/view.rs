@@ -1,8 +1,10 @@
-//! Text of the `top` screen: a summary, one line per member, and the largest prefixes.
+//! Text of the `top` screen: a summary, one line per member, the heaviest clients, and the largest prefixes.
 
+use stanchion_checks::flows::Flows;
 use stanchion_checks::survey::Cluster;
 use unicode_width::UnicodeWidthChar as _;
 
+use super::clients;
 use super::load::{Load, loads};
 use crate::operations::du::Usage;
 use crate::operations::print::readable;
@@ -15,6 +17,7 @@ const NAME_LETTERS_MAX: usize = 16;
 pub(super) struct View {
     pub(super) now: Option<Cluster>,
     pub(super) before: Option<Cluster>,
+    pub(super) flows: Flows,
     /// Reason why the last round failed.
     pub(super) error: Option<String>,
     pub(super) prefixes: Prefixes,
@@ -38,14 +41,17 @@ impl View {
     /// Returns the screen: exactly `height` lines of at most `width` columns.
     pub(super) fn screen(&self, width: usize, height: usize) -> Vec<String> {
         let mut lines = self.report();
+        let prefixes = self.prefix_lines();
+        // The prefixes appear on request, so they take the place of the last clients.
+        lines.truncate(height.saturating_sub(prefixes.len() + 2).max(height / 3));
         lines.push(String::new());
-        lines.extend(self.prefix_lines());
+        lines.extend(prefixes);
         lines.resize(height.saturating_sub(1), String::new());
         lines.push("q: quit   p: measure the largest prefixes (reads all keys and values)".to_owned());
         lines.iter().map(|line| cut(line, width)).collect()
     }
 
-    /// Returns the summary and the table of members.
+    /// Returns the summary and the tables of members and clients.
     pub(super) fn report(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some(cluster) = &self.now {
@@ -56,6 +62,9 @@ impl View {
             let errors =
                 loads.iter().filter_map(|load| Some(format!("{}: {}", load.name, load.error.as_ref()?)));
             lines.extend(errors);
+            let clients = clients::lines(&self.flows);
+            lines.extend(clients.first().map(|_| String::new()));
+            lines.extend(clients);
         } else if self.error.is_none() {
             lines.push("asking the members".to_owned());
         }
@@ -103,13 +112,17 @@ fn table(loads: &[Load]) -> Vec<String> {
     let header = ["NAME", "ROLE", "VERSION", "INDEX", "LAG", "REQ/S", "P99", "WATCH", "DB", "QUOTA"];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(loads.iter().map(cells));
-    let widths: Vec<usize> = (0..header.len())
-        .map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
-        .collect();
-    let line = |row: &[String; 10]| {
+    aligned(&rows, 3)
+}
+
+/// Returns the lines of a table. Its first `texts` columns have text.
+pub(super) fn aligned<const N: usize>(rows: &[[String; N]], texts: usize) -> Vec<String> {
+    let widths: Vec<usize> =
+        (0..N).map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0)).collect();
+    let line = |row: &[String; N]| {
         let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, &width))| {
             // Text columns are left-aligned, numeric columns right-aligned.
-            if column < 3 { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
+            if column < texts { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
         });
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };
