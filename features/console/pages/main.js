@@ -4,6 +4,7 @@ import { data, logOut, sleep, whenTokenEnds } from "./api.js";
 import { backup } from "./backup.js";
 import { ask } from "./change.js";
 import { checks } from "./checks.js";
+import { clients } from "./clients.js";
 import { setTlsFile, tlsFiles } from "./commands.js";
 import { button, h, input, labelled, patch, svg } from "./dom.js";
 import { keys } from "./keys.js";
@@ -28,6 +29,7 @@ const PAGES = {
   leases: ["Leases", leases, "M3 10a7 7 0 1 0 14 0a7 7 0 1 0-14 0M10 6v4l3 2"],
   locks: ["Locks", locks, "M4 9h12v8H4zM7 9V6a3 3 0 0 1 6 0v3"],
   space: ["Space", space, "M3 5h14M3 10h9M3 15h5"],
+  clients: ["Clients", clients, "M4 17v-5M10 17V3M16 17V8"],
   backup: ["Backup and undo", backup, "M3 4v4h4M3.5 8a7 7 0 1 1 0 5"],
   users: ["Users and roles", users, "M7 6a3 3 0 1 0 6 0a3 3 0 1 0-6 0M4 17c0-7 12-7 12 0"],
   checks: ["Checks", checks, "M10 2l7 3c0 7-2 10-7 13c-5-3-7-6-7-13zM7 9.5l2 2.5l4-4.5"],

@@ -45,6 +45,7 @@ const FILES: &[File] = files! {
     "change.js",
     "chart.js",
     "checks.js",
+    "clients.js",
     "code.js",
     "commands.js",
     "diff.js",

@@ -5,6 +5,7 @@
 //! Permissions are therefore those of the API.
 
 mod backup;
+mod clients;
 mod cluster;
 mod files;
 mod keys;
@@ -164,7 +165,7 @@ impl Shared {
             facts.add("path", &path);
             facts
         };
-        let need = if name == "backup" { Need::Root } else { Need::Identity };
+        let need = if matches!(name, "backup" | "clients") { Need::Root } else { Need::Identity };
         let admitted = entrance.admit(Ok(caller.clone()), need, Effect::Nothing, facts).await;
         if name == "session" {
             let user = admitted.ok().and_then(|pass| {
@@ -189,6 +190,10 @@ impl Shared {
         request: HttpRequest,
     ) -> Result<Value, RpcError> {
         let body = receive(request.into_body()).await?;
+        // The other reads of keys are calls of the pass, which count by themselves.
+        if matches!(name, "keys" | "leases") {
+            pass.count(b"", body.len(), false).await?;
+        }
         match name {
             "cluster" => self.cluster().await,
             "load" => Ok(self.load.since(parse(&body)?)),
@@ -199,6 +204,7 @@ impl Shared {
             "users" => Ok(users::list(&self.member.auth(), pass.identity()?.as_ref())),
             "backup" => self.backup().await,
             "leases" => leases::list(&self.member, caller, parse(&body)?).await,
+            "clients" => clients::list(&self.member).await,
             "checks" => self.checks().await,
             _ => Err(RpcError::fixed(Code::NotFound, "the console has no such path")),
         }

@@ -267,8 +267,10 @@ async fn changes_need_their_own_flag() {
 async fn data_needs_a_user_while_access_control_is_enabled() {
     let server = start(false).await;
     server.restrict();
-    for name in ["cluster", "load", "keys", "usage", "search", "locks", "leases", "users", "backup", "checks"]
-    {
+    for name in [
+        "cluster", "load", "keys", "usage", "search", "locks", "leases", "users", "backup", "checks",
+        "clients",
+    ] {
         let (status, _, body) = server.send("POST", &format!("/console/data/{name}"), "", "{}").await;
         assert_eq!(status, 400, "{name}");
         assert!(body.contains("user name is empty"), "{name}: {body}");

@@ -23,6 +23,7 @@ const PAGES = {
   leases: '1 lease.',
   locks: 'Holder',
   space: '/million/',
+  clients: 'Averages of the last',
   backup: 'Sound',
   users: '/app/*',
   checks: /mistakes|warning/,
@@ -202,6 +203,28 @@ async function judge(browser) {
       process.kill(third.pid, 'SIGCONT');
     }
     await page.getByText('All 3 members are connected').waitFor();
+  });
+
+  await check('clients of another member are sorted and filtered', async () => {
+    const ctl = (user, ...words) => execFileSync(settings.program,
+      ['ctl', `--endpoints=${second.url}`, `--cacert=${settings.ca}`, `--user=${user}:${password}`, ...words], { maxBuffer: 1 << 30 });
+    await open(page, first, 'clients');
+    const prefixes = page.getByRole('table', { name: 'Prefixes' });
+    const names = async () => (await prefixes.getByRole('rowheader').allInnerTexts()).filter((name) => name.startsWith('/')).join();
+    // The table forgets a flow after 5 to 10 s.
+    const repeated = async () => {
+      ctl('reader', 'get', '/app/json');
+      ctl('reader', 'get', '/app/lock/', '--prefix');
+      return names();
+    };
+    await page.getByLabel('Filter prefixes').fill('reader');
+    await prefixes.getByRole('button', { name: 'Prefix' }).or(page.getByText('No row matches the filter.')).waitFor();
+    await until(async () => (await repeated()).split(',').sort().join(), '/app/,/app/lock/');
+    await prefixes.getByRole('button', { name: 'Prefix' }).click();
+    await until(repeated, '/app/,/app/lock/');
+    await prefixes.getByRole('button', { name: 'Prefix' }).click();
+    await until(repeated, '/app/lock/,/app/');
+    await page.getByRole('table', { name: 'Clients' }).getByRole('rowheader', { name: 'reader' }).waitFor();
   });
 
   await check('locks show their holder', async () => {
