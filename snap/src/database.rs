@@ -1,20 +1,22 @@
 //! Databases received from another member. They are written as a stream and installed with one rename.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use stanchion_disk::{Disk, File, OpenOptions};
 
 use crate::error::{Error, Result};
 use crate::{Snapshotter, name};
 
-/// Maximum number of unsynced bytes (2 MiB). A single sync at the end of a large database would delay other users of
+/// Number of bytes between two syncs (8 MiB). A single sync at the end of a large database would delay other users of
 /// the disk for seconds.
-const UNSYNCED_MAX: u64 = 2 << 20;
+const SYNC_AFTER: u64 = 8 << 20;
 
-/// Receives a database and writes it to a temporary file. Uses no memory beyond the pieces of the caller, and syncs
-/// after every 2 MiB. Dropping an unfinished receiver removes the file; after a crash, [`Snapshotter::open`] removes
-/// it.
+/// Receives a database and writes it to a temporary file. Uses no memory beyond the pieces of the caller. A thread
+/// syncs every 8 MiB while the next ones arrive. Dropping an unfinished receiver removes the file; after a crash,
+/// [`Snapshotter::open`] removes it.
 #[derive(Debug)]
 pub struct Receiver {
     disk: Arc<dyn Disk>,
@@ -23,7 +25,9 @@ pub struct Receiver {
     file: Option<Arc<dyn File>>,
     index: u64,
     written: u64,
+    /// Value of `written` at the start of the last sync, and the thread of that sync.
     synced: u64,
+    sync: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl Receiver {
@@ -33,10 +37,10 @@ impl Receiver {
             let temp = dir.join(format!("tmp{number:06}"));
             match disk.open(&temp, OpenOptions::create_new()) {
                 Ok(file) => {
-                    let dir = dir.to_owned();
-                    return Ok(Self { disk, dir, temp, file: Some(file), index, written: 0, synced: 0 });
+                    let (dir, file) = (dir.to_owned(), Some(file));
+                    return Ok(Self { disk, dir, temp, file, index, written: 0, synced: 0, sync: None });
                 }
-                Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => number += 1,
+                Err(e) if e.kind() == io::ErrorKind::AlreadyExists => number += 1,
                 Err(e) => return Err(Error::io("create", &temp)(e)),
             }
         }
@@ -50,12 +54,23 @@ impl Receiver {
         if let Some(file) = &self.file {
             file.write_all_at(piece, self.written).map_err(Error::io("write", &self.temp))?;
             self.written += piece.len() as u64;
-            if self.written - self.synced >= UNSYNCED_MAX {
-                file.sync_data().map_err(Error::io("sync", &self.temp))?;
+            if self.written - self.synced >= SYNC_AFTER {
+                let file = Arc::clone(file);
+                self.wait_for_sync()?;
+                let sync =
+                    thread::Builder::new().name("receiver-sync".into()).spawn(move || file.sync_data());
+                self.sync = Some(sync.map_err(Error::io("sync", &self.temp))?);
                 self.synced = self.written;
             }
         }
         Ok(())
+    }
+
+    /// Returns the result of the running sync. The system reports a lost write only once, so later syncs may succeed.
+    fn wait_for_sync(&mut self) -> Result<()> {
+        let Some(sync) = self.sync.take() else { return Ok(()) };
+        let result = sync.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        result.map_err(Error::io("sync", &self.temp))
     }
 
     /// Number of bytes received so far.
@@ -77,6 +92,7 @@ impl Receiver {
                 found: self.written,
             });
         }
+        self.wait_for_sync()?;
         if let Some(file) = &self.file {
             file.sync_all().map_err(Error::io("sync", &self.temp))?;
         }
@@ -91,6 +107,7 @@ impl Receiver {
 impl Drop for Receiver {
     fn drop(&mut self) {
         if self.file.take().is_some() {
+            drop(self.sync.take().map(JoinHandle::join));
             // An error is harmless, because the next start removes remaining files.
             let _ = self.disk.remove_file(&self.temp);
         }

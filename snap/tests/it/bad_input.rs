@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_disk::{Disk, Faults, OpenOptions, SimDisk};
+use stanchion_disk::{Disk, Faults, Latency, OpenOptions, SimDisk};
 use stanchion_snap::Snapshotter;
 
 use crate::{DIR, open, payload};
@@ -86,5 +86,31 @@ fn every_payload_that_is_saved_is_loaded() {
         let saved = stanchion_snap::Snapshot { term: 3, index, data: data.into() };
         assert_eq!(snapshots.load_newest().unwrap(), (Some(saved.clone()), vec![]), "{data:?}");
         assert_eq!(snapshots.load_newest_of(&[(3, index)]).unwrap(), (Some(saved), vec![]));
+    }
+}
+
+#[test]
+fn a_sync_that_fails_during_the_reception_is_reported() {
+    let part = vec![7; 8 << 20];
+    for is_last in [true, false] {
+        let disk = SimDisk::new(1);
+        let mut incoming = open(&disk).receive_database(2).unwrap();
+        let latency = Latency { sync_nanos: 1, ..Latency::default() };
+        disk.set_faults(Faults { sync_error: 1.0, latency, ..Faults::default() });
+        incoming.write(&part).unwrap();
+        while disk.elapsed_nanos() == 0 {
+            std::thread::yield_now();
+        }
+        // Only that one sync fails.
+        disk.set_faults(Faults::default());
+        let error = if is_last {
+            incoming.finish(8 << 20).unwrap_err()
+        } else {
+            let error = incoming.write(&part).unwrap_err();
+            drop(incoming);
+            error
+        };
+        assert!(error.to_string().starts_with("cannot sync /member/snap/tmp000000: "), "{error}");
+        assert_eq!(disk.list(Path::new(DIR)).unwrap(), [""; 0]);
     }
 }
