@@ -2,6 +2,8 @@
 //!
 //! A check of the cache takes system calls. So only some reads are checked, until one misses. After that, all are checked
 //! until many in sequence have found their rows.
+//!
+//! Waking a thread costs more processor time than reading a page. So reads of single keys that arrive together share one.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +18,8 @@ use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_mvcc::{PlannedRead, Store};
 use stanchion_raft::{Entry, EntryType};
 use stanchion_replica::apply::{fails, range_options};
-use tokio::sync::Semaphore;
+use stanchion_sync::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::StoreCell;
 
@@ -28,6 +31,8 @@ const SAMPLED_ROWS: usize = 8;
 const CHECKED_READS: u32 = 4096;
 /// Maximum number of rows that are checked or loaded for a request. Further ones cause page faults.
 const ROWS_MAX: usize = 10_000;
+/// Maximum number of keys of a request that shares a thread. Larger requests would delay the others.
+const SHARED_READS_MAX: usize = 4;
 /// Maximum number of threads that wait for the disk.
 const THREADS_MAX: usize = 64;
 
@@ -39,42 +44,80 @@ pub(crate) struct ColdReads {
     to_check: AtomicU32,
     unchecked: AtomicU32,
     threads: Arc<Semaphore>,
+    /// Reads of single keys that no thread has taken yet.
+    waiting: Mutex<Batch>,
+}
+
+/// Reads that one thread loads together.
+#[derive(Debug, Default)]
+struct Batch {
+    reads: Vec<PlannedRead>,
+    /// Their requests continue when these are dropped.
+    requests: Vec<oneshot::Sender<()>>,
 }
 
 impl ColdReads {
     pub(crate) fn new(store: Arc<StoreCell>) -> Arc<ColdReads> {
         let threads = Arc::new(Semaphore::new(THREADS_MAX));
-        Arc::new(ColdReads { store, to_check: CHECKED_READS.into(), unchecked: 0.into(), threads })
+        Arc::new(ColdReads {
+            store,
+            to_check: CHECKED_READS.into(),
+            unchecked: 0.into(),
+            threads,
+            waiting: Mutex::default(),
+        })
     }
 
     /// Returns a future that loads the rows of the planned reads, if some are known to be missing.
     pub(crate) fn loading(
-        &self,
+        self: &Arc<Self>,
         plan: impl FnOnce(&mut Plan<'_>),
     ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        let (store, reads) = self.missing(plan)?;
-        let threads = self.threads.clone();
-        Some(Box::pin(async move {
-            let turn = threads.acquire_owned().await;
-            let load = tokio::task::spawn_blocking(move || {
-                store.load(&reads, ROWS_MAX);
-                drop(turn);
-            });
-            // After a failure, the read loads its rows itself.
-            let _ = load.await;
-        }))
+        let reads = self.missing(plan)?;
+        Some(Box::pin(self.clone().load(reads)))
+    }
+
+    /// Waits for the rows of `reads`. After a failure, the request loads them itself.
+    async fn load(self: Arc<Self>, reads: Vec<PlannedRead>) {
+        let (request, mut loaded) = oneshot::channel();
+        if reads.len() > SHARED_READS_MAX || reads.iter().any(|read| !read.range_end.is_empty()) {
+            let turn = self.threads.clone().acquire_owned().await.ok();
+            self.start(Batch { reads, requests: vec![request] }, turn);
+        } else {
+            self.waiting.lock().add(reads, request);
+            // The other requests of this thread add their reads meanwhile.
+            tokio::task::yield_now().await;
+            // Each request tries to start the batch, because any other one may be cancelled.
+            let turn = tokio::select! {
+                biased;
+                _ = &mut loaded => return,
+                turn = self.threads.clone().acquire_owned() => turn.ok(),
+            };
+            let batch = std::mem::take(&mut *self.waiting.lock());
+            self.start(batch, turn);
+        }
+        let _ = loaded.await;
+    }
+
+    fn start(&self, batch: Batch, turn: Option<OwnedSemaphorePermit>) {
+        if batch.reads.is_empty() {
+            return;
+        }
+        let store = self.store.now();
+        drop(tokio::task::spawn_blocking(move || {
+            store.load(&batch.reads, ROWS_MAX);
+            drop((turn, batch.requests));
+        }));
     }
 
     /// Loads the rows that applying `entries` reads. The calling thread waits for all of them together.
     pub(crate) fn load_for(&self, entries: &[Entry]) {
-        if let Some((store, reads)) =
-            self.missing(|plan| entries.iter().for_each(|entry| _ = plan.entry(entry)))
-        {
-            store.load(&reads, ROWS_MAX);
+        if let Some(reads) = self.missing(|plan| entries.iter().for_each(|entry| _ = plan.entry(entry))) {
+            self.store.now().load(&reads, ROWS_MAX);
         }
     }
 
-    fn missing(&self, plan: impl FnOnce(&mut Plan<'_>)) -> Option<(Arc<Store>, Vec<PlannedRead>)> {
+    fn missing(&self, plan: impl FnOnce(&mut Plan<'_>)) -> Option<Vec<PlannedRead>> {
         let rows = self.rows_to_check()?;
         let store = self.store.now();
         let mut planned = Plan { store: &store, reads: Vec::new() };
@@ -84,7 +127,7 @@ impl ColdReads {
             return None;
         }
         self.to_check.store(CHECKED_READS, Relaxed);
-        Some((store, reads))
+        Some(reads)
     }
 
     /// The number of rows to check for the next read, if any.
@@ -93,6 +136,13 @@ impl ColdReads {
             return Some(ROWS_MAX);
         }
         self.unchecked.fetch_add(1, Relaxed).is_multiple_of(SAMPLED_READS).then_some(SAMPLED_ROWS)
+    }
+}
+
+impl Batch {
+    fn add(&mut self, reads: Vec<PlannedRead>, request: oneshot::Sender<()>) {
+        self.reads.extend(reads);
+        self.requests.push(request);
     }
 }
 
@@ -171,6 +221,7 @@ impl Plan<'_> {
 mod tests {
     use std::path::Path;
 
+    use futures_util::FutureExt as _;
     use rustix::fs::{Advice, fadvise};
     use stanchion_api::raft_request::wrap;
     use stanchion_disk::RealDisk;
@@ -196,6 +247,19 @@ mod tests {
         store.commit().unwrap();
         fadvise(std::fs::File::open(dir.join("db")).unwrap(), 0, None, Advice::DontNeed).unwrap();
         StoreCell::new(Arc::new(store))
+    }
+
+    #[tokio::test]
+    async fn single_keys_are_loaded_together_also_if_the_first_request_is_cancelled() {
+        let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let cold = ColdReads::new(cold_store(dir.path()));
+        let loading = |number| cold.loading(|plan| plan.pair(&key(number), 0));
+        let [mut first, mut second, third] = [100, 200, 300].map(|number| loading(number).unwrap());
+        assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+        drop(first);
+        third.await;
+        assert_eq!([200, 300, 304].map(|number| loading(number).is_some()), [false, false, true]);
+        second.await;
     }
 
     #[tokio::test]
