@@ -9,6 +9,7 @@ use stanchion_replica::snapshot::of_image;
 
 use super::layer::Peers;
 use crate::inboxes::ToRaft;
+use crate::shared::Recipient;
 
 impl Peers {
     /// Sends a database snapshot to a member that needs truncated log entries. It contains the current state,
@@ -37,7 +38,8 @@ impl Peers {
             message,
             size: image.file_size(),
             database: Box::new(move |out| {
-                image.write_file_to(&mut pacing.job().writer(out)).map(|_| ()).map_err(io::Error::other)
+                let mut paced = pacing.job().writer(out, Recipient::Member);
+                image.write_file_to(&mut paced).map(|_| ()).map_err(io::Error::other)
             }),
         });
         Ok(())

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::committer::commit_now;
 use super::reads::read_failed;
-use crate::shared::{Job, Shared};
+use crate::shared::{Job, Recipient, Shared};
 
 /// Number of chunks of a database snapshot that are buffered for a slow reader. Memory per reader is limited
 /// to this times [`PIECE`].
@@ -55,7 +55,7 @@ pub(super) fn hash_history(shared: Arc<Shared>, revision: i64) -> Answer<pb::Has
 }
 
 /// Commits pending changes and opens a snapshot of the database. Writes continue meanwhile.
-pub(super) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
+pub(crate) fn open_image(shared: Arc<Shared>, recipient: Recipient) -> Answer<Image> {
     Box::pin(async move {
         let version = shared.versions().storage.unwrap_or_default();
         let (metrics, pacing) = (shared.metrics.clone(), shared.pacing.clone());
@@ -76,7 +76,7 @@ pub(super) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
         // The task ends after the last chunk, or when the receiver is dropped.
         drop(tokio::task::spawn_blocking(move || {
             let _timer = metrics.backend.snapshot_duration.start_timer();
-            send_image(&image, pacing.job(), sender);
+            send_image(&image, pacing.job(), recipient, sender);
         }));
         Ok(Image { size, version, pieces })
     })
@@ -99,11 +99,16 @@ impl Write for Pieces {
     }
 }
 
-fn send_image(image: &ReadTxn, job: Job, sender: mpsc::Sender<Result<Bytes, RpcError>>) {
+fn send_image(
+    image: &ReadTxn,
+    job: Job,
+    recipient: Recipient,
+    sender: mpsc::Sender<Result<Bytes, RpcError>>,
+) {
     let (began, total_bytes) = (Instant::now(), image.file_size());
     tracing::info!(total_bytes, "sending database snapshot to client");
     let mut pieces = Pieces { sender };
-    let written = image.write_file_to(&mut job.writer(&mut pieces));
+    let written = image.write_file_to(&mut job.writer(&mut pieces, recipient));
     match written {
         Ok(_) => {
             tracing::info!(total_bytes, took = ?began.elapsed(), "successfully sent database snapshot to client");

@@ -67,6 +67,7 @@ pub use crate::shared::Fatal;
 use assembly::{Threads, assemble};
 pub use config::{AppliedObserver, CorruptionChecks, RuntimeConfig};
 use handle::Handle;
+pub(crate) use maintenance::open_image;
 pub use open::StartError;
 use open::open;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};

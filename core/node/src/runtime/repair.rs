@@ -23,8 +23,6 @@ use crate::unix_ms;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Interval at which an unchanged reason to wait is logged.
 const REPEAT: Duration = Duration::from_secs(30);
-/// Bytes per second at which a database is received. The rest of the network stays free for raft.
-const RATE: f64 = (100 << 20) as f64;
 
 /// Opens the member, after a repair if it needs one. Waits while its peers have no majority.
 pub(super) async fn open_repaired(
@@ -174,7 +172,7 @@ impl Repair<'_> {
         None
     }
 
-    /// Receives and installs the database of `donor`.
+    /// Receives and installs the database of `donor`, whose pacer decides the rate.
     async fn fetch(&mut self, donor: u64, url: &str, patient: &SharedPatient) -> Result<(), Failure> {
         let failed = |error: &dyn std::fmt::Display| Failure::Wait(format!("{url}: {error}"));
         let Identity { cluster_id, member_id } = self.identity;
@@ -188,15 +186,11 @@ impl Repair<'_> {
             }
             failed(&error)
         })?;
-        let (size, began) = (download.size(), tokio::time::Instant::now());
+        let size = download.size();
         tracing::info!(peer = %format_args!("{donor:x}"), size, "fetching the database of a peer");
         let mut receiver = patient.lock().receive(size, now(self.layout))?;
         while let Some(piece) = download.next().await.map_err(|error| failed(&error))? {
             receiver.write(&piece).map_err(BootError::from)?;
-            let due = began + Duration::from_secs_f64(receiver.written() as f64 / RATE);
-            if due > tokio::time::Instant::now() {
-                tokio::time::sleep_until(due).await;
-            }
         }
         let (patient, damage) = (patient.clone(), self.damage.clone());
         let installed = tokio::task::spawn_blocking(move || {

@@ -37,7 +37,7 @@ pub(crate) use access::Access;
 pub(crate) use cold::{ColdReads, Plan};
 pub(crate) use damage::{Damage, damaged};
 pub use halt::Fatal;
-pub(crate) use pacing::{Job, Pacing};
+pub(crate) use pacing::{Job, Pacing, Recipient};
 use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
 pub(crate) use traced_writes::{Step, TracedWrites};

@@ -11,6 +11,29 @@ use crate::pacer::{CLASSES, Counts, Operation, Pacer, class_of};
 
 /// Time for which a job works at least before it rests.
 const SLICE: Duration = Duration::from_millis(1);
+/// Bytes per second below which rests do not slow a copy for a member. The cluster lacks that member meanwhile.
+const MEMBER_RATE_MIN: f64 = (100 << 20) as f64;
+
+/// Who gets a copy of the database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Recipient {
+    /// A client or the backup.
+    Client,
+    /// A new, lagging or damaged member.
+    Member,
+}
+
+impl Recipient {
+    /// The longest rest of a copy that has `written` bytes in the time `elapsed`.
+    fn rest_max(self, written: u64, elapsed: Duration) -> Duration {
+        match self {
+            Recipient::Client => Duration::MAX,
+            Recipient::Member => {
+                Duration::from_secs_f64(written as f64 / MEMBER_RATE_MIN).saturating_sub(elapsed)
+            }
+        }
+    }
+}
 
 /// The pacer of a member.
 #[derive(Debug)]
@@ -89,8 +112,8 @@ impl Job {
     }
 
     /// Returns a writer that rests between writes to `out`.
-    pub(crate) fn writer(self, out: &mut dyn Write) -> impl Write {
-        PacedWriter { job: self, out }
+    pub(crate) fn writer(self, out: &mut dyn Write, recipient: Recipient) -> impl Write {
+        PacedWriter { job: self, out, recipient, began: Instant::now(), written: 0 }
     }
 }
 
@@ -103,15 +126,32 @@ impl Drop for Job {
 struct PacedWriter<'a> {
     job: Job,
     out: &'a mut dyn Write,
+    recipient: Recipient,
+    began: Instant,
+    written: u64,
 }
 
 impl Write for PacedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.job.rest(std::thread::sleep);
-        self.out.write(bytes)
+        let rest_max = self.recipient.rest_max(self.written, self.began.elapsed());
+        self.job.rest(|rest| std::thread::sleep(rest.min(rest_max)));
+        self.out.write(bytes).inspect(|count| self.written += *count as u64)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_for_a_member_rests_only_while_it_is_ahead_of_its_lowest_rate() {
+        let rest_max =
+            |recipient: Recipient, seconds| recipient.rest_max(300 << 20, Duration::from_secs(seconds));
+        assert_eq!([1, 3, 60].map(|seconds| rest_max(Recipient::Member, seconds).as_secs()), [2, 0, 0]);
+        assert_eq!(rest_max(Recipient::Client, 60), Duration::MAX);
     }
 }
