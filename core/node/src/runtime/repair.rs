@@ -172,7 +172,7 @@ impl Repair<'_> {
         None
     }
 
-    /// Receives and installs the database of `donor`, whose pacer decides the rate.
+    /// Receives and installs the database of `donor`. Its pacer decides the rate.
     async fn fetch(&mut self, donor: u64, url: &str, patient: &SharedPatient) -> Result<(), Failure> {
         let failed = |error: &dyn std::fmt::Display| Failure::Wait(format!("{url}: {error}"));
         let Identity { cluster_id, member_id } = self.identity;

@@ -14,7 +14,7 @@ const SLICE: Duration = Duration::from_millis(1);
 /// Bytes per second below which rests do not slow a copy for a member. The cluster lacks that member meanwhile.
 const MEMBER_RATE_MIN: f64 = (100 << 20) as f64;
 
-/// Who gets a copy of the database.
+/// The recipient of a copy of the database.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Recipient {
     /// A client or the backup.
