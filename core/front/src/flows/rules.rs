@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, Visitor};
@@ -10,6 +11,12 @@ use super::rates::Rate;
 
 /// Name in the file that stands for each client without an entry.
 const EACH_CLIENT: &str = "*";
+/// Words of the YAML library for common mistakes, each with its replacement.
+const PLAIN_WORDS: [(&str, &str); 3] = [
+    ("expected mapping start", "expected names with values, such as {size: 1GB}, or {} for none"),
+    ("alias references unknown anchor", "a name that begins with * needs quotes, such as \"*\""),
+    (", set DuplicateKeyPolicy in Options if acceptable", ""),
+];
 
 /// Rates of clients and sizes of prefixes.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
@@ -54,12 +61,29 @@ impl Rules {
         let rules: Option<Rules> = serde_saphyr::from_str(text).map_err(|error| {
             // The further lines quote the file.
             let error = error.to_string();
-            error.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
+            let line = error.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned();
+            PLAIN_WORDS.iter().fold(line, |line, (words, plain)| line.replace(words, plain))
         })?;
         // An editor empties a file before it writes it, and that must not end the limits.
-        rules
-            .filter(|_| !text.trim().is_empty())
-            .ok_or_else(|| "it is empty; write {} for no limits".to_owned())
+        let rules = rules.filter(|_| !text.trim().is_empty()).ok_or("it is empty; write {} for no limits")?;
+        rules.check_names()?;
+        Ok(rules)
+    }
+
+    /// Refuses patterns and ports. Names are compared literally, so these entries would limit nothing.
+    fn check_names(&self) -> Result<(), String> {
+        for name in self.clients.keys().filter(|name| *name != EACH_CLIENT) {
+            let is_network = name.split_once('/').is_some_and(|(host, _)| host.parse::<IpAddr>().is_ok());
+            if is_network || name.contains('*') || name.parse::<SocketAddr>().is_ok() {
+                return Err(format!(
+                    "client {name:?}: write one name or one address without a port, or \"*\" for each other client"
+                ));
+            }
+        }
+        match self.prefixes.keys().find(|prefix| prefix.contains('*')) {
+            Some(prefix) => Err(format!("prefix {prefix:?}: write the beginning of the keys without *")),
+            None => Ok(()),
+        }
     }
 
     /// Returns the rate of a client, if it has one.
@@ -151,6 +175,12 @@ mod tests {
             ("prefixes:\n  /a/: {size: 1.5}", &["whole number"]),
             ("prefixes:\n  /a/: {}", &["size"]),
             ("\n", &["empty"]),
+            ("prefixes:\n  /a/: 1MB", &["{size: 1GB}", "line 2"]),
+            ("clients:\n  *: {}", &["quotes", "line 2"]),
+            ("clients:\n  10.0.0.1:2379: {}", &["10.0.0.1:2379", "without a port"]),
+            ("clients:\n  10.0.0.0/8: {}", &["10.0.0.0/8", "one address"]),
+            ("clients:\n  batch-*: {}", &["batch-*", "one name"]),
+            ("prefixes:\n  /a/*: {size: 1}", &["/a/*", "without *"]),
         ] {
             let error = Rules::parse(text).unwrap_err();
             assert!(words.iter().all(|word| error.contains(word)), "{text}: {error}");
