@@ -63,8 +63,8 @@ const DELIVERY_BYTES_MAX: usize = 64 << 10;
 /// change causes responses on many streams at once.
 const LARGE_RESPONSE: usize = 16 << 10;
 
-/// Work of the event loop for a byte of events, which it copies and sends, relative to a byte of a range.
-const EVENT_WORK: usize = 4;
+/// Work of the event loop for a byte of events, which it copies to new memory and sends, relative to a byte of a range.
+const EVENT_WORK: usize = 8;
 
 /// A watch stream: processes the client's requests and the member's deliveries.
 ///
