@@ -6,8 +6,8 @@ use crate::text::size;
 
 /// Part of the load from which a client dominates.
 const SHARE_MAX: f64 = 0.6;
-/// Cost per second from which a load is heavy: about 6,000 small requests, or 50 MB.
-const HEAVY_COST: f64 = 50e6;
+/// Cost per second from which a load is heavy without a wait: about 30,000 small requests, or 250 MB. Small reads have no queue.
+const HEAVY_COST: f64 = 250e6;
 /// Part of its limit from which a prefix is reported.
 const SIZE_SHARE_MAX: f64 = 0.9;
 
@@ -106,6 +106,16 @@ mod tests {
                 "Warning batch: the client causes 100 % of the load, mostly in /big/: 10 requests and 300 MB per second; \
               its requests wait in a queue"
             ]
+        );
+    }
+
+    #[test]
+    fn a_load_without_waits_is_heavy_only_at_a_high_rate() {
+        let burst = Usage { requests: 11_000, received_bytes: 130_000_000, ..Usage::default() };
+        assert_eq!(facts(FlowReport { millis: 1, ..report(&[("a", Some("/a/"), burst)]) }), [""; 0]);
+        assert_eq!(
+            facts(report(&[("a", Some("/a/"), Usage { requests: 400_000, ..Usage::default() })])),
+            ["Note a: the client causes 100 % of the load, mostly in /a/: 40000 requests and 0 B per second"]
         );
     }
 
