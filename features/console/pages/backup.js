@@ -4,14 +4,13 @@ import { data, repeat } from "./api.js";
 import { remedy } from "./checks.js";
 import { flag } from "./commands.js";
 import { badge, card, command, facts, h, patch, svg } from "./dom.js";
+import { LATE } from "./status.js";
 import { table } from "./table.js";
 import { counted, duration, moment, number, sentence } from "./text.js";
 import { deletions } from "./undo.js";
 
 /** Interval between two requests, in milliseconds. The server lists the archive less often. */
 const INTERVAL = 2000;
-/** Age of the newest state from which the backup is late, in seconds. The alert has the same limit. */
-const LATE = 60;
 /** Time after which a target that does not answer counts as failed, in seconds. */
 const SILENCE = 30;
 const TARGET = "check the target of --backup-to: space, permissions and network; the leader's log has the error";

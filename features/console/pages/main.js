@@ -13,7 +13,7 @@ import { locks } from "./locks.js";
 import { logInAgain, showLogin } from "./login.js";
 import { overview } from "./overview.js";
 import { space } from "./space.js";
-import { assess, nameOf, silence } from "./status.js";
+import { assess, backupProblem, nameOf, silence } from "./status.js";
 import { sentence } from "./text.js";
 import { users } from "./users.js";
 import { watching } from "./watching.js";
@@ -143,7 +143,8 @@ async function look() {
     answered = Date.now();
     patch(at("member"), `Member ${nameOf(cluster.members.find((member) => member.is_own) ?? { id: cluster.member_id })}`);
     const state = assess(cluster);
-    report(state, state.level === "good" ? [] : [h("a", { href: "#checks" }, "Findings and remedies")]);
+    const links = state.level === "good" ? [] : [h("a", { href: "#checks" }, "Findings and remedies")];
+    report(state, backupProblem(cluster) ? [...links, h("a", { href: "#backup" }, "State of the archive")] : links);
     if (known !== undefined && known !== cluster.auth_revision) {
       // The roles of the user may have changed. An ended token is renewed with the next request.
       const fresh = await data("session", {}, null, TIMEOUT);

@@ -1,9 +1,11 @@
 // Judges the state of the cluster in words.
 
-import { counted, time } from "./text.js";
+import { counted, duration, time } from "./text.js";
 
 /** Number of log entries from which a member counts as behind. The server then refuses its clients' writes. */
 export const BEHIND = 5000;
+/** Age of the newest state from which the backup is late, in seconds. The alert has the same limit. */
+export const LATE = 60;
 
 export const nameOf = (member) => member.name || member.id;
 export const byName = (members) => members.toSorted((a, b) => nameOf(a).localeCompare(nameOf(b), "en", { numeric: true }));
@@ -19,6 +21,14 @@ export function condition(member, cluster) {
   if (member.is_leader) return { level: "accent", text: "Leader" };
   if (!cluster.leader) return { level: "warning", text: "No leader" };
   return { level: member.lag > BEHIND ? "warning" : "good", text: member.is_learner ? "Learner" : "Follower" };
+}
+
+/** Describes a problem of the backup, if the member knows one. Only the leader verifies the archive. */
+export function backupProblem({ backup, leader, member_id: own }) {
+  if (!backup) return "";
+  if (leader !== own) return backup.is_elsewhere ? "The backup is late, or this member cannot read it." : "";
+  if (backup.verified_seconds === null) return "The backup has no verified state.";
+  return backup.verified_seconds > LATE ? `The backup is late: its newest verified state is ${duration(backup.verified_seconds)} old.` : "";
 }
 
 /**
@@ -49,6 +59,7 @@ export function assess(cluster) {
     cluster.members.some(isDamaged) && `The database of ${names(cluster.members.filter(isDamaged))} is damaged.`,
     behind && `${names([behind])} is ${counted(behind.lag, "entry", "entries")} behind.`,
     share(fullest) > 0.8 && `The database of ${names([fullest])} fills ${Math.floor(100 * share(fullest))} % of its quota.`,
+    backupProblem(cluster),
   ].filter(Boolean).join(" ");
   let text;
   if (voters.length === 1) text = "The cluster works. It has one member, so it stops if that member fails.";

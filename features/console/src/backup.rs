@@ -97,6 +97,21 @@ fn list(objects: &Objects, cluster_id: u64) -> Value {
 }
 
 impl Shared {
+    /// Returns what this member knows about the backup without a listing, or null if it has none.
+    pub(crate) fn backup_outline(&self) -> Value {
+        json!(self.settings.backup.as_ref().map(|_| json!({
+            "verified_seconds": self.verified_seconds(),
+            "is_elsewhere": self.metrics.server.backup_elsewhere.get() == 1,
+        })))
+    }
+
+    /// Returns the age of the newest state that this member has verified as the leader.
+    fn verified_seconds(&self) -> Option<f64> {
+        // The value 1 means that no state is verified.
+        let verified = Some(self.metrics.server.backup_archived.get()).filter(|time| *time > 1);
+        verified.map(|time| (unix_seconds() - time as f64).max(0.0))
+    }
+
     /// Returns the state of the backup. Waits only a moment for its target.
     pub(crate) async fn backup(&self) -> Result<Value, RpcError> {
         let Some(backup) = &self.settings.backup else { return Ok(json!({"to": null})) };
@@ -108,15 +123,13 @@ impl Shared {
         let is_set =
             |refusal: &Refusal| metrics.backup_refused.with_label_values(&[refusal.word()]).get() == 1;
         let refusal = Refusal::ALL.into_iter().find(is_set);
-        // The value 1 means that no state is verified.
-        let verified = Some(metrics.backup_archived.get()).filter(|time| *time > 1);
         let state = backup.state.lock();
         Ok(json!({
             "to": backup.address,
             "listing": state.last.as_ref().map(|(listing, _)| listing),
             "listing_seconds": state.running.map(|began| began.elapsed().as_secs()),
             "leads": standing.leader == standing.member_id,
-            "verified_seconds": verified.map(|time| (unix_seconds() - time as f64).max(0.0)),
+            "verified_seconds": self.verified_seconds(),
             "refusal": refusal.map(|refusal| json!({"fact": refusal.fact(), "remedy": refusal.remedy()})),
             "is_elsewhere": metrics.backup_elsewhere.get() == 1,
         }))

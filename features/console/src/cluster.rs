@@ -49,6 +49,7 @@ impl Shared {
             "db_size": status.db_size,
             "db_size_in_use": status.db_size_in_use,
             "db_size_quota": status.db_size_quota,
+            "backup": self.backup_outline(),
             "alarms": self.member.alarms().into_iter().map(alarm).collect::<Vec<_>>(),
             "members": members.iter().map(describe).collect::<Vec<_>>(),
         }))

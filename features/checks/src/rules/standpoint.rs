@@ -5,7 +5,7 @@ use std::time::Instant;
 use stanchion_api::etcdserverpb as pb;
 
 use super::finding::{self, Finding};
-use super::{access, alarms, damage, measurements, membership};
+use super::{access, alarms, backup, damage, measurements, membership};
 use crate::metrics::Metrics;
 use crate::survey::{Answer, Cluster, Seen};
 
@@ -52,6 +52,10 @@ impl Standpoint {
         findings.extend(alarms::check(&cluster, None));
         findings.extend(measurements::check(&cluster, now));
         findings.extend(damage::check(&cluster));
+        // Only the leader verifies the archive.
+        if self.status.leader == own {
+            findings.extend(backup::check(&cluster));
+        }
         if !self.has_access_control {
             findings.extend(access::exposure(&access::open_addresses(&cluster)));
         }
@@ -63,6 +67,17 @@ impl Standpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_leader_reports_a_late_backup() {
+        let is_reported = |leader| {
+            let mut standpoint = standpoint(vec![2, 3]);
+            standpoint.status.leader = leader;
+            standpoint.metrics = "stanchion_backup_archived_timestamp_seconds 1000".to_owned();
+            standpoint.check(2000.0).iter().any(|finding| finding.check == "backup")
+        };
+        assert_eq!([1, 2].map(is_reported), [true, false]);
+    }
 
     fn standpoint(connected: Vec<u64>) -> Standpoint {
         let member = |id| pb::Member {

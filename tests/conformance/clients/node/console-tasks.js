@@ -81,6 +81,16 @@ exports.judge = async (page, browser, settings, tools) => {
     await page.getByRole('img', { name: 'm0: Leader, m1: Follower, m2: Follower' }).waitFor();
   });
 
+  await check('the status line shows a late backup', async () => {
+    const lines = await page.evaluate(async () => {
+      const [{ data }, { assess }] = await Promise.all([import('/console/api.js'), import('/console/status.js')]);
+      const cluster = await data('cluster');
+      const line = (leader, known) => assess({ ...cluster, leader, backup: cluster.backup && { ...cluster.backup, ...known } }).text;
+      return [line(cluster.member_id, { verified_seconds: 5 }), line(cluster.member_id, { verified_seconds: 90 }), line('other', { is_elsewhere: true })];
+    });
+    same(lines.map((line) => line.includes('The backup is late')).join(), 'false,true,true');
+  });
+
   await check('the drawing shows a repair', async () => {
     const findings = [{ severity: 'warning', check: 'damage', subject: first.name, fact: 'it fetched the database of a peer', remedy: '' }];
     await open(page, first, 'users');
