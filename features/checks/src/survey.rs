@@ -16,6 +16,8 @@ use crate::metrics::Metrics;
 
 /// Time limit for the response of one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Error for an endpoint that lists itself instead of the members.
+pub(crate) const IS_PROXY: &str = "the endpoint is a gRPC proxy, which does not list the members";
 
 /// Queries a cluster repeatedly. Connections stay open between the rounds.
 #[derive(Debug)]
@@ -195,6 +197,10 @@ impl Survey {
     pub async fn ask(&mut self) -> Result<Cluster, Error> {
         // A serializable request works even if the cluster has no leader.
         let listed = self.client.call(&MemberListRequest { linearizable: false }).await?;
+        // No member has the id 0.
+        if listed.members.first().is_some_and(|member| member.id == 0) {
+            return Err(Error::Invalid(IS_PROXY.to_owned()));
+        }
         let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
         let mut answers = HashMap::new();
         let mut unusable = Vec::new();

@@ -97,7 +97,7 @@ fn list(objects: &Objects, cluster_id: u64) -> Value {
 }
 
 impl Shared {
-    /// Returns what this member knows about the backup without a listing, or null if it has none.
+    /// Returns the facts about the backup that need no listing, or null if this member has no backup.
     pub(crate) fn backup_outline(&self) -> Value {
         json!(self.settings.backup.as_ref().map(|_| json!({
             "verified_seconds": self.verified_seconds(),

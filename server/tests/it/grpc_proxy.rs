@@ -353,3 +353,17 @@ fn wrong_calls_end_with_a_remedy() {
         assert!(errors.contains(expected), "{args:?}: {errors}");
     }
 }
+
+#[test]
+fn checks_at_a_proxy_ask_for_a_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    let proxy = Proxy::start(&server, &[]);
+    for check in ["doctor", "status", "top"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+        let output = command.args(["ctl", "--endpoints", &proxy.address, check]).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains("is a gRPC proxy") && text.contains("fix: name a member"), "{check}: {text}");
+        assert!(!output.status.success(), "{check}");
+    }
+}

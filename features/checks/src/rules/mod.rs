@@ -40,7 +40,10 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
         }
         Err(error) => {
             let remedy = connection::remedy(&error.to_string());
-            let fact = format!("no endpoint answers: {error}");
+            let fact = match error {
+                stanchion_client::Error::Invalid(text) => text,
+                error => format!("no endpoint answers: {error}"),
+            };
             return vec![Finding::new(Severity::Error, "endpoint", "cluster", fact, remedy)];
         }
     };

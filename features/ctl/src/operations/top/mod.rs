@@ -19,7 +19,7 @@ use self::screen::Screen;
 use self::view::{Prefixes, View};
 use super::du::{self, Tree, Usage};
 use super::print::print;
-use super::refused;
+use super::unsurveyed;
 use crate::client::signals::Listener;
 use crate::failure::{Failure, exit_code};
 
@@ -54,9 +54,9 @@ async fn once(client: &Client, is_json: bool) -> Result<(), Failure> {
     let mut survey = Survey::new(client);
     let mut view = View::default();
     // Rates need two rounds of measurements.
-    view.add(survey.ask().await.map_err(refused)?);
+    view.add(survey.ask().await.map_err(unsurveyed)?);
     tokio::time::sleep(INTERVAL).await;
-    let (cluster, flows) = round(&mut survey).await.map_err(refused)?;
+    let (cluster, flows) = round(&mut survey).await.map_err(unsurveyed)?;
     view.add(cluster);
     view.flows = flows;
     match &view.now {

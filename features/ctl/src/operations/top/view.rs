@@ -95,7 +95,8 @@ fn summary(cluster: &Cluster, loads: &[Load]) -> [String; 2] {
     let keys =
         cluster.members.iter().find_map(|seen| seen.metrics()?.value("etcd_debugging_mvcc_keys_total"));
     let keys = keys.map_or_else(|| "unknown".to_owned(), |keys| keys.to_string());
-    let rate: f64 = loads.iter().filter_map(|load| load.requests_per_second).sum();
+    // An empty `sum` is -0.
+    let rate = loads.iter().filter_map(|load| load.requests_per_second).fold(0.0, |sum, rate| sum + rate);
     let watchers: u64 = loads.iter().filter_map(|load| load.watchers).sum();
     let alarms = cluster.alarms();
     let alarms = if alarms.is_empty() { "none".to_owned() } else { alarms.join(", ") };
