@@ -8,7 +8,7 @@ default:
 test *names:
     cargo test --workspace {{ names }}
 
-# Run all checks for a merge, or the named steps. `just ci --list` shows them.
+# Run the checks for a merge, `--all` steps, or the named ones. `just ci --list` shows them.
 ci *steps:
     .ci/run {{ steps }}
 

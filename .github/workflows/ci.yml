@@ -36,7 +36,7 @@ jobs:
           path: /var/cache/ci/stanchion-*
           key: ${{ hashFiles('Cargo.lock', 'tests/conformance/setup', 'tests/conformance/go.sum') }}
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+      - run: .ci/run --all
 
   # These jobs run on real machines what `.ci/platforms` only compiles or emulates.
   native:
