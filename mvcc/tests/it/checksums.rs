@@ -143,60 +143,77 @@ fn sample(random: &mut Xoshiro256PlusPlus) -> (SimDisk, Vec<u8>) {
     (disk, earlier)
 }
 
-#[test]
-fn damage_never_gives_a_wrong_result() {
-    crate::seeds::each_seed(1, |seed| {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let (sample, earlier) = sample(&mut random);
-        let (file, sound) =
-            (sample.read(DB.as_ref()).unwrap(), results(&open(&sample.fork(1).unwrap()).unwrap()));
-        let pages = open(&sample.fork(1).unwrap()).unwrap().size() as usize / PAGE;
-        let mut noticed = 0;
-        for case in 0..1200 {
-            let (disk, reports) = (sample.fork(1).unwrap(), Arc::default());
-            let mut below = |n: usize| random.next_u64() as usize % n;
-            if case % 3 == 1 {
-                disk.remove_file(CHECKPOINT.as_ref()).unwrap();
-            }
-            let running = (case % 3 == 0).then(|| open_with(&disk, &options(&reports)));
-            // A damaged meta page gives the previous commit, as after a power cut.
-            let at = (2 + below(pages - 2)) * PAGE;
-            match below(6) {
-                0 => overwrite(&disk, DB, at, &[0; PAGE]),
-                1 => overwrite(&disk, DB, at, &file[below(pages) * PAGE..][..PAGE]),
-                2 => overwrite(&disk, DB, at, earlier.get(at..at + PAGE).unwrap_or(&[0; PAGE])),
-                3 => disk.flip_bit(DB.as_ref(), (at + below(200)) as u64, below(8) as u32).unwrap(),
-                _ => disk.flip_bit(DB.as_ref(), (at + below(PAGE)) as u64, below(8) as u32).unwrap(),
-            }
-            let store = match running.unwrap_or_else(|| open_with(&disk, &options(&reports))) {
-                Ok((store, _)) => store,
-                Err(error) => {
-                    assert!(error.is_damage(), "seed {seed}, case {case}: {error}");
-                    noticed += 1;
-                    continue;
-                }
-            };
-            let found = results(&store);
-            for (found, sound) in found.iter().zip(&sound) {
-                assert!(
-                    found.is_none() || found == sound,
-                    "seed {seed}, case {case}: {found:?}, not {sound:?}"
-                );
-            }
-            assert!(found == sound || reports.load(Ordering::Relaxed) > 0, "seed {seed}, case {case}");
-            let mut copy = Vec::new();
-            if store.read().write_file_to(&mut copy).is_err() {
-                assert!((copy.len() as u64) < store.size(), "seed {seed}, case {case}: the copy is complete");
+/// Damages copies of a store, and panics at a wrong result. Returns the number of noticed damages.
+fn damage_copies(seed: u64) -> usize {
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let (sample, earlier) = sample(&mut random);
+    let (file, sound) =
+        (sample.read(DB.as_ref()).unwrap(), results(&open(&sample.fork(1).unwrap()).unwrap()));
+    let pages = open(&sample.fork(1).unwrap()).unwrap().size() as usize / PAGE;
+    let mut noticed = 0;
+    for case in 0..1200 {
+        let (disk, reports) = (sample.fork(1).unwrap(), Arc::default());
+        let mut below = |n: usize| random.next_u64() as usize % n;
+        if case % 3 == 1 {
+            disk.remove_file(CHECKPOINT.as_ref()).unwrap();
+        }
+        let running = (case % 3 == 0).then(|| open_with(&disk, &options(&reports)));
+        // A damaged meta page gives the previous commit, as after a power cut.
+        let at = (2 + below(pages - 2)) * PAGE;
+        match below(6) {
+            0 => overwrite(&disk, DB, at, &[0; PAGE]),
+            1 => overwrite(&disk, DB, at, &file[below(pages) * PAGE..][..PAGE]),
+            2 => overwrite(&disk, DB, at, earlier.get(at..at + PAGE).unwrap_or(&[0; PAGE])),
+            3 => disk.flip_bit(DB.as_ref(), (at + below(200)) as u64, below(8) as u32).unwrap(),
+            _ => disk.flip_bit(DB.as_ref(), (at + below(PAGE)) as u64, below(8) as u32).unwrap(),
+        }
+        let store = match running.unwrap_or_else(|| open_with(&disk, &options(&reports))) {
+            Ok((store, _)) => store,
+            Err(error) => {
+                assert!(error.is_damage(), "seed {seed}, case {case}: {error}");
                 noticed += 1;
                 continue;
             }
-            let other = SimDisk::new(1);
-            other.open(DB.as_ref(), OpenOptions::create()).unwrap().write_all_at(&copy, 0).unwrap();
-            let copied = open(&other).unwrap_or_else(|error| panic!("seed {seed}, case {case}: {error}"));
-            assert!(copied.is_verified() && results(&copied) == sound, "seed {seed}, case {case}");
+        };
+        let found = results(&store);
+        for (found, sound) in found.iter().zip(&sound) {
+            assert!(found.is_none() || found == sound, "seed {seed}, case {case}: {found:?}, not {sound:?}");
         }
+        assert!(found == sound || reports.load(Ordering::Relaxed) > 0, "seed {seed}, case {case}");
+        let mut copy = Vec::new();
+        if store.read().write_file_to(&mut copy).is_err() {
+            assert!((copy.len() as u64) < store.size(), "seed {seed}, case {case}: the copy is complete");
+            noticed += 1;
+            continue;
+        }
+        let other = SimDisk::new(1);
+        other.open(DB.as_ref(), OpenOptions::create()).unwrap().write_all_at(&copy, 0).unwrap();
+        let copied = open(&other).unwrap_or_else(|error| panic!("seed {seed}, case {case}: {error}"));
+        assert!(copied.is_verified() && results(&copied) == sound, "seed {seed}, case {case}");
+    }
+    noticed
+}
+
+#[test]
+fn damage_never_gives_a_wrong_result() {
+    crate::seeds::each_seed(1, |seed| {
+        let noticed = damage_copies(seed);
         assert!(noticed > 300, "{noticed}");
     });
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn damage_gives_a_wrong_result_without_any_one_check() {
+    use stanchion_mvcc::mutant::{Mutant, set};
+    for mutant in
+        [Mutant::ScanNotChecked, Mutant::RecordsNotChecked, Mutant::NewRowsNotChecked, Mutant::CopyNotChecked]
+    {
+        set(Some(mutant));
+        let is_caught = (1..=3).any(|seed| std::panic::catch_unwind(|| damage_copies(seed)).is_err());
+        set(None);
+        assert!(is_caught, "{mutant:?}");
+    }
 }
 
 #[test]

@@ -39,10 +39,16 @@ pub const STORMS: u64 = 1_000_000;
 const JOINT: &str = "needs a joint configuration, which members of this cluster never propose";
 const WHOLE_REST: &str =
     "an append carries all that the leader has behind the place named in it, unless that is more than 1 MiB";
+const RARE_DAMAGE: &str = "needs damage at one of few places, before another check finds it";
 
-/// Mutants that no run can trigger, with the reason. Tests in their own crates detect them; `raft` uses
+/// Mutants that runs cannot trigger, or only rarely, with the reason. Tests in their own crates detect them; `raft` uses
 /// random schedules.
-const OUT_OF_REACH: [(&str, &str); 8] = [
+const OUT_OF_REACH: [(&str, &str); 13] = [
+    ("mvcc::ScanNotChecked", RARE_DAMAGE),
+    ("mvcc::RecordsNotChecked", RARE_DAMAGE),
+    ("mvcc::NewRowsNotChecked", RARE_DAMAGE),
+    ("mvcc::CopyNotChecked", "the receiver checks the copy too"),
+    ("wal::SalvageDropsEntries", RARE_DAMAGE),
     ("raft::CommitIgnoresOutgoing", JOINT),
     ("raft::VoteIgnoresOutgoing", JOINT),
     ("raft::SnapshotForgetsOutgoing", JOINT),
@@ -252,7 +258,9 @@ mod tests {
             assert!(names.iter().any(|declared| declared == name), "{name} is no mistake of any crate");
         }
         let known = known();
-        assert!(known.len() >= 40, "{} mistakes are known to be found", known.len());
+        for Mistake { name, .. } in all() {
+            assert!(known.iter().any(|caught| caught.name == name), "{name} has no seed in MUTANTS.md");
+        }
         for caught in known {
             assert!(names.contains(&caught.name), "{} is no mistake of any crate", caught.name);
         }

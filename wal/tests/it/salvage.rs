@@ -84,6 +84,14 @@ fn damage_is_noticed_and_a_salvage_loses_nothing() {
     }
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+#[should_panic(expected = "assertion `left == right` failed")]
+fn a_salvage_that_drops_entries_is_noticed() {
+    stanchion_wal::mutant::set(Some(stanchion_wal::mutant::Mutant::SalvageDropsEntries));
+    damage_is_noticed_and_a_salvage_loses_nothing();
+}
+
 #[test]
 fn a_salvage_continues_after_a_power_cut_at_any_change() {
     let (sample, end) = sample();

@@ -202,10 +202,10 @@ impl World {
         let mut database = None;
         self.with_node(donor, None, |world, node| {
             node.consensus.keep_entries_for(world.slots[slot].id, 30);
-            database = Some(node.database()?.1);
+            database = Some(node.database()?);
             Ok(())
         })?;
-        let (disk, bytes) = (self.slots[slot].disk.clone(), database.unwrap_or_default());
+        let (disk, (snapshot, bytes)) = (self.slots[slot].disk.clone(), database.unwrap_or_default());
         let mut random = Random::of(self.scenario.seed, "fetch", self.steps);
         if self.faulty(Fault::PowerCut) && random.chance(0.5) {
             disk.crash_at(disk.changes() + 1 + random.below(30));
@@ -224,7 +224,12 @@ impl World {
             Ok(()) => {
                 self.trace.add(self.now, Some(slot), What::Repair("fetched a database"));
                 self.slots[slot].health.has_bad_database = false;
-                if let (Some(before), Some(after)) = (before, hard_state(&disk))
+                let (after, applied) = (hard_state(&disk), snapshot.metadata.index);
+                // etcd cannot start with a database that is ahead of its log.
+                if let Some(after) = after.filter(|after| after.commit < applied) {
+                    return Err(format!("a repair leaves a database at {applied} with {after:?}"));
+                }
+                if let (Some(before), Some(after)) = (before, after)
                     && (after.term < before.term || after.term == before.term && after.vote != before.vote)
                 {
                     return Err(format!("a repair has changed {before:?} to {after:?}"));
