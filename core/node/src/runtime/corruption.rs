@@ -16,7 +16,7 @@ use stanchion_replica::corruption::{
 use stanchion_replica::member::OwnRequest;
 
 use super::handle::Handle;
-use super::open::StartError;
+use super::start_error::StartError;
 use crate::peers::ask_hashes;
 
 /// Compares this member's recovered store with the stores of the members that respond.

@@ -43,6 +43,7 @@ mod repair;
 mod replies;
 mod report;
 mod scrubber;
+mod start_error;
 mod steps;
 mod steward;
 mod time_slices;
@@ -68,9 +69,9 @@ use assembly::{Threads, assemble};
 pub use config::{AppliedObserver, CorruptionChecks, RuntimeConfig};
 use handle::Handle;
 pub(crate) use maintenance::open_image;
-pub use open::StartError;
 use open::open;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};
+pub use start_error::StartError;
 pub use steward::StewardConfig;
 
 /// A running member. Dropping it [halts](Self::halt) the member and waits for its threads.

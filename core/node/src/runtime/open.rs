@@ -3,65 +3,20 @@
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_member::ETCD_VERSION;
 use stanchion_mvcc::{StoreOptions, StoreSettings};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply;
-use stanchion_replica::boot::{BootError, Booted, Layout, boot};
-use stanchion_replica::consensus::ConsensusError;
+use stanchion_replica::boot::{Booted, Layout, boot};
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::membership::auto::void_ticket;
-use stanchion_replica::repair::{Journal, Part, Remedy, RepairError, Start};
+use stanchion_replica::repair::{Journal, Part, Remedy, Start};
 use stanchion_replica::version::Version;
 
 use super::config::{RuntimeConfig, millis};
+use super::start_error::StartError;
 use super::{checkpoints, disk_space, repair};
 use crate::shared::{Damage, own_version};
-
-/// Reason why a member did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Boot(#[from] BootError),
-    /// The data directory is damaged, and the member cannot repair it.
-    #[error(transparent)]
-    Repair(#[from] RepairError),
-    /// The damaged member has been removed from its cluster.
-    #[error("the member was removed from its cluster")]
-    Removed,
-    /// The WAL cannot be written.
-    #[error(transparent)]
-    Wal(#[from] stanchion_wal::Error),
-    /// The log cannot be loaded into raft.
-    #[error(transparent)]
-    Consensus(#[from] ConsensusError),
-    /// The cluster version is newer than this release.
-    #[error(
-        "invalid downgrade; server version is lower than determined cluster version (current-server-version: {ETCD_VERSION}, determined-cluster-version: {cluster})"
-    )]
-    NewerCluster {
-        /// The cluster's version.
-        cluster: Version,
-    },
-    /// The store differs from the stores of other members.
-    #[error(
-        "{local:x} found data inconsistency with peers: {members} have another store at the same revision; find out which is right, then remove the member that is wrong and add it again"
-    )]
-    Inconsistent {
-        /// This member.
-        local: u64,
-        /// The members that differ.
-        members: String,
-    },
-    /// The store cannot be read.
-    #[error(transparent)]
-    Store(#[from] stanchion_mvcc::Error),
-    /// The operating system provides no thread.
-    #[error("cannot start a thread: {0}")]
-    Thread(#[from] std::io::Error),
-}
 
 /// An open data directory.
 pub(super) struct Opened {

@@ -15,7 +15,7 @@ use stanchion_replica::repair::{Now, Opened, Patient, PeerState, Plan, RepairErr
 
 use super::config::RuntimeConfig;
 use super::disk_space;
-use super::open::StartError;
+use super::start_error::StartError;
 use crate::shared::Damage;
 use crate::unix_ms;
 
