@@ -218,13 +218,13 @@ async fn a_member_with_a_lost_log_takes_a_new_id_or_names_the_command() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_member_survives_a_damaged_row_in_its_next_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
-    let members = founders(1, dir.path(), &[]);
+    let members = founders(1, dir.path(), &[("scrub-interval", "0")]);
     let member = &members[0];
     eventually("a checkpoint", async || file(member, "index-checkpoint").exists().then_some(())).await;
     put(member, "account", BALANCE).await;
     flip(&file(member, "member/snap/db"), BALANCE).await;
-    // The next checkpoint is due after 10 s.
-    tokio::time::sleep(Duration::from_secs(12)).await;
+    // Without the scrubber, only the next checkpoint reads the row.
+    eventually("the finding", async || member.said("found damage").then_some(())).await;
     put(member, "other", "sound").await;
 }
 
