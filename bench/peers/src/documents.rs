@@ -4,7 +4,6 @@
 //! columns, belong to the document.
 
 use std::path::Path;
-use std::process::Command;
 
 use crate::Outcome;
 use crate::figures::{Row, Spread};
@@ -12,25 +11,13 @@ use crate::figures::{Row, Spread};
 /// Crates with a comparison table in their README.
 const COMPARED: [&str; 4] = ["raft", "wal", "bolt", "watch"];
 
-/// Writes the results of one part into the READMEs and into `docs/performance.md`.
+/// Writes the results of one part into the READMEs.
 pub fn write(part: &str, rows: &[Row]) -> Outcome<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut found = vec![false; rows.len()];
     for name in COMPARED.iter().filter(|name| **name == part || part == "cost") {
         let readme = root.join(name).join("README.md");
-        change(&readme, |text| fill(text, "## Comparison", rows, Spread::short, &mut found))?;
-    }
-    if COMPARED.contains(&part) {
-        let head = Command::new("git").args(["rev-parse", "--short", "HEAD"]).current_dir(&root).output()?;
-        if !head.status.success() {
-            return Err(format!("no commit to name: {}", String::from_utf8_lossy(&head.stderr)).into());
-        }
-        let commit = String::from_utf8(head.stdout)?;
-        let heading = format!("### `{part}`");
-        change(&root.join("docs/performance.md"), |text| {
-            let filled = fill(text, &heading, rows, Spread::long, &mut found);
-            name_commit(&filled, &heading, commit.trim())
-        })?;
+        change(&readme, |text| fill(text, "## Comparison", rows, &mut found))?;
     }
     match rows.iter().zip(&found).find(|(_, found)| !**found) {
         Some((row, _)) => {
@@ -64,7 +51,7 @@ fn in_section(text: &str, heading: &str, mut change: impl FnMut(&str) -> String)
 }
 
 /// Replaces the cells of the measured rows in one section, and marks the rows that it has found.
-fn fill(text: &str, heading: &str, rows: &[Row], form: fn(&Spread) -> String, found: &mut [bool]) -> String {
+fn fill(text: &str, heading: &str, rows: &[Row], found: &mut [bool]) -> String {
     let mut columns: Vec<String> = Vec::new();
     in_section(text, heading, |line| {
         let Some(inner) = line.strip_prefix('|').and_then(|line| line.strip_suffix('|')) else {
@@ -80,7 +67,7 @@ fn fill(text: &str, heading: &str, rows: &[Row], form: fn(&Spread) -> String, fo
         found[at] = true;
         for (cell, column) in cells.iter_mut().zip(&columns).skip(1) {
             if let Some((_, result)) = rows[at].results.iter().find(|(name, _)| name == column) {
-                *cell = result.as_ref().map_or("–".to_owned(), form);
+                *cell = result.as_ref().map_or("–".to_owned(), Spread::long);
             }
         }
         format!("| {} |", cells.join(" | "))
@@ -91,13 +78,6 @@ fn fill(text: &str, heading: &str, rows: &[Row], form: fn(&Spread) -> String, fo
 fn library(header: &str) -> &str {
     let name = header.trim_start_matches('`').split([' ', '`']).next().unwrap_or_default();
     name.strip_prefix("stanchion-").unwrap_or(name)
-}
-
-/// Writes the measured commit into the line `Commit ….` of a section.
-fn name_commit(text: &str, heading: &str, commit: &str) -> String {
-    in_section(text, heading, |line| {
-        if line.starts_with("Commit") { format!("Commit {commit}.") } else { line.to_owned() }
-    })
 }
 
 #[cfg(test)]
@@ -118,8 +98,6 @@ mod tests {
 | form | machine | machine | – |
 | put, µs | 1 | 2 | 3 |
 
-Commit abc.
-
 ## End
 
 | | raft |
@@ -130,11 +108,9 @@ Commit abc.
         let results = vec![("raft", spread(1.5)), ("LMDB", None)];
         let rows = [Row { name: "put, µs", results }, Row { name: "get, µs", results: Vec::new() }];
         let mut found = [false; 2];
-        let filled = fill(text, "## Comparison", &rows, Spread::long, &mut found);
-        let expected = text
-            .replace("| put, µs | 1 | 2 | 3 |", "| put, µs | 1.50 (1–2,000) | 2 | – |")
-            .replace("Commit abc.", "Commit def.");
-        assert_eq!(name_commit(&filled, "## Comparison", "def"), expected);
+        let filled = fill(text, "## Comparison", &rows, &mut found);
+        let expected = text.replace("| put, µs | 1 | 2 | 3 |", "| put, µs | 1.50 (1–2,000) | 2 | – |");
+        assert_eq!(filled, expected);
         assert_eq!(found, [true, false]);
     }
 }

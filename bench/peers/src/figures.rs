@@ -21,15 +21,10 @@ impl Spread {
         values.iter().all(|value| value.is_finite()).then_some(spread)
     }
 
-    /// The median, as in `17.4`.
-    pub fn short(&self) -> String {
-        number(self.median)
-    }
-
     /// The median with the lowest and highest round, as in `17.4 (17.2–17.7)`.
     pub fn long(&self) -> String {
         if self.lowest == self.highest {
-            return self.short();
+            return number(self.median);
         }
         format!("{} ({}–{})", number(self.median), number(self.lowest), number(self.highest))
     }

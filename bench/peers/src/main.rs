@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Without names all parts run. `cost` is the build time and the number of crates. `--write` inserts the
-//! figures into the READMEs of the crates and into `docs/performance.md`. `--try` runs every part once with
+//! figures into the READMEs of the crates. `--try` runs every part once with
 //! little work, to test this program; its figures mean nothing.
 //!
 //! `PEERS_DIR` sets the directory for files; the default is the temporary directory.
