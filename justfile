@@ -32,6 +32,10 @@ fuzz *arguments:
 bench *filter:
     bench/all {{ filter }}
 
+# Compare with etcd, and write docs/performance.md and its chart. It takes ten minutes on an idle machine.
+report:
+    bench/report
+
 # Make the picture of the console in docs/console.png. It takes five minutes.
 screenshot:
     cargo build --release

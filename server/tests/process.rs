@@ -2,7 +2,7 @@
 //!
 //! `STARTS=1000` sets the number of starts that must leak nothing.
 #![cfg(target_os = "linux")]
-#![allow(clippy::print_stdout, reason = "the figures of docs/performance.md")]
+#![allow(clippy::print_stdout, reason = "the tests print what they measure")]
 
 use std::fs;
 use std::path::Path;

@@ -2,6 +2,9 @@
 //!
 //! With short slices, a thread runs soon after it wakes, also on a busy machine. But threads with many requests would then
 //! interrupt each other after a few of them. So the slices grow with the number of writes that wait at the same time.
+//!
+//! Linux 6.12 and later honour the request. With six busy processes on two cores, slices of 0.1 ms reduce the median time of a get
+//! from 3.3 to 1.3 ms. Under the load of kube-apiserver, slices of 1 ms serve a sixth more requests than those of 0.1 ms.
 
 use std::io;
 use std::sync::Weak;
