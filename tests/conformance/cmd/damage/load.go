@@ -26,8 +26,8 @@ const (
 	fixedSize, fixedBatch = 8 << 10, 64
 	// Number of counters. Each has one client.
 	counters = 6
-	// Pause of a client after each request, and its time limit.
-	pause, patience = 20 * time.Millisecond, 5 * time.Second
+	// Time limit of a request.
+	patience = 5 * time.Second
 )
 
 var errDiverged = errors.New("the members have different hashes")
@@ -81,11 +81,11 @@ func startLoad(c *members.Cluster, mib int) (*load, error) {
 		}
 	}
 	for n := range counters {
-		l.repeat(pause, l.counter(fmt.Sprint("counter/", n), l.clients[n%3]))
+		l.repeat(*pause, l.counter(fmt.Sprint("counter/", n), l.clients[n%3]))
 	}
 	for _, client := range l.clients {
-		l.repeat(10*pause, func(ctx context.Context) { _ = l.readFixed(ctx, client, rand.IntN(l.fixed-3), 4) })
-		l.repeat(pause, func(ctx context.Context) { l.watch(ctx, client) })
+		l.repeat(*pause*10, func(ctx context.Context) { _ = l.readFixed(ctx, client, rand.IntN(l.fixed-3), 4) })
+		l.repeat(*pause, func(ctx context.Context) { l.watch(ctx, client) })
 	}
 	l.repeat(3*time.Second, func(ctx context.Context) {
 		if got, err := l.clients[0].Get(ctx, "any"); err == nil && got.Header.Revision > 1000 {

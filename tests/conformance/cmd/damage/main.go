@@ -28,6 +28,7 @@ var (
 	damages = flag.Int("damages", harness.Share(50), "number of damages")
 	mib     = flag.Int("mib", 2, "size of the values in MiB")
 	soak    = flag.Duration("soak", 0, "kill members for this time, and damage nothing")
+	pause   = flag.Duration("pause", 20*time.Millisecond, "pause of a client after each request")
 	limit   = flag.Duration("limit", 30*time.Second, "time from the finding of damage until the member serves again")
 )
 
