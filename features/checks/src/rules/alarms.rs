@@ -101,7 +101,7 @@ fn corrupt(cluster: &Cluster, id: u64, data: Option<&Data>) -> (String, String) 
 }
 
 const NO_MAJORITY: &str = "remove no member, because it may have the right data. Start the missing members and run this \
-                           command again; if none is missing, see \"Members with different data\" in docs/operations.md";
+                           command again; if none is missing, see \"Members with different data\" in docs/emergencies.md";
 
 fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
     let revision = data.revision;

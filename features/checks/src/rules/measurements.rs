@@ -81,7 +81,7 @@ fn disk_space(seen: &Seen, answer: &Answer) -> Option<Finding> {
         Room::Low => (Severity::Warning, format!("the disk has little space left{free}")),
         Room::Full => (Severity::Error, format!("the disk is full{free}")),
     };
-    let remedy = "on its machine, free space on the file system of the data directory; see \"Full disk\" in docs/operations.md";
+    let remedy = "on its machine, free space on the file system of the data directory; see \"Full disk\" in docs/emergencies.md";
     Some(Finding::new(severity, "disk-space", seen.name(), fact, remedy))
 }
 
