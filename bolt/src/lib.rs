@@ -1,4 +1,40 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Modules
+//!
+//! The file consists of two meta pages, branch and leaf pages, and free pages.
+//!
+//! | modules | topic |
+//! |---|---|
+//! | `format`, `page`, `snapshot`, `map` | checked reading of the mapped file; the only `unsafe` code |
+//! | `db`, `open`, `scan` | opening, locks, search for free pages |
+//! | `tree`, `cursor`, `range`, `descent`, `search`, `finder`, `together`, `leaf_hints` | lookups |
+//! | `write`, `node`, `overlay`, `children` | changed pages of a transaction |
+//! | `commit`, `spill`, `output`, `ahead` | writing them |
+//! | `free_set`, `freelist` | free pages |
+//! | `shrink`, `relocate` | online shrinking |
+//! | `check`, `inspect` | tools |
+//!
+//! # Invariants
+//!
+//! - A page that a reader's snapshot reaches is never written. A page freed by a commit is reused after the last older
+//!   reader has ended.
+//! - Of the two meta pages, the newest valid one counts.
+//! - The search for free pages visits every page of the tree. It may run after opening; until its end, commits append to
+//!   the file.
+//! - A lookup interpolates the position from the first eight bytes of neighbouring keys. Ascending keys are found at once;
+//!   other keys cost at most twice a binary search. Predicted pages are prefetched but never read before the lookup reaches
+//!   them.
+//! - Shrinking moves pages from the end of the file into free pages. The file never becomes shorter than a registered
+//!   reader or either meta page needs.
+//!
+//! # Rejected optimizations
+//!
+//! | idea | measured result |
+//! |---|---|
+//! | huge pages for the mapped file | reads 5 to 10 % faster, but the page cache must hold the file in pieces of 2 MiB |
+//! | a second thread that writes pages during a commit | faster alone, but takes a core from clients and breaks deterministic simulation |
+//! | marks on the path to leaves that may be too small | deletes of ascending keys 4 % slower |
 
 mod ahead;
 mod backup;

@@ -1,4 +1,12 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Design
+//!
+//! - `channel.rs` selects the server. All calls of a client share one connection, and move to another server when it fails.
+//! - The table in `stanchion-api` says which calls may be repeated after an unknown outcome. Other writes are repeated only
+//!   if no server received them.
+//! - `keeper.rs` renews all leases with one task and one stream. `sync/` has locks and elections with the keys of etcd's Go
+//!   packages.
 
 mod cache;
 mod channel;

@@ -27,7 +27,42 @@
 //! # Reading order
 //!
 //! [`proto`] defines the terms, `raft/mod.rs` the state with a table of topics, and `raw_node/ready.rs` the outputs.
-//! [`quorum`] and [`tracker`] can be read on their own.
+//! [`quorum`] and [`tracker`] can be read on their own. `raft/tests/README.md` lists the test for each behaviour.
+//!
+//! # Invariants
+//!
+//! - `Raft::send` decides which messages wait for the disk: acknowledgements, votes and vote requests. A candidate that won
+//!   before its term was durable could win the same term twice after a restart.
+//! - Vote messages carry the commit index and its term, because a configuration takes effect only when it is applied.
+//!   Otherwise, voters with different configurations could refuse each other permanently.
+//! - A membership change that another one follows in the log is committed. A node applies it before it campaigns, even if a
+//!   power cut has lost the commit index.
+//! - With asynchronous storage, an acknowledgement counts only in the term that issued it. Another leader may have replaced
+//!   and restored the same index and term since.
+//! - `check_network` refuses invalid messages before they change state. Positions above 2^62 are invalid, so arithmetic
+//!   cannot overflow.
+//! - A log that contradicts the leader's is an error (`CommitBeyondLog`, `ConflictWithCommitted`), and the caller should
+//!   stop.
+//! - `RawNode::leader_ended` takes evidence that the leader's process has ended (`evidence.rs`). It changes only the time
+//!   of an election. Of two nodes that ask each other for a pre-vote, the one with the shorter log or the lower ID gives
+//!   up, so that the votes are rarely split. Later reports repeat a failed election.
+//!
+//! # Batching and cost
+//!
+//! - An append that has not left yet takes later entries along. The acknowledgements of one batch become one message.
+//! - `catch_up_bytes` limits replication to lagging followers. No commit waits for a throttled follower (`pace.rs`).
+//! - Reads that arrive before a heartbeat round has left share it. Unlike in etcd, a leader that is the only voter also
+//!   waits for the first commit of its term.
+//! - A heartbeat response causes an append to a follower with unacknowledged entries, which reveals lost messages. The
+//!   heartbeats of reads cause at most one such append per heartbeat interval.
+//! - An idle tick touches one cache line per group, and unused state is boxed, so a process can run thousands of groups.
+//!   Messages are built in place in their queue, because copying freshly written memory stalls the processor.
+//!
+//! # Rejected optimizations
+//!
+//! | idea | measured result |
+//! |---|---|
+//! | the leader holds new proposals until the previous ones are committed | 4 % less CPU time, but a put can wait for two round trips |
 
 #![forbid(unsafe_code)]
 

@@ -14,6 +14,23 @@
 //! `docs/embedding.md` has complete programs, and lists the cargo features. [`serve::run`] and the commands of the program
 //! `stanchion` own their process: they install signal handlers and a logger. The components of a running member are separate
 //! crates, which are re-exported here.
+//!
+//! # Design
+//!
+//! - The server opens the listeners before it touches data (`listeners.rs`), then starts and stops the member (`serve.rs`).
+//! - `discovery/` finds the initial members of a cluster in DNS or in another etcd cluster.
+//! - Every member is embedded. `embedded/` gives it a thread and a tokio runtime. The end of the runtime cancels all its
+//!   tasks.
+//! - Only `process.rs` and the commands change the process: logger, signals, limits and scheduling.
+//! - The program's own client reaches `front` through a pair of sockets, so it passes the same checks as all others.
+//! - `test_cluster/` puts a TCP relay in front of each port of three members. Its faults are states of the relays.
+//! - `tests/it` runs the real program.
+//!
+//! # Rejected optimizations
+//!
+//! | idea | measured result |
+//! |---|---|
+//! | the allocator keeps freed memory, or mimalloc 2 | 2 to 4 % less CPU time, but three members take 10 to 50 MiB more |
 
 pub(crate) mod announce;
 mod auto_join;

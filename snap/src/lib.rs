@@ -1,4 +1,9 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Invariants
+//!
+//! - Payloads are opaque, except for the index and term in their metadata.
+//! - Files with a name that ends in `.snap` or `.snap.db` were complete and durable when they got that name.
 #![forbid(unsafe_code)]
 
 mod codec;

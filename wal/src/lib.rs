@@ -3,10 +3,36 @@
 //! # Reading order
 //!
 //! [`Wal`] writes a log. [`Opening`] and [`Replay`] return the valid entries, [`Records`] returns all records with
-//! their positions. In the source, `record` defines the format, `segment` and `torn` distinguish torn writes from
-//! damage, and `wal` determines the order of disk operations.
+//! their positions. Segments are named `<seq>-<index>.wal`, and one CRC-32C continues through all their records.
 //!
 //! The crate does not interpret the data of entries, and accesses files only through [`stanchion_disk`].
+//!
+//! | modules | topic |
+//! |---|---|
+//! | `record`, `entry`, `frame`, `proto`, `crc`, `name` | format |
+//! | `segment`, `torn`, `records` | reading; torn ends and damage |
+//! | `replay`, `order` | which entries count: overwritten ones, gaps, terms, snapshots |
+//! | `open`, `repair`, `dir` | creation, opening, truncation of a torn end, removal of segments |
+//! | `wal`, `pipeline`, `zeros` | append, sync, next segment, zeros behind the log |
+//! | `end`, `salvage` | durable end, which reveals lost records; a new log from the sound rest of a damaged one |
+//! | `committer` | group commit for several threads |
+//! | `journal` | calls for programs without terms and snapshot files |
+//!
+//! # Invariants
+//!
+//! - `append` encodes into memory. `begin_sync` returns a job with one write and one `fdatasync`, which any thread may run
+//!   while others append. `finish_sync` takes its result.
+//! - Space after the last record contains zeros. A sector that was never written is thus recognizable, which separates a
+//!   torn write from damage.
+//! - Length fields and record types are outside the checksum. The reader therefore accepts only the one encoding that
+//!   writers produce, and tests whether one flipped bit explains an invalid length.
+//! - A failed sync closes the handle. A full disk does not: unwritten records stay queued.
+//!
+//! # Rejected optimizations
+//!
+//! | idea | measured result |
+//! |---|---|
+//! | `RWF_DSYNC` or direct I/O instead of `fdatasync` | no difference |
 
 mod committer;
 mod dir;

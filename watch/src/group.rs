@@ -13,6 +13,13 @@
 //!    +-----------------------------------------------------------+
 //!                       room, but missed too much
 //! ```
+//!
+//! | state | meaning |
+//! |---|---|
+//! | synced | receives live events |
+//! | unsynced | waits for a scan of history |
+//! | victim | has one response that its full stream did not accept |
+//! | parked | needs history, but its stream has no room |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

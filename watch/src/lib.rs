@@ -14,6 +14,11 @@
 //! - `slab`: storage of watchers
 //! - `error`: error types
 #![doc = include_str!("../README.md")]
+//!
+//! # Invariants
+//!
+//! - A stream has received every matching event below the watcher's `next` revision, and none at or above it.
+//! - A short buffer of recent batches covers the events that are published during a scan of history.
 #![forbid(unsafe_code)]
 
 mod catch_up;

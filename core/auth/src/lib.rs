@@ -1,7 +1,8 @@
 //! Users, roles and permissions on ranges of keys: etcd's access control as a state machine.
 //!
 //! [`AuthStore`] holds the state, changes it and checks requests against it. Every member of a cluster applies the same
-//! changes in the same order and reaches the same state.
+//! changes in the same order and reaches the same state. Changes of users and roles take effect at their log entry.
+//! `replica` checks writes when it applies them; `node` checks reads after their barrier (`access.rs`).
 //!
 //! Modules: `store` has the changes, `check` the permission checks, `ranges` the merged ranges of a user, `record` the
 //! stored records, `tokens` the simple tokens, `go_order` the order of permissions with equal keys.

@@ -4,6 +4,9 @@
 //! With a config file, all other flags and variables are ignored, except `--hold-cluster-version`. Otherwise, a flag and its
 //! variable are alternatives, and setting both is an error. The result is a typed [`Config`]; no other crate reads flags.
 //! [`load`] depends only on its arguments, not on the environment of the process.
+//!
+//! The build script writes a typed setter for each flag, for the builder of an embedded member. `former.rs` translates the
+//! flags of earlier releases.
 
 mod advertise;
 mod args;

@@ -3,6 +3,33 @@
 //!
 //! This crate validates requests and enforces limits. It has no access to storage engines, the log or the
 //! store.
+//!
+//! # Modules
+//!
+//! | folder | content |
+//! |---|---|
+//! | `connection/` | sockets, TLS handshakes, event loops, limits |
+//! | `calls/` | table of handlers, admission, permissions, reserved keys, audit, metrics |
+//! | `grpc/`, `http/` | gRPC messages; JSON gateway, websockets, plain HTTP |
+//! | `services/` | handlers, one file for each service |
+//!
+//! # Invariants
+//!
+//! - Every request of a client passes `calls/`. An `HttpService` of another crate exchanges its `Entrance` for a `Pass`,
+//!   which checks the permission and begins the audit record. The pass makes the service's calls and transactions.
+//! - A gRPC connection, its calls and its streams stay on one thread. Responses to calls that arrived together leave with
+//!   one system call.
+//! - `calls/request.rs` hides message types, so the code around the handlers is compiled once.
+//! - Long ranges, checksums and large batches of events run on tokio's workers.
+//! - TLS handshakes run on threads of their own and pause, so that requests get processors.
+//!
+//! # Rejected optimizations
+//!
+//! | idea | measured result |
+//! |---|---|
+//! | for a single client, its connection thread writes the log | puts 16 % faster. If the disk is slow, a second thread must take over the connections |
+//! | acknowledgements of HTTP/2 pings delayed behind calls | no gain |
+//! | busy waiting instead of sleeping | twice the CPU time per put |
 
 mod calls;
 mod connection;

@@ -9,6 +9,10 @@
 //!
 //! Every future may be dropped at any time, for example when the client disconnects. A request that was
 //! proposed may still take effect.
+//!
+//! `services.rs` defines one trait for each service. `front` calls them through a `Backend`: a `Member` has all services, a
+//! standby is a `Reader`, and a proxy is an `Upstream`, which forwards calls. `refusal.rs` lists every error with its gRPC
+//! code and etcd's text.
 
 pub mod audit;
 mod backend;

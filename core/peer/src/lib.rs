@@ -13,12 +13,18 @@
 //!
 //! - [`Transport::send`] never waits. Each peer has its own queues: 4,096 messages and 64 MiB per stream, 64
 //!   messages for POST. If a queue is full, the message is dropped and [`Handler::report_unreachable`] is
-//!   called.
+//!   called. A peer cannot use up another peer's memory or delay its messages.
 //! - Invalid bytes of a peer never cause a panic. Memory grows only with the bytes that have arrived.
 //! - A snapshot transfer takes about 1.5 MiB of memory at each end, independent of the size of the database.
 //! - A TLS handshake delays no other connection.
 //! - A repeated failure of a peer is logged once until the peer is reachable again. A repeated refusal of its
 //!   requests is logged once until one is accepted.
+//!
+//! # End of a leader
+//!
+//! A reader whose stream has ended connects again at once. If the streams of both sides end together and all URLs of a
+//! former leader refuse connections for 40 ms, the transport reports the end of its process. `evidence.rs` explains why
+//! restarted proxies do not cause a report.
 
 mod ask;
 mod client;

@@ -2,6 +2,45 @@
 //! directory.
 //!
 //! The crate has no threads, clocks or sockets. Time, randomness, disk and network are arguments or outputs.
+//! `node` and `sim` drive it.
+//!
+//! # Modules
+//!
+//! | modules | topic |
+//! |---|---|
+//! | `consensus/` | raft, with the proposals and reads that wait for it |
+//! | `member/` | log writer, state machine, database file |
+//! | `apply/` | effects of committed entries on store, leases, alarms, users and members |
+//! | `boot/`, `force`, `older` | start, `--force-new-cluster`, directories of etcd 3.4 and 3.5 |
+//! | `repair/` | journal of damage, repairs at the start, choice of a donor, verdicts about hashes |
+//! | `space/` | full disks and their alarm, steps of `--auto-free-space` |
+//! | `membership/`, `version` | members and their replacement, cluster version, storage version |
+//! | `membership/auto/` | `--auto-join` and `--leader-priority`; its module documentation has the protocol |
+//! | `corruption`, `snapshot` | comparison of hashes, description of the database for raft |
+//!
+//! Three structs process writes. `node` gives each a thread and a queue, and `sim` runs them as events.
+//!
+//! | struct | owns | decides |
+//! |---|---|---|
+//! | `Consensus` | raft, waiting proposals and reads | when a proposal expires, when a read may run, which log writes can wait |
+//! | `LogWriter` | the log and its snapshot files | the order of writes, syncs, acknowledgements and truncations |
+//! | `StateMachine` | the store, leases, members and users | lease expiry, the order in which raft and clients are notified of a batch, alarms |
+//!
+//! # Invariants
+//!
+//! - `Consensus` returns work for the log writer and the applier. A message that depends on a write leaves after that work
+//!   has been handed back.
+//! - A new commit index is written with the next entry or after the next tick. So is an acknowledgement that a follower has
+//!   already given.
+//! - A leader's revocations and checkpoints of leases enter the log in its own term or never. A renewal waits for a
+//!   proposed checkpoint.
+//! - A new leader extends all leases by two election timeouts. A predecessor that runs etcd confirms renewals for that long
+//!   without a quorum.
+//! - An entry at or below the applied index has no effect.
+//! - An entry that cannot be applied exactly stops the member. Only a single member refuses an entry that needs a damaged
+//!   row; its journal keeps that entry from taking effect later.
+//! - A running member only records damage, and stops. Each repair of the database or the log happens at a start, and a
+//!   crash repeats it.
 
 pub mod apply;
 pub mod boot;

@@ -3,6 +3,17 @@
 //! The pages in `pages/` are static and call the JSON API (`/v3/…`) with the user's token. [`Console`] serves these
 //! files and answers questions that the JSON API has no call for. `--console-writes` adds paths that forward changes to the JSON API.
 //! Permissions are therefore those of the API.
+//!
+//! # Design
+//!
+//! - `keys.rs` lists one level of the tree. After the first key of a child it jumps behind the child, so the number of keys
+//!   does not matter.
+//! - `scan.rs` reads ranges in parts for the search, sizes and locks. Each read is a call of the user (`Pass::call`), and a
+//!   pause follows it.
+//! - `reports.rs` asks all members for their states on the peer port. `load.rs` keeps samples of them for a day.
+//! - Changes are forwarded to the JSON API (`HttpService::forwards`), which checks permissions and writes the audit log.
+//! - Keys and values become text nodes, and a refresh changes only the nodes that differ (`pages/dom.js`).
+//! - `origin.rs` recognizes requests of foreign pages.
 
 mod backup;
 mod clients;

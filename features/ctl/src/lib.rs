@@ -2,6 +2,8 @@
 //!
 //! [`client`] talks to running clusters, like `etcdctl`. [`util`] works on the files of a stopped member,
 //! like `etcdutl`. The `stanchion` program contains both.
+//!
+//! `operations/` has the commands that etcd's tools lack.
 
 pub(crate) mod args;
 pub mod client;

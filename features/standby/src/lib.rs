@@ -10,6 +10,16 @@
 //! | [`pages`] | HTTP requests for health and promotion |
 //!
 //! `follower` and `promotion` take time, disk and target as arguments. `server` has the command `stanchion standby`.
+//!
+//! # Invariants
+//!
+//! - `backup::replay` applies the entries, for a restore as for a standby. `node::runtime::ReadReplica` gives the state the
+//!   form of a member.
+//! - `Follower::step` does a limited piece of work. The file `standby` in the data directory says what the database
+//!   contains. It changes before or after the database, so that a start after a crash at any change finds a valid pair.
+//! - `course.rs` follows another history only if it descends from the standby's data.
+//! - A promotion only records the decision. The process then replaces itself, and its start finishes the directory. An
+//!   interrupted promotion therefore continues with the next start.
 
 mod course;
 pub mod follower;

@@ -1,8 +1,11 @@
 #![doc = include_str!("../README.md")]
 //!
-//! `libs/api/generate` writes `src/generated/` from `proto/`. The modules [`quota`] and [`version`] have rules that the
-//! server's crates share. Rust names follow prost:
+//! `libs/api/generate` writes `src/generated/` from `proto/`. The server's crates share [`quota`], the costs of
+//! requests, and [`version`], the type of the cluster version. Rust names follow prost:
 //! `peerURLs` becomes [`peer_ur_ls`](etcdserverpb::Member::peer_ur_ls), `ID` becomes `id`, `TTL` becomes `ttl`.
+//!
+//! `methods.rs` is the table of all gRPC methods. It lists messages, handlers, JSON paths, permissions and retry rules for
+//! `front`, `observe` and `client`.
 
 #[cfg(feature = "json")]
 pub mod json;

@@ -4,6 +4,7 @@
 //!
 //! The storage engines of this workspace access files only through a [`Disk`] and its [`File`]s, never through
 //! `std::fs`. [`RealDisk`] translates each call to one system call. [`SimDisk`] simulates a disk that can lose power.
+//! `platform/` has the calls of Linux and their portable form.
 //!
 //! The crate also defines [`SnapshotId`], which the crates for logs and snapshots share. It does not interpret the
 //! contents of files.

@@ -13,6 +13,19 @@
 //!   them.
 //!
 //! The crate uses no threads, wall clocks or real files, except for its command line.
+//!
+//! # Design
+//!
+//! - Members run the same `replica::member` as the server. The seed selects the paths that only some loads use, such as
+//!   entries that the log writer applies.
+//! - `world` is a queue of events in simulated time. `world/steps` divides the work of a member's threads into steps,
+//!   between which a crash can happen.
+//! - `check/ledger` records each committed entry with the result that an independent model predicts. All members must
+//!   agree. The log orders all writes, so the linearizability check only compares times.
+//! - Each fault draws from its own random stream. `shrink` can therefore leave out single faults without changing the
+//!   others.
+//! - Permanent faults, such as a lost disk, affect one voter at a time, and only while the others are a majority. Runs with
+//!   `--auto-join` (`world/machines`, `world/rounds`) lose several disks at once.
 
 pub mod check;
 pub mod mutant;

@@ -2,6 +2,9 @@
 //!
 //! `command` has the flags, `endpoint` reads the addresses of the members, `turns` chooses among them, `balancer` connects,
 //! and `relay` copies the data.
+//!
+//! - An idle connection has no buffers. Each read allocates one and releases it when the data has been sent.
+//! - A closed direction leaves the other one open.
 
 mod balancer;
 mod command;

@@ -3,6 +3,24 @@
 //! `front` serves the clients. It forwards calls through `member`, which gives the proxy the form of a member. `cluster` has
 //! the connection to the cluster, `watch` the shared watches, `renewals` the shared lease renewals, and `cache` the responses
 //! to serializable reads.
+//!
+//! These calls are not simply forwarded:
+//!
+//! - **Watches.** Clients with the same range share one watch of the cluster, a `Feed`. It publishes its events to a
+//!   `watch::Hub`, as the store of a member does. The hub's scans of history read another watch of the cluster
+//!   (`watch/history.rs`).
+//! - **Progress.** Each range has its own hub, because the cluster orders revisions only within a watch. `watch/stream.rs`
+//!   merges the hubs of a client's stream, and answers a progress request with their lowest revision.
+//! - **Revision of a new watcher.** The cluster checks the permission with a read. Its revision is the one at which the
+//!   watcher begins.
+//! - **Lease renewals** with the same credentials share one stream. A refusal belongs to its oldest renewal, and the others
+//!   are repeated.
+//! - **Serializable reads** without credentials come from a cache. A feed of each cached range tells when it changes. Each
+//!   interruption of the feed invalidates the response.
+//! - **Restores.** Another cluster id, or a linearizable response below the known revision, ends all feeds (`cluster.rs`).
+//!
+//! `SeenRevision` is the highest revision that a client connection has received. No later read of this connection has a
+//! lower one.
 
 mod cache;
 mod cluster;

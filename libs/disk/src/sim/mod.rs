@@ -1,4 +1,4 @@
-//! [`SimDisk`]: an in-memory disk that simulates the failures of real disks. Equal seeds give equal results.
+//! [`SimDisk`]: an in-memory disk that simulates the failures of real disks. Equal seeds and calls give equal results.
 //!
 //! After a power cut, the following unsynced changes remain:
 //!
@@ -13,6 +13,9 @@
 //! To test all possible crashes, count the changes of one run with [`SimDisk::changes`]. Then repeat the run with
 //! [`SimDisk::crash_at`] for each number up to this count. [`SimDisk::after_power_cut`] can be called repeatedly with
 //! different seeds, for different results of the same crash.
+//!
+//! The durable state plus the pending changes, in order, equals the state that readers see. A sync makes changes
+//! durable; a power cut keeps some of the pending ones.
 
 mod content;
 mod faults;

@@ -1,6 +1,7 @@
 //! The `undo` command: brings deleted keys back from the history of the cluster, or from its continuous backup.
 //!
 //! The command keeps no state. Each run compares an old state with the present one, so a second run continues the first.
+//! It compares the two states in the order of their keys, and each write compares the key's revision.
 
 mod archive;
 mod compare;
