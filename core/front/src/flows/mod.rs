@@ -43,8 +43,9 @@ use crate::services::passwords;
 pub(crate) const LARGE: usize = 64 << 10;
 /// Memory of a waiting call without its message, in bytes.
 pub(crate) const CALL_BYTES: usize = 2 << 10;
-/// Amount of a write without its bytes. About 500 small writes are in progress at a time.
-pub(crate) const WRITE_BYTES: usize = 4 << 10;
+/// Amount of a write without its bytes. About 1,500 small writes are in progress at a time. With 500, the batches of 1,000
+/// clients are smaller, and a put costs a third more CPU time.
+pub(crate) const WRITE_BYTES: usize = 1 << 10;
 /// Bytes of writes between proposal and result. More would only lengthen the wait of each write for the log and the applier.
 const WRITES_BYTES: usize = 2 << 20;
 /// Size from which a read occupies a processor alone, in bytes.
