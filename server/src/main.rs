@@ -8,10 +8,11 @@ use std::process::ExitCode;
 use stanchion_server::config::{self, Command, Invocation};
 use stanchion_server::lifecycle::Stop;
 use stanchion_server::{demo, gateway, grpc_proxy, manual, serve, standby};
+use stanchion_system::allocator::Releasing;
 
 /// Requests are allocated on one thread and let go on another all the time, which the system's allocator does not like.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Releasing<mimalloc::MiMalloc> = Releasing(mimalloc::MiMalloc);
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os();

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![expect(unsafe_code, reason = "calls of the C library")]
 
+pub mod allocator;
 pub mod mapped;
 pub mod scheduler;
 
