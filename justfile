@@ -32,7 +32,7 @@ fuzz *arguments:
 bench *filter:
     bench/all {{ filter }}
 
-# Compare with etcd, and write docs/performance.md and its chart. It takes ten minutes on an idle machine.
+# Compare with etcd, and write docs/performance.md and its chart. It takes six minutes on an idle machine.
 report:
     bench/report
 
