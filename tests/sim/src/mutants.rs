@@ -258,7 +258,9 @@ mod tests {
             assert!(names.iter().any(|declared| declared == name), "{name} is no mistake of any crate");
         }
         let known = known();
-        for Mistake { name, .. } in all() {
+        assert!(known.len() >= 40, "{} mistakes are known to be found", known.len());
+        // A test of `raft` requires that its schedules detect all of its mutants.
+        for Mistake { name, .. } in all().into_iter().filter(|mistake| !mistake.name.starts_with("raft::")) {
             assert!(known.iter().any(|caught| caught.name == name), "{name} has no seed in MUTANTS.md");
         }
         for caught in known {
