@@ -3,7 +3,9 @@
 package scenario
 
 import (
+	"context"
 	"flag"
+	"fmt"
 	"math/rand"
 	"path/filepath"
 	"slices"
@@ -11,8 +13,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/tests/v3/framework/e2e"
 	"go.etcd.io/etcd/tests/v3/robustness/client"
 	"go.etcd.io/etcd/tests/v3/robustness/failpoint"
@@ -26,6 +30,10 @@ import (
 // checkerLimit is the time for the linearizability checker. It either ends within seconds, or its memory grows by gigabytes per
 // minute.
 const checkerLimit = 20 * time.Second
+
+// recoveryLimit is the time in which each member must serve after a fault. A proxy leaves connections to a killed member open,
+// so a peer may first wait 10 seconds for a TLS handshake.
+const recoveryLimit = 30 * time.Second
 
 var (
 	seed    = flag.Int64("seed", 1, "selects the traffic, the options of the cluster and the faults")
@@ -57,6 +65,9 @@ func runThrough(t *testing.T, enter entrance, size int, fault failpoint.Failpoin
 	require.NoError(t, err)
 	defer func() { _ = cluster.Kill(); _ = cluster.Close() }()
 	require.NoError(t, failpoint.Validate(cluster, fault, s.Profile))
+	for _, member := range cluster.Procs {
+		go discardProxyErrors(member)
+	}
 
 	detail := report.TrafficDetail{ExpectUniqueRevision: s.Traffic.ExpectUniqueRevision()}
 	saved, err := report.NewTestReport(logger, filepath.Join(*reports, t.Name()), report.ServerDataPaths(cluster), &detail)
@@ -80,6 +91,38 @@ func runThrough(t *testing.T, enter entrance, size int, fault failpoint.Failpoin
 		t.Skipf("the linearizability checker ran out of time")
 	}
 	require.NoError(t, result.Error())
+}
+
+// discardProxyErrors keeps the proxy in front of a member's peer port running. The proxy stops while 16 of its errors are unread,
+// and each kill of the member causes some.
+func discardProxyErrors(member e2e.EtcdProcess) {
+	for proxy := member.PeerProxy(); proxy != nil; {
+		select {
+		case <-proxy.Error():
+		case <-proxy.Done():
+			return
+		}
+	}
+}
+
+// awaitRecovery waits until each member answers a linearizable read.
+func awaitRecovery(ctx context.Context, cluster *e2e.EtcdProcessCluster) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryLimit)
+	defer cancel()
+	for _, member := range cluster.Procs {
+		reader, err := clientv3.New(clientv3.Config{Endpoints: member.EndpointsGRPC(), Logger: zap.NewNop()})
+		if err != nil {
+			return err
+		}
+		for _, err = reader.Get(ctx, "/"); err != nil && ctx.Err() == nil; _, err = reader.Get(ctx, "/") {
+			time.Sleep(100 * time.Millisecond)
+		}
+		_ = reader.Close()
+		if err != nil {
+			return fmt.Errorf("%s does not serve %v after the fault: %w", member.Config().Name, recoveryLimit, err)
+		}
+	}
+	return nil
 }
 
 // choose returns a random combination of the suite's traffic and cluster options.
@@ -112,6 +155,9 @@ func load(t *testing.T, cluster, entered *e2e.EtcdProcessCluster, s scenarios.Te
 		defer close(injected)
 		time.Sleep(time.Second)
 		result, err := failpoint.Inject(t.Context(), t, logger, cluster, fault, began, ids)
+		if err == nil {
+			err = awaitRecovery(t.Context(), cluster)
+		}
 		if err != nil {
 			t.Error(err)
 			return
