@@ -39,8 +39,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// etcd's values for an election timeout. In addition, snapshots are limited to 100 MiB per second, about
-    /// the speed of a gigabit network.
+    /// etcd's values for an election timeout. Snapshots differ: they may pause twice as long, and are limited to 100 MiB
+    /// per second, about the speed of a gigabit network.
     #[must_use]
     pub fn for_election(election: Duration) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Timing {
             redial: Duration::from_millis(100),
             probe: Duration::from_secs(4),
             post: Duration::from_secs(5) + election,
-            snapshot_stall: Duration::from_secs(30),
+            snapshot_stall: Duration::from_secs(10),
             snapshot_rate: 100 << 20,
         }
     }

@@ -1,5 +1,6 @@
 //! Sends a snapshot in one request: the length of the raft message, the message, and the database.
 
+use std::convert::Infallible;
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use http::Method;
 use http_body::{Body, Frame};
 use http_body_util::BodyExt as _;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::client::{PeerError, read_whole, timed_out};
 use crate::codec::SENT_FORM;
@@ -26,6 +27,8 @@ const PIECE: usize = 256 << 10;
 /// 1.5 MiB.
 const PIECES: usize = 4;
 const ANSWER_LIMIT: usize = 64 << 10;
+/// Multiple of the transfer's time that the receiver gets for its response. Its disk may be slower than the network.
+const SYNC_FACTOR: u32 = 20;
 
 /// Sends a snapshot and reports the result.
 pub(crate) async fn send(
@@ -69,8 +72,18 @@ async fn transfer(
 ) -> Result<(), PeerError> {
     let mut connection = shared.connect(url).await?;
     let headers = post_headers(shared, "application/octet-stream");
-    let body = DatabaseBody::start(snapshot, shared.timing.snapshot_rate).boxed_unsync();
-    let response = connection.send(Method::POST, "/raft/snapshot", headers, body).await?;
+    let (body, body_ended) = DatabaseBody::start(snapshot, shared.timing.snapshot_rate);
+    // Raft sends nothing else to the member meanwhile. A receiver whose machine fails closes no connection.
+    let silence = async {
+        let began = Instant::now();
+        let _ = body_ended.await;
+        // The receiver syncs the database before it responds, and that time grows with the size.
+        tokio::time::sleep(shared.timing.snapshot_stall + began.elapsed() * SYNC_FACTOR).await;
+    };
+    let response = tokio::select! {
+        response = connection.send(Method::POST, "/raft/snapshot", headers, body.boxed_unsync()) => response?,
+        () = silence => return Err(timed_out("the answer").into()),
+    };
     let reading = read_whole(response, ANSWER_LIMIT);
     let answer = tokio::time::timeout(shared.timing.read, reading).await;
     judge(&answer.map_err(|_| timed_out("the answer"))??)
@@ -88,10 +101,13 @@ fn envelope(snapshot: &OutgoingSnapshot) -> Bytes {
 /// Buffers from a thread that reads the database.
 struct DatabaseBody {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
+    /// The connection drops the body after its last buffer.
+    _alive: oneshot::Sender<Infallible>,
 }
 
 impl DatabaseBody {
-    fn start(snapshot: OutgoingSnapshot, rate: u64) -> DatabaseBody {
+    /// Also returns a channel that closes when the body is dropped.
+    fn start(snapshot: OutgoingSnapshot, rate: u64) -> (DatabaseBody, oneshot::Receiver<Infallible>) {
         let (sender, pieces) = mpsc::channel(PIECES);
         tokio::task::spawn_blocking(move || {
             let head = envelope(&snapshot);
@@ -104,7 +120,8 @@ impl DatabaseBody {
                 let _ = sender.blocking_send(Err(error));
             }
         });
-        DatabaseBody { pieces }
+        let (alive, dropped) = oneshot::channel();
+        (DatabaseBody { pieces, _alive: alive }, dropped)
     }
 }
 

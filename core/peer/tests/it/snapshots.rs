@@ -2,6 +2,7 @@
 
 use stanchion_peer::{DatabaseWriter, OutgoingSnapshot, SnapshotOutcome};
 use stanchion_raft::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata, WireForm};
+use tokio::net::TcpListener;
 
 use crate::harness::{Event, Node, ask, headers, introduce, message};
 
@@ -51,6 +52,20 @@ async fn a_database_that_is_not_as_long_as_announced_does_not_count() {
     // Neither the database nor its message has arrived.
     a.transport.send([message(MessageType::Heartbeat, 1, 2, 1)]);
     assert_eq!(b.next_message().await.msg_type, MessageType::Heartbeat);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_fails_if_its_receiver_never_responds() {
+    let mut a = Node::start(1).await;
+    // The kernel accepts the connection and the whole request.
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    a.transport.add_peer(2, &[format!("http://{}", silent.local_addr().unwrap())]).unwrap();
+    a.transport.send_snapshot(OutgoingSnapshot {
+        message: snap(1, 2),
+        size: 9,
+        database: written(database(9)),
+    });
+    while a.next().await != Event::Snapshot(2, SnapshotOutcome::Failed) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
