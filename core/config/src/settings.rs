@@ -23,6 +23,13 @@ impl Settings {
         self.explicit.contains_key(name)
     }
 
+    /// Returns the flags that the operator set to a negative number or duration.
+    pub(crate) fn negative(&self) -> impl Iterator<Item = &'static str> {
+        let negative =
+            self.explicit.iter().filter(|(_, value)| matches!(value, Value::Int(..0) | Value::Duration(..0)));
+        negative.map(|(name, _)| *name)
+    }
+
     /// Returns the value of a flag. The flag must exist; an unknown name is a bug in the caller.
     pub(crate) fn get(&self, name: &str) -> Value {
         if let Some(value) = self.explicit.get(name) {

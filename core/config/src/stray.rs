@@ -1,9 +1,10 @@
-//! Finds comments, quotes and white space that an environment file has left in a value.
+//! Finds comments, quotes, white space and `~` that an environment file has left in a value.
 //!
-//! systemd keeps a comment behind a value. Docker also keeps quotes, and a shell keeps the CR of a Windows line end.
+//! systemd keeps a comment behind a value. Docker also keeps quotes, and a shell keeps the CR of a Windows line end. Only a
+//! shell replaces `~`, and not after `--flag=`.
 //! etcd takes such values literally, so they may name an existing directory.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::flags::{self, Kind};
 use super::settings::Settings;
@@ -29,20 +30,30 @@ pub(super) fn check(c: &Config, s: &Settings, notices: &mut Vec<Notice>) -> Resu
             )));
             stray.push(flag.name);
         }
+        if text.starts_with("~/") {
+            let name = flag.name;
+            notices.push(Notice::warn(format!(
+                "--{name} begins with ~, which counts as the name of a directory; write the whole path"
+            )));
+            stray.push(name);
+        }
     }
     let place = ["wal-dir", "data-dir"].into_iter().find(|name| !s.text(name).is_empty()).unwrap_or("name");
     let text = s.text(place);
+    let meant = match (meant(&text).strip_prefix("~/"), std::env::home_dir()) {
+        (Some(rest), Some(home)) => home.join(rest),
+        _ => PathBuf::from(meant(&text)),
+    };
     let wal_dir = match place {
-        "wal-dir" => PathBuf::from(meant(&text)),
-        "data-dir" => Path::new(meant(&text)).join("member/wal"),
-        _ => PathBuf::from(format!("{}.etcd/member/wal", meant(&text))),
+        "wal-dir" => meant.clone(),
+        "data-dir" => meant.join("member/wal"),
+        _ => PathBuf::from(format!("{}.etcd/member/wal", meant.display())),
     };
     if stray.contains(&place) && !has_log(&c.wal_dir) && has_log(&wal_dir) {
         return Err(InvalidConfig::verify(format!(
-            "--{place} is {text:?} and would begin an empty member, but {} has the log of one; set it to {:?}, \
-             without a comment, quotes or a CR",
+            "--{place} is {text:?} and would begin an empty member, but {} has the log of one; set it to {meant:?}, \
+             without ~, a comment, quotes or a CR",
             wal_dir.display(),
-            meant(&text)
         )));
     }
     Ok(())
@@ -83,6 +94,20 @@ mod tests {
                 assert!(error.contains(&format!("set it to {path:?}")), "{error}");
             }
         }
+    }
+
+    #[test]
+    fn a_tilde_causes_a_warning_and_must_not_hide_a_member() {
+        let dir = tempfile::tempdir().unwrap();
+        let from_home = format!("{}..{}", "../".repeat(20), dir.path().display());
+        let flag = format!("--data-dir=~/{from_home}");
+        assert!(warnings(&run(&[&flag]).unwrap().1).contains("--data-dir begins with ~"));
+        create_log(dir.path());
+        let error = error(&[&flag]);
+        assert!(
+            error.contains(&format!("set it to {:?}", std::env::home_dir().unwrap().join(from_home))),
+            "{error}"
+        );
     }
 
     #[test]

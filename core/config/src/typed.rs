@@ -289,6 +289,10 @@ impl Config {
     }
 
     pub(crate) fn from_settings(s: &Settings, notices: &mut Vec<Notice>) -> Result<Self, InvalidConfig> {
+        // A negative quota means none.
+        for name in s.negative().filter(|name| *name != "quota-backend-bytes") {
+            notices.push(Notice::warn(format!("--{name} is negative, and counts as 0")));
+        }
         let name = s.text("name");
         let data_dir = path(s, "data-dir").unwrap_or_else(|| format!("{name}.etcd").into());
         let wal_dir = path(s, "wal-dir");
@@ -393,7 +397,7 @@ impl Config {
             log_level: s.text("log-level"),
             log_format: s.text("log-format"),
             log_format_is_chosen: s.is_set("log-format") || s.is_set("logger"),
-            log_rotation: log_rotation(s)?,
+            log_rotation: log_rotation(s, notices)?,
             distributed_tracing: distributed_tracing(s)?,
             audit_log: audit_log(s),
             extensive_metrics: s.text("metrics") == "extensive",
@@ -437,7 +441,7 @@ fn log_outputs(s: &Settings) -> Vec<String> {
     if outputs.is_empty() { vec!["default".to_owned()] } else { outputs.into_iter().collect() }
 }
 
-fn log_rotation(s: &Settings) -> Result<Option<Rotation>, InvalidConfig> {
+fn log_rotation(s: &Settings, notices: &mut Vec<Notice>) -> Result<Option<Rotation>, InvalidConfig> {
     if !s.bool("enable-log-rotation") {
         return Ok(None);
     }
@@ -449,7 +453,14 @@ fn log_rotation(s: &Settings) -> Result<Option<Rotation>, InvalidConfig> {
             "--log-outputs requires a single file path when --log-rotate-config-json is defined",
         ));
     }
-    Rotation::parse(&s.text("log-rotation-config-json")).map(Some).map_err(InvalidConfig::verify)
+    let json = s.text("log-rotation-config-json");
+    for key in Rotation::unknown_keys(&json) {
+        let known = Rotation::KEYS.join(", ");
+        notices.push(Notice::warn(format!(
+            "--log-rotation-config-json: {key:?} is ignored; the keys are {known}"
+        )));
+    }
+    Rotation::parse(&json).map(Some).map_err(InvalidConfig::verify)
 }
 
 fn distributed_tracing(s: &Settings) -> Result<Option<trace::Settings>, InvalidConfig> {
@@ -682,6 +693,7 @@ fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Invali
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{run, warnings};
     use crate::value::Value;
 
     fn config(set: &[(&'static str, Value)]) -> (Config, Vec<String>) {
@@ -706,6 +718,26 @@ mod tests {
                 notices.iter().any(|text| text == "grpc-keepalive-interval increased to minimum value: 1s");
             assert_eq!(raised, nanos == 7200, "{notices:?}");
         }
+    }
+
+    #[test]
+    fn values_that_have_no_effect_cause_a_warning() {
+        let warned = |flags: &[&str]| warnings(&run(flags).unwrap().1);
+        for (name, value) in [
+            ("compaction-batch-limit", "-5"),
+            ("compaction-sleep-interval", "-1s"),
+            ("scrub-interval", "-1h"),
+        ] {
+            let warned = warned(&[&format!("--{name}={value}")]);
+            assert!(warned.contains(&format!("--{name} is negative")), "{warned}");
+        }
+        assert_eq!(
+            warned(&["--quota-backend-bytes=-1", "--compaction-batch-limit=0"]).matches("negative,").count(),
+            0
+        );
+        let json = r#"--log-rotation-config-json={"MaxSize": 1, "max_backups": 7}"#;
+        let warned = warned(&["--enable-log-rotation", "--log-outputs=member.log", json]);
+        assert!(warned.contains(r#""max_backups" is ignored"#) && !warned.contains("MaxSize"), "{warned}");
     }
 
     #[test]

@@ -33,6 +33,17 @@ pub struct Rotation {
 }
 
 impl Rotation {
+    /// The keys of the JSON object.
+    pub const KEYS: [&str; 5] = ["maxsize", "maxage", "maxbackups", "localtime", "compress"];
+
+    /// Returns the keys of the JSON object that [`parse`](Self::parse) ignores.
+    #[must_use]
+    pub fn unknown_keys(json: &str) -> Vec<String> {
+        let settings: serde_json::Map<String, Value> = serde_json::from_str(json).unwrap_or_default();
+        let is_known = |name: &String| Self::KEYS.iter().any(|key| name.eq_ignore_ascii_case(key));
+        settings.into_iter().map(|(name, _)| name).filter(|name| !is_known(name)).collect()
+    }
+
     /// Parses the JSON object. As in Go, the case of keys does not matter, and unknown keys are ignored.
     ///
     /// # Errors
