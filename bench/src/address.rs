@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use stanchion_api::url::split_scheme;
 use stanchion_tls::{Connector, Settings};
 
 use crate::error::Failure;
@@ -66,8 +67,10 @@ impl Address {
     /// are certificate files.
     pub(crate) fn parse(urls: &[String], files: &TlsFiles) -> Result<Vec<Address>, Failure> {
         let places: Vec<&str> = urls.iter().map(|url| host_and_port(url)).collect::<Result<_, _>>()?;
-        let is_secure =
-            |url: &String| url.starts_with("https://") || (!url.contains("://") && files.are_given());
+        let is_secure = |url: &String| match split_scheme(url).0 {
+            "" => files.are_given(),
+            scheme => scheme == "https",
+        };
         let connector = urls.iter().any(is_secure).then(|| files.connector()).transpose()?;
         let address = |(url, place): (&String, &str)| Address {
             place: place.into(),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use stanchion_api::url::split_scheme;
 use stanchion_client::proto::{EventType, KeyValue, RequestOp, TxnRequest};
 use stanchion_client::{Client, Code, Error, TlsSettings, op};
 use stanchion_tls::Connector;
@@ -125,7 +126,7 @@ fn v2_api(
     tls: Option<TlsSettings>,
     user: Option<(String, String)>,
 ) -> Result<Target, String> {
-    let scheme = if tls.is_some() && !destination.contains("://") { "https://" } else { "" };
+    let scheme = if tls.is_some() && split_scheme(destination).0.is_empty() { "https://" } else { "" };
     let connector = Connector::new(tls.unwrap_or_default()).map_err(|error| error.to_string())?;
     let user = user.map(|(name, password)| format!("{name}:{password}"));
     Target::new(&[format!("{scheme}{destination}")], connector, user.as_deref())
