@@ -42,6 +42,8 @@ async fn with_balance(members: Vec<Member>) -> Vec<Member> {
     put(&members[0], "other", "sound").await;
     for member in &members {
         get(member, "other").await;
+        // A hash commits the database. A commit during `flip` would move the row to a sound page.
+        MaintenanceClient::new(member.channel()).hash(pb::HashRequest {}).await.unwrap();
     }
     members
 }
