@@ -286,6 +286,9 @@ catalogue! {
     /// The database is damaged, and no majority of other members can repair it. etcd has no such refusal.
     DAMAGED = DataLoss "etcdserver: the database is damaged",
         "The message names the key, and other keys still work. Rebuild the member with `stanchion util rebuild`.";
+    /// A defragmentation has waited 10 s for a reader of the database, such as a slow snapshot. etcd has no such refusal.
+    DEFRAGMENTATION_BLOCKED = Aborted "etcdserver: a running snapshot blocks the defragmentation",
+        "Repeat the defragmentation after the snapshot, or end the client that reads it. No data is lost.";
     /// `--audit-log-when-full=block`, and the target takes no lines. etcd has no such refusal.
     AUDIT_LOG_FULL = Unavailable "etcdserver: the audit log takes no lines",
         "Look at the disk or the reader of `--audit-log`. The request had no effect.";

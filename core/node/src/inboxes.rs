@@ -253,8 +253,8 @@ pub(crate) enum ToApplier {
 pub(crate) enum ToCommitter {
     /// Truncate the log before this index. Commit all applied entries to the database first.
     Truncate(u64),
-    /// Return free pages to the file system. The sender is notified at the end.
-    Defragment(oneshot::Sender<()>),
+    /// Return free pages to the file system. The sender gets the result.
+    Defragment(oneshot::Sender<Result<(), RpcError>>),
     /// The store has changes to commit.
     Changes,
     /// A compaction was applied.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use stanchion_member::refusal::{self, RpcError};
 use stanchion_mvcc::{CommitSchedule, Committed, CompactionStep, Store};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::Truncation;
@@ -23,7 +24,7 @@ const COMPACTION_ROWS: usize = 1000;
 /// Usual number of pages that a defragmentation step moves. This is about as much as a normal commit writes.
 const DEFRAGMENTATION_PAGES: u64 = 256;
 /// Maximum time that a defragmentation waits for open read transactions, such as a slow snapshot download.
-/// Then it ends early.
+/// Then it fails.
 const READERS_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum time to wait for the report of another thread whose commit has failed.
@@ -40,7 +41,7 @@ struct Defragmentation {
     size_before: u64,
     /// Start of the current wait for readers, if only readers block the progress.
     blocked_since: Option<Instant>,
-    waiting: Vec<oneshot::Sender<()>>,
+    waiting: Vec<oneshot::Sender<Result<(), RpcError>>>,
     steps: Steps,
 }
 
@@ -200,7 +201,7 @@ impl Committer {
         }
     }
 
-    fn begin_defragmentation(&mut self, reply: oneshot::Sender<()>) {
+    fn begin_defragmentation(&mut self, reply: oneshot::Sender<Result<(), RpcError>>) {
         let size_before = self.shared.store.now().size();
         let defragmentation = self.defragmentation.get_or_insert_with(|| {
             self.shared.metrics.backend.defrag_inflight.set(1);
@@ -253,7 +254,7 @@ impl Committer {
         );
         for waiting in defragmentation.waiting {
             // Fails if the caller no longer waits.
-            let _ = waiting.send(());
+            let _ = waiting.send(if timed_out { Err(refusal::DEFRAGMENTATION_BLOCKED) } else { Ok(()) });
         }
     }
 

@@ -439,6 +439,6 @@ impl Administration for Handle {
     fn defragment(&self) -> Answer<()> {
         let (reply, done) = oneshot::channel();
         self.to_committer.push(ToCommitter::Defragment(reply));
-        Box::pin(async move { done.await.map_err(|_| refusal::STOPPED) })
+        Box::pin(async move { done.await.unwrap_or(Err(refusal::STOPPED)) })
     }
 }

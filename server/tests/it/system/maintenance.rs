@@ -49,6 +49,33 @@ async fn a_defragmentation_gives_space_back_while_the_member_serves() {
 }
 
 #[tokio::test]
+async fn a_defragmentation_fails_while_a_snapshot_is_not_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &[]);
+    let mut kv = pb::kv_client::KvClient::new(channel(&server).await);
+    // More than all buffers between the database and the reader.
+    for i in 0..32 {
+        kv.put(put(format!("bulk/{i}"), vec![7; 1 << 20])).await.unwrap();
+    }
+    let mut reader = pb::maintenance_client::MaintenanceClient::new(channel(&server).await);
+    let mut snapshot = reader.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    snapshot.message().await.unwrap();
+    let bulk =
+        pb::DeleteRangeRequest { key: "bulk/".into(), range_end: "bulk0".into(), ..Default::default() };
+    kv.delete_range(bulk).await.unwrap();
+    let revision = kv.put(put("kept".into(), vec![1])).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+
+    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel(&server).await);
+    let refusal = maintenance.defragment(pb::DefragmentRequest {}).await.unwrap_err();
+    assert_eq!(refusal.message(), "etcdserver: a running snapshot blocks the defragmentation");
+    while snapshot.message().await.unwrap().is_some() {}
+    maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
+    let after = maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner();
+    assert!(after.db_size < 8 << 20, "{}", after.db_size);
+}
+
+#[tokio::test]
 async fn a_full_database_frees_its_space_without_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path(), &["--auto-free-space", "--quota-backend-bytes=16777216"]);
