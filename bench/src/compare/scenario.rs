@@ -238,10 +238,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "--operations=1 --warm-up=0 --duration=600 maintenance --task=compaction --rewrite --reads=1 --keys=1000000",
         echo: false, data: Some("million"), [Absolute(Task, 3.0)]),
     scenario!("compaction-busy", "gets and puts, 1,000 a second, before and during such a compaction",
-        "--clients=50 --rate=1000 --operations=10000 --duration=600 maintenance --task=compaction --rewrite --every=5 \
+        "--clients=50 --rate=1000 --operations=60000 --duration=600 maintenance --task=compaction --rewrite --every=5 \
          --reads=0.5 --keys=1000000", echo: false, data: Some("million"), [Absolute(Disturbance, 1.5)]),
     scenario!("defragmentation-busy", "the same with a defragmentation that halves the file",
-        "--clients=50 --rate=1000 --operations=10000 --duration=600 maintenance --task=defragmentation --rewrite --every=5 \
+        "--clients=50 --rate=1000 --operations=60000 --duration=600 maintenance --task=defragmentation --rewrite --every=5 \
          --reads=0.5 --keys=1000000", echo: false, data: Some("million"), [Absolute(Disturbance, 1.5)]),
     scenario!("snapshot-1g", "a snapshot of 1 GB, without other load",
         "--operations=1 --warm-up=0 --duration=600 maintenance --task=snapshot --reads=1 --keys=500000 --value-size=1800",
@@ -256,7 +256,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "--clients=64 --connections=8 range --hot-key --keys=500000 --value-size=1800", echo: false,
         data: Some("gigabyte"), course: LittleMemory, [DiskReads(0.5), Absolute(HotKeyP99, 5.0)]),
     scenario!("snapshot-busy", "gets and puts, 1,000 a second, before and during a snapshot of 1 GB",
-        "--clients=50 --rate=1000 --operations=10000 --duration=600 maintenance --task=snapshot --every=5 --reads=0.5 \
+        "--clients=50 --rate=1000 --operations=60000 --duration=600 maintenance --task=snapshot --every=5 --reads=0.5 \
          --keys=500000 --value-size=1800", echo: false, data: Some("gigabyte"), [Absolute(Disturbance, 1.5)]),
     scenario!("get-10m", "linearizable get of 10 million keys, 1,000 clients on 100 connections",
         "--clients=1000 --connections=100 range --keys=10000000 --value-size=256", echo: true,
