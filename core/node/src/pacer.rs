@@ -2,7 +2,7 @@
 //!
 //! The pacer learns the usual latencies of reads, writes and log syncs while no job runs. During jobs, it counts the operations
 //! that are clearly slower than the usual 99th percentile. The share falls while these are more than 1 %, and rises otherwise.
-//! A member without operations has no limit.
+//! A member without operations has no limit. Jobs also shorten their steps by the share, because an operation may wait for a step.
 
 use std::time::Duration;
 
@@ -19,7 +19,9 @@ const MEASURE_AFTER: Duration = Duration::from_secs(5);
 /// Length of that pause, which is also the longest rest.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Time in which the weight of usual latencies halves.
-const HALF_LIFE: Duration = Duration::from_secs(5);
+const HALF_LIFE: Duration = Duration::from_millis(500);
+/// Operations per second above which a period gets no further weight. A burst would otherwise hide the load after it.
+const RATE_MAX: f64 = 1000.0;
 /// Number of usual latencies from which their percentile is used.
 const SAMPLES_MIN: f64 = 20.0;
 
@@ -91,27 +93,27 @@ impl Pacer {
             self.busy = Some(now);
         }
         if self.jobs == 0 || began < self.pause_end {
-            return self.learn(now, counts);
+            return self.learn(now, now.saturating_sub(began), counts);
         }
         let excess = self.usual.iter().zip(counts).filter_map(|(usual, counts)| excess(usual, counts));
         if let Some(excess) = excess.reduce(f64::max) {
             self.share = (self.share / excess.exp2()).clamp(SHARE_MIN, 1.0);
         }
-        if now >= self.measured + MEASURE_AFTER && self.share < 1.0 && !self.is_idle(now) {
+        if now >= self.measured + MEASURE_AFTER && !self.is_idle(now) {
             self.pause_end = now + PAUSE;
         }
     }
 
-    fn learn(&mut self, now: Duration, counts: &Counts) {
+    fn learn(&mut self, now: Duration, period: Duration, counts: &Counts) {
         let age = now.saturating_sub(std::mem::replace(&mut self.measured, now));
         let weight = (-age.div_duration_f64(HALF_LIFE)).exp2();
         for (usual, counts) in self.usual.iter_mut().zip(counts) {
             // Rare operations keep enough samples.
             let weight = weight.max(100.0 / usual.iter().sum::<f64>().max(100.0));
-            usual
-                .iter_mut()
-                .zip(counts)
-                .for_each(|(usual, count)| *usual = *usual * weight + f64::from(*count));
+            let new_weight = (RATE_MAX * period.as_secs_f64() / sum(counts).max(1.0)).min(1.0);
+            for (usual, count) in usual.iter_mut().zip(counts) {
+                *usual = *usual * weight + f64::from(*count) * new_weight;
+            }
         }
     }
 
@@ -120,16 +122,27 @@ impl Pacer {
         self.busy.is_none_or(|busy| now >= busy + IDLE_AFTER)
     }
 
+    /// The share of the time for each job, at most 1.
+    pub(crate) fn share(&self, now: Duration) -> f64 {
+        if self.is_idle(now) { 1.0 } else { self.share }
+    }
+
     /// The time for which a job rests after it has `worked`.
     pub(crate) fn rest(&self, now: Duration, worked: Duration) -> Duration {
-        let share = if self.is_idle(now) { 1.0 } else { self.share };
-        worked.min(PAUSE).mul_f64(1.0 / share - 1.0).min(PAUSE).max(self.pause_end.saturating_sub(now))
+        worked
+            .min(PAUSE)
+            .mul_f64(1.0 / self.share(now) - 1.0)
+            .min(PAUSE)
+            .max(self.pause_end.saturating_sub(now))
     }
+}
+
+fn sum(counts: &[u32]) -> f64 {
+    counts.iter().copied().map(f64::from).sum()
 }
 
 /// Rates the slow operations among `counts`: from −0.25 for none, over 0 for 1 %, to 1. `None` if there are too few samples.
 fn excess(usual: &[f64; CLASSES], counts: &[u32; CLASSES]) -> Option<f64> {
-    let sum = |counts: &[u32]| counts.iter().copied().map(f64::from).sum::<f64>();
     let (samples, all) = (usual.iter().sum::<f64>(), sum(counts));
     if samples < SAMPLES_MIN || all == 0.0 {
         return None;
@@ -193,6 +206,17 @@ mod tests {
         assert_eq!(paced.run(3, |_| 500), 9 * MS);
         assert_eq!(paced.run(50, |_| 500), 9 * MS);
         assert_eq!(paced.0.rest(paced.1, Duration::MAX), PAUSE);
+    }
+
+    #[test]
+    fn an_earlier_burst_does_not_count_as_usual() {
+        let mut paced = Paced(Pacer::new(), WINDOW);
+        let mut burst = [[0; CLASSES]; 3];
+        burst[Operation::Write as usize][class_of(20 * MS)] = 1_000_000;
+        paced.0.observe(WINDOW, &burst);
+        paced.run(40, |_| 0);
+        paced.0.count_job(true);
+        assert_eq!(paced.run(3, |_| 500), 9 * MS);
     }
 
     #[test]

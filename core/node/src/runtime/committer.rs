@@ -22,7 +22,7 @@ use crate::shared::{Fatal, Shared};
 /// Usual number of rows that a compaction step removes, as in etcd.
 const COMPACTION_ROWS: usize = 1000;
 /// Usual number of pages that a defragmentation step moves. This is about as much as a normal commit writes.
-const DEFRAGMENTATION_PAGES: u64 = 256;
+const DEFRAGMENTATION_PAGES: usize = 256;
 /// Maximum time that a defragmentation waits for open read transactions, such as a slow snapshot download.
 /// Then it fails.
 const READERS_MAX: Duration = Duration::from_secs(10);
@@ -225,7 +225,7 @@ impl Committer {
         if store.is_compacting() || began < defragmentation.steps.next {
             return Ok(());
         }
-        let step = store.shrink_step(DEFRAGMENTATION_PAGES * defragmentation.steps.scale() as u64)?;
+        let step = store.shrink_step(defragmentation.steps.size(DEFRAGMENTATION_PAGES) as u64)?;
         defragmentation.steps.stepped(began.elapsed(), step.pages_moved > 0);
         let blocked =
             step.waits_for_readers.then(|| *defragmentation.blocked_since.get_or_insert_with(Instant::now));
@@ -268,7 +268,7 @@ impl Committer {
         let mut steps = steps.unwrap_or_else(|| Steps::new(self.shared.pacing.job()));
         let began = Instant::now();
         if began >= steps.next {
-            let rows = self.config.compaction_batch.unwrap_or_else(|| COMPACTION_ROWS * steps.scale());
+            let rows = self.config.compaction_batch.unwrap_or_else(|| steps.size(COMPACTION_ROWS));
             let has_removed = self.compact(&store, rows)?;
             steps.stepped(began.elapsed(), has_removed);
             steps.next = self.config.compaction_pause.map_or(steps.next, |pause| Instant::now() + pause);

@@ -17,7 +17,7 @@ pub(super) struct Steps {
     /// Time of the next step.
     pub(super) next: Instant,
     scale: usize,
-    /// More work has arrived before the end of this one, which then gets at least half of the time.
+    /// More work has arrived before the end of this one, which then gets at least half of the time, in steps of the usual size.
     pub(super) is_behind: bool,
 }
 
@@ -26,8 +26,13 @@ impl Steps {
         Steps { job, next: Instant::now(), scale: 1, is_behind: false }
     }
 
-    /// Size of the next step, as a multiple of the usual one.
-    pub(super) fn scale(&self) -> usize {
+    /// Size of the next step, given the `usual` one.
+    pub(super) fn size(&self, usual: usize) -> usize {
+        let share = if self.is_behind { 1.0 } else { self.job.share() };
+        (self.scale() as f64 * usual as f64 * share) as usize
+    }
+
+    fn scale(&self) -> usize {
         if self.job.is_alone() { self.scale } else { 1 }
     }
 
@@ -38,5 +43,23 @@ impl Steps {
         self.scale = if grows { 2 * self.scale() } else { self.scale() / 2 }.clamp(1, SCALE_MAX);
         let rest = self.job.rest_after(worked);
         self.next = Instant::now() + if self.is_behind { rest.min(worked) } else { rest }.max(PAUSE_MIN);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pacer::Operation;
+    use crate::shared::Pacing;
+
+    #[test]
+    fn steps_shrink_with_the_share_unless_the_work_is_behind() {
+        let pacing = Pacing::new();
+        assert_eq!(Steps::new(pacing.job()).size(1000), 1000, "an idle member");
+        pacing.record(Operation::Write, PAUSE_MIN);
+        let mut steps = Steps::new(pacing.job());
+        assert_eq!(steps.size(1000), 250);
+        steps.is_behind = true;
+        assert_eq!(steps.size(1000), 1000);
     }
 }

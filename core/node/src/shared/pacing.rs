@@ -9,8 +9,12 @@ use stanchion_sync::{Mutex, MutexGuard, Queue};
 
 use crate::pacer::{CLASSES, Counts, Operation, Pacer, class_of};
 
-/// Time for which a job works at least before it rests.
+/// Time for which a job with the whole share works at least before it rests.
 const SLICE: Duration = Duration::from_millis(1);
+/// Bytes that a copy with the whole share writes at most at once.
+const PIECE: f64 = (256 << 10) as f64;
+/// Usual bytes per second at which other threads hash, encode and send a copy. Their time counts as that of the job.
+const SENDING_RATE: f64 = 500e6;
 /// Bytes per second below which rests do not slow a copy for a member. The cluster lacks that member meanwhile.
 const MEMBER_RATE_MIN: f64 = (100 << 20) as f64;
 
@@ -55,10 +59,16 @@ impl Pacing {
         self.counts[operation as usize][class_of(latency)].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Passes the new operations to the pacer, so that it can tell recent ones from old ones.
+    pub(crate) fn handle_tick(&self) {
+        drop(self.updated(false));
+    }
+
     /// Begins bulk work.
     pub(crate) fn job(self: &Arc<Self>) -> Job {
-        self.updated(true).0.count_job(true);
-        Job { pacing: self.clone(), resumed: Instant::now() }
+        let (mut pacer, now) = self.updated(true);
+        pacer.count_job(true);
+        Job { pacing: self.clone(), resumed: Instant::now(), share: pacer.share(now) }
     }
 
     /// Returns the pacer and its time. It gets the new operations if they are due, or `at_once`.
@@ -79,6 +89,8 @@ pub(crate) struct Job {
     pacing: Arc<Pacing>,
     /// End of the last rest.
     resumed: Instant,
+    /// The share at the last rest.
+    share: f64,
 }
 
 impl Job {
@@ -88,16 +100,22 @@ impl Job {
         pacer.is_idle(now)
     }
 
+    /// The job's share of the time, and of the usual size of a step.
+    pub(crate) fn share(&self) -> f64 {
+        self.share
+    }
+
     /// The time to rest after a step that took `worked`.
-    pub(crate) fn rest_after(&self, worked: Duration) -> Duration {
+    pub(crate) fn rest_after(&mut self, worked: Duration) -> Duration {
         let (pacer, now) = self.pacing.updated(false);
+        self.share = pacer.share(now);
         pacer.rest(now, worked)
     }
 
-    /// Calls `sleep` if a rest is due for the work since the last one.
-    fn rest(&mut self, sleep: impl FnOnce(Duration)) {
-        let worked = self.resumed.elapsed();
-        if worked >= SLICE {
+    /// Calls `sleep` if a rest is due for the work since the last one, which took `at_least` that long.
+    fn rest(&mut self, at_least: Duration, sleep: impl FnOnce(Duration)) {
+        let worked = self.resumed.elapsed().max(at_least);
+        if worked >= SLICE.mul_f64(self.share) {
             sleep(self.rest_after(worked));
             self.resumed = Instant::now();
         }
@@ -106,14 +124,14 @@ impl Job {
     /// Returns a function to call between pieces of work. It rests, and returns false when `stop` has an item.
     pub(crate) fn until(mut self, stop: &Queue<()>) -> impl FnMut() -> bool {
         move || {
-            self.rest(|rest| stop.wait_until(Instant::now() + rest));
+            self.rest(Duration::ZERO, |rest| stop.wait_until(Instant::now() + rest));
             stop.is_empty()
         }
     }
 
     /// Returns a writer that rests between writes to `out`.
     pub(crate) fn writer(self, out: &mut dyn Write, recipient: Recipient) -> impl Write {
-        PacedWriter { job: self, out, recipient, began: Instant::now(), written: 0 }
+        PacedWriter { job: self, out, recipient, began: Instant::now(), written: 0, rested_at: 0 }
     }
 }
 
@@ -129,13 +147,23 @@ struct PacedWriter<'a> {
     recipient: Recipient,
     began: Instant,
     written: u64,
+    /// The value of `written` at the last rest.
+    rested_at: u64,
 }
 
 impl Write for PacedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let rest_max = self.recipient.rest_max(self.written, self.began.elapsed());
-        self.job.rest(|rest| std::thread::sleep(rest.min(rest_max)));
-        self.out.write(bytes).inspect(|count| self.written += *count as u64)
+        let sending = Duration::from_secs_f64((self.written - self.rested_at) as f64 / SENDING_RATE);
+        self.job.rest(sending, |rest| {
+            self.rested_at = self.written;
+            std::thread::sleep(rest.min(rest_max));
+        });
+        if bytes.is_empty() {
+            return Ok(0);
+        }
+        let piece = &bytes[..bytes.len().min((PIECE * self.job.share) as usize)];
+        self.out.write(piece).inspect(|count| self.written += *count as u64)
     }
 
     fn flush(&mut self) -> io::Result<()> {
