@@ -2,8 +2,7 @@
 //! background.
 
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use stanchion_api::etcdserverpb::{
@@ -21,7 +20,7 @@ use crate::error::Failure;
 
 /// Position of the maintenance task. Earlier kinds belong to the foreground.
 pub(crate) const TASK: usize = 2;
-/// Further kinds that divide the foreground's puts and reads: those that end during a task, and the others.
+/// Further kinds that divide the foreground's puts and reads: those that overlap with a task, and the others.
 pub(crate) const DURING: [&str; 2] = ["+ put, during", "+ range, during"];
 pub(crate) const WITHOUT: [&str; 2] = ["+ put, without", "+ range, without"];
 
@@ -58,7 +57,28 @@ pub(crate) struct Maintenance {
     task: Task,
     every: Duration,
     rewrite: bool,
-    is_running: Arc<AtomicBool>,
+    last: Arc<Mutex<LastTask>>,
+}
+
+/// State of the last task.
+#[derive(Clone, Copy, Default)]
+enum LastTask {
+    #[default]
+    None,
+    Running,
+    Ended(Instant),
+}
+
+impl LastTask {
+    /// Whether it overlaps with an operation that was `due` and ends now. A task that stops the server ends before the operations
+    /// that it has delayed.
+    fn overlaps(self, due: Instant) -> bool {
+        match self {
+            LastTask::None => false,
+            LastTask::Running => true,
+            LastTask::Ended(end) => due < end,
+        }
+    }
 }
 
 impl MaintenanceArgs {
@@ -70,7 +90,7 @@ impl MaintenanceArgs {
             task: self.task,
             every,
             rewrite: self.rewrite,
-            is_running: Arc::default(),
+            last: Arc::default(),
         })
     }
 }
@@ -118,15 +138,15 @@ async fn again_and_again(
     connection: Connection,
     task: Task,
     every: Duration,
-    is_running: Arc<AtomicBool>,
+    last: Arc<Mutex<LastTask>>,
 ) {
     let mut owed = true;
     loop {
         tokio::time::sleep(every).await;
         let begun = Instant::now();
-        is_running.store(true, Ordering::Relaxed);
+        *last.lock().expect("no thread panics with it") = LastTask::Running;
         let done = once(&connection, task).await;
-        is_running.store(false, Ordering::Relaxed);
+        *last.lock().expect("no thread panics with it") = LastTask::Ended(Instant::now());
         match done {
             Ok(bytes) => {
                 let mut recorder = thread.recorder.borrow_mut();
@@ -177,7 +197,7 @@ impl Workload for Maintenance {
                 connection,
                 self.task,
                 self.every,
-                self.is_running.clone(),
+                self.last.clone(),
             ));
         }
         Ok(())
@@ -189,8 +209,26 @@ impl Workload for Maintenance {
 
     async fn operate(&self, thread: &Thread, client: &mut Reader, due: Instant) -> Result<usize, Failure> {
         let kind = self.foreground.one(thread, client).await?;
-        let first = TASK + 1 + if self.is_running.load(Ordering::Relaxed) { 0 } else { DURING.len() };
+        let first = TASK
+            + 1
+            + if self.last.lock().expect("no thread panics with it").overlaps(due) {
+                0
+            } else {
+                DURING.len()
+            };
         thread.recorder.borrow_mut().took(first + kind, due, due.elapsed());
         Ok(kind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_that_a_task_has_delayed_counts_as_during_it() {
+        let (due, second) = (Instant::now(), Duration::from_secs(1));
+        assert!(LastTask::Running.overlaps(due) && LastTask::Ended(due + second).overlaps(due));
+        assert!(!LastTask::None.overlaps(due) && !LastTask::Ended(due).overlaps(due + second));
     }
 }
