@@ -209,7 +209,7 @@ impl RawMeta {
         self.magic == MAGIC
     }
 
-    /// What makes the page invalid, if anything does.
+    /// Returns the reason if the page is invalid.
     #[must_use]
     pub fn fault(&self) -> Option<&'static str> {
         let faults = [
@@ -220,7 +220,7 @@ impl RawMeta {
         faults.iter().find(|(is_so, _)| *is_so).map(|(_, fault)| *fault)
     }
 
-    /// The same fields with what makes them valid: magic, version and checksum.
+    /// Returns the same fields with a valid magic, version and checksum.
     #[must_use]
     pub fn sealed(self) -> Self {
         let meta = Self { magic: MAGIC, version: VERSION, ..self };

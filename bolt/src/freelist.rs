@@ -37,7 +37,7 @@ pub(crate) struct Freelist {
     /// The transaction that wrote a page, by first page ID. Contains only pages that are newer than the oldest reader;
     /// 0 is used for all others. Its size is limited by the number of pages written while a reader is open.
     written_by: BTreeMap<u64, u64>,
-    /// The same pages by transaction, oldest first. Used to remove entries that are not newer than the oldest reader.
+    /// The same pages by transaction, oldest first. This order finds the entries that are not newer than the oldest reader.
     written: VecDeque<(u64, Vec<u64>)>,
 }
 

@@ -40,11 +40,11 @@ pub struct RawPage {
 pub struct RawElement<'a> {
     /// Its key.
     pub key: &'a [u8],
-    /// What the key leads to.
+    /// The target of the key.
     pub content: RawContent<'a>,
 }
 
-/// What the key of a page's element leads to.
+/// The target of the key of a page's element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RawContent<'a> {
     /// A page of the same tree.
@@ -74,7 +74,7 @@ impl RawFile {
         let file = disk.open(&path, options).map_err(|e| io("open", e))?;
         let len = file.len().map_err(|e| io("get the length of", e))?;
         let mut page_size = None;
-        // The second meta page lies one page behind the first, whatever a page is.
+        // The second meta page lies one page behind the first, and the page size is still unknown.
         for offset in std::iter::once(0).chain((10..=24).map(|bits| 1 << bits)) {
             let mut bytes = [0; META_PAGE_BYTES];
             let n = file.read_at(&mut bytes, offset).map_err(|e| io("read", e))?;
@@ -153,7 +153,7 @@ impl RawFile {
         Ok(RawPage { header, bytes })
     }
 
-    /// The bytes of one page, whatever they are.
+    /// The unchecked bytes of one page.
     ///
     /// # Errors
     /// [`Error::Io`], also beyond the end of the file.
@@ -172,7 +172,8 @@ impl RawFile {
         self.write(&page.bytes, page.header.id * u64::from(self.page_size))
     }
 
-    /// Cuts off what no transaction has used yet: files grow by more than they need. Nobody else may have the file open.
+    /// Truncates the pages that no transaction has used yet: files grow ahead of their need.
+    /// The file must not be open elsewhere.
     ///
     /// # Errors
     /// [`Error::Io`]; [`Error::Corrupt`] if a meta page is not valid.
@@ -189,7 +190,7 @@ impl RawFile {
         self.file.set_len(len).map_err(|source| self.io("cut", source))
     }
 
-    /// Makes what was written durable.
+    /// Makes the written pages durable.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -303,7 +304,7 @@ impl RawPage {
     pub fn remove_elements(&mut self, from: usize, to: usize, page_size: u32) -> Result<bool> {
         if from == 0 && to == usize::from(self.header.count) {
             // A page whose elements cannot be read can be cleared, too. The bytes stay: bbolt follows the first child of a
-            // branch whatever its count is.
+            // branch regardless of its count.
             let shrunk = self.header.overflow > 0;
             self.header = Header { count: 0, overflow: 0, ..self.header };
             self.bytes.truncate(page_size as usize);

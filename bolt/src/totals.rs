@@ -1,4 +1,4 @@
-//! Page counts of a bucket with all buckets in it, branches and leaves apart: what bbolt's `stats` shows.
+//! Page counts of a bucket with all buckets in it, branches and leaves apart, as in bbolt's `stats`.
 
 use crate::cursor::Bucket;
 use crate::error::{Error, Result};
@@ -40,7 +40,7 @@ pub struct PageTotals {
 }
 
 impl PageTotals {
-    /// Adds other buckets that stand beside these.
+    /// Adds the counts of sibling buckets.
     pub fn add(&mut self, other: &Self) {
         self.depth = self.depth.max(other.depth);
         for (sum, more) in [
@@ -75,7 +75,7 @@ impl ReadTx {
             let seen = PageSet::new(self.meta().high_water);
             return Count { snapshot: self.snapshot(), seen }.bucket(bucket.root_page(), 0);
         }
-        // Its page lies in the parent's; what is in use there follows from the entries.
+        // Its page lies in the parent's; the entries determine the bytes in use.
         let mut counted = Counted::inline(0, HEADER_SIZE as u64);
         for entry in bucket.iter() {
             let (key, value) = entry?;

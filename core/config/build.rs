@@ -29,7 +29,7 @@ fn main() {
     println!("cargo::rustc-env=STANCHION_VERSION={version}");
 }
 
-/// Returns what git prints, or nothing outside of a repository.
+/// Returns the output of git, or nothing outside of a repository.
 fn git(args: &[&str]) -> Option<String> {
     let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())

@@ -28,7 +28,7 @@ fn key(i: u64) -> [u8; 16] {
     key
 }
 
-/// Like `key`, but keys written consecutively are adjacent in the index.
+/// Returns keys that are adjacent in the index if they are written consecutively, unlike those of `key`.
 fn rising_key(i: u64) -> [u8; 16] {
     let mut key = *b"/bench/_________";
     key[8..].copy_from_slice(&i.to_be_bytes());

@@ -25,7 +25,7 @@
 //! - The index and term of the last applied entry are stored in the same transaction as its effects.
 //! - No lock is held during a disk sync, except the committer's own.
 //! - A checkpoint belongs to a database if the database contains its random ID. The documentation of module `checkpoint`
-//!   lists what can happen to a data directory, and why no wrong index is used.
+//!   lists the possible changes of a data directory, and why no wrong index is used.
 //! - The rows replace a damaged part of a checkpoint. The store therefore keeps its first version of the file until all
 //!   parts are loaded.
 //! - Every scan by revision goes through `scan.rs`, which compares each row with its neighbours and its value. A damaged

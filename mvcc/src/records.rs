@@ -1,4 +1,4 @@
-//! Changing the records of a file that nobody serves: for tools.
+//! Changes the records of a file that no member has open, for tools.
 //!
 //! No key index is built, so the size of the history does not matter.
 
@@ -37,7 +37,7 @@ pub struct RecordEditor {
 }
 
 impl RecordEditor {
-    /// Opens and locks the file; waits at most `lock_timeout` for whoever has it locked, or for ever.
+    /// Opens and locks the file; waits at most `lock_timeout` for another holder of the lock, or for ever.
     ///
     /// # Errors
     /// A file that cannot be opened, or whose storage version is unknown.
@@ -58,7 +58,7 @@ impl RecordEditor {
     /// The newest revision; 0 in an empty store.
     ///
     /// # Errors
-    /// The newest row is damaged, or beyond what counting up could have reached.
+    /// The newest row is damaged, or has a revision that counting up cannot have reached.
     pub fn last_revision(&self) -> Result<i64> {
         let compacted = schema::finished_compaction(self)?.max(schema::scheduled_compaction(self)?);
         let found = self.image.last_main(compacted.unwrap_or(-1))?;
@@ -69,7 +69,7 @@ impl RecordEditor {
     }
 
     /// Lets the store go on from the revision `main`, and schedules the compaction of everything before it. Clients that
-    /// remember an older revision are told that it is compacted.
+    /// remember an older revision get the error that it is compacted.
     ///
     /// # Errors
     /// [`Error::RevisionRange`].

@@ -1,6 +1,6 @@
 //! Continuous backup of the running member (`--backup-to`).
 //!
-//! `stanchion-backup` decides what to write. This module connects it with the member, and gives it a thread, because
+//! `stanchion-backup` selects the objects to write. This module connects it with the member, and gives it a thread, because
 //! targets can block for a long time. A target that hangs, such as the mount of a dead server, keeps only this thread:
 //! the database image, waiting entries and the end of the process do not depend on it.
 
@@ -179,7 +179,7 @@ impl Backup {
     }
 }
 
-/// Reports a target that hangs. Meanwhile, it lets go of waiting entries in place of the backup's thread.
+/// Reports a target that hangs. Meanwhile, it drops waiting entries in place of the backup's thread.
 async fn watch(target: Arc<Watched>, to: String, recent: Arc<Recent>) {
     let mut every = tokio::time::interval(Duration::from_secs(1));
     let mut silent: Option<Instant> = None;
@@ -334,7 +334,7 @@ impl Source for Leader {
     }
 }
 
-/// Passes the pieces of an image on. Closes the image if nobody takes a piece within `limit`, or when the runtime ends: an
+/// Passes the pieces of an image on. Closes the image if no piece is taken within `limit`, or when the runtime ends: an
 /// open image keeps the database from reusing its pages.
 fn while_taken<T: Send + 'static>(
     tokio: &Handle,

@@ -10,7 +10,7 @@ use stanchion_server::lifecycle::Stop;
 use stanchion_server::{demo, gateway, grpc_proxy, manual, serve, standby};
 use stanchion_system::allocator::Releasing;
 
-/// Requests are allocated on one thread and let go on another all the time, which the system's allocator does not like.
+/// Requests are often allocated on one thread and freed on another, which is slow with the system's allocator.
 #[global_allocator]
 static ALLOCATOR: Releasing<mimalloc::MiMalloc> = Releasing(mimalloc::MiMalloc);
 
@@ -110,7 +110,7 @@ fn run_standby(args: &[String], vars: &[(String, String)]) -> ! {
     }
 }
 
-/// Writes to stdout. A reader that has left, as in `stanchion --help | head -1`, is no error.
+/// Writes to stdout. A reader that has left, as in `stanchion --help | head -1`, is not an error.
 fn print(text: &str) {
     let mut out = io::stdout();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

@@ -326,7 +326,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     finish(runtime, ending)
 }
 
-/// Waits for a reason to end the member. `removed` tells what follows its removal from the cluster.
+/// Waits for a reason to end the member. `removed` selects the reaction to its removal from the cluster.
 async fn await_end(
     host: &Host,
     runtime: &Runtime,

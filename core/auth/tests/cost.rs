@@ -1,4 +1,4 @@
-//! What a check costs with many permissions. A binary of its own: nothing else may allocate meanwhile.
+//! The cost of a check with many permissions. A binary of its own: nothing else may allocate meanwhile.
 
 use std::alloc::System;
 
@@ -21,7 +21,7 @@ fn a_check_with_ten_thousand_permissions_does_not_allocate() {
     let auth = AuthStore::recover(true, 1, [user], [role]);
     let ann = AuthInfo { username: "ann", revision: 1 };
     let keys: Vec<String> = (0..20_000).map(key).collect();
-    // The test harness has threads of its own, so a single clean pass is what counts.
+    // The test harness has threads of its own, so a single clean pass is sufficient.
     let clean = (0..1_000).any(|_| {
         let region = Region::new(ALLOCATOR);
         for (n, key) in keys.iter().enumerate().step_by(997) {

@@ -62,7 +62,7 @@ fn heading(flag: &Flag) -> String {
     }
 }
 
-/// Returns what `--help` adds for a flag without full support.
+/// Returns the note that `--help` adds for a flag without full support.
 pub(crate) fn remark(flag: &Flag) -> String {
     match flag.support {
         Support::Full => String::new(),

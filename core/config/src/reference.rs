@@ -26,7 +26,7 @@ pub struct Described {
     pub section: &'static str,
     /// Name without dashes.
     pub name: &'static str,
-    /// What it does, and whether its feature is available.
+    /// Its effect, and whether its feature is available.
     pub help: String,
     /// Default value; empty if there is none.
     pub default: &'static str,

@@ -106,7 +106,7 @@ fn each_flag_works_is_refused_or_says_why_not() {
         let expected = match (flag.name, support) {
             // These flags select another source or end the process.
             ("config-file" | "version", _) => continue,
-            // The sample is no file. The tests of `auto_join` read one.
+            // The sample is not a file. The tests of `auto_join` read one.
             ("initial-cluster-file", _) => Outcome::Refused,
             (_, Support::NoEffect(_)) => Outcome::Warned,
             (_, Support::OnlyWithData(_)) => Outcome::Refused,

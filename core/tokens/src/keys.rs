@@ -23,7 +23,7 @@ pub enum KeyError {
     /// The two keys belong to different pairs.
     #[error("auth: public and private keys don't match")]
     Mismatch,
-    /// The content is no key for the signing method.
+    /// The content is not a key for the signing method.
     #[error("the {which} is no key for {method}: {reason}")]
     Unusable {
         /// `priv-key` or `pub-key`.

@@ -44,7 +44,7 @@ pub enum TokenError {
          512, or EdDSA"
     )]
     Method(String),
-    /// A time to live that is no duration.
+    /// A time to live that is not a duration.
     #[error("auth: invalid auth options: ttl={0:?} is no duration such as 5m")]
     Ttl(String),
     /// A file with a key.

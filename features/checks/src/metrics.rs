@@ -40,7 +40,7 @@ impl Metrics {
                 host_and_port(endpoint).filter(|_| !split_scheme(endpoint).0.eq_ignore_ascii_case("https"));
             match (client.page("/metrics").await, plain) {
                 (Ok(Some(page)), _) => Metrics::from_page(&page),
-                // Servers without TLS expect HTTP/1.1. A process that is no voter yet closes connections for gRPC.
+                // Servers without TLS expect HTTP/1.1. A process that is not a voter yet closes connections for gRPC.
                 (_, Some((host, port))) => {
                     Metrics::from_page(&stanchion_http::page(&join_host_port(host, port), "/metrics").await?)
                 }

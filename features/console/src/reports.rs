@@ -26,7 +26,7 @@ const OLD: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct Reports(Mutex<BTreeMap<u64, Known>>);
 
-/// What is known about a member.
+/// The known facts about a member.
 #[derive(Debug, Default)]
 struct Known {
     /// Time of the last question.

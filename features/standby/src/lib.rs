@@ -2,7 +2,7 @@
 //!
 //! | module | topic |
 //! |---|---|
-//! | [`record`] | file that tells what the data directory contains |
+//! | [`record`] | file that describes the contents of the data directory |
 //! | [`follower`] | the state that follows the archive |
 //! | `course` | which history and which objects it takes next |
 //! | [`promotion`] | conversion of the state into the first member of a new cluster |
@@ -15,8 +15,8 @@
 //!
 //! - `backup::replay` applies the entries, for a restore as for a standby. `node::runtime::ReadReplica` gives the state the
 //!   form of a member.
-//! - `Follower::step` does a limited piece of work. The file `standby` in the data directory says what the database
-//!   contains. It changes before or after the database, so that a start after a crash at any change finds a valid pair.
+//! - `Follower::step` does a limited piece of work. The file `standby` in the data directory describes the
+//!   database. It changes before or after the database, so that a start after a crash at any change finds a valid pair.
 //! - `course.rs` follows another history only if it descends from the standby's data.
 //! - A promotion only records the decision. The process then replaces itself, and its start finishes the directory. An
 //!   interrupted promotion therefore continues with the next start.

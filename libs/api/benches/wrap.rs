@@ -1,4 +1,4 @@
-//! What a log entry costs: wrapping a request's bytes against decoding and encoding it again.
+//! The cost of a log entry: wrapping a request's bytes against decoding and encoding it again.
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};

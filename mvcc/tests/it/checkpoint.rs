@@ -294,7 +294,7 @@ fn damage_never_gives_a_wrong_index() {
     }
 }
 
-/// Whatever needs a damaged part first, the store continues, and its next checkpoint is sound.
+/// The store continues after each kind of first access to a damaged part, and its next checkpoint is sound.
 #[test]
 fn a_checkpoint_that_is_destroyed_after_the_start_is_replaced() {
     let first_uses: [fn(&Store); 5] = [

@@ -29,7 +29,7 @@ pub(super) struct Support {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Processes evidence that no process leads `term` any more. `leader` has led it, or is 0 if nobody has.
+    /// Processes evidence that no process leads `term` any more. `leader` has led it, or is 0 if no node has.
     pub(crate) fn leader_ended(&mut self, leader: u64, term: u64) {
         let is_current = term == self.term || mutant::active(Mutant::StaleEvidenceAccepted);
         // As far as this node knows, no later election has succeeded. If it has voted for another node, that one tries again.

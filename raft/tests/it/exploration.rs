@@ -76,7 +76,7 @@ impl Node {
     }
 }
 
-/// Hashes what decides the future of a node. Timers and flow control only decide when it sends a message.
+/// Hashes the state that decides the future of a node. Timers and flow control only decide when it sends a message.
 impl Hash for Node {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let (status, raft) = (self.raft.status(), &self.raft);

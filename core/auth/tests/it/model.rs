@@ -43,7 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the returned changes say, as a store on disk would have it.
+/// The state that a store on disk would have after the returned changes.
 #[derive(Default)]
 struct Disk {
     enabled: bool,

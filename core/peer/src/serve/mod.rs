@@ -160,7 +160,7 @@ impl PeerServer {
             Some(acceptor) => match acceptor.accept(stream, remote.map(|remote| remote.ip())).await {
                 Ok(accepted) => Box::new(accepted.stream),
                 Err(rejected) => {
-                    // The end of the transport's runtime also ends handshakes. It is no fault of the peer.
+                    // The end of the transport's runtime also ends handshakes. The peer is not at fault.
                     if run_on(self.transport.runtime(), async {}).await.is_some() {
                         rejected.log("rejected connection on peer endpoint", remote);
                     }

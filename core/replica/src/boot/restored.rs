@@ -22,7 +22,7 @@ use crate::snapshot::conf_state;
 /// snapshot. `revisions_to_skip` lets the store go on from so many revisions later, with everything before compacted.
 ///
 /// # Errors
-/// [`BootError`]. What was written until then stays: use a directory that gets its name when all is done.
+/// [`BootError`]. The files that were written until then stay: use a directory that gets its name when all is done.
 pub fn restore_member(
     disk: Arc<dyn Disk>,
     layout: &Layout,

@@ -1,5 +1,5 @@
 //! Work that [`Consensus`] gives to the log writer and the applier, and their reports. This module decides which log
-//! writes can wait, and what a member does whose disk hangs.
+//! writes can wait, and how a member reacts to a disk that hangs.
 //!
 //! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. After an
 //! election timeout, the member therefore transfers leadership to the most advanced responsive voter, which

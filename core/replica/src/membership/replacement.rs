@@ -1,4 +1,4 @@
-//! Decides what the replacement of a member does, from the member list and evidence about the members.
+//! Decides the steps of a member's replacement, from the member list and evidence about the members.
 //!
 //! The plan depends only on the current state, so the same request continues after an interruption.
 

@@ -30,7 +30,7 @@ use crate::target::Memory;
 
 pub(crate) const RETENTION_MS: u64 = 400_000;
 
-/// What a restored state must equal.
+/// The expected result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) revision: i64,
@@ -368,7 +368,7 @@ impl Cluster {
         }
     }
 
-    /// Lets a member apply what it lacks.
+    /// Lets a member apply the entries that it lacks.
     pub(crate) fn catch_up(&mut self, member: usize) {
         self.members[member].follow(&self.log);
     }

@@ -1,6 +1,6 @@
 //! Checks of the alarms and of the members' data.
 //!
-//! An alarm may name a sound member: a leader that runs etcd blames whoever differs from itself. So only the comparison
+//! An alarm may name a sound member: a leader that runs etcd blames each member that differs from it. So only the comparison
 //! of hashes leads to the advice to remove a member.
 
 use std::collections::BTreeSet;

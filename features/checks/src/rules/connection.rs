@@ -40,7 +40,7 @@ const MEMBER_WAITS: &str = "the member hangs, or it has no quorum, which --user 
 /// Errors of requests that a member has received and not executed.
 const UNANSWERED: [&str; 3] = ["no answer within", "no leader", "request timed out"];
 
-/// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is no HTTP/2 frame.
+/// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is not an HTTP/2 frame.
 const ACCEPTED: [&str; 6] = [
     "broken pipe",
     "reset by peer",

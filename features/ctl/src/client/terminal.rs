@@ -32,7 +32,7 @@ struct Silence;
 
 impl Silence {
     fn new() -> io::Result<Silence> {
-        // Standard input is no terminal if it has no settings.
+        // Standard input is not a terminal if it has no settings.
         *BEFORE.lock() = tcgetattr(io::stdin()).ok();
         if BEFORE.lock().is_some() {
             signals::before_end(|| set_echo(true), || set_echo(false))?;

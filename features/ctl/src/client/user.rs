@@ -185,7 +185,7 @@ fn new_password(user: &str, interactive: bool) -> Result<String, Failure> {
     Ok(password)
 }
 
-/// Refuses an empty password, with which everybody could sign in as the user.
+/// Refuses an empty password, with which any client could sign in as the user.
 fn not_empty(password: &str) -> Result<String, Failure> {
     match password {
         "" => Err(bad_arguments(

@@ -161,7 +161,7 @@ impl Report {
         }
     }
 
-    /// Returns what is known about the members, as the end of the verdict.
+    /// Returns the known facts about the members, as the end of the verdict.
     fn details(&self) -> String {
         let counted = |names: &[String], what: &str| {
             let (count, list) = (names.len(), names.join(", "));

@@ -85,7 +85,7 @@ mod json {
         Ok(())
     }
 
-    /// Makes `null` mean "unset", integers accept integral floats, bytes accept what Go's base64 does and enums accept
+    /// Makes `null` mean "unset", integers accept integral floats, bytes accept the forms of Go's base64 and enums accept
     /// unknown values.
     /// The types that take over are in `src/json.rs`.
     fn bend(generated: &str) -> String {

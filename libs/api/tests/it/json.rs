@@ -106,7 +106,7 @@ fn bytes_take_line_breaks_and_unused_bits_as_go_does() {
     {
         assert_eq!(read::<pb::RangeRequest>(&format!("{{\"key\":\"{key}\"}}")).key, bytes, "{key}");
     }
-    // Go expects no padding if the length of the text is no multiple of four.
+    // Go expects no padding if the length of the text is not a multiple of four.
     for key in ["Zm8=\\n", "Zg=", "Z", "Zg==Zg==", "+_8="] {
         refused(&format!("{{\"key\":\"{key}\"}}"));
     }

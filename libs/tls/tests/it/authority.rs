@@ -1,4 +1,4 @@
-//! An authority that issues whatever a test needs, in a folder of its own.
+//! An authority that issues the certificates of tests, in a folder of its own.
 
 use std::fs;
 use std::path::PathBuf;

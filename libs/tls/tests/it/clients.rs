@@ -1,4 +1,4 @@
-//! What a server demands of its clients.
+//! The requirements of a server for its clients.
 
 use rcgen::{ExtendedKeyUsagePurpose, SerialNumber};
 use stanchion_tls::{ConfigError, Connector, Settings};

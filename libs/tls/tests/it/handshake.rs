@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use stanchion_tls::{Accepted, Acceptor, Connector, Rejected, Settings, TlsStream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
-/// What each end makes of the other.
+/// The results of a handshake at both ends.
 pub(crate) struct Met {
     pub(crate) server: Result<Accepted<DuplexStream>, Rejected>,
     pub(crate) client: io::Result<TlsStream<DuplexStream>>,
@@ -32,7 +32,7 @@ pub(crate) async fn meet(server: &Acceptor, client: &Connector) -> Met {
     meet_as(server, client, "127.0.0.1", Some(IpAddr::from([127, 0, 0, 1]))).await
 }
 
-/// `host` is what the client dials, `remote` where it comes from.
+/// The client dials `host` from the address `remote`.
 pub(crate) async fn meet_as(
     server: &Acceptor,
     client: &Connector,

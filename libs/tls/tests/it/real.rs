@@ -52,7 +52,7 @@ async fn the_automatic_certificate_of_etcd_is_usable() {
     // Clients are not asked for a certificate then, and servers are not verified.
     let met = meet(&acceptor(server.clone()), &connector(server.clone())).await;
     assert_eq!(talk(met).await.common_name, None);
-    // Whoever trusts this very certificate verifies it, though it is one of an authority.
+    // A peer that trusts this very certificate verifies it, though it is one of an authority.
     let client = Settings { trusted_ca_file: file("etcd-auto.crt"), ..Settings::default() };
     talk(meet(&acceptor(server.clone()), &connector(client)).await).await;
     let foreign = Settings { trusted_ca_file: file("ca.pem"), ..Settings::default() };

@@ -1,4 +1,4 @@
-//! What a client demands of a server, and what the two agree on.
+//! The requirements of a client for a server, and the parameters that they negotiate.
 
 use std::future::{Future as _, poll_fn};
 use std::net::IpAddr;

@@ -404,7 +404,7 @@ async fn tokens_are_renewed_and_large_answers_read() {
     assert!(open.get("k").await.is_err());
 }
 
-/// What a member has sent in response to pings.
+/// The responses of a member to pings.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pings {
     answered: usize,

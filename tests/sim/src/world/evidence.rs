@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    /// Passes a report to a member. It must not change what the member knows about other terms.
+    /// Passes a report to a member. It must not change the member's knowledge of other terms.
     pub(super) fn leader_ended(
         &mut self,
         slot: usize,

@@ -102,7 +102,7 @@ impl World {
     fn consider_end(&mut self) -> Result<Option<Outcome>, String> {
         let Some(finish) = &self.finish else { return Ok(None) };
         let (passed, served) = (self.now - finish.since, finish.served.len());
-        // After clients have stopped, a missing election is no error: a `NOSPACE` alarm may have prevented it
+        // After clients have stopped, a missing election is not an error: a `NOSPACE` alarm may have prevented it
         // until then.
         let leaderless = !finish.quiet && self.elects() && !finish.elected;
         // With `--auto-join`, a member that has not started again yet may know that the lost voters were replaced.

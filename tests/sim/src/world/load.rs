@@ -282,7 +282,7 @@ impl World {
                 Request::RequestPut(pb::PutRequest { key: key.clone(), value, lease, ..Default::default() })
             }
             Some(_) if self.load_random.chance(0.4) => {
-                // The client no longer considers itself the holder, whatever the result.
+                // The client no longer considers itself the holder, regardless of the result.
                 self.held.remove(&client);
                 Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() })
             }

@@ -14,7 +14,7 @@ use crate::random::Random;
 use crate::scenario::Fault;
 
 impl World {
-    /// Selects the release for a member start: the same as before or one newer. After the last fault, all
+    /// Selects the release for a member start: its last one or the next newer. After the last fault, all
     /// members run the newest.
     pub(super) fn upgrade(&mut self, slot: usize) {
         if !self.scenario.has(Fault::Upgrade) {

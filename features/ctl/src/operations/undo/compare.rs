@@ -1,4 +1,4 @@
-//! Compares the pairs of an old state with the present ones, in the order of their keys, and decides what to write.
+//! Compares the pairs of an old state with the present ones, in the order of their keys, and selects the pairs to write.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

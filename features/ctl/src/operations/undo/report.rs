@@ -10,7 +10,7 @@ use crate::operations::print::readable;
 /// Number of keys of each outcome that a short report names.
 const NAMES: usize = 20;
 
-/// What happens to a key.
+/// The outcome for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outcome {
     /// The key was missing and comes back.

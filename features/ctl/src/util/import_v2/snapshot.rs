@@ -181,7 +181,7 @@ impl<'a> Json<'a> {
 }
 
 /// Reads a time such as `2026-12-22T08:00:00.5+01:00`, in nanoseconds since 1970. The year 1 means that there is none.
-/// Returns `None` if the text is no time.
+/// Returns `None` if the text is not a time.
 #[allow(clippy::option_option, reason = "the outer option is the syntax, the inner one the value")]
 fn nanoseconds(text: &str) -> Option<Option<i64>> {
     if text.starts_with("0001-") {
