@@ -31,6 +31,10 @@ jobs:
         with:
           go-version-file: tests/conformance/go.mod
           cache-dependency-path: tests/conformance/go.sum
+      # The judges `settings` and `chart` take kubeadm, Helm and Kubernetes from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: actions/cache@v4
         with:
           path: /var/cache/ci/stanchion-*
