@@ -56,7 +56,8 @@ fn no_dependency_points_upwards() {
             let (used_layer, used_folder) = place(&dependency["name"], &dependency["path"]);
             assert!(
                 used_layer < layer && used_folder <= folder,
-                "{} uses {}",
+                "{} (layer {layer}) uses {} (layer {used_layer}), but may use only lower layers and folders; move the shared \
+                 code down, or see docs/architecture.md",
                 package["name"],
                 dependency["name"]
             );
