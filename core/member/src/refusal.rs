@@ -289,6 +289,9 @@ catalogue! {
     /// A defragmentation has waited 10 s for a reader of the database, such as a slow snapshot. etcd has no such refusal.
     DEFRAGMENTATION_BLOCKED = Aborted "etcdserver: a running snapshot blocks the defragmentation",
         "Repeat the defragmentation after the snapshot, or end the client that reads it. No data is lost.";
+    /// The client of a snapshot has read nothing for 60 s. etcd has no such refusal.
+    SNAPSHOT_STALLED = Aborted "etcdserver: the snapshot was not read for too long",
+        "Save the snapshot to a local file, and copy it from there.";
     /// `--audit-log-when-full=block`, and the target takes no lines. etcd has no such refusal.
     AUDIT_LOG_FULL = Unavailable "etcdserver: the audit log takes no lines",
         "Look at the disk or the reader of `--audit-log`. The request had no effect.";

@@ -1,6 +1,7 @@
 //! The Maintenance service.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -9,6 +10,7 @@ use sha2::{Digest, Sha256};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 use tonic_health::ServingStatus;
@@ -16,9 +18,11 @@ use tonic_health::ServingStatus;
 use crate::calls::admission::Call;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::flows::{FlowReport, FlowsRequest, FlowsResponse};
-use stanchion_member::refusal::RpcError;
+use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Encoded, Image};
 
+/// Time after which a snapshot ends if its client takes no chunk. The database reuses no page while a snapshot is open.
+const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 /// Size of a snapshot chunk in bytes.
 const SNAPSHOT_CHUNK: usize = 32 * 1024;
 /// Number of chunks that wait for the connection. With fewer, the two threads would wake each other for each one.
@@ -127,7 +131,7 @@ pub(crate) async fn snapshot(
     let (chunks, out) = mpsc::channel(CHUNKS_AHEAD);
     // A worker runs it, because computing the checksum takes CPU time.
     front.event_loops.workers().spawn(async move {
-        if let Err(refusal) = send_image(image, &chunks).await {
+        if let Err(refusal) = send_image(image, &chunks, SNAPSHOT_STALL).await {
             // Fails if the client no longer listens.
             let _ = chunks.send(Err(refusal.into())).await;
         }
@@ -137,7 +141,7 @@ pub(crate) async fn snapshot(
 
 type Chunks = mpsc::Sender<Result<Encoded<pb::SnapshotResponse>, Status>>;
 
-async fn send_image(mut image: Image, chunks: &Chunks) -> Result<(), RpcError> {
+async fn send_image(mut image: Image, chunks: &Chunks, stall: Duration) -> Result<(), RpcError> {
     let mut digest = Sha256::new();
     let mut begun = BytesMut::new();
     let mut left = image.size;
@@ -149,7 +153,7 @@ async fn send_image(mut image: Image, chunks: &Chunks) -> Result<(), RpcError> {
         digest.update(&piece);
         while let Some(blob) = next_chunk(&mut begun, &mut piece, left.min(SNAPSHOT_CHUNK as u64) as usize) {
             left -= blob.len() as u64;
-            if !send_chunk(chunks, blob, left, &image.version).await {
+            if !send_chunk(chunks, encode_chunk(blob, left, &image.version), stall).await? {
                 return Ok(());
             }
         }
@@ -158,8 +162,7 @@ async fn send_image(mut image: Image, chunks: &Chunks) -> Result<(), RpcError> {
         return Err(wrong_size(image.size));
     }
     let sum = Bytes::copy_from_slice(&digest.finalize());
-    send_chunk(chunks, sum, 0, &image.version).await;
-    Ok(())
+    send_chunk(chunks, encode_chunk(sum, 0, &image.version), stall).await.map(drop)
 }
 
 /// Takes the next chunk of `len` bytes, or moves the rest of `piece` to `begun`. Only chunks from several pieces are copied.
@@ -175,8 +178,18 @@ fn next_chunk(begun: &mut BytesMut, piece: &mut Bytes, len: usize) -> Option<Byt
     (begun.len() == len).then(|| begun.split().freeze())
 }
 
-async fn send_chunk(chunks: &Chunks, blob: Bytes, remaining_bytes: u64, version: &str) -> bool {
-    chunks.send(Ok(encode_chunk(blob, remaining_bytes, version))).await.is_ok()
+async fn send_chunk(
+    chunks: &Chunks,
+    chunk: Encoded<pb::SnapshotResponse>,
+    stall: Duration,
+) -> Result<bool, RpcError> {
+    match chunks.send_timeout(Ok(chunk), stall).await {
+        Err(SendTimeoutError::Timeout(_)) => {
+            tracing::warn!(?stall, "ended a snapshot that its client does not read");
+            Err(refusal::SNAPSHOT_STALLED)
+        }
+        sent => Ok(sent.is_ok()),
+    }
 }
 
 /// Encodes a response around its blob, which is not copied.
@@ -197,13 +210,27 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn the_database_is_released_if_the_client_takes_no_chunk() {
+        let ((database, pieces), (chunks, _unread)) = (mpsc::channel(1), mpsc::channel(1));
+        database.try_send(Ok(vec![0; 100_000].into())).unwrap();
+        let image = Image { size: 200_000, version: String::new(), pieces };
+        assert_eq!(
+            send_image(image, &chunks, Duration::from_millis(1)).await,
+            Err(refusal::SNAPSHOT_STALLED)
+        );
+        assert!(database.is_closed());
+    }
+
+    #[tokio::test]
     async fn pieces_of_any_size_become_chunks_of_one_size() {
         let file: Bytes = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
         for (piece, size) in [(1000, 100_000), (70_000, 100_000), (70_000, 99_999), (70_000, 100_001)] {
             let ((sender, pieces), (chunks, mut out)) = (mpsc::channel(100), mpsc::channel(100));
             file.chunks(piece).for_each(|piece| sender.try_send(Ok(file.slice_ref(piece))).unwrap());
             drop(sender);
-            let sent = send_image(Image { size, version: "3.7.0".to_owned(), pieces }, &chunks).await;
+            let sent =
+                send_image(Image { size, version: "3.7.0".to_owned(), pieces }, &chunks, SNAPSHOT_STALL)
+                    .await;
             assert_eq!(sent.is_ok(), size == 100_000);
             let blobs =
                 file.chunks(SNAPSHOT_CHUNK).map(<[u8]>::to_vec).chain([Sha256::digest(&file).to_vec()]);
