@@ -39,10 +39,26 @@ const ENOUGH_SPACE: u64 = 16 << 20;
 struct Defragmentation {
     began: Instant,
     size_before: u64,
-    /// Start of the current wait for readers, if only readers block the progress.
-    blocked_since: Option<Instant>,
+    /// Smallest size of the database so far, and the time for which readers have blocked the steps since then.
+    smallest: (u64, Duration),
+    /// End of the last step, if readers have blocked it.
+    blocked_at: Option<Instant>,
     waiting: Vec<oneshot::Sender<Result<(), RpcError>>>,
     steps: Steps,
+}
+
+impl Defragmentation {
+    /// Takes the result of a step. Returns the time for which readers have blocked the steps since the database last shrank.
+    /// Each commit of clients lets a few steps move pages, so the waits add up.
+    fn count_wait(&mut self, size: u64, is_blocked: bool) -> Duration {
+        let (now, (smallest, waited)) = (Instant::now(), &mut self.smallest);
+        *waited += std::mem::replace(&mut self.blocked_at, is_blocked.then_some(now))
+            .map_or(Duration::ZERO, |at| now - at);
+        if size < *smallest {
+            (*smallest, *waited) = (size, Duration::ZERO);
+        }
+        *waited
+    }
 }
 
 pub(super) struct Committer {
@@ -209,7 +225,8 @@ impl Committer {
             Defragmentation {
                 began: Instant::now(),
                 size_before,
-                blocked_since: None,
+                smallest: (size_before, Duration::ZERO),
+                blocked_at: None,
                 waiting: Vec::new(),
                 steps,
             }
@@ -227,10 +244,8 @@ impl Committer {
         }
         let step = store.shrink_step(defragmentation.steps.size(DEFRAGMENTATION_PAGES) as u64)?;
         defragmentation.steps.stepped(began.elapsed(), step.pages_moved > 0);
-        let blocked =
-            step.waits_for_readers.then(|| *defragmentation.blocked_since.get_or_insert_with(Instant::now));
-        defragmentation.blocked_since = blocked;
-        let timed_out = blocked.is_some_and(|since| since.elapsed() > READERS_MAX);
+        let timed_out =
+            defragmentation.count_wait(store.size(), step.waits_for_readers) > READERS_MAX && !step.done;
         if !step.done && !timed_out {
             return Ok(());
         }
@@ -244,14 +259,20 @@ impl Committer {
         let took = defragmentation.began.elapsed();
         self.shared.metrics.backend.defrag_duration.observe(took.as_secs_f64());
         self.shared.metrics.backend.defrag_inflight.set(0);
-        tracing::info!(
-            ?took,
-            size_before = defragmentation.size_before,
-            size_after = self.shared.store.now().size(),
-            size_in_use = self.shared.store.now().size_in_use(),
-            readers_in_the_way = timed_out,
-            "finished defragmenting directory"
-        );
+        let store = self.shared.store.now();
+        let (size_before, size_after, size_in_use) =
+            (defragmentation.size_before, store.size(), store.size_in_use());
+        if timed_out {
+            tracing::warn!(
+                ?took,
+                size_before,
+                size_after,
+                size_in_use,
+                "a running snapshot blocks the defragmentation"
+            );
+        } else {
+            tracing::info!(?took, size_before, size_after, size_in_use, "finished defragmenting directory");
+        }
         for waiting in defragmentation.waiting {
             // Fails if the caller no longer waits.
             let _ = waiting.send(if timed_out { Err(refusal::DEFRAGMENTATION_BLOCKED) } else { Ok(()) });

@@ -67,7 +67,16 @@ async fn a_defragmentation_fails_while_a_snapshot_is_not_read() {
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
 
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel(&server).await);
-    let refusal = maintenance.defragment(pb::DefragmentRequest {}).await.unwrap_err();
+    let writes = async {
+        loop {
+            kv.put(put("beside".into(), vec![1; 1000])).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    };
+    let refusal = tokio::select! {
+        defragmented = maintenance.defragment(pb::DefragmentRequest {}) => defragmented.unwrap_err(),
+        () = writes => unreachable!(),
+    };
     assert_eq!(refusal.message(), "etcdserver: a running snapshot blocks the defragmentation");
     while snapshot.message().await.unwrap().is_some() {}
     maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
