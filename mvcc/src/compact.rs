@@ -49,6 +49,8 @@ pub(crate) struct Queue {
     last: i64,
     /// Whether the last accepted compaction is unfinished.
     unfinished: bool,
+    /// Whether a compaction has ended at a failed step.
+    is_stopped: bool,
 }
 
 /// A compaction that has been accepted.
@@ -103,7 +105,7 @@ impl Queue {
         if scheduled > finished {
             waiting.push_back(Job { revision: scheduled, previous: finished, hashed: false });
         }
-        Self { last: finished.max(scheduled), unfinished: !waiting.is_empty(), waiting }
+        Self { last: finished.max(scheduled), unfinished: !waiting.is_empty(), is_stopped: false, waiting }
     }
 
     fn push(&mut self, revision: i64) {
@@ -143,6 +145,12 @@ impl Store {
     #[must_use]
     pub fn is_compacting(&self) -> bool {
         self.compactions.lock().unfinished
+    }
+
+    /// Whether a compaction has ended at a failed step. It and all later ones leave old revisions in the file.
+    #[must_use]
+    pub fn is_compaction_stopped(&self) -> bool {
+        self.compactions.lock().is_stopped
     }
 
     /// Performs the next step of the oldest unfinished compaction. A step removes at most `rows` rows of the file, and
@@ -192,7 +200,8 @@ impl Store {
                 .compact_rows(running.job, removal, rows, &mut running.progress)
                 .inspect_err(|_| running.phase = Phase::Stopped)?,
             Phase::Stopped => {
-                self.compactions.lock().unfinished = false;
+                let mut queue = self.compactions.lock();
+                (queue.unfinished, queue.is_stopped) = (false, true);
                 return Ok(CompactionStep::Idle);
             }
         };

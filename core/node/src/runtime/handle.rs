@@ -37,7 +37,7 @@ use super::watch::WatchHub;
 use super::{maintenance, reads};
 use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
 use crate::peers::Peers;
-use crate::shared::{Flows, Recipient, Shared};
+use crate::shared::{Flows, Recipient, Shared, damaged};
 
 /// Maximum number of committed entries that are not applied yet. Beyond it, new requests are rejected. Writes that ask for
 /// room wait from half of it.
@@ -321,6 +321,11 @@ impl Writes for Handle {
                 physical && reply.as_ref().err().is_none_or(|refusal| *refusal == refusal::COMPACTED);
             while compacts && shared.store.now().is_compacting() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            if compacts && shared.store.now().is_compaction_stopped() {
+                return Err(damaged(
+                    &"the compaction has ended at a damaged row, and old revisions stay in the file",
+                ));
             }
             let reply = reply?;
             Ok(encode(reply, shared.header(shared.store.now().revision())))
