@@ -84,7 +84,7 @@ pub enum RepairError {
     #[error(
         "{what}; no majority of other members can replace the database. With an archive, `stanchion util rebuild --data-dir \
          {0} --from ARCHIVE` loses no write. Otherwise restore a snapshot. `stanchion util snapshot restore \
-         {0}/member/snap/db --skip-hash-check` accepts the damaged data",
+         {0}/member/snap/db --skip-hash-check --accept-damage` accepts the damaged data",
         data_dir.display()
     )]
     Alone {

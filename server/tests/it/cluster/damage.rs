@@ -263,6 +263,16 @@ async fn a_single_member_names_damaged_keys_and_is_rebuilt_from_its_archive() {
     };
     assert!(!rebuild().status.success(), "the member runs");
     member.kill();
+    let restore = |flags: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+        command.args(["util", "snapshot", "restore", "--skip-hash-check"]).args(flags).arg("--data-dir");
+        command.args([dir.path().join("restored"), file(member, "member/snap/db")]).output().unwrap()
+    };
+    let refused = restore(&[]);
+    assert!(
+        !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("--accept-damage")
+    );
+    assert!(restore(&["--accept-damage"]).status.success());
     let rebuilt = rebuild();
     assert!(rebuilt.status.success(), "{}", String::from_utf8_lossy(&rebuilt.stderr));
     member.start();

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::Value;
 use stanchion_disk::Disk;
+use stanchion_mvcc::{DamageHandler, Store, StoreOptions, StoreSettings};
 use stanchion_replica::boot::{BootError, Layout, NewCluster, restore_member};
 use stanchion_replica::membership::bootstrap_member_id;
 use stanchion_snap::DIR_MODE;
@@ -26,6 +27,7 @@ use super::file::{check_is_store, stat};
 use super::{Context, error, log};
 use crate::failure::{Failure, exit_code};
 use crate::output::go_text;
+use crate::progress::Ticker;
 use archived::{Archived, Founding};
 use image::Check;
 
@@ -38,6 +40,9 @@ pub(super) struct Restore {
     /// Accept a file with a missing or wrong checksum, such as the database of a stopped member.
     #[arg(long)]
     skip_hash_check: bool,
+    /// With --skip-hash-check, also accept a database that differs from the checksums of its rows.
+    #[arg(long, requires = "skip_hash_check")]
+    accept_damage: bool,
     /// No effect; accepted for compatibility with scripts.
     #[arg(long, default_value_t = 10_737_418_240, hide_default_value = true, value_name = "BYTES")]
     initial_memory_map_size: u64,
@@ -124,9 +129,27 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     log::info("restoring snapshot", &fields);
     stat(&*context.disk, Path::new(file)).map_err(|_| missing(Path::new(file)))?;
     check_is_store(context, Path::new(file))?;
+    if restore.skip_hash_check && !restore.accept_damage {
+        check_rows(context, Path::new(file))?;
+    }
     make(&context.disk, &plan, Options::default().prepare(Prepare::OnDemand))?;
     log::info("restored snapshot", &fields);
     Ok(())
+}
+
+/// Rejects a database that differs from its own checksums. The new member would compute new ones, and serve the damage.
+fn check_rows(context: &Context, path: &Path) -> Result<(), Failure> {
+    let _progress = Ticker::show("checking all rows", 0, || 0);
+    let options = StoreOptions { read_only: true, ..StoreOptions::default() };
+    let settings = StoreSettings::from(options).with_checksums(DamageHandler::new(|_| {}));
+    match Store::open_with(context.disk.clone(), path, &settings) {
+        Err(cause) if cause.is_damage() => Err(error(format_args!(
+            "{}: {cause}; use another copy or a backup, or add --accept-damage to keep the wrong data",
+            path.display()
+        ))),
+        // The restore reports other errors if they concern it.
+        _ => Ok(()),
+    }
 }
 
 fn plan(member: &NewMember, source: Source, bump_revision: u64) -> Result<Plan, Failure> {
