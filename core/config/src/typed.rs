@@ -290,7 +290,8 @@ impl Config {
 
     pub(crate) fn from_settings(s: &Settings, notices: &mut Vec<Notice>) -> Result<Self, InvalidConfig> {
         // A negative quota means none.
-        for name in s.negative().filter(|name| *name != "quota-backend-bytes") {
+        let retention = Some("auto-compaction-retention").filter(|name| s.text(name).starts_with('-'));
+        for name in s.negative().filter(|name| *name != "quota-backend-bytes").chain(retention) {
             notices.push(Notice::warn(format!("--{name} is negative, and counts as 0")));
         }
         let name = s.text("name");
@@ -727,6 +728,7 @@ mod tests {
             ("compaction-batch-limit", "-5"),
             ("compaction-sleep-interval", "-1s"),
             ("scrub-interval", "-1h"),
+            ("auto-compaction-retention", "-1"),
         ] {
             let warned = warned(&[&format!("--{name}={value}")]);
             assert!(warned.contains(&format!("--{name} is negative")), "{warned}");
