@@ -14,16 +14,22 @@ fn file(member: &Member, name: &str) -> PathBuf {
 /// Changes one byte in each copy of `text`, in place. Waits until there is a copy.
 async fn flip(path: &Path, text: &str) {
     use std::os::unix::fs::FileExt as _;
-    let places = eventually("the text in the file", async || {
-        let mut bytes = std::fs::read(path).ok()?;
-        bytes.truncate(1 << 20);
-        let places = bytes.windows(text.len()).enumerate().filter(|(_, window)| *window == text.as_bytes());
-        Some(places.map(|(at, _)| at as u64).collect::<Vec<_>>()).filter(|places| !places.is_empty())
-    });
-    for place in places.await {
-        let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
-        file.write_all_at(b"9", place + text.len() as u64 - 4).unwrap();
-    }
+    // A repair replaces the file, and the new one must stay sound.
+    let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
+    let flip_all = || {
+        let mut bytes = vec![0; 1 << 20];
+        let len = file.read_at(&mut bytes, 0).unwrap();
+        let copies =
+            bytes[..len].windows(text.len()).enumerate().filter(|(_, window)| *window == text.as_bytes());
+        let places: Vec<usize> = copies.map(|(at, _)| at + text.len() - 4).collect();
+        for place in &places {
+            file.write_all_at(b"9", *place as u64).unwrap();
+        }
+        !places.is_empty()
+    };
+    eventually("the text in the file", async || flip_all().then_some(())).await;
+    // Each commit copies a small bucket to another page, perhaps just before the change.
+    while flip_all() {}
 }
 
 fn first_segment(member: &Member) -> PathBuf {
@@ -42,8 +48,6 @@ async fn with_balance(members: Vec<Member>) -> Vec<Member> {
     put(&members[0], "other", "sound").await;
     for member in &members {
         get(member, "other").await;
-        // A hash commits the database. A commit during `flip` would move the row to a sound page.
-        MaintenanceClient::new(member.channel()).hash(pb::HashRequest {}).await.unwrap();
     }
     members
 }
