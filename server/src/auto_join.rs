@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use crate::config::{self, Config};
 use crate::discovery::srv;
-use crate::front::serve_waiting;
+use crate::front::{Awaited, serve_waiting};
 use crate::listeners::Bound;
 use crate::member::MemberHandle;
 use crate::metrics::Metrics;
@@ -139,16 +139,27 @@ pub(crate) fn steward(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Opti
     (list.is_some() || config.leader_priority > 0).then(|| StewardConfig { settings: settings(config), list })
 }
 
-/// If `is_on`, answers probes on `listeners` and turns clients away. It never ends.
+/// If `is_on`, answers probes on `listeners` as a process without a vote. It never ends.
 pub(crate) async fn serve_probes(
     is_on: bool,
     listeners: &[Bound],
     tls: &Tls,
     metrics: &Arc<Metrics>,
 ) -> Result<Infallible> {
+    turn_clients_away(if is_on { listeners } else { &[] }, tls, metrics, Awaited::Vote).await
+}
+
+/// Answers probes on `listeners` and refuses calls. It never ends.
+pub(crate) async fn turn_clients_away(
+    listeners: &[Bound],
+    tls: &Tls,
+    metrics: &Arc<Metrics>,
+    awaited: Awaited,
+) -> Result<Infallible> {
     let mut serving = Vec::new();
-    for bound in listeners.iter().filter(|_| is_on) {
-        serving.push(serve_waiting(&bound.listener, tls.for_clients(bound)?, bound.offer, metrics.clone()));
+    for bound in listeners {
+        let security = tls.for_clients(bound)?;
+        serving.push(serve_waiting(&bound.listener, security, bound.offer, metrics.clone(), awaited.clone()));
     }
     join_all(serving).await;
     std::future::pending().await

@@ -22,9 +22,10 @@ use stanchion_standby::service::{Settings, Standby};
 use stanchion_wal::{Options, Prepare};
 use tokio::task::JoinSet;
 
+use crate::auto_join::turn_clients_away;
 use crate::backup::open_archive;
 use crate::config::{Config, Notice};
-use crate::front::{EventLoops, Front, HttpService, raise_limit, serve_with};
+use crate::front::{Awaited, EventLoops, Front, HttpService, raise_limit, serve_with};
 use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
 use crate::listeners;
 use crate::log::{start_audit_log, start_log, start_tracing};
@@ -140,6 +141,7 @@ fn settings(from: &str, config: &Config, places: Places, cluster: &NewCluster) -
     let (target, keys) = open_archive("--from", from, key_file.as_deref(), credentials_file.as_deref())?;
     Ok(Settings {
         places,
+        address: from.to_owned(),
         target,
         keys,
         replica: ReadReplicaConfig {
@@ -172,9 +174,13 @@ async fn follow(
     let standby = Standby::start(disk, settings, metrics.clone())
         .with_context(|| format!("the standby cannot start on {}", config.data_dir.display()))?;
     let mut served = standby.member.clone();
+    let awaited = Awaited::Data(Arc::new(standby.clone()));
+    // A standby that starts with data refuses no client.
     let member = tokio::select! {
+        biased;
         stop = signals.stop() => return Ok(Some(stop)),
         member = served.wait_for(Option::is_some) => member.ok().and_then(|member| member.clone()),
+        never = turn_clients_away(&listeners, &tls, &metrics, awaited) => match never? {},
     };
     let member = member.context("the standby has ended")?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -69,7 +69,7 @@ pub use http::service::{HttpAnswer, HttpService};
 pub use http::{HttpRequest, HttpResponse, text as http_response, unescaped};
 pub use memory_limit::memory_limit;
 pub use services::passwords::Passwords;
-pub use waiting::serve_waiting;
+pub use waiting::{Awaited, Obstacle, serve_waiting};
 
 /// Configured limits and intervals.
 #[derive(Debug, Clone)]

@@ -1,9 +1,7 @@
-//! Client and metrics ports of a process that waits to become a voter. It is live and not ready, and its metrics say why.
-//!
-//! A connection that can only carry gRPC is closed, so that clients choose another member before they send a call. With
-//! TLS, HTTP/2 also carries pages. Calls then get the refusal of a learner, which etcd's client repeats elsewhere.
+//! Client and metrics ports of a process that cannot serve clients yet. It is live and not ready.
 
 use std::convert::Infallible;
+use std::fmt;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -14,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use serde_json::json;
 use stanchion_member::refusal::LEARNER;
 use stanchion_observe::metrics::Metrics;
 use tokio::runtime::Handle;
@@ -31,20 +30,46 @@ const CONNECTIONS_MAX: usize = 256;
 /// Maximum duration of a connection.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(5);
 
+/// Source of the current reason why a process serves no clients.
+pub trait Obstacle: fmt::Debug + Send + Sync {
+    /// Returns the cause with its place and a remedy.
+    fn reason(&self) -> String;
+}
+
+/// The condition that a process waits for.
+#[derive(Clone, Debug)]
+pub enum Awaited {
+    /// Its vote in a cluster. Its metrics have the reason.
+    ///
+    /// A connection that can only carry gRPC is closed, so that clients choose another member before they send a call. With
+    /// TLS, HTTP/2 also carries pages. Calls then get the refusal of a learner, which etcd's client repeats elsewhere.
+    Vote,
+    /// Its first data. Calls and probes fail at once with the reason.
+    Data(Arc<dyn Obstacle>),
+}
+
+impl Awaited {
+    fn closes_grpc(&self) -> bool {
+        matches!(self, Awaited::Vote)
+    }
+}
+
 /// Serves probes and metrics on `listener`. Dropping the future closes the connections.
 pub async fn serve_waiting(
     listener: &Listener,
     security: Security,
     offer: Offer,
     metrics: Arc<Metrics>,
+    awaited: Awaited,
 ) -> Infallible {
+    let is_closed = offer == Offer::Grpc && awaited.closes_grpc();
     let mut connections = JoinSet::new();
     loop {
         let accepted = listener.accept().await;
         while connections.try_join_next().is_some() {}
         match accepted {
-            Ok(socket) if connections.len() < CONNECTIONS_MAX && offer != Offer::Grpc => {
-                admit(&mut connections, socket, security.clone(), metrics.clone());
+            Ok(socket) if connections.len() < CONNECTIONS_MAX && !is_closed => {
+                admit(&mut connections, socket, security.clone(), metrics.clone(), awaited.clone());
             }
             Ok(_) => {}
             Err(error) => {
@@ -56,31 +81,49 @@ pub async fn serve_waiting(
 }
 
 // Each crate that awaits an `async` function compiles its body again. This function keeps the protocols out of it.
-fn admit(connections: &mut JoinSet<()>, socket: Socket, security: Security, metrics: Arc<Metrics>) {
+fn admit(
+    connections: &mut JoinSet<()>,
+    socket: Socket,
+    security: Security,
+    metrics: Arc<Metrics>,
+    awaited: Awaited,
+) {
     connections.spawn(async move {
-        if let Ok(Err(error)) = timeout(CONNECTION_LIMIT, converse(socket, &security, metrics)).await {
+        if let Ok(Err(error)) = timeout(CONNECTION_LIMIT, converse(socket, &security, metrics, awaited)).await
+        {
             tracing::debug!(%error, "connection ended");
         }
     });
 }
 
-async fn converse(socket: Socket, security: &Security, metrics: Arc<Metrics>) -> io::Result<()> {
+async fn converse(
+    socket: Socket,
+    security: &Security,
+    metrics: Arc<Metrics>,
+    awaited: Awaited,
+) -> io::Result<()> {
     let client = accept(socket, security).await?;
-    let Some(client) = client.filter(|client| !client.is_http2 || client.client_info.is_secure) else {
+    let Some(client) =
+        client.filter(|client| !client.is_http2 || client.client_info.is_secure || !awaited.closes_grpc())
+    else {
         return Ok(());
     };
     let stream = TokioIo::new(client.connection.on_current(&Handle::current())?);
-    let service = service_fn(move |request| ready(Ok::<_, Infallible>(answer(&request, &metrics))));
+    let service = service_fn(move |request| ready(Ok::<_, Infallible>(answer(&request, &metrics, &awaited))));
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().keep_alive(false);
     builder.serve_connection(stream, service).await.map_err(io::Error::other)
 }
 
-fn answer(request: &http::Request<Incoming>, metrics: &Metrics) -> HttpResponse {
+fn answer(request: &http::Request<Incoming>, metrics: &Metrics, awaited: &Awaited) -> HttpResponse {
     let kind = request.headers().get(http::header::CONTENT_TYPE);
     if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let mut response = text(StatusCode::OK, "application/grpc", "");
-        status::add(response.headers_mut(), &Status::from(LEARNER));
+        let refused = match awaited {
+            Awaited::Vote => Status::from(LEARNER),
+            Awaited::Data(obstacle) => Status::failed_precondition(obstacle.reason()),
+        };
+        status::add(response.headers_mut(), &refused);
         return response;
     }
     match request.uri().path() {
@@ -90,11 +133,19 @@ fn answer(request: &http::Request<Incoming>, metrics: &Metrics) -> HttpResponse 
             Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         },
         "/health" => {
-            refusal(StatusCode::SERVICE_UNAVAILABLE, "{\"health\":\"false\",\"reason\":\"NO VOTER\"}\n")
+            let reason = match awaited {
+                Awaited::Vote => "NO VOTER".to_owned(),
+                Awaited::Data(obstacle) => obstacle.reason(),
+            };
+            let health = json!({ "health": "false", "reason": reason });
+            refusal(StatusCode::SERVICE_UNAVAILABLE, format!("{health}\n"))
         }
-        _ => refusal(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "this process is no voter yet; see 'stanchion ctl status'\n",
-        ),
+        _ => {
+            let reason = match awaited {
+                Awaited::Vote => "this process is no voter yet; see 'stanchion ctl status'".to_owned(),
+                Awaited::Data(obstacle) => obstacle.reason(),
+            };
+            refusal(StatusCode::SERVICE_UNAVAILABLE, reason + "\n")
+        }
     }
 }

@@ -35,10 +35,10 @@ const ATTEMPTS: u32 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The archive cannot be read.
-    #[error(transparent)]
+    #[error("{0}; check that --from is the cluster's --backup-to, and that this process may read it")]
     Target(#[from] TargetError),
     /// The archive contains no state that could continue this one.
-    #[error(transparent)]
+    #[error("{0}{remedy}", remedy = remedy(.0))]
     Unreachable(#[from] Unreachable),
     /// A segment cannot be read or applied, or a base cannot be written.
     #[error(transparent)]
@@ -77,6 +77,13 @@ pub enum Error {
     /// The database has no state yet.
     #[error("the standby has no data yet")]
     Empty,
+}
+
+fn remedy(cause: &Unreachable) -> &'static str {
+    match cause {
+        Unreachable::Empty => "; wait for the cluster's first backup, or set --from to its --backup-to",
+        _ => "",
+    }
 }
 
 pub(crate) fn file(place: &Path) -> impl FnOnce(io::Error) -> Error {

@@ -5,12 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::Builder;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use stanchion_backup::format::Keys;
 use stanchion_backup::objects::Objects;
 use stanchion_backup::target::Target;
 use stanchion_disk::Disk;
+use stanchion_front::Obstacle;
 use stanchion_node::runtime::{ReadReplica, ReadReplicaConfig};
 use stanchion_node::unix_ms;
 use stanchion_observe::metrics::Metrics;
@@ -24,14 +25,18 @@ use crate::record::{Places, Promotion};
 /// Pause between two looks into the archive, also after an error.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Number of different errors that are not logged again.
+/// Number of different errors that are not logged at each attempt.
 const KNOWN_ERRORS: usize = 8;
+/// Time after which a lasting error is logged again.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// Settings of a running standby.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Paths in the data directory.
     pub places: Places,
+    /// Path or URL of the archive, for messages.
+    pub address: String,
     /// The archive.
     pub target: Arc<dyn Target>,
     /// Keys of the archive.
@@ -62,6 +67,7 @@ pub struct Condition {
 #[derive(Clone, Debug)]
 pub struct Standby {
     commands: Sender<Promote>,
+    address: String,
     /// Condition of the standby.
     pub condition: watch::Receiver<Condition>,
     /// The member that serves the state. `None` until there is a state.
@@ -86,11 +92,17 @@ impl Standby {
             Follower::open(disk, places, Objects::new(settings.target, settings.keys), &mut serving)?;
         let (commands, requests) = channel();
         let (condition, shown) = watch::channel(Condition::default());
-        let worker = Worker { serving, condition, errors: VecDeque::new() };
+        let worker = Worker {
+            serving,
+            condition,
+            address: settings.address.clone(),
+            started: Instant::now(),
+            errors: Logged::default(),
+        };
         let started =
             Builder::new().name("standby".to_owned()).spawn(move || worker.run(follower, &requests));
         started.map_err(crate::follower::file(&settings.places.data_dir))?;
-        Ok(Standby { commands, condition: shown, member: served })
+        Ok(Standby { commands, address: settings.address, condition: shown, member: served })
     }
 
     /// Applies the rest of the archive and decides that the data directory belongs to a new cluster. The caller must then
@@ -103,6 +115,14 @@ impl Standby {
         let ended = || "the standby has ended".to_owned();
         self.commands.send(Promote { skipped_revisions, force, reply }).map_err(|_| ended())?;
         result.await.map_err(|_| ended())?
+    }
+}
+
+impl Obstacle for Standby {
+    fn reason(&self) -> String {
+        let condition = self.condition.borrow();
+        let cause = condition.error.as_deref().unwrap_or("it is reading the archive; try again later");
+        format!("the standby has no data from {} yet: {cause}", self.address)
     }
 }
 
@@ -144,11 +164,30 @@ impl Readers for Serving {
     }
 }
 
+/// The last errors, each with the time of its log line. Attempts with different objects fail in turn.
+#[derive(Debug, Default)]
+struct Logged(VecDeque<(String, Instant)>);
+
+impl Logged {
+    /// Records an error, and tells whether its log line is due.
+    fn add(&mut self, error: &str, now: Instant) -> bool {
+        self.0.retain(|(_, logged)| now.duration_since(*logged) < REPEAT_AFTER);
+        let is_due = self.0.iter().all(|(known, _)| known != error);
+        if is_due {
+            self.0.truncate(KNOWN_ERRORS - 1);
+            self.0.push_front((error.to_owned(), now));
+        }
+        is_due
+    }
+}
+
 struct Worker {
     serving: Serving,
     condition: watch::Sender<Condition>,
-    /// The last errors since the standby had all entries. Attempts with different objects fail in turn, and each error is logged once.
-    errors: VecDeque<String>,
+    address: String,
+    started: Instant,
+    /// The errors since the standby had all entries.
+    errors: Logged,
 }
 
 impl Worker {
@@ -198,13 +237,11 @@ impl Worker {
         let done = follower.step(unix_ms(), &mut self.serving);
         let error = done.as_ref().err().map(ToString::to_string);
         match &error {
-            Some(error) if !self.errors.contains(error) => {
-                self.errors.truncate(KNOWN_ERRORS - 1);
-                self.errors.push_front(error.clone());
-                tracing::warn!(%error, "the standby cannot follow the archive; trying again");
+            Some(error) if self.errors.add(error, Instant::now()) => {
+                tracing::warn!(archive = self.address, %error, "the standby cannot follow the archive; trying again");
             }
-            None if !self.errors.is_empty() && matches!(done, Ok(Next::Later)) => {
-                self.errors.clear();
+            None if !self.errors.0.is_empty() && matches!(done, Ok(Next::Later)) => {
+                self.errors.0.clear();
                 tracing::info!("the standby follows the archive again");
             }
             _ => {}
@@ -212,7 +249,26 @@ impl Worker {
         self.condition.send_modify(|condition| condition.error = error);
         if let Some(member) = self.serving.member() {
             member.set_current_until(follower.current_until_ms());
+        } else {
+            // An alert on the lag must also notice a standby that never gets data.
+            self.serving.metrics.server.standby_lag.set(self.started.elapsed().as_secs().cast_signed());
         }
         done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_error_is_logged_once_a_minute() {
+        let (mut logged, start) = (Logged::default(), Instant::now());
+        for seconds in 0..200 {
+            for error in ["one", "other"] {
+                let is_due = logged.add(error, start + Duration::from_secs(seconds));
+                assert_eq!(is_due, seconds % 60 == 0, "{error} after {seconds} s");
+            }
+        }
     }
 }

@@ -3,9 +3,10 @@
 use crate::survey::IS_PROXY;
 
 /// Words in the error of an endpoint, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 10] = [
+const REMEDIES: [(&str, &str); 11] = [
     (IS_PROXY, "name a member in --endpoints"),
     ("not supported for learner", "a learner does not list the members: add a voting member to --endpoints"),
+    ("the standby has no data", "correct the cause in this message; the standby tries again each second"),
     ("belongs to another cluster", "remove it from --endpoints"),
     ("tls: certificate required", "the member requires a client certificate: add --cert FILE and --key FILE"),
     (

@@ -195,6 +195,58 @@ async fn an_unreadable_archive_needs_a_decision() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_without_data_says_why_and_starts_with_the_first_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let place = archive.display().to_string();
+    let mut standby = standby(dir.path(), &place);
+    standby.start();
+    refuses_with(&standby, &[&place, "check that --from is", "the directory does not exist"]).await;
+    standby.stop().await;
+    assert!(!standby.said("serving reads of the standby"));
+
+    std::fs::create_dir(&archive).unwrap();
+    standby.start();
+    refuses_with(&standby, &[&place, "wait for the cluster's first backup", "no complete base"]).await;
+
+    let members = founders(1, dir.path(), &[("backup-to", &place)]);
+    put(&members[0], "key", "value").await;
+    eventually("the standby has the write", async || {
+        text(&ctl(&standby, &["get", "key", "--consistency=s"]).await).contains("key\nvalue").then_some(())
+    })
+    .await;
+}
+
+/// Checks that the log, the probes and the commands have all these texts.
+async fn refuses_with(standby: &Member, texts: &[&str]) {
+    let has_all = |found: &str| texts.iter().all(|text| found.contains(text));
+    let page = |path| {
+        let (status, _, body) = http(standby.client.trim_start_matches("http://"), "GET", path, "");
+        (status, String::from_utf8(body).unwrap())
+    };
+    eventually("the log line", async || (standby.lines(texts) > 0).then_some(())).await;
+    for path in ["/health", "/readyz"] {
+        eventually(path, async || Some(page(path)).filter(|(status, body)| *status == 503 && has_all(body)))
+            .await;
+    }
+    assert_eq!(page("/livez").0, 200);
+    eventually("a lag", async || {
+        (!page("/metrics").1.contains("\nstanchion_standby_lag_seconds 0\n")).then_some(())
+    })
+    .await;
+    for args in
+        [&["get", "key", "--consistency=s"][..], &["watch", "key"], &["status"], &["doctor"], &["promote"]]
+    {
+        let refused = ctl(standby, args).await;
+        let said = text(&refused);
+        assert!(
+            !refused.status.success() && has_all(&said) && !said.contains("systemctl"),
+            "{args:?}: {said}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsafe_places_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().display().to_string();
