@@ -1,7 +1,9 @@
 //! `stanchion ctl undo` against a real member.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -241,4 +243,64 @@ fn a_list_says_what_it_cannot_search() {
         let text = run(&server, &format!("undo /app/ {flags}"));
         assert!(text.contains("Revisions 2 to 4 are not searched") && !text.contains("No key"), "{text}");
     }
+}
+
+/// Puts a relay in front of the server that changes its version to 3.3. The client then ignores its progress reports.
+fn disguise_as_old(server: &mut Server) {
+    let versions: Value = serde_json::from_str(&server.get("/version").1).unwrap();
+    let version = versions["etcdserver"].as_str().unwrap().as_bytes().to_vec();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = std::mem::replace(&mut server.address, listener.local_addr().unwrap().to_string());
+    thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok) {
+            let mut member = TcpStream::connect(&address).unwrap();
+            let (mut from, mut to) = (client.try_clone().unwrap(), member.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both)));
+            let version = version.clone();
+            thread::spawn(move || {
+                let mut buffer = vec![0; 1 << 16];
+                while let Ok(length @ 1..) = member.read(&mut buffer) {
+                    if let Some(at) = buffer[..length].windows(version.len()).position(|text| text == version)
+                    {
+                        buffer[at..at + 3].copy_from_slice(b"3.3");
+                    }
+                    client.write_all(&buffer[..length])?;
+                }
+                io::Result::Ok(())
+            });
+        }
+    });
+}
+
+#[test]
+fn a_server_without_progress_reports_is_searched_to_the_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Server::start(dir.path(), &[]);
+    disguise_as_old(&mut server);
+    assert!(run(&server, "endpoint status").contains(", 3.3."));
+    assert_eq!(undo(&server, "")["deletions"], json!([]));
+    fill(&server, 2);
+    for command in ["del /app/0000", "del /app/0001", "put /app/new 1", "put /other 1", "del /other"] {
+        run(&server, command);
+    }
+    let deletion = |revision: i64, key| json!({"revision": revision, "time": null, "keys": 1, "first_key": key, "to": revision - 1});
+    assert_eq!(undo(&server, "")["deletions"], json!([deletion(3, "/app/0000"), deletion(4, "/app/0001")]));
+    assert_eq!(undo(&server, "--to 2 --seen 3 --yes")["restored"]["keys"], json!(["/app/0000"]));
+
+    for command in [
+        "user add root:root",
+        "user grant-role root root",
+        "user add app:app",
+        "role add app",
+        "role grant-permission app readwrite /app/ --prefix",
+        "user grant-role app app",
+        "auth enable",
+    ] {
+        assert_eq!(ctl(&server, &command.split(' ').collect::<Vec<_>>(), "").0, 0, "{command}");
+    }
+    let refused = fails(&server, "undo /app/ --user app:app");
+    assert!(refused.contains("older than etcd 3.4.25") && refused.contains("--user"), "{refused}");
+    run(&server, "del /app/new --user root:root");
+    run(&server, "compaction 9 --user root:root");
+    assert_eq!(undo(&server, "--user root:root")["after_revision"], 9);
 }

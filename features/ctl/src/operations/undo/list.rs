@@ -49,6 +49,9 @@ impl Deletions {
         let mut compacted = 1;
         loop {
             let mut all = Deletions { spans: vec![(compacted, last)], ..Deletions::after(compacted) };
+            if compacted >= last {
+                return Ok(all);
+            }
             let add = |revision, key: &Bytes| all.add(revision, key, None);
             match history::deletions(client, prefix, (compacted, last), add).await {
                 Err(Error::Compacted { first_revision }) if first_revision > compacted => {
