@@ -4,7 +4,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use prost::Message as _;
@@ -236,7 +236,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     };
     let prepare = async {
         let ready = async {
-            publish(&member, config).await?;
+            publish(&runtime, config).await?;
             auto_join::await_vote(config, &member).await;
             runtime.verify().await;
             if let Some(password) = &root_password {
@@ -614,7 +614,8 @@ pub(crate) fn limits_file(config: &Config) -> Result<Option<LimitsFile>> {
 
 /// Publishes this member's name and client URLs through the log, and waits until they are applied. Clients
 /// are served only after that.
-async fn publish(member: &MemberHandle, config: &Config) -> Result<()> {
+async fn publish(runtime: &Runtime, config: &Config) -> Result<()> {
+    let member = runtime.member();
     let attributes = membershippb::Attributes {
         name: config.name.clone(),
         client_urls: config.advertise_client_urls.iter().map(ToString::to_string).collect(),
@@ -623,10 +624,20 @@ async fn publish(member: &MemberHandle, config: &Config) -> Result<()> {
     let request =
         membershippb::ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attributes) }
             .encode_to_vec();
-    while let Err(refusal) =
-        member.propose(Caller::default(), RequestKind::ClusterMemberAttrSet, request.clone().into()).await
-    {
-        tracing::warn!(error = %refusal, "failed to publish local member to cluster through raft");
+    loop {
+        let began = Instant::now();
+        match member
+            .propose(Caller::default(), RequestKind::ClusterMemberAttrSet, request.clone().into())
+            .await
+        {
+            Ok(_) => break,
+            Err(_) if runtime.receives_snapshot(began) => {
+                tracing::info!("waiting for the leader's database snapshot before serving clients");
+            }
+            Err(refusal) => {
+                tracing::warn!(error = %refusal, "failed to publish local member to cluster through raft");
+            }
+        }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     tracing::info!("published local member to cluster through raft");

@@ -120,10 +120,12 @@ impl Observer for Counts {
     }
 
     fn snapshot_receive_started(&self, peer_id: u64) {
+        self.shared.arrivals.lock().begin();
         self.shared.metrics.network.snapshot_receive_inflights.with_label_values(&[&name(peer_id)]).inc();
     }
 
     fn snapshot_receive_ended(&self, peer_id: u64, time: Duration, succeeded: bool) {
+        self.shared.arrivals.lock().end(Instant::now(), succeeded);
         let (network, peer) = (&self.shared.metrics.network, name(peer_id));
         network.snapshot_receive_inflights.with_label_values(&[&peer]).dec();
         let counter =

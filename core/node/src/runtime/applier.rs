@@ -318,7 +318,10 @@ impl ApplierLoop {
         );
         self.shared.metrics.server.snapshot_apply_in_progress.set(1);
         let now_ms = self.now_ms();
-        let store = match self.machine.install(now_ms, &self.files, index) {
+        self.shared.arrivals.lock().begin();
+        let installed = self.machine.install(now_ms, &self.files, index);
+        self.shared.arrivals.lock().end(Instant::now(), installed.is_ok());
+        let store = match installed {
             Ok(store) => store,
             Err(error) => {
                 let is_damage = error.damaged_part() == Some(Part::Database);

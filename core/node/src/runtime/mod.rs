@@ -54,7 +54,7 @@ mod watch;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use stanchion_disk::{Disk, RealDisk};
 use stanchion_member::refusal::RpcError;
@@ -129,6 +129,12 @@ impl Runtime {
     #[must_use]
     pub fn member(&self) -> MemberHandle {
         self.handle.clone()
+    }
+
+    /// Tells whether this member is receiving or installing a snapshot, or has finished one after `since`.
+    #[must_use]
+    pub fn receives_snapshot(&self, since: Instant) -> bool {
+        self.handle.shared.arrivals.lock().any_since(since)
     }
 
     /// Handler for requests on the peer port.

@@ -1,6 +1,7 @@
 //! State that several threads read: log positions, leadership, members, and waiting requests.
 
 mod access;
+mod arrivals;
 mod cold;
 mod damage;
 mod halt;
@@ -34,6 +35,7 @@ use stanchion_sync::{Mutex, RwLock};
 
 use crate::unix_ms;
 pub(crate) use access::Access;
+use arrivals::Arrivals;
 pub(crate) use cold::{ColdReads, Plan};
 pub(crate) use damage::{Damage, damaged};
 pub use halt::Fatal;
@@ -117,6 +119,7 @@ pub(crate) struct Shared {
     pub(crate) traced_writes: Arc<TracedWrites>,
     /// Time at which the last transfer of a snapshot to this member began.
     pub(crate) snapshot_began: Mutex<Option<Instant>>,
+    pub(crate) arrivals: Mutex<Arrivals>,
     /// Releases of the other members, as far as known.
     pub(crate) member_versions: Mutex<BTreeMap<u64, Version>>,
     /// Members with an active connection, and the time at which it was established.
@@ -198,6 +201,7 @@ impl Shared {
             flows: OnceLock::new(),
             traced_writes: Arc::default(),
             snapshot_began: Mutex::default(),
+            arrivals: Mutex::default(),
             member_versions: Mutex::default(),
             connected_since: Mutex::default(),
             active_peers: tokio::sync::watch::Sender::default(),

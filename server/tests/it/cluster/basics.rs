@@ -1,5 +1,8 @@
 //! Tests of replication, leader failure and restart, and snapshots for lagging followers.
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::cluster_client::ClusterClient;
 use stanchion_api::etcdserverpb::lease_client::LeaseClient;
@@ -268,6 +271,51 @@ async fn lagging_and_new_members_get_the_database() {
     agreed_leader(&members).await;
     assert_eq!(get(&members[3], "w").await, Some("before".to_owned()));
     all_have_the_same_history(&members).await;
+}
+
+/// Passes a peer's connection on to `address`. Of a snapshot, only the beginning arrives.
+fn relay_without_snapshots(mut peer: TcpStream, address: &str) -> io::Result<()> {
+    const SNAPSHOT: &[u8] = b"POST /raft/snapshot";
+    let mut member = TcpStream::connect(address)?;
+    let (mut from, mut to) = (member.try_clone()?, peer.try_clone()?);
+    std::thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both)));
+    let mut start = [0; SNAPSHOT.len()];
+    peer.read_exact(&mut start)?;
+    member.write_all(&start)?;
+    let passed = io::copy(&mut (&peer).take(if start == SNAPSHOT { 4096 } else { u64::MAX }), &mut member);
+    let dropped = io::copy(&mut peer, &mut io::sink());
+    member.shutdown(Shutdown::Both).and(passed).and(dropped).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_member_warns_only_if_no_snapshot_arrives() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = founders(1, dir.path(), &[("snapshot-count", "20"), ("snapshot-catchup-entries", "5")]);
+    for n in 0..50 {
+        put(&members[0], "key", &n.to_string()).await;
+    }
+    members[0].until_said("saved snapshot to disk").await;
+    let mut learner = joining(dir.path(), &members);
+    let url = flag(&learner, "initial-advertise-peer-urls");
+    let relay = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
+    let address = format!("127.0.0.1:{}", ports(1)[0]);
+    learner.set("listen-peer-urls", &format!("http://{address}"));
+    // This shortens the timeout of requests. A learner begins no elections.
+    learner.set("election-timeout", "500");
+    std::thread::spawn(move || {
+        for peer in relay.incoming().map_while(Result::ok) {
+            let address = address.clone();
+            std::thread::spawn(move || relay_without_snapshots(peer, &address));
+        }
+    });
+    added(&members[0], &url, true).await;
+    learner.start();
+    learner.until_said("waiting for the leader's database snapshot").await;
+
+    let warnings = || learner.lines(&["failed to publish local member"]);
+    let before = warnings();
+    members[0].kill();
+    eventually("the warning", async || (warnings() > before).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
