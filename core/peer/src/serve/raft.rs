@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::reply;
 use crate::client::{Body, empty, timed_out};
 use crate::codec::{FRAME_LIMIT, StreamKind};
-use crate::handler::SnapshotSink;
+use crate::handler::{Observer, SnapshotSink};
 use crate::identity::{Identity, RAFT_TO, SERVER_VERSION, sender_id, sender_urls};
 use crate::transport::Transport;
 use crate::writer::never;
@@ -158,20 +158,39 @@ fn no_content() -> Response<Body> {
     response
 }
 
+/// Reports the end of a snapshot's transfer on drop, because a closed connection cancels the request's task.
+struct Transfer<'a> {
+    observer: &'a dyn Observer,
+    from: u64,
+    started: Instant,
+    has_succeeded: bool,
+}
+
+impl<'a> Transfer<'a> {
+    fn begin(observer: &'a dyn Observer, from: u64) -> Transfer<'a> {
+        observer.snapshot_receive_started(from);
+        Transfer { observer, from, started: Instant::now(), has_succeeded: false }
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.observer.snapshot_receive_ended(self.from, self.started.elapsed(), self.has_succeeded);
+        if !self.has_succeeded {
+            self.observer.receive_failed(self.from);
+        }
+    }
+}
+
 /// Receives a snapshot.
 pub(super) async fn snapshot(transport: &Transport, request: Request<Incoming>) -> Response<Body> {
     let (head, body) = request.into_parts();
     let taken = match admit(transport, &head.headers) {
         Err(refusal) => Err(refusal),
         Ok(from) => {
-            let shared = transport.shared();
-            let started = Instant::now();
-            shared.observer.snapshot_receive_started(from);
+            let mut transfer = Transfer::begin(&*transport.shared().observer, from);
             let result = take_snapshot(transport, from, body).await;
-            shared.observer.snapshot_receive_ended(from, started.elapsed(), result.is_ok());
-            if result.is_err() {
-                shared.observer.receive_failed(from);
-            }
+            transfer.has_succeeded = result.is_ok();
             result
         }
     };
