@@ -12,7 +12,13 @@ mod backup_object;
 #[cfg(feature = "bolt")]
 mod bolt_open;
 #[cfg(feature = "ctl")]
+mod ctl_import_json;
+#[cfg(feature = "ctl")]
 mod ctl_import_v2;
+#[cfg(feature = "ctl")]
+mod ctl_wal_request;
+#[cfg(feature = "front")]
+mod front_limits;
 #[cfg(feature = "lease")]
 mod lease_requests;
 #[cfg(feature = "mvcc")]
@@ -21,6 +27,8 @@ mod mvcc_checkpoint;
 mod mvcc_ops;
 #[cfg(feature = "mvcc")]
 mod mvcc_restore;
+#[cfg(feature = "observe")]
+mod observe_traceparent;
 #[cfg(feature = "peer")]
 mod peer_stream;
 #[cfg(feature = "raft")]
@@ -59,7 +67,13 @@ pub const TARGETS: &[(&str, Target)] = &[
     #[cfg(feature = "bolt")]
     ("bolt_open", bolt_open::run),
     #[cfg(feature = "ctl")]
+    ("ctl_import_json", ctl_import_json::run),
+    #[cfg(feature = "ctl")]
     ("ctl_import_v2", ctl_import_v2::run),
+    #[cfg(feature = "ctl")]
+    ("ctl_wal_request", ctl_wal_request::run),
+    #[cfg(feature = "front")]
+    ("front_limits", front_limits::run),
     #[cfg(feature = "lease")]
     ("lease_requests", lease_requests::run),
     #[cfg(feature = "mvcc")]
@@ -68,6 +82,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("mvcc_ops", mvcc_ops::run),
     #[cfg(feature = "mvcc")]
     ("mvcc_restore", mvcc_restore::run),
+    #[cfg(feature = "observe")]
+    ("observe_traceparent", observe_traceparent::run),
     #[cfg(feature = "peer")]
     ("peer_stream", peer_stream::run),
     #[cfg(feature = "raft")]

@@ -23,6 +23,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use crate::failure::Failure;
+pub use crate::operations::import_size;
 pub use crate::similar::call_of;
 
 /// Returns the exit code of a command. Prints a failure in the format of etcd's tools.

@@ -20,6 +20,7 @@ use stanchion_client::Client;
 
 use crate::failure::{Failure, exit_code};
 use crate::output::Format;
+pub use import::import_size;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {

@@ -35,6 +35,7 @@ use crate::output::Format;
 pub(crate) use backup::Place;
 pub use import_v2::{has_v2_keys, v2_index};
 use output::Output;
+pub use wal::request_text;
 
 /// Works on the files of a stopped member, and on snapshots.
 #[derive(Debug, Parser)]

@@ -122,14 +122,7 @@ async fn copy(
             Ok(None) => break responses.finish().map_err(|reason| Stopped::at(reader.lines(), reason)),
             Err(error) => break Err(unreadable(error)),
         };
-        let line = if reader.has_responses() {
-            let Some(line) = responses.piece(&text).transpose() else { continue };
-            line
-        } else if is_open {
-            Line::parse(&text)
-        } else {
-            responses.element(&text).unwrap_or_else(|| Line::parse(&text))
-        };
+        let Some(line) = parse(&text, reader.has_responses(), is_open, &mut responses) else { continue };
         match line.and_then(|line| entry(import, number, line, &mut is_open)) {
             Ok(None) => {}
             Ok(Some(entry)) => {
@@ -173,6 +166,40 @@ async fn copy(
         });
     }
     Ok(())
+}
+
+/// Parses a line, or a piece of a response. `None` for a piece without a pair. `is_open` is true within an export.
+fn parse(
+    text: &str,
+    is_piece: bool,
+    is_open: bool,
+    responses: &mut Responses,
+) -> Option<Result<Line, String>> {
+    if is_piece {
+        responses.piece(text).transpose()
+    } else if is_open {
+        Some(Line::parse(text))
+    } else {
+        responses.element(text).or_else(|| Some(Line::parse(text)))
+    }
+}
+
+/// Decodes an input of `import` without a cluster, and returns the size of its keys and values in bytes.
+///
+/// # Errors
+/// The first part that cannot be decoded. Arbitrary bytes never cause a panic.
+pub fn import_size(input: &[u8]) -> Result<usize, String> {
+    let mut reader = Reader::new(input).map_err(|error| error.to_string())?;
+    let (mut responses, mut is_open, mut size) = (Responses::default(), false, 0);
+    while let Some((_, text)) = reader.next().map_err(|error| error.to_string())? {
+        match parse(&text, reader.has_responses(), is_open, &mut responses).transpose()? {
+            Some(Line::Pair(pair)) => size += pair.lease().and(pair.key())?.len() + pair.value()?.len(),
+            Some(line) => is_open = matches!(line, Line::Head(_)),
+            None => {}
+        }
+    }
+    responses.finish()?;
+    Ok(size)
 }
 
 /// Returns the pair on a line, or `None` for the first and last line of an export.

@@ -12,6 +12,7 @@ use stanchion_api::etcdserverpb::Metadata;
 use stanchion_wal::{Entry, Record, Records, SnapshotMark};
 
 use self::request::Request;
+pub use self::request::request_text;
 use super::output::Output;
 use super::{Context, error};
 use crate::client::complain;

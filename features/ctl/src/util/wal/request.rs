@@ -4,6 +4,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use prost::Message as _;
 use serde_json::{Value, json};
 use stanchion_api::etcdserverpb::InternalRaftRequest;
@@ -46,6 +47,12 @@ pub(super) fn types() -> Vec<String> {
         .map(snake_case)
         .chain(["conf_change", "empty", "unknown"].map(String::from))
         .collect()
+}
+
+/// Returns the text that `wal dump` prints for a log entry of this kind. Arbitrary bytes never cause a panic.
+#[must_use]
+pub fn request_text(kind: u8, data: Bytes) -> String {
+    Request::of(&Entry { index: 1, term: 1, kind, data, encoded: Bytes::new() }).to_string()
 }
 
 impl Request {
@@ -148,7 +155,6 @@ fn write_value(f: &mut fmt::Formatter<'_>, name: &str, value: &Value) -> fmt::Re
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use stanchion_api::etcdserverpb::RequestHeader;
     use stanchion_api::raft_request::wrap;
 
