@@ -73,7 +73,7 @@ async fn transfer(
     let mut connection = shared.connect(url).await?;
     let headers = post_headers(shared, "application/octet-stream");
     let (body, body_ended) = DatabaseBody::start(snapshot, shared.timing.snapshot_rate);
-    // Raft sends nothing else to the member meanwhile. A receiver whose machine fails closes no connection.
+    // Raft sends nothing else to the member meanwhile. A machine that loses power closes no connection.
     let silence = async {
         let began = Instant::now();
         let _ = body_ended.await;

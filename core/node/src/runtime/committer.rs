@@ -39,7 +39,7 @@ const ENOUGH_SPACE: u64 = 16 << 20;
 struct Defragmentation {
     began: Instant,
     size_before: u64,
-    /// Smallest size of the database so far, and the time for which readers have blocked the steps since then.
+    /// Smallest size of the database so far, and the time for which readers have blocked the steps at that size.
     smallest: (u64, Duration),
     /// End of the last step, if readers have blocked it.
     blocked_at: Option<Instant>,
