@@ -35,6 +35,9 @@ use crate::metrics::Metrics;
 use crate::serve::{self, budget, limits, limits_file, token_provider};
 use crate::tls::Tls;
 
+/// Time for which clients wait while a new standby reads its first data without an error. Then it refuses them with the reason.
+const FIRST_DATA_WAIT: Duration = Duration::from_secs(2);
+
 /// Time for calls to finish after the signal to stop or a promotion.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -174,13 +177,17 @@ async fn follow(
     let standby = Standby::start(disk, settings, metrics.clone())
         .with_context(|| format!("the standby cannot start on {}", config.data_dir.display()))?;
     let mut served = standby.member.clone();
-    let awaited = Awaited::Data(Arc::new(standby.clone()));
+    let refusing = async {
+        let mut condition = standby.condition.clone();
+        let _ = tokio::time::timeout(FIRST_DATA_WAIT, condition.wait_for(|now| now.error.is_some())).await;
+        turn_clients_away(&listeners, &tls, &metrics, Awaited::Data(Arc::new(standby.clone()))).await
+    };
     // A standby that starts with data refuses no client.
     let member = tokio::select! {
         biased;
         stop = signals.stop() => return Ok(Some(stop)),
         member = served.wait_for(Option::is_some) => member.ok().and_then(|member| member.clone()),
-        never = turn_clients_away(&listeners, &tls, &metrics, awaited) => match never? {},
+        never = refusing => match never? {},
     };
     let member = member.context("the standby has ended")?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
