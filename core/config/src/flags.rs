@@ -402,7 +402,7 @@ flags! {
         flag("corrupt-check-time", Duration, "0s");
         /// Period of the comparison of compaction hashes.
         flag("compact-hash-check-time", Duration, "1m0s");
-        /// Revisions deleted per compaction batch (0: 1000, more on an idle member).
+        /// Revisions deleted per compaction batch (0: follows the load).
         flag("compaction-batch-limit", Int, "0");
         /// Pause between compaction batches (0: follows the load).
         flag("compaction-sleep-interval", Duration, "0s");
