@@ -476,7 +476,7 @@ fn runtime_config(
         election_ticks: u32::try_from(config.election_ticks()).context("--election-timeout")?,
         request_timeout: config.request_timeout(),
         max_request_bytes: config.max_request_bytes,
-        watch_memory: budget.events(),
+        budget,
         write_buffer_memory: budget.write_buffer(),
         quota_bytes: config.quota_backend_bytes,
         max_learners: config.max_learners,

@@ -151,7 +151,7 @@ fn settings(from: &str, config: &Config, places: Places, cluster: &NewCluster) -
             identity: cluster.identity()?,
             token_provider: token_provider(config)?,
             simple_token_ttl: config.auth_token_ttl,
-            watch_memory: budget(config).events(),
+            budget: budget(config),
             warning_apply_duration: config.warning_apply_duration,
             audit: None,
         },

@@ -32,6 +32,13 @@ impl Budget {
         self.0 / 16
     }
 
+    /// Limit for rows that slow clients keep beyond the parts: events from history, and the compacted rows of a range. It is
+    /// no part, and uses the memory of the machine that the budget leaves.
+    #[must_use]
+    pub fn overdraft(self) -> usize {
+        self.0 / 2
+    }
+
     /// Applied entries of the log.
     #[must_use]
     pub fn log(self) -> usize {

@@ -63,7 +63,7 @@ pub(super) fn assemble(
     let (slow, audit) = (config.warning_apply_duration, config.audit.clone());
     let shared = Shared::new(booted.identity, &booted.applier, access, damage, metrics.clone(), slow, audit);
     shared.write_buffer.limit(config.write_buffer_memory);
-    let watch = WatchHub::new(shared.store.clone(), config.watch_memory);
+    let watch = WatchHub::new(shared.store.clone(), config.budget);
     let inboxes = Inboxes::new();
     let network = Network::new()?;
     let peers = Peers::start(

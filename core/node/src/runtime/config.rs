@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use stanchion_member::Budget;
 use stanchion_observe::audit::AuditLog;
 use stanchion_raft::Entry;
 use stanchion_replica::boot::Bootstrap;
@@ -31,8 +32,8 @@ pub struct RuntimeConfig {
     pub request_timeout: Duration,
     /// Maximum size of a request with its header, in bytes.
     pub max_request_bytes: usize,
-    /// Maximum size of the events that wait for watchers, in bytes.
-    pub watch_memory: usize,
+    /// The memory for clients. It limits the events that wait for watchers.
+    pub budget: Budget,
     /// Memory for changes that the database file lacks, and for their commit, in bytes.
     pub write_buffer_memory: usize,
     /// Quota of the database in bytes. `None` disables it.

@@ -1,7 +1,7 @@
 //! Limit for the memory of events that were read from history. They count until their last response is sent.
 //!
-//! The hub gives an empty stream a response of any size, so its own limit does not hold for many streams. A pause before the
-//! next scan also lets more watchers share it.
+//! The hub gives an empty stream a response of any size, so its own limit does not hold for many slow streams. Scans wait only
+//! while those streams exceed the [overdraft](stanchion_member::Budget::overdraft).
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use stanchion_member::Budget;
 use stanchion_watch::{Event, History, HistoryError};
 
 /// Time between two checks of a scan that waits.
@@ -19,9 +20,11 @@ const STALLED: Duration = Duration::from_millis(500);
 /// Decides when the next scan may begin. All sizes are in bytes.
 #[derive(Debug)]
 struct Brake {
-    memory: usize,
+    limit: usize,
     /// Size of the events of stalled clients. They must not stop the scans for all others.
     stalled: usize,
+    /// Memory for all others, if the stalled clients exceed the limit.
+    reserve: usize,
     /// The lowest size during the present wait, and its time.
     lowest: Option<(usize, Instant)>,
 }
@@ -29,7 +32,7 @@ struct Brake {
 impl Brake {
     fn allows(&mut self, now: Instant, used: usize) -> bool {
         self.stalled = self.stalled.min(used);
-        if used < self.memory.max(self.stalled.saturating_add(self.memory / 4)) {
+        if used < self.limit.max(self.stalled.saturating_add(self.reserve)) {
             self.lowest = None;
             return true;
         }
@@ -50,11 +53,10 @@ pub(super) struct HistoryMemory {
 }
 
 impl HistoryMemory {
-    pub(super) fn new(bytes: usize) -> HistoryMemory {
-        HistoryMemory {
-            used: Arc::default(),
-            brake: Brake { memory: bytes.max(4), stalled: 0, lowest: None },
-        }
+    pub(super) fn new(budget: Budget) -> HistoryMemory {
+        let reserve = (budget.events() / 8).max(1);
+        let brake = Brake { limit: budget.overdraft(), stalled: 0, reserve, lowest: None };
+        HistoryMemory { used: Arc::default(), brake }
     }
 
     /// Blocks until there is memory for a scan.
@@ -123,8 +125,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_buffers_of_a_hundred_slow_streams_delay_no_scan_on_a_machine_of_128_mib() {
+        assert!(HistoryMemory::new(Budget(64 << 20)).brake.allows(Instant::now(), 100 * (256 << 10)));
+    }
+
+    #[test]
     fn scans_wait_for_clients_that_read_but_not_for_stalled_ones() {
-        let (mut brake, start) = (Brake { memory: 100, stalled: 0, lowest: None }, Instant::now());
+        let (mut brake, start) =
+            (Brake { limit: 100, stalled: 0, reserve: 25, lowest: None }, Instant::now());
         let mut at = |steps, used| brake.allows(start + STALLED * steps, used);
         assert_eq!(
             [at(0, 99), at(0, 130), at(1, 120), at(2, 110), at(3, 99)],

@@ -15,8 +15,8 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_auth::AuthStore;
 use stanchion_member::refusal::{RpcError, STANDBY_READ};
 use stanchion_member::{
-    Answer, Caller, Encoded, Identity, Image, Inspection, RaftStatus, Reads, ResponseLimit, Space, Standing,
-    State, Users, Versions, WatchStream, refused,
+    Answer, Budget, Caller, Encoded, Identity, Image, Inspection, RaftStatus, Reads, ResponseLimit, Space,
+    Standing, State, Users, Versions, WatchStream, refused,
 };
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
@@ -42,8 +42,8 @@ pub struct ReadReplicaConfig {
     pub token_provider: Arc<TokenProvider>,
     /// Lifetime of simple tokens.
     pub simple_token_ttl: Duration,
-    /// Maximum size of the events that wait for watchers, in bytes.
-    pub watch_memory: usize,
+    /// The memory for clients. It limits the events that wait for watchers.
+    pub budget: Budget,
     /// Reads that take longer are counted and logged.
     pub warning_apply_duration: Duration,
     /// The audit log, if one is configured.
@@ -55,7 +55,7 @@ pub struct ReadReplicaConfig {
 pub struct ReadReplica {
     shared: Arc<Shared>,
     watch: RwLock<Arc<WatchHub>>,
-    watch_memory: usize,
+    budget: Budget,
     workers: tokio::runtime::Handle,
     /// Time at which the state last had all writes of its source, in milliseconds since 1970.
     current_until_ms: AtomicU64,
@@ -89,9 +89,9 @@ impl ReadReplica {
         );
         tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&shared.store)));
         Ok(Arc::new(ReadReplica {
-            watch: RwLock::new(open_hub(shared.store.clone(), config.watch_memory)?),
+            watch: RwLock::new(open_hub(shared.store.clone(), config.budget)?),
             shared,
-            watch_memory: config.watch_memory,
+            budget: config.budget,
             workers: tokio::runtime::Handle::current(),
             current_until_ms: AtomicU64::new(0),
         }))
@@ -132,7 +132,7 @@ impl ReadReplica {
     pub fn replace(&self, applier: &Applier) -> io::Result<()> {
         let _runtime = self.workers.enter();
         let store = StoreCell::new(applier.store().clone());
-        let hub = open_hub(store, self.watch_memory)?;
+        let hub = open_hub(store, self.budget)?;
         let old = std::mem::replace(&mut *self.watch.write(), hub);
         old.end_streams();
         old.stop();
@@ -171,8 +171,8 @@ impl Drop for ReadReplica {
 }
 
 /// Creates a hub with the thread that reads history for it.
-fn open_hub(store: Arc<StoreCell>, memory: usize) -> io::Result<Arc<WatchHub>> {
-    let hub = WatchHub::new(store, memory);
+fn open_hub(store: Arc<StoreCell>, budget: Budget) -> io::Result<Arc<WatchHub>> {
+    let hub = WatchHub::new(store, budget);
     Builder::new().name("catch-up".to_owned()).spawn(catch_up_loop(hub.clone()))?;
     Ok(hub)
 }
@@ -389,7 +389,7 @@ mod tests {
             identity: boot::Identity { member_id: 1, cluster_id: 2 },
             token_provider: Arc::default(),
             simple_token_ttl: Duration::from_secs(60),
-            watch_memory: 1 << 20,
+            budget: Budget(16 << 20),
             warning_apply_duration: Duration::from_secs(1),
         };
         ReadReplica::start(config, &source.applier, Arc::new(Metrics::new(false).unwrap())).unwrap()

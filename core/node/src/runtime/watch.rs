@@ -20,7 +20,7 @@ use super::history::HistoryMemory;
 use super::previous::PreviousPairs;
 use crate::shared::{ColdReads, Plan, StoreCell};
 use stanchion_member::{
-    NewWatcher, WATCH_STREAM_CAPACITY, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
+    Budget, NewWatcher, WATCH_STREAM_CAPACITY, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
     WatcherRefused,
 };
 
@@ -30,8 +30,7 @@ pub(super) struct WatchHub {
     state: Mutex<State>,
     /// Notified when a watcher needs history, and at the end.
     behind: Condvar,
-    /// Memory for events from history until they are sent, in bytes.
-    memory: usize,
+    budget: Budget,
     store: Arc<StoreCell>,
     previous: PreviousPairs,
     /// Loads previous pairs.
@@ -71,9 +70,10 @@ const WORKER_EVENTS_MIN: usize = 256;
 const EMPTY_RESPONSE_BYTES: usize = 64;
 
 impl WatchHub {
-    /// Creates a hub with `memory` bytes for queued and recent events, events from history and previous pairs. Must be called on the
-    /// tokio runtime whose workers prepare large responses.
-    pub(super) fn new(store: Arc<StoreCell>, memory: usize) -> Arc<WatchHub> {
+    /// Creates a hub that keeps queued and recent events and previous pairs within `budget`. Must be called on the tokio
+    /// runtime whose workers prepare large responses.
+    pub(super) fn new(store: Arc<StoreCell>, budget: Budget) -> Arc<WatchHub> {
+        let memory = budget.events();
         let mut hub = Hub::new(store.now().revision(), WATCH_STREAM_CAPACITY - TAKEN);
         hub.set_memory(memory / 8);
         hub.set_backlog(BACKLOG_REVISIONS, (memory / 4).min(BACKLOG_BYTES));
@@ -84,7 +84,7 @@ impl WatchHub {
             state: Mutex::new(state),
             behind: Condvar::new(),
             cold: ColdReads::new(store.clone()),
-            memory: memory / 2,
+            budget,
             store,
             previous: PreviousPairs::new(memory / 8),
             workers,
@@ -308,7 +308,7 @@ impl tokio_stream::Stream for Stream {
 /// Main loop of the thread that reads history for slow watchers.
 pub(super) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
     Box::new(move || {
-        let mut memory = HistoryMemory::new(watch.memory);
+        let mut memory = HistoryMemory::new(watch.budget);
         loop {
             memory.await_room();
             let job = {

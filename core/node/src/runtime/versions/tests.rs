@@ -211,7 +211,7 @@ pub(in crate::runtime) fn config(dir: &Path) -> RuntimeConfig {
         election_ticks: 10,
         request_timeout: limit,
         max_request_bytes: 1 << 20,
-        watch_memory: usize::MAX,
+        budget: stanchion_member::Budget(usize::MAX),
         write_buffer_memory: usize::MAX,
         quota_bytes: None,
         max_learners: 1,
