@@ -223,6 +223,11 @@ impl Flows {
         }
     }
 
+    /// Whether a further transfer of `bytes` stays within the overdraft of the budget.
+    pub(crate) fn fits_overdraft(&self, bytes: usize) -> bool {
+        self.transfers.used().saturating_add(bytes) <= self.budget.overdraft()
+    }
+
     async fn wait(&self, lane: Lane, party: &Party, amount: usize, bytes: usize) -> Permit {
         let _queued = Queued { flows: self, flow: &party.flow, bytes, began: Instant::now() };
         self.metrics.clients.delayed.with_label_values(&[lane.name()]).inc();

@@ -85,6 +85,39 @@ async fn a_defragmentation_fails_while_a_snapshot_is_not_read() {
 }
 
 #[tokio::test]
+async fn a_paused_range_outlasts_the_compaction_of_its_rows_and_a_defragmentation() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--client-memory-percent=1"]);
+    let metrics = String::from_utf8(http(&server.address, "GET", "/metrics", "").2).unwrap();
+    let budget = metrics.lines().find_map(|line| line.strip_prefix("stanchion_client_budget_bytes "));
+    // Too large to be built at once, and small enough for the overdraft.
+    let count = (budget.unwrap().parse::<f64>().unwrap() as usize / 8).div_ceil(1 << 20).min(64);
+    let mut kv = pb::kv_client::KvClient::new(channel(&server).await);
+    for i in 0..count {
+        kv.put(put(format!("bulk/{i}"), vec![7; 1 << 20])).await.unwrap();
+    }
+    let mut reader = tonic::client::Grpc::new(channel(&server).await);
+    reader.ready().await.unwrap();
+    let list = pb::RangeRequest { key: "bulk/".into(), range_end: "bulk0".into(), ..Default::default() };
+    let (path, codec) = ("/etcdserverpb.KV/Range".parse().unwrap(), tonic_prost::ProstCodec::default());
+    let mut reader = reader.max_decoding_message_size(usize::MAX);
+    let mut paused = reader.server_streaming(tonic::Request::new(list), path, codec).await.unwrap();
+
+    let bulk =
+        pb::DeleteRangeRequest { key: "bulk/".into(), range_end: "bulk0".into(), ..Default::default() };
+    let revision = kv.delete_range(bulk).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel(&server).await);
+    maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
+    let after = maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner();
+    assert!(after.db_size < 2 << 20, "{}", after.db_size);
+
+    let listed: pb::RangeResponse = paused.get_mut().message().await.unwrap().unwrap();
+    assert_eq!(listed.kvs.len(), count);
+    assert!(listed.kvs.iter().all(|pair| pair.value == vec![7; 1 << 20]));
+}
+
+#[tokio::test]
 async fn a_full_database_frees_its_space_without_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path(), &["--auto-free-space", "--quota-backend-bytes=16777216"]);
