@@ -29,9 +29,8 @@ const ABANDONED_CALLS: usize = 65_536;
 /// half of the window for the overhead of small DATA frames, of which each counts as 256 bytes.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
-/// Smallest and largest flow-control window of a stream for unread request bytes. The smallest is that of HTTP/2.
-const STREAM_WINDOW_MIN: u32 = 64 << 10;
-const STREAM_WINDOW_MAX: u32 = 256 << 10;
+/// Flow-control window of a stream for unread request bytes.
+pub(crate) const STREAM_WINDOW: u32 = 256 << 10;
 
 /// Largest window that HTTP/2 allows, in bytes.
 const WINDOW_MAX: u32 = (1 << 31) - 1;
@@ -40,7 +39,7 @@ const WINDOW_MAX: u32 = (1 << 31) - 1;
 const SMALLEST_FRAME: u32 = 5;
 
 // Flow control stops a client before one stream can exhaust the budget for small frames.
-const _: () = assert!(STREAM_WINDOW_MAX / SMALLEST_FRAME * (256 - SMALLEST_FRAME) < CONNECTION_WINDOW / 2);
+const _: () = assert!(STREAM_WINDOW / SMALLEST_FRAME * (256 - SMALLEST_FRAME) < CONNECTION_WINDOW / 2);
 
 /// Maximum size of the headers of a gRPC call, in bytes, as in gRPC's Go server.
 const GRPC_HEADER_BYTES: u32 = 16 << 20;
@@ -55,13 +54,6 @@ const HTTP1_HEADERS: usize = 1000;
 /// frame is prepared, so a stream uses about as much memory as in gRPC's Go server, whose write quota is 64
 /// KiB.
 const UNSENT_BYTES: usize = 32 << 10;
-
-/// Returns the window of a stream in bytes. A large request that waits for its turn fills it, so it is smaller if the memory
-/// for waiting calls would otherwise hold fewer than 512 of them.
-pub(crate) fn stream_window(limits: &Limits) -> u32 {
-    let window = Budget(limits.client_memory).waiting() / 512;
-    u32::try_from(window).unwrap_or(u32::MAX).clamp(STREAM_WINDOW_MIN, STREAM_WINDOW_MAX)
-}
 
 /// Creates a builder for connections that run their calls on `executor`.
 pub(crate) fn builder(limits: &Limits, executor: CallExecutor) -> auto::Builder<CallExecutor> {
@@ -84,7 +76,7 @@ pub(crate) fn builder(limits: &Limits, executor: CallExecutor) -> auto::Builder<
         .max_pending_accept_reset_streams(ABANDONED_CALLS)
         .max_local_error_reset_streams(None)
         .initial_connection_window_size(CONNECTION_WINDOW + waiting as u32)
-        .initial_stream_window_size(stream_window(limits))
+        .initial_stream_window_size(STREAM_WINDOW)
         .max_header_list_size(GRPC_HEADER_BYTES)
         .max_send_buf_size(UNSENT_BYTES)
         .keep_alive_interval(limits.keepalive_interval)
