@@ -29,7 +29,7 @@
 //! | idea | measured result |
 //! |---|---|
 //! | for a single client, its connection thread writes the log | puts 16 % faster. If the disk is slow, a second thread must take over the connections |
-//! | acknowledgements of HTTP/2 pings delayed behind calls | no gain |
+//! | a smaller flow-control window if memory is small | waiting uploads need less memory, but a put of 1.4 MB times out at a round trip of 200 ms |
 //! | busy waiting instead of sleeping | twice the CPU time per put |
 
 mod calls;
