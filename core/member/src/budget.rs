@@ -32,7 +32,7 @@ impl Budget {
         self.0 / 16
     }
 
-    /// Limit for rows that slow clients keep beyond the parts: events from history, and the compacted rows of a range. It is
+    /// Limit for the events from history that slow clients keep, and another one for the compacted rows of their ranges. It is
     /// no part, and uses the memory of the machine that the budget leaves.
     #[must_use]
     pub fn overdraft(self) -> usize {

@@ -1,7 +1,8 @@
 //! Sending of a deferred response. A worker reads each piece of its rows when the connection has taken the previous one.
 //!
 //! If a compaction removes unread rows, the response has to keep its snapshot, which prevents the reuse of pages and blocks a
-//! defragmentation. It therefore reads all of them ahead, as soon as they fit into the overdraft of the budget.
+//! defragmentation. It therefore reads all of them ahead, as soon as they fit into the overdraft of the budget. They are no
+//! transfers, so the other streams of the connection do not wait for them.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,12 +11,12 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use stanchion_member::RowSource;
 use stanchion_member::refusal::{COMPACTED, RpcError};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::Front;
-use crate::connection::transfers::RECHECK;
+use crate::connection::transfers::{RECHECK, keeping};
 use crate::flows::{Party, Permit, READ_BYTES_MAX};
 
 /// Work for a byte of a piece, which is looked up, copied and sent, relative to a byte of a range.
@@ -39,7 +40,8 @@ impl Front {
     ) -> impl Stream<Item = Result<Bytes, RpcError>> + use<> {
         let ((sender, pieces), taken) = (mpsc::unbounded_channel(), Arc::new(Notify::new()));
         let charge = self.flows.transfers.charge(rows.memory() + frame.iter().map(Bytes::len).sum::<usize>());
-        let response = Response { front: self.clone(), party, rows, convert, taken: taken.clone() };
+        let response =
+            Response { front: self.clone(), party, rows, convert, taken: taken.clone(), ahead: None };
         self.event_loops.workers().spawn(async move {
             let sent = tokio::select! {
                 sent = response.send(frame, &sender) => sent,
@@ -62,19 +64,18 @@ struct Response {
     convert: Convert,
     /// Signals that the connection has taken a piece.
     taken: Arc<Notify>,
+    /// Memory for all unread rows in bytes, if they are read ahead.
+    ahead: Option<OwnedSemaphorePermit>,
 }
 
 impl Response {
     async fn send(mut self, frame: Vec<Bytes>, sender: &Sender) -> Result<(), RpcError> {
-        let (transfers, party) = (self.front.flows.transfers.clone(), self.party.clone());
-        // Fails if the client has gone, which also cancels this future.
-        let send = |piece| _ = sender.send(Ok(transfers.until_part_sent(&party.origin, piece)));
         for (range, part) in frame.into_iter().enumerate() {
-            send(part);
+            self.queue(part, sender);
             for number in 0_u64.. {
                 let (bytes, _processor) = self.next_turn().await?;
                 let Some(piece) = self.rows.read(range, bytes)? else { break };
-                send((self.convert)(piece, number == 0)?);
+                self.queue((self.convert)(piece, number == 0)?, sender);
                 // Reading ahead never waits, and other tasks need the worker too.
                 tokio::task::coop::consume_budget().await;
             }
@@ -82,17 +83,29 @@ impl Response {
         Ok(())
     }
 
+    /// Queues a piece, and counts its memory until it is sent.
+    fn queue(&mut self, piece: Bytes, sender: &Sender) {
+        let piece = match &mut self.ahead {
+            Some(memory) => {
+                let part = memory.split(piece.len().min(memory.num_permits()));
+                keeping(piece, part)
+            }
+            None => self.front.flows.transfers.until_part_sent(&self.party.origin, piece),
+        };
+        // Fails if the client has gone, which also ends the task.
+        let _ = sender.send(Ok(piece));
+    }
+
     /// Waits until the next piece is due. Returns its size in bytes, and a processor.
     ///
     /// # Errors
     /// The compacted rows do not fit into memory, and the connection has taken no piece within the request timeout.
     async fn next_turn(&mut self) -> Result<(usize, Permit), RpcError> {
-        let Response { front, party, rows, taken, .. } = self;
-        if refreshing(&mut **rows, taken.notified()).await.is_none() {
+        let Response { front, party, rows, taken, ahead, .. } = self;
+        if ahead.is_none() && refreshing(&mut **rows, taken.notified()).await.is_none() {
             let unread = rows.sizes().iter().sum();
-            if !front.flows.fits_overdraft(unread)
-                && timeout(front.limits.request_timeout, taken.notified()).await.is_err()
-            {
+            *ahead = front.flows.overdraw(unread);
+            if ahead.is_none() && timeout(front.limits.request_timeout, taken.notified()).await.is_err() {
                 tracing::warn!(
                     client = &*party.flow.client,
                     unread,

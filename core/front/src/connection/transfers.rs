@@ -116,7 +116,7 @@ fn identity(part: &Bytes) -> (usize, usize) {
 }
 
 /// Returns `bytes`, which drop `owner` with their last clone.
-fn keeping<T: Send + 'static>(bytes: Bytes, owner: T) -> Bytes {
+pub(crate) fn keeping<T: Send + 'static>(bytes: Bytes, owner: T) -> Bytes {
     struct Keeping<T>(Bytes, T);
     impl<T> AsRef<[u8]> for Keeping<T> {
         fn as_ref(&self) -> &[u8] {

@@ -25,6 +25,7 @@ use stanchion_member::flows::{FlowReport, FlowUsage, Usage};
 use stanchion_member::refusal::{RpcError, TIMEOUT, TOO_MANY_REQUESTS};
 use stanchion_observe::metrics::Metrics;
 use stanchion_sync::{Mutex, RwLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 pub(crate) use self::flow::{Client, Flow, Prefix};
@@ -137,6 +138,7 @@ pub(crate) struct Flows {
     waiting: Mutex<Shares>,
     window: Mutex<Window>,
     pub(crate) transfers: Arc<Transfers>,
+    overdraft: Arc<Semaphore>,
     /// Whether `limits` has a value. Without a limits file, a request takes no lock for it.
     has_limits: AtomicBool,
     limits: RwLock<Option<Arc<InForce>>>,
@@ -155,6 +157,7 @@ impl Flows {
             waiting: Mutex::default(),
             window: Mutex::new(Window::new(budget.requests())),
             transfers: Transfers::new(budget.transfers()),
+            overdraft: Arc::new(Semaphore::new(budget.overdraft().min(Semaphore::MAX_PERMITS))),
             has_limits: AtomicBool::new(false),
             limits: RwLock::default(),
             limits_error: Mutex::default(),
@@ -223,9 +226,9 @@ impl Flows {
         }
     }
 
-    /// Whether a further transfer of `bytes` stays within the overdraft of the budget.
-    pub(crate) fn fits_overdraft(&self, bytes: usize) -> bool {
-        self.transfers.used().saturating_add(bytes) <= self.budget.overdraft()
+    /// Takes `bytes` from the overdraft of the budget, if it has them.
+    pub(crate) fn overdraw(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.overdraft.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
     async fn wait(&self, lane: Lane, party: &Party, amount: usize, bytes: usize) -> Permit {

@@ -90,13 +90,14 @@ async fn a_paused_range_outlasts_the_compaction_of_its_rows_and_a_defragmentatio
     let server = Server::start(dir.path(), &["--client-memory-percent=1"]);
     let metrics = String::from_utf8(http(&server.address, "GET", "/metrics", "").2).unwrap();
     let budget = metrics.lines().find_map(|line| line.strip_prefix("stanchion_client_budget_bytes "));
-    // Too large to be built at once, and small enough for the overdraft.
-    let count = (budget.unwrap().parse::<f64>().unwrap() as usize / 8).div_ceil(1 << 20).min(64);
+    // More than the memory for transfers, and less than the overdraft.
+    let count = (budget.unwrap().parse::<f64>().unwrap() as usize / 4).div_ceil(1 << 20).min(96);
     let mut kv = pb::kv_client::KvClient::new(channel(&server).await);
     for i in 0..count {
         kv.put(put(format!("bulk/{i}"), vec![7; 1 << 20])).await.unwrap();
     }
-    let mut reader = tonic::client::Grpc::new(channel(&server).await);
+    let connection = channel(&server).await;
+    let mut reader = tonic::client::Grpc::new(connection.clone());
     reader.ready().await.unwrap();
     let list = pb::RangeRequest { key: "bulk/".into(), range_end: "bulk0".into(), ..Default::default() };
     let (path, codec) = ("/etcdserverpb.KV/Range".parse().unwrap(), tonic_prost::ProstCodec::default());
@@ -111,6 +112,10 @@ async fn a_paused_range_outlasts_the_compaction_of_its_rows_and_a_defragmentatio
     maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
     let after = maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner();
     assert!(after.db_size < 2 << 20, "{}", after.db_size);
+
+    kv.put(put("other".into(), vec![1; 100 << 10])).await.unwrap();
+    let other = pb::RangeRequest { key: "other".into(), range_end: "p".into(), ..Default::default() };
+    pb::kv_client::KvClient::new(connection).range(other).await.unwrap();
 
     let listed: pb::RangeResponse = paused.get_mut().message().await.unwrap().unwrap();
     assert_eq!(listed.kvs.len(), count);
