@@ -70,6 +70,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// hosts that have vanished.
 const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
 
+/// Bytes that a socket holds before it can send them. A small response waits behind them, and the system's default of several
+/// megabytes takes longer on a slow link than a lease lasts.
+#[cfg(target_os = "linux")]
+const SOCKET_UNSENT_BYTES: u32 = 128 << 10;
+
 /// A new connection, before the first read.
 pub(crate) enum Socket {
     Tcp(TcpStream, SocketAddr),
@@ -84,6 +89,9 @@ impl Listener {
                 stream.set_nodelay(true)?;
                 let keep_alive = TcpKeepalive::new().with_time(TCP_KEEP_ALIVE).with_interval(TCP_KEEP_ALIVE);
                 SockRef::from(&stream).set_tcp_keepalive(&keep_alive)?;
+                // Some sandboxes lack this option. The connection works without it.
+                #[cfg(target_os = "linux")]
+                let _ = SockRef::from(&stream).set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES);
                 Socket::Tcp(stream, remote)
             }
             Listener::Unix(listener) => Socket::Unix(listener.accept().await?.0),
