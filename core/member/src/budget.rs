@@ -1,9 +1,9 @@
 //! The memory for the traffic of clients, and its division among the stages of a request.
 
 /// Smallest memory for waiting calls, in bytes. It holds a burst of 10,000 small calls, or of 128 large ones.
-const WAITING_MIN: usize = 40 << 20;
+const WAITING_MIN: usize = 48 << 20;
 
-/// Memory for the traffic of clients, in bytes. The methods return its parts in bytes. From 80 MiB, they add up to it.
+/// Memory for the traffic of clients, in bytes. The methods return its parts in bytes. From 96 MiB, they add up to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget(pub usize);
 
