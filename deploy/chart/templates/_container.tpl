@@ -92,6 +92,12 @@ limits: {cpu: {{ quote $size._2 }}, memory: {{ $size._3 }}, ephemeral-storage: 2
 {{ toYaml $context }}
 {{- end -}}
 
+{{/* The id of the member's user, which may be 0. It is empty if the values have none. */}}
+{{- define "stanchion.user" -}}
+{{- $context := hasKey .Values.containerSecurityContext "runAsUser" | ternary .Values.containerSecurityContext .Values.podSecurityContext -}}
+{{- if hasKey $context "runAsUser" }}{{ int $context.runAsUser }}{{ end -}}
+{{- end -}}
+
 {{/* The arguments that restore the only member's directory. */}}
 {{- define "stanchion.restore" -}}
 {{- $settings := include "stanchion.settings" . | fromYaml -}}
@@ -115,6 +121,11 @@ limits: {cpu: {{ quote $size._2 }}, memory: {{ $size._3 }}, ephemeral-storage: 2
 {{- end }}
 - --name=$(ETCD_NAME)
 - --data-dir=$(ETCD_DATA_DIR)
+{{- range include "stanchion.expand" (list . .Values.extraEnvVars) | fromYamlArray }}
+{{- if eq (toString .name) "ETCD_WAL_DIR" }}
+- --wal-dir=$(ETCD_WAL_DIR)
+{{- end }}
+{{- end }}
 - --initial-cluster={{ include "stanchion.list" . }}
 - --initial-advertise-peer-urls=$(ETCD_INITIAL_ADVERTISE_PEER_URLS)
 # The members of the former cluster must not take this one for theirs.

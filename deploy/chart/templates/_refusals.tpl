@@ -41,13 +41,45 @@
 {{- $variables := dict
   "ETCD_ROOT_PASSWORD" "set auth.rbac.rootPassword or auth.rbac.existingSecret"
   "ETCD_INITIAL_CLUSTER" "set replicaCount"
-  "ETCD_CONFIG_FILE" "move the settings to extraEnvVars" -}}
+  "ETCD_CONFIG_FILE" "move the settings to extraEnvVars"
+  "ETCD_CONF_FILE" "move the settings to extraEnvVars"
+  "ETCD_INIT_SNAPSHOT_FILENAME" "set restore.enabled and restore.snapshot" -}}
+{{- /* Switches of the scripts in Bitnami's image. */ -}}
+{{- $switches := dict
+  "ETCD_START_FROM_SNAPSHOT" "set restore.enabled and restore.snapshot"
+  "ETCD_DISASTER_RECOVERY" "set backup.to or backup.existingClaim" -}}
 {{- range $variable := include "stanchion.expand" (list . $values.extraEnvVars) | fromYamlArray -}}
-{{- with get $variables (toString $variable.name) -}}
+{{- $key := toString $variable.name -}}
+{{- $remedy := get $variables $key -}}
+{{- if not (has (toString $variable.value) (list "no" "false" "0")) }}{{ $remedy = get $switches $key | default $remedy }}{{ end -}}
+{{- if hasPrefix "ETCD_CFG_" $key }}{{ $remedy = print "set " (replace "_CFG_" "_" $key) }}{{ end -}}
+{{- with $remedy -}}
 {{- fail (printf "%s in extraEnvVars is not available: remove it, and %s" $variable.name .) -}}
 {{- end -}}
 {{- if and (toString $variable.value | contains "/opt/bitnami/") (not (toJson $values.extraVolumeMounts | contains "/opt/bitnami")) -}}
 {{- fail (printf "%s in extraEnvVars names a path of Bitnami's image: use the folders client, peer, token and root in /etc/stanchion" $variable.name) -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* Kubernetes may notice these only when it creates a pod, after the former one has stopped. */ -}}
+{{- $volumes := concat (list "data" "tmp" "members") (include "stanchion.secrets" . | fromYaml | keys | sortAlpha) -}}
+{{- if $values.backup.existingClaim }}{{ $volumes = append $volumes "backup" }}{{ end -}}
+{{- range include "stanchion.expand" (list . $values.extraVolumes) | fromYamlArray -}}
+{{- if has .name $volumes }}{{ fail (printf "the pod already has a volume %s: rename the one in extraVolumes" .name) }}{{ end -}}
+{{- $volumes = append $volumes .name -}}
+{{- end -}}
+{{- $mounts := include "stanchion.expand" (list . $values.extraVolumeMounts) | fromYamlArray -}}
+{{- range $mounts -}}
+{{- if has (toString .mountPath | clean) (list "/tmp" "/bitnami/etcd") -}}
+{{- fail (printf "the chart mounts %s itself: remove it from extraVolumeMounts" .mountPath) -}}
+{{- end -}}
+{{- end -}}
+{{- range $containers := list $values.sidecars $values.initContainers -}}
+{{- range include "stanchion.expand" (list $ $containers) | fromYamlArray }}{{ $mounts = concat $mounts (.volumeMounts | default list) }}{{ end -}}
+{{- end -}}
+{{- range $mounts -}}
+{{- if not (has .name $volumes) -}}
+{{- fail (printf "a container mounts the volume %s, which the pod lacks: add it to extraVolumes, or use one of %s" .name (join ", " $volumes)) -}}
 {{- end -}}
 {{- end -}}
 
@@ -92,7 +124,7 @@
 {{- if and $values.volumePermissions.enabled (not (and $values.volumePermissions.image.repository (or $values.volumePermissions.image.tag $values.volumePermissions.image.digest))) -}}
 {{- fail "volumePermissions.enabled needs an image with chown: set volumePermissions.image.repository and .tag" -}}
 {{- end -}}
-{{- if and $values.volumePermissions.enabled (not (or $values.containerSecurityContext.runAsUser $values.podSecurityContext.runAsUser)) -}}
+{{- if and $values.volumePermissions.enabled (not (include "stanchion.user" .)) -}}
 {{- fail "volumePermissions.enabled needs the id of the owner: set podSecurityContext.runAsUser" -}}
 {{- end -}}
 {{- end -}}

@@ -64,12 +64,11 @@ spec:
         {{- include "stanchion.expand" (list $ .) | nindent 8 }}
         {{- end }}
         {{- if .Values.volumePermissions.enabled }}
-        {{- $user := .Values.containerSecurityContext.runAsUser | default .Values.podSecurityContext.runAsUser }}
         - name: volume-permissions
           image: {{ include "stanchion.image" (list . .Values.volumePermissions.image) | quote }}
           imagePullPolicy: {{ .Values.volumePermissions.image.pullPolicy }}
           resources: {{- include "stanchion.resources" (list . .Values.volumePermissions) | nindent 12 }}
-          command: [chown, -R, "{{ int $user }}{{ with .Values.podSecurityContext.fsGroup }}:{{ int . }}{{ end }}", /bitnami/etcd]
+          command: [chown, -R, "{{ include "stanchion.user" . }}{{ with .Values.podSecurityContext.fsGroup }}:{{ int . }}{{ end }}", /bitnami/etcd]
           securityContext: {runAsUser: 0, runAsNonRoot: false}
           volumeMounts:
             - {name: data, mountPath: /bitnami/etcd}

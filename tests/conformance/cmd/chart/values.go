@@ -61,6 +61,10 @@ func values(r *release) error {
 			[]string{"port: 53", "port: 443", "memory: 3Gi", "maxUnavailable: 0", "targetPort: metrics", "raft-ssl"}},
 		{"podSecurityContext.enabled=false,extraEnvVars[0].name=A,extraEnvVars[0].value=$(MY_POD_IP)",
 			[]string{"runAsUser: 1001", "status.podIP"}},
+		{"replicaCount=1,restore.enabled=true,restore.snapshot=/saved.db,extraEnvVars[0].name=ETCD_WAL_DIR,extraEnvVars[0].value=/log/wal," +
+			"extraEnvVars[1].name=ETCD_DISASTER_RECOVERY,extraEnvVars[1].value=no,extraVolumes[0].name=log," +
+			"extraVolumeMounts[0].name=log,extraVolumeMounts[0].mountPath=/log",
+			[]string{"--wal-dir=$(ETCD_WAL_DIR)"}},
 		// The defaults of Bitnami's chart and of parent charts, for values that are otherwise refused.
 		{"usePasswordFiles=true,service.ports.peer=2380,service.peerPort=2380,persistence.accessMode=ReadWriteOnce,metrics.podMonitor.scheme=http," +
 			"preUpgradeJob.enabled=true,preUpgradeJob.podSecurityContext.fsGroup=1001,preUpgradeJob.containerSecurityContext.privileged=false",
@@ -84,6 +88,10 @@ func values(r *release) error {
 
 	objects, err = render("global.compatibility.openshift.adaptSecurityContext=force")
 	r.j.Check(errors.Join(err, lacks(objects, ": 1001")), "OpenShift can assign the ids")
+
+	objects, err = render("volumePermissions.enabled=true,volumePermissions.image.repository=shell,volumePermissions.image.tag=new," +
+		"containerSecurityContext.runAsUser=0")
+	r.j.Check(errors.Join(err, contains(objects, `"0:1001"`)), "the volume of a member that runs as root belongs to root")
 
 	const restoring = fixed + ",replicaCount=1,restore.enabled=true,restore.snapshot=/saved.db"
 	first, err := r.template("--set", restoring)
@@ -116,6 +124,13 @@ func values(r *release) error {
 		`podLabels.app\.kubernetes\.io/component=db`: "selects the members",
 		"extraEnvVars[0].value=/opt/bitnami/etcd/a":  "/etc/stanchion",
 		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD":    "auth.rbac.rootPassword",
+
+		"extraEnvVars[0].name=ETCD_START_FROM_SNAPSHOT,extraEnvVars[0].value=yes": "set restore.enabled",
+		"extraEnvVars[0].name=ETCD_CFG_MAX_WALS":                                  "set ETCD_MAX_WALS",
+		"extraVolumes[0].name=tmp":                                                "already has a volume tmp",
+		"extraVolumeMounts[0].name=data,extraVolumeMounts[0].mountPath=/tmp/":     "mounts /tmp/ itself",
+		"extraVolumeMounts[0].name=empty-dir":                                     "empty-dir, which the pod lacks",
+		"sidecars[0].volumeMounts[0].name=etcd-client-certs":                      "one of data, tmp, members, root, token",
 	} {
 		_, err := render(values)
 		r.j.Check(refused(err, text), "helm refuses %s", values)
