@@ -226,7 +226,7 @@ fn key(number: u64) -> [u8; KEY_LEN] {
 fn fill(data: &Path, size: u64, value: usize) -> stanchion_mvcc::Result<u64> {
     let options = StoreOptions {
         sync: false,
-        checkpoint: Some(data.join("index-checkpoint")),
+        checkpoint: Some(data.join("member/index-checkpoint")),
         ..StoreOptions::default()
     };
     let (store, _) = Store::open(Arc::new(RealDisk), &data.join("member/snap/db"), &options)?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stanchion_peer::Asker;
+use stanchion_replica::boot::Layout;
 use stanchion_replica::repair::RepairError;
 
 use crate::auto_join::AutoJoin;
@@ -46,7 +47,8 @@ pub(crate) async fn await_new_id(
 /// Describes the steps that give the member a new id.
 fn replacement(config: &Config) -> String {
     let urls: Vec<String> = config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let mut directories = vec![config.data_dir.join("member")];
+    let Layout { member, log_end, repairs, .. } = Layout::new(&config.data_dir, None);
+    let mut directories = vec![member];
     directories.extend(config.dedicated_wal_dir.then(|| config.wal_dir.clone()));
     let moves: Vec<String> =
         directories.iter().map(|dir| format!("mv {0} {0}.damaged", dir.display())).collect();
@@ -54,10 +56,11 @@ fn replacement(config: &Config) -> String {
         "Run `{moves}`, then `stanchion ctl member replace {name} --name={name} --peer-urls={urls}` with the --endpoints of \
          another member, and start this one as the command says. A cluster without other members needs a backup: \
          `stanchion util restore` or `stanchion util snapshot restore`. If you have put an older copy of the log there on \
-         purpose, remove {end}",
+         purpose, remove {end} and {journal}",
         moves = moves.join(" && "),
         name = config.name,
         urls = urls.join(","),
-        end = config.data_dir.join("log-end").display(),
+        end = log_end.display(),
+        journal = repairs.display(),
     )
 }

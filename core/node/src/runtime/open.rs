@@ -32,6 +32,7 @@ pub(super) async fn open(
     metrics: &Arc<Metrics>,
 ) -> Result<Opened, StartError> {
     let layout = Layout::new(&config.data_dir, config.wal_dir.as_deref());
+    layout.move_outer_files(&*disk)?;
     let damage = Damage::new(Journal::open(disk.clone(), &layout), metrics.clone());
     let apply_config = apply::Config {
         quota_bytes: config.quota_bytes,

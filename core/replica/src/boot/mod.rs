@@ -29,6 +29,7 @@ use crate::snapshot::{conf_state, of_image};
 mod base;
 mod error;
 mod founding;
+mod outer_files;
 mod restored;
 mod short_log;
 
@@ -43,6 +44,8 @@ pub use restored::restore_member;
 pub struct Layout {
     /// The data directory.
     pub data_dir: PathBuf,
+    /// Its folder `member`, with all files of one member.
+    pub member: PathBuf,
     /// Path of the copy of the log's durable end. etcd ignores this file. It may be deleted while the member is stopped.
     pub log_end: PathBuf,
     /// Path of the journal of damage and repairs. etcd ignores this file.
@@ -73,26 +76,18 @@ impl Layout {
         let snap = member.join("snap");
         Layout {
             data_dir: data_dir.to_path_buf(),
-            log_end: data_dir.join("log-end"),
-            repairs: data_dir.join("repairs"),
-            disk_full: data_dir.join("disk-full"),
+            log_end: member.join("log-end"),
+            repairs: member.join("repairs"),
+            disk_full: member.join("disk-full"),
             wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf),
             db: snap.join("db"),
             snap,
-            checkpoint: data_dir.join("index-checkpoint"),
+            checkpoint: member.join("index-checkpoint"),
             forcing: member.join("force-new-cluster"),
             ticket: data_dir.join("join-ticket"),
             former: data_dir.join("member.former"),
+            member,
         }
-    }
-
-    /// Whether `name` is one of the files next to `member/` that etcd lacks, or its draft. They remain when an operator removes
-    /// `member/`. A start recognizes that they belong to former data.
-    #[must_use]
-    pub fn is_remnant(&self, name: &str) -> bool {
-        let path = self.data_dir.join(name.strip_suffix(".tmp").unwrap_or(name));
-        [&self.log_end, &self.repairs, &self.disk_full, &self.checkpoint, &self.ticket, &self.former]
-            .contains(&&path)
     }
 }
 
@@ -233,7 +228,7 @@ impl Boot<'_> {
             let removed = self
                 .disk
                 .remove_file(&self.layout.log_end)
-                .and_then(|()| self.disk.sync_dir(&self.layout.data_dir));
+                .and_then(|()| self.disk.sync_dir(&self.layout.member));
             removed.map_err(|source| BootError::Io { path: self.layout.log_end.clone(), source })?;
         }
         let snapshots = self.open_snapshots()?;

@@ -1,4 +1,4 @@
-//! The journal of a member's damage and repairs: a file next to `member/` that survives them.
+//! The journal of a member's damage and repairs: a file that survives them, also a change of the id.
 //!
 //! The file has one line of JSON and one with its SHA-1. A damaged journal counts as empty, because the checks find
 //! unrepaired damage again.
@@ -229,7 +229,7 @@ impl Journal {
     }
 
     fn save(&self) -> Result<(), BootError> {
-        let Some((disk, Layout { repairs: path, data_dir, .. })) = &self.files else { return Ok(()) };
+        let Some((disk, Layout { repairs: path, member, .. })) = &self.files else { return Ok(()) };
         let temp = path.with_extension("tmp");
         let write = || {
             let json = serde_json::to_string(&self.contents)?;
@@ -237,7 +237,7 @@ impl Journal {
             file.write_all_at(format!("{json}\n{}\n", checksum(&json)).as_bytes(), 0)?;
             file.sync_data()?;
             disk.rename(&temp, path)?;
-            disk.sync_dir(data_dir)
+            disk.sync_dir(member)
         };
         write().map_err(|source| {
             let _ = disk.remove_file(&temp);

@@ -34,6 +34,7 @@ impl Rebuild {
             Wal::open_at(disk.clone(), &layout.wal, mark.id(), options)?.read_all()?;
         let entries = entries.iter().map(|entry| Applied { index: entry.index, term: entry.term });
         let log = [Applied { index: mark.index, term: mark.term }].into_iter().chain(entries).collect();
+        layout.move_outer_files(&*disk)?;
         let identity = identity(&layout.wal, &recovery.metadata)?;
         let rebuild = Rebuild { disk, layout, identity, _lock: lock, log };
         ignore_missing(rebuild.disk.remove_file(&rebuild.path())).map_err(|source| rebuild.failed(source))?;

@@ -134,7 +134,7 @@ async fn a_restore_ends_the_repair_that_waits() {
     members[0].until_said("the repair of the database waits").await;
     members[0].kill();
 
-    // Only `member/` is replaced, as if the data directory were a mount point.
+    // The journal stays, because only the log and the database are replaced.
     let (restored, peer) = (dir.path().join("restored"), flag(&members[0], "initial-advertise-peer-urls"));
     let restore = Command::new(env!("CARGO_BIN_EXE_stanchion"))
         .args(["util", "snapshot", "restore", "--skip-hash-check", "--name", "m0"])
@@ -144,8 +144,10 @@ async fn a_restore_ends_the_repair_that_waits() {
         .output()
         .unwrap();
     assert!(restore.status.success(), "{}", String::from_utf8_lossy(&restore.stderr));
-    std::fs::remove_dir_all(file(&members[0], "member")).unwrap();
-    std::fs::rename(restored.join("member"), file(&members[0], "member")).unwrap();
+    for folder in ["member/snap", "member/wal"] {
+        std::fs::remove_dir_all(file(&members[0], folder)).unwrap();
+        std::fs::rename(restored.join(folder), file(&members[0], folder)).unwrap();
+    }
     members[0].start();
     has_balance(&members[0]).await;
     assert_eq!(members[0].lines(&["repaired damage", "began again"]), 1);
@@ -181,7 +183,7 @@ async fn the_scrubber_repairs_the_log_and_the_files_of_a_single_member() {
         let newest = files.filter(|path| path.extension().is_some_and(|ending| ending == "snap")).max();
         let mut missing = 0;
         for (part, path) in
-            [("\"snapshot\"", newest), ("\"checkpoint\"", Some(file(member, "index-checkpoint")))]
+            [("\"snapshot\"", newest), ("\"checkpoint\"", Some(file(member, "member/index-checkpoint")))]
         {
             if member.lines(&["repaired damage", part]) == 0 {
                 missing += 1;
@@ -226,7 +228,7 @@ async fn a_single_member_survives_a_damaged_row_in_its_next_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let members = founders(1, dir.path(), &[("scrub-interval", "0")]);
     let member = &members[0];
-    eventually("a checkpoint", async || file(member, "index-checkpoint").exists().then_some(())).await;
+    eventually("a checkpoint", async || file(member, "member/index-checkpoint").exists().then_some(())).await;
     put(member, "account", BALANCE).await;
     flip(&file(member, "member/snap/db"), BALANCE).await;
     // Without the scrubber, only the next checkpoint reads the row.

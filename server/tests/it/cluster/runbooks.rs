@@ -1,4 +1,4 @@
-//! Follows procedures that are written for etcd. They know `member/`, but not the files next to it.
+//! Follows procedures that are written for etcd. They remove, copy and replace `member/` as a whole.
 
 use super::repairs::ctl;
 use super::*;
@@ -30,7 +30,10 @@ async fn each_way_to_restore_a_single_member_has_the_saved_data() {
     member.start();
     for script in [
         "rm -r $DATA/member; cp -a cold $DATA/member",
-        "rm -r $DATA/member; touch $DATA/disk-full $DATA/repairs.tmp; restore saved.db --data-dir=$DATA",
+        // etcd's own tool needs an empty directory.
+        "rm -r $DATA/member; test -z \"$(ls -A $DATA)\"; restore saved.db --data-dir=$DATA",
+        // Files of an earlier release
+        "mv $DATA/member/log-end $DATA/; rm -r $DATA/member; touch $DATA/disk-full $DATA/repairs.tmp; restore saved.db --data-dir=$DATA",
         "restore saved.db --data-dir=new; rm -r $DATA/member; mv new/member $DATA/",
         // Kubernetes and k3s
         "mv $DATA old; restore saved.db --data-dir=$DATA",
@@ -48,16 +51,31 @@ async fn each_way_to_restore_a_single_member_has_the_saved_data() {
         assert_eq!(get(&member, "key").await.as_deref(), Some("saved"), "{script}");
     }
     member.stop().await;
-    assert_eq!(
-        [member.lines(&[SHORT_LOG, "damage"]), member.lines(&["damage"])],
-        [1, 1],
-        "the older copy alone"
-    );
+    assert_eq!(member.lines(&["damage"]), 0);
 
     assert!(run(dir, &member, "rm -r $DATA/member; touch $DATA/foreign"));
     assert!(!run(dir, &member, "restore saved.db --data-dir=$DATA"));
-    member.start();
-    member.until_said("which has had data").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_members_go_back_to_their_copies() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    for (value, script) in [
+        ("copied", "cp -a $DATA/member $DATA.copy"),
+        ("later", "rm -r $DATA/member; mv $DATA.copy $DATA/member"),
+    ] {
+        put(&members[0], "key", value).await;
+        for member in &mut members {
+            member.stop().await;
+            assert!(run(dir.path(), member, script));
+        }
+        members.iter_mut().for_each(Member::start);
+    }
+    for member in &members {
+        assert_eq!(get(member, "key").await.as_deref(), Some("copied"));
+        assert_eq!(member.lines(&["damage"]), 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +93,9 @@ async fn a_copy_that_lacks_the_newest_writes_starts_only_alone() {
             member.stop().await;
         }
         let member = &mut members[0];
-        assert!(run(dir.path(), member, "rm -r $DATA/member; mv copy/member $DATA/"));
+        // A copy of a running member may get this file after the log.
+        let script = "cp $DATA/member/log-end copy/member/; rm -r $DATA/member; mv copy/member $DATA/";
+        assert!(run(dir.path(), member, script));
         if count > 1 {
             member.start();
             assert!(!member.ended().await.success() && member.said("needs a new id"));
@@ -101,7 +121,7 @@ async fn a_single_member_starts_on_a_database_that_was_copied_after_its_log() {
     for (value, script) in [
         ("in the log", "mkdir copy; cp -a $DATA/member/wal copy/"),
         ("in the database", "cp -a $DATA/member/snap copy/"),
-        ("lost", "rm -r $DATA/member; mv copy $DATA/member"),
+        ("lost", "rm -r $DATA/member/wal $DATA/member/snap; mv copy/* $DATA/member/"),
     ] {
         put(&member, "key", value).await;
         member.stop().await;
@@ -134,7 +154,7 @@ async fn a_member_is_added_again_without_its_member_directory() {
     members[2].set("initial-cluster-state", "existing");
     members[2].start();
     all_have_the_same_history(&members).await;
-    assert_eq!(members[2].lines(&["damage"]) + members[2].lines(&["which has had data"]), 0);
+    assert_eq!(members[2].lines(&["damage"]), 0);
 }
 
 /// Commit 0931da81 wrote `directory-1.tar.gz`. Its only member put `account`, repaired a damaged log, and put `last`. It was then
@@ -153,6 +173,17 @@ async fn a_released_directory_opens_with_all_its_files() {
     }
     assert!(ctl(&member, "status").1.contains("dropped log entries"), "the journal is read");
     assert!(!member.said(SHORT_LOG) && !member.said("checkpoint"));
+    assert!(run(dir.path(), &member, "test $(ls -A $DATA) = member"));
+
+    // The files cannot be renamed into another file system.
+    member.kill();
+    let other = tempfile::tempdir_in("/dev/shm").unwrap();
+    let link = format!("mv $DATA/member {0}/; ln -s {0}/member $DATA/", other.path().display());
+    assert!(run(dir.path(), &member, &format!("{unpack}; {link}")));
+    member.start();
+    assert_eq!(get(&member, "last").await.as_deref(), Some("balance=1000"));
+    assert!(ctl(&member, "status").1.contains("dropped log entries") && !member.said("checkpoint"));
+    assert!(run(dir.path(), &member, "test $(ls -A $DATA) = member"));
 
     // Without `log-end`, or without the checksums, this log would be refused as older than the database.
     member.kill();

@@ -206,7 +206,7 @@ func hideArchive(c *cluster) (repair, error) {
 
 // damageCheckpoint overwrites a file that the member writes again by itself.
 func damageCheckpoint(c *cluster) (repair, error) {
-	return func() error { return nil }, os.WriteFile(c.Members()[1].Dir+"/index-checkpoint", []byte("damage"), 0o600)
+	return func() error { return nil }, os.WriteFile(c.Members()[1].Dir+"/member/index-checkpoint", []byte("damage"), 0o600)
 }
 
 func cutPeer(c *cluster) (repair, error) {

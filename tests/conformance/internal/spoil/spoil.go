@@ -15,7 +15,7 @@ const pageSize = 4096
 // Directory damages one file of a data directory, and describes that.
 func Directory(dir string, rng *rand.Rand) (string, error) {
 	db := "member/snap/db"
-	patterns := []string{db, db, db, db, db, db, "member/wal/*.wal", "member/wal/*.wal", "member/snap/*.snap", "index-checkpoint"}
+	patterns := []string{db, db, db, db, db, db, "member/wal/*.wal", "member/wal/*.wal", "member/snap/*.snap", "member/index-checkpoint"}
 	for {
 		paths, _ := filepath.Glob(filepath.Join(dir, patterns[rng.IntN(len(patterns))]))
 		if len(paths) == 0 {

@@ -104,13 +104,16 @@ pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
         disk.rename(from, to)?;
         disk.sync_dir(parent(to))
     };
-    let member = parent(&layout.snap);
+    let member = &*layout.member;
     if !layout.wal.starts_with(member) && stanchion_wal::exists(disk, &layout.wal)? {
         rename(&layout.wal, &layout.wal.with_added_extension("former")).map_err(at(&layout.wal))?;
     }
     let has_files = has_files(disk, &layout.snap)? || stanchion_wal::exists(disk, &layout.wal)?;
     if has_files {
         rename(member, &layout.former).map_err(at(member))?;
+        // The journal counts the repairs on this disk.
+        let journal = layout.former.join(layout.repairs.file_name().unwrap_or_default());
+        layout.move_inside(disk, &journal, &layout.repairs).map_err(at(&journal))?;
     }
     Ok(has_files)
 }

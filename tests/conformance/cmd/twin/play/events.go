@@ -15,7 +15,7 @@ import (
 const downtime = 2 * time.Second
 
 // deleted has the files that each deletion hits.
-var deleted = map[day.EventKind]string{day.DeleteDB: database, day.DeleteLog: "member/wal/*.wal", day.DeleteCheckpoint: "index-checkpoint"}
+var deleted = map[day.EventKind]string{day.DeleteDB: database, day.DeleteLog: "member/wal/*.wal", day.DeleteCheckpoint: "member/index-checkpoint"}
 
 // schedule prepares an event, and lets it happen at its time.
 func (p *play) schedule(e day.Event) {
