@@ -191,10 +191,15 @@ impl State for Handle {
     }
 
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
-        let index = self.shared.access.index_of(caller).filter(|index| *index > self.shared.applied())?;
-        let (shared, wait) = (self.shared.clone(), self.config.request_timeout);
+        let index = self.shared.access.index_of(caller).filter(|index| *index >= self.shared.applied())?;
+        let (shared, caller, wait) = (self.shared.clone(), caller.clone(), self.config.request_timeout);
         Some(Box::pin(async move {
-            let applied = shared.await_applied(index);
+            let applied = async {
+                shared.await_applied(index).await;
+                if shared.access.user(&caller).is_none() {
+                    shared.await_applied(index.saturating_add(1)).await;
+                }
+            };
             timeout(wait, applied).await.map_err(|_| refusal::INVALID_TOKEN)
         }))
     }

@@ -26,7 +26,7 @@ pub(crate) struct Access {
     clock: Instant,
 }
 
-/// Number of random letters in a simple token. The index of the login entry follows.
+/// Number of random letters in a simple token. An index of the log follows.
 const PREFIX_LETTERS: usize = 16;
 
 fn since_1970() -> Duration {
@@ -106,8 +106,13 @@ impl Access {
             Caller::CommonName(name) => (name.clone(), current),
             Caller::Token(token) => match &*self.provider {
                 TokenProvider::Simple => {
-                    let user = self.tokens.read().user(self.now_ms(), token);
-                    (user.ok_or(&**token)?, current)
+                    let user = |token: &str| self.tokens.read().user(self.now_ms(), token);
+                    // Early releases of etcd 3.5 and of this program issue the index of the login's entry itself.
+                    let of_early_release = || {
+                        let (prefix, index) = split(token)?;
+                        user(&format!("{prefix}.{}", index.checked_sub(1)?))
+                    };
+                    (user(token).or_else(of_early_release).ok_or(&**token)?, current)
                 }
                 TokenProvider::Signed(tokens) => {
                     let claims = tokens.verify(since_1970(), token).ok_or(&**token)?;
@@ -132,14 +137,11 @@ impl Access {
         }
     }
 
-    /// Returns the log index of the login that created a simple token. This member does not know the token
-    /// before it has applied that entry.
+    /// Returns the log index in a simple token. The login is the entry with this index or the next one. This member does not
+    /// know the token before it has applied the login.
     pub(crate) fn index_of(&self, caller: &Caller) -> Option<u64> {
         match (caller, &*self.provider) {
-            (Caller::Token(token), TokenProvider::Simple) if self.is_enabled() => {
-                let (prefix, index) = token.split_once('.')?;
-                index.parse().ok().filter(|_| !prefix.is_empty())
-            }
+            (Caller::Token(token), TokenProvider::Simple) if self.is_enabled() => Some(split(token)?.1),
             _ => None,
         }
     }
@@ -180,6 +182,12 @@ impl Access {
             TokenProvider::None => Err(refusal::AUTH_FAILED),
         }
     }
+}
+
+/// Splits a simple token into its prefix and its index.
+fn split(token: &str) -> Option<(&str, u64)> {
+    let (prefix, index) = token.split_once('.').filter(|(prefix, _)| !prefix.is_empty())?;
+    Some((prefix, index.parse().ok()?))
 }
 
 /// Logs the fingerprint of an invalid token. The token itself is not logged, because other members may still

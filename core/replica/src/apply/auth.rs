@@ -80,14 +80,14 @@ pub enum TokenChange {
     Clear,
 }
 
-/// The response to an authentication: the token is the proposer's random prefix and the index of the entry.
+/// The response to an authentication. As in etcd, the token is the proposer's random prefix and the index before the entry.
 fn authenticate(
     auth: &AuthStore,
     request: &pb::InternalAuthenticateRequest,
     index: u64,
 ) -> Result<(pb::AuthenticateResponse, Option<TokenChange>), Error> {
     auth.authenticate(&request.name)?;
-    let token = format!("{}.{index}", request.simple_token);
+    let token = format!("{}.{}", request.simple_token, index.saturating_sub(1));
     // Members that issue signed tokens leave the prefix empty.
     let assign = (!request.simple_token.is_empty())
         .then(|| TokenChange::Assign { user: request.name.clone(), token: token.clone() });

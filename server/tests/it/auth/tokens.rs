@@ -32,6 +32,23 @@ async fn a_token_may_have_a_prefix_and_works_in_json() {
     assert_eq!((ask(""), ask("Authorization: x\r\n")), (400, 401));
 }
 
+/// Members of etcd issue either form, and each must be valid at all members.
+#[tokio::test]
+async fn a_simple_token_has_the_index_before_its_login_or_that_of_the_login() {
+    let dir = tempfile::tempdir().unwrap();
+    let guarded = Guarded::start(dir.path(), &[]).await;
+    let token = guarded.log_in("reader").await;
+    let (prefix, index) = token.split_once('.').unwrap();
+    let index: u64 = index.parse().unwrap();
+    assert_eq!(guarded.read(&format!("{prefix}.{}", index + 1)).await, Ok(()));
+    for _ in 0..2 {
+        guarded.log_in("reader").await;
+    }
+    for other in [index - 1, index + 2] {
+        assert_eq!(guarded.read(&format!("{prefix}.{other}")).await, Err(INVALID.into()));
+    }
+}
+
 /// Users persist across a restart, simple tokens do not.
 #[tokio::test]
 async fn users_survive_a_restart_and_simple_tokens_do_not() {

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/metadata"
 
 	"stanchion.invalid/conformance/internal/harness"
 	"stanchion.invalid/conformance/internal/members"
@@ -75,7 +77,40 @@ func usersAgree(c *members.Cluster) error {
 			return fmt.Errorf("%s has %s, %s has %s", m, states[i], all[0], states[0])
 		}
 	}
+	for _, issuer := range all {
+		for _, other := range all {
+			// This release of etcd 3.5 accepts only its own form of tokens.
+			if other.Release == harness.Ours || issuer.Release == harness.Ours && other.Release != "3.5" {
+				if err := tokenIsValid(issuer, other); err != nil {
+					return fmt.Errorf("a token of %s at %s: %w", issuer, other, err)
+				}
+			}
+		}
+	}
 	return as(all[0], "root", func(ctx context.Context, cl *clientv3.Client) error { return second(cl.AuthDisable(ctx)) })
+}
+
+// tokenIsValid logs in at one member, and reads with that token at another one.
+func tokenIsValid(issuer, other *members.Member) error {
+	var token string
+	err := issuer.With(harness.Patience, func(ctx context.Context, cl *clientv3.Client) error {
+		login, err := cl.Authenticate(ctx, "ann", "p")
+		if err == nil {
+			token = login.Token
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// etcd may refuse a token until it has applied its login. It has done so after this later login.
+	if err := as(other, "ann", func(context.Context, *clientv3.Client) error { return nil }); err != nil {
+		return err
+	}
+	return other.With(harness.Patience, func(ctx context.Context, cl *clientv3.Client) error {
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+		return second(etcdserverpb.NewKVClient(cl.ActiveConnection()).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("a5")}))
+	})
 }
 
 // second drops the first result of a call.

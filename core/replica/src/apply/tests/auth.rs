@@ -199,7 +199,7 @@ fn users_see_themselves_and_their_roles() {
 }
 
 #[test]
-fn a_login_gives_a_token_with_the_index_of_its_entry() {
+fn a_login_gives_a_token_with_the_index_before_its_entry() {
     let mut world = World::with_users();
     let login = |name: &str, simple_token: &str| pb::InternalAuthenticateRequest {
         name: name.to_owned(),
@@ -209,7 +209,7 @@ fn a_login_gives_a_token_with_the_index_of_its_entry() {
     let reply = world.apply(RequestKind::Authenticate, &login("ann", "abcdef")).result.unwrap();
     assert!(!format!("{reply:?}").contains("abcdef"));
     let (answer, tokens): (pb::AuthenticateResponse, _) = response(reply);
-    let token = format!("abcdef.{}", world.index);
+    let token = format!("abcdef.{}", world.index - 1);
     assert_eq!(answer.token, token);
     assert!(tokens == Some(TokenChange::Assign { user: "ann".into(), token }));
     // Members that sign tokens send no prefix. An index alone would be guessable.
