@@ -1,7 +1,10 @@
 //! Checks for access without authentication, and for unused leases.
 
+use std::time::{Duration, Instant};
+
 use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest};
 use stanchion_client::{Client, Error};
+use tokio::task::JoinSet;
 
 use super::finding::{Finding, Severity};
 use crate::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
@@ -9,6 +12,10 @@ use crate::survey::Cluster;
 
 /// Maximum number of leases to check, because each one needs a request.
 const LEASES_MAX: usize = 1000;
+/// Number of these requests at the same time. A follower forwards each one on a connection of its own.
+const LEASES_AT_ONCE: usize = 32;
+/// Time after which no further lease is checked, so that a slow link or a busy leader does not hold back the report.
+const LEASES_TIME: Duration = Duration::from_secs(2);
 
 pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -92,18 +99,42 @@ struct Leases {
 
 async fn idle_leases(client: &Client) -> Result<Leases, Error> {
     let all = client.call(&LeaseLeasesRequest {}).await?.leases;
-    let mut leases = Leases { total: all.len(), ..Leases::default() };
-    for lease in all.iter().take(LEASES_MAX) {
-        let answer = client.call(&LeaseTimeToLiveRequest { id: lease.id, keys: true }).await?;
-        leases.checked += 1;
-        if answer.ttl > 0 && answer.keys.is_empty() {
-            leases.without_keys.push(lease.id);
+    let ids: Vec<i64> = all.iter().map(|lease| lease.id).collect();
+    let is_idle = |id| {
+        let client = client.clone();
+        async move {
+            let answer = client.call(&LeaseTimeToLiveRequest { id, keys: true }).await?;
+            Ok(answer.ttl > 0 && answer.keys.is_empty())
         }
-    }
-    Ok(leases)
+    };
+    Leases::check(&ids, LEASES_TIME, is_idle).await
 }
 
 impl Leases {
+    /// Checks the first leases, in groups. No further group begins after `limit`.
+    async fn check<F>(ids: &[i64], limit: Duration, is_idle: impl Fn(i64) -> F) -> Result<Leases, Error>
+    where
+        F: Future<Output = Result<bool, Error>> + Send + 'static,
+    {
+        let (began, mut leases) = (Instant::now(), Leases { total: ids.len(), ..Leases::default() });
+        for group in ids[..ids.len().min(LEASES_MAX)].chunks(LEASES_AT_ONCE) {
+            let mut asked = JoinSet::new();
+            for &id in group {
+                let is_idle = is_idle(id);
+                asked.spawn(async move { is_idle.await.map(|is_idle| is_idle.then_some(id)) });
+            }
+            for idle in asked.join_all().await {
+                leases.without_keys.extend(idle?);
+            }
+            leases.checked += group.len();
+            if began.elapsed() >= limit {
+                break;
+            }
+        }
+        leases.without_keys.sort_unstable();
+        Ok(leases)
+    }
+
     fn finding(&self) -> Option<Finding> {
         let first = self.without_keys.first()?;
         let checked =
@@ -122,7 +153,33 @@ impl Leases {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::Barrier;
+
     use super::*;
+
+    #[tokio::test]
+    async fn leases_are_checked_in_groups_until_the_time_is_over() {
+        let ids: Vec<i64> = (1..=2000).collect();
+        // No request ends before the whole group has been sent.
+        let barrier = Arc::new(Barrier::new(LEASES_AT_ONCE));
+        let together = |id| {
+            let barrier = barrier.clone();
+            async move {
+                barrier.wait().await;
+                Ok(id % 10 == 0)
+            }
+        };
+        let first = Leases::check(&ids, Duration::ZERO, together).await.unwrap();
+        assert_eq!(
+            (first.total, first.checked, first.without_keys),
+            (2000, LEASES_AT_ONCE, vec![10, 20, 30])
+        );
+
+        let most = Leases::check(&ids, Duration::MAX, |id| async move { Ok(id >= 1000) }).await.unwrap();
+        assert_eq!((most.checked, most.without_keys), (LEASES_MAX, vec![1000]));
+    }
 
     #[test]
     fn open_members_and_idle_leases_are_reported() {
