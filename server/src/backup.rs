@@ -298,14 +298,7 @@ impl Source for Leader {
 
     fn image(&self) -> Result<Image, String> {
         let image = self.tokio.block_on(self.member.image()).map_err(|refusal| refusal.to_string())?;
-        let mut pieces = while_taken(&self.tokio, image.pieces, STALLED);
-        let pieces = iter::from_fn(move || pieces.blocking_recv());
-        Ok(Image {
-            revision: self.member.standing().revision,
-            time_ms: unix_ms(),
-            size: image.size,
-            pieces: Box::new(pieces.map(|piece| piece.map_err(|refusal| refusal.to_string()))),
-        })
+        base_of(&self.tokio, image, self.member.standing().revision)
     }
 
     fn hash(&self) -> Receiver<Result<KvHash, String>> {
@@ -332,6 +325,22 @@ impl Source for Leader {
             Replay::open(Arc::new(RealDisk), &self.wal, index, term).map_err(|error| error.to_string())?;
         Ok(Box::new(log.map(|entry| entry.as_ref().map(Entry::from).map_err(ToString::to_string))))
     }
+}
+
+/// Returns the content of a base at `revision`.
+fn base_of(tokio: &Handle, image: crate::member::Image, revision: i64) -> Result<Image, String> {
+    // The name of a base promises all applied entries. A restore refuses a database that ends earlier.
+    if image.is_behind {
+        return Err("it lacks the last writes, because the disk is full; free some space".to_owned());
+    }
+    let mut pieces = while_taken(tokio, image.pieces, STALLED);
+    let pieces = iter::from_fn(move || pieces.blocking_recv());
+    Ok(Image {
+        revision,
+        time_ms: unix_ms(),
+        size: image.size,
+        pieces: Box::new(pieces.map(|piece| piece.map_err(|refusal| refusal.to_string()))),
+    })
 }
 
 /// Passes the pieces of an image on. Closes the image if no piece is taken within `limit`, or when the runtime ends: an

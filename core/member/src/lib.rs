@@ -434,6 +434,8 @@ pub struct Image {
     pub size: u64,
     /// Storage version as `X.Y.Z`; empty if unknown.
     pub version: String,
+    /// The disk is full, so the snapshot may lack the last writes, which only the log has.
+    pub is_behind: bool,
     /// Content of the snapshot in chunks of any length. The producer waits for the receiver, and stops when
     /// the receiver is dropped.
     pub pieces: mpsc::Receiver<Result<Bytes, RpcError>>,

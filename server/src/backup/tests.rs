@@ -1,4 +1,4 @@
-//! A target that hangs must not keep anything of the member.
+//! Tests of the member as the source of an archive.
 
 use std::sync::Mutex;
 
@@ -115,4 +115,15 @@ async fn a_target_that_hangs_keeps_nothing_of_the_member() {
     drop(answer);
     opened.recv().await.expect("another image for the base");
     running.stop();
+}
+
+#[tokio::test]
+async fn a_database_that_lacks_applied_entries_is_no_base() {
+    let base = |is_behind| {
+        let image =
+            crate::member::Image { size: 9, version: String::new(), is_behind, pieces: mpsc::channel(1).1 };
+        base_of(&Handle::current(), image, 7).map(|base| (base.revision, base.size))
+    };
+    assert_eq!(base(false), Ok((7, 9)));
+    assert!(base(true).unwrap_err().contains("the disk is full"));
 }

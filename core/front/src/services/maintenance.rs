@@ -213,7 +213,7 @@ mod tests {
     async fn the_database_is_released_if_the_client_takes_no_chunk() {
         let ((database, pieces), (chunks, _unread)) = (mpsc::channel(1), mpsc::channel(1));
         database.try_send(Ok(vec![0; 100_000].into())).unwrap();
-        let image = Image { size: 200_000, version: String::new(), pieces };
+        let image = Image { size: 200_000, version: String::new(), is_behind: false, pieces };
         assert_eq!(
             send_image(image, &chunks, Duration::from_millis(1)).await,
             Err(refusal::SNAPSHOT_STALLED)
@@ -228,9 +228,12 @@ mod tests {
             let ((sender, pieces), (chunks, mut out)) = (mpsc::channel(100), mpsc::channel(100));
             file.chunks(piece).for_each(|piece| sender.try_send(Ok(file.slice_ref(piece))).unwrap());
             drop(sender);
-            let sent =
-                send_image(Image { size, version: "3.7.0".to_owned(), pieces }, &chunks, SNAPSHOT_STALL)
-                    .await;
+            let sent = send_image(
+                Image { size, version: "3.7.0".to_owned(), is_behind: false, pieces },
+                &chunks,
+                SNAPSHOT_STALL,
+            )
+            .await;
             assert_eq!(sent.is_ok(), size == 100_000);
             let blobs =
                 file.chunks(SNAPSHOT_CHUNK).map(<[u8]>::to_vec).chain([Sha256::digest(&file).to_vec()]);

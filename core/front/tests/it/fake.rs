@@ -376,7 +376,7 @@ impl Inspection for Fake {
     fn image(&self) -> Answer<Image> {
         let (pieces, out) = mpsc::channel(2);
         let _ = pieces.try_send(Ok(Bytes::from(vec![5; 40_000])));
-        done(Ok(Image { size: 40_000, version: "3.7.0".into(), pieces: out }))
+        done(Ok(Image { size: 40_000, version: "3.7.0".into(), is_behind: false, pieces: out }))
     }
 }
 

@@ -185,6 +185,7 @@ mod tests {
             Ok::<_, RpcError>(())
         };
         put().await.unwrap();
+        assert!(!member.image().await.unwrap().is_behind);
         disk.set_faults(Faults { space_bytes: Some(0), ..Faults::default() });
         // The log continues in the space that it has allocated.
         let refusal = loop {
@@ -204,6 +205,7 @@ mod tests {
             sent += piece.unwrap().len() as u64;
         }
         assert_eq!(sent, image.size, "the last commit can be saved");
+        assert!(image.is_behind);
         runtime.stop().unwrap();
     }
 

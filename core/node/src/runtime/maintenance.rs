@@ -59,9 +59,10 @@ pub(crate) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
     Box::pin(async move {
         let version = shared.versions().storage.unwrap_or_default();
         let metrics = shared.metrics.clone();
+        let is_behind = shared.disk_is_full.load(Ordering::Relaxed);
         let image = on_disk(move || {
             let store = shared.store.now();
-            if shared.disk_is_full.load(Ordering::Relaxed) {
+            if is_behind {
                 tracing::warn!(
                     "the disk is full: the snapshot lacks the last writes, which only the log has"
                 );
@@ -78,7 +79,7 @@ pub(crate) fn open_image(shared: Arc<Shared>) -> Answer<Image> {
             let _timer = metrics.backend.snapshot_duration.start_timer();
             send_image(&image, sender);
         }));
-        Ok(Image { size, version, pieces })
+        Ok(Image { size, version, is_behind, pieces })
     })
 }
 
