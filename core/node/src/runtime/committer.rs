@@ -179,7 +179,9 @@ impl Committer {
             if let Some(ToCommitter::Stop) = self.inbox.queue.try_pop() {
                 return Ok(());
             }
-            if let Some(now) = disk_space::free(&path).filter(|now| *now >= free + ENOUGH_SPACE) {
+            let Some(now) = disk_space::free(&path) else { continue };
+            self.shared.metrics.server.disk_free.set(i64::try_from(now).unwrap_or(i64::MAX));
+            if now >= free + ENOUGH_SPACE {
                 let what = "the disk has space again, and the member must restart";
                 return Err(Fatal::new(what, format_args!("{now} bytes are free")));
             }
