@@ -145,13 +145,13 @@ impl Error {
         }
     }
 
-    /// Tells whether the server rejected the call before executing it, because it knows no leader, is a learner or
-    /// requires a new token.
+    /// Tells whether the server rejected the call before executing it, because it knows no leader, does not serve yet,
+    /// is a learner or requires a new token.
     pub(crate) fn has_done_nothing(&self) -> bool {
-        let no_leader = |message: &str| message.ends_with("etcdserver: no leader");
+        const ENDS: [&str; 2] = ["etcdserver: no leader", "there is no connection available"];
         self.wants_token()
             || self.is_from_learner()
-            || matches!(self, Error::Refused { message, .. } if no_leader(message))
+            || matches!(self, Error::Refused { message, .. } if ENDS.iter().any(|end| message.ends_with(end)))
     }
 
     /// Tells whether only voting members execute the call, and the server is none.

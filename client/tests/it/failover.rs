@@ -35,6 +35,17 @@ async fn the_only_server_may_be_a_learner() {
 }
 
 #[tokio::test]
+async fn a_write_waits_until_the_only_server_has_started() {
+    let mut server = Server::start().await;
+    let client = Client::new([server.endpoint()]).unwrap();
+    let (written, ()) = tokio::join!(client.put("key", "value"), async {
+        server.next(Method::Put).await.refuse("14", "there is no connection available");
+        server.next(Method::Put).await.answer(&PutResponse::default());
+    });
+    written.unwrap();
+}
+
+#[tokio::test]
 async fn a_call_without_a_token_is_repeated_after_a_change_of_permissions() {
     const CHANGED: &str = "etcdserver: revision of auth store is old";
     let mut server = Server::start().await;

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use serde_json::json;
-use stanchion_member::refusal::LEARNER;
+use stanchion_member::refusal::NOT_SERVING_YET;
 use stanchion_observe::metrics::Metrics;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -42,7 +41,7 @@ pub enum Awaited {
     /// Its vote in a cluster. Its metrics have the reason.
     ///
     /// A connection that can only carry gRPC is closed, so that clients choose another member before they send a call. With
-    /// TLS, HTTP/2 also carries pages. Calls then get the refusal of a learner, which etcd's client repeats elsewhere.
+    /// TLS, HTTP/2 also carries pages. Calls then get the refusal that etcd's client repeats, here or elsewhere.
     Vote,
     /// Its first data. Calls and probes fail at once with the reason.
     Data(Arc<dyn Obstacle>),
@@ -115,12 +114,12 @@ async fn converse(
     builder.serve_connection(stream, service).await.map_err(io::Error::other)
 }
 
-fn answer(request: &http::Request<Incoming>, metrics: &Metrics, awaited: &Awaited) -> HttpResponse {
+fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -> HttpResponse {
     let kind = request.headers().get(http::header::CONTENT_TYPE);
     if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let mut response = text(StatusCode::OK, "application/grpc", "");
         let refused = match awaited {
-            Awaited::Vote => Status::from(LEARNER),
+            Awaited::Vote => Status::from(NOT_SERVING_YET),
             Awaited::Data(obstacle) => Status::failed_precondition(obstacle.reason()),
         };
         status::add(response.headers_mut(), &refused);
@@ -147,5 +146,23 @@ fn answer(request: &http::Request<Incoming>, metrics: &Metrics, awaited: &Awaite
             };
             refusal(StatusCode::SERVICE_UNAVAILABLE, reason + "\n")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With one endpoint, etcd's client repeats a write only after this code and this message.
+    #[test]
+    fn a_call_before_the_vote_may_be_repeated() {
+        let call =
+            http::Request::builder().header(http::header::CONTENT_TYPE, "application/grpc").body(()).unwrap();
+        let response = answer(&call, &Metrics::new(false).unwrap(), &Awaited::Vote);
+        let status = Status::from_header_map(response.headers()).unwrap();
+        assert_eq!(
+            (status.code(), status.message()),
+            (tonic::Code::Unavailable, "there is no connection available")
+        );
     }
 }
