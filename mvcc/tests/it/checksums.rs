@@ -216,6 +216,36 @@ fn damage_gives_a_wrong_result_without_any_one_check() {
     }
 }
 
+/// Changes the TTL of a lease in a stopped store from 65 to 57 seconds. Returns the TTL after the next start.
+fn damaged_ttl() -> Result<i64, Error> {
+    let disk = SimDisk::new(1);
+    let store = open(&disk).unwrap();
+    let mut txn = store.write();
+    schema::put_lease(&mut txn, LeaseRecord { id: 1, ttl: 65, remaining_ttl: 60 });
+    drop(txn.end());
+    store.commit().unwrap();
+    drop(store);
+    // The TTL, the tag of the next field, and its value.
+    damage(&disk, &[65, 0x18, 60]);
+    Ok(schema::leases(&open(&disk)?.read())?[0].ttl)
+}
+
+#[test]
+fn a_record_that_has_changed_before_the_start_is_refused() {
+    let error = damaged_ttl().unwrap_err();
+    assert!(error.is_damage() && error.to_string().contains("the checksum of its records"), "{error}");
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn only_the_seal_shows_that_a_record_has_changed_before_the_start() {
+    use stanchion_mvcc::mutant::{Mutant, set};
+    set(Some(Mutant::SealNotChecked));
+    let ttl = damaged_ttl();
+    set(None);
+    assert_eq!(ttl.unwrap(), 57);
+}
+
 #[test]
 fn only_the_damaged_key_is_refused_and_named() {
     let disk = SimDisk::new(1);

@@ -184,7 +184,9 @@ fn mutants(options: &Options) -> Result<bool, String> {
         }
         let began = Instant::now();
         let last = options.seeds.unwrap_or(300);
-        let from = options.seed.unwrap_or(1);
+        // A change of the simulator can take a seed's luck away. Its range has the kind of scenario that the mutant needs.
+        let range = first.map_or(0, |known| known / mutants::STORMS);
+        let from = options.seed.unwrap_or((range * mutants::STORMS).max(1));
         let seeds = first.into_iter().chain(from..from + last);
         let found = seeds.map(|seed| (seed, mistake.found_by(&mutants::scenario(seed))));
         let found = found.filter_map(|(seed, what)| Some((seed, what?))).next();

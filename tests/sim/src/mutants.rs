@@ -43,9 +43,10 @@ const RARE_DAMAGE: &str = "needs damage at one of few places, before another che
 
 /// Mutants that runs cannot trigger, or only rarely, with the reason. Tests in their own crates detect them; `raft` uses
 /// random schedules.
-const OUT_OF_REACH: [(&str, &str); 13] = [
+const OUT_OF_REACH: [(&str, &str); 14] = [
     ("mvcc::ScanNotChecked", RARE_DAMAGE),
     ("mvcc::RecordsNotChecked", RARE_DAMAGE),
+    ("mvcc::SealNotChecked", RARE_DAMAGE),
     ("mvcc::NewRowsNotChecked", RARE_DAMAGE),
     ("mvcc::CopyNotChecked", "the receiver checks the copy too"),
     ("wal::SalvageDropsEntries", RARE_DAMAGE),
@@ -208,6 +209,7 @@ duration of the search on one core of a busy machine.
     cargo run --release -p stanchion-sim --features mutants -- mutants                                # test these seeds again
     cargo run --release -p stanchion-sim --features mutants -- mutants --all --write tests/sim/MUTANTS.md   # search again, write this file
 
+If a listed seed no longer detects its mutant, the search continues in the range of that seed.
 `--seed` sets the first seed of a search. Its range selects the kind of scenario (`mutants::scenario`):
 
 - from 1: random scenarios;

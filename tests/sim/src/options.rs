@@ -33,7 +33,7 @@ options of run and soak:
   --timeline FILE    write a picture of the run (run only)
 
 options of mutants:
-  --seeds K          seeds to try after the known one (300), from --seed on (1)
+  --seeds K          seeds to try after the known one (300), from --seed on (the first of its range)
   --only NAME        only mistakes with this in their name
   --all              those that are not in tests/sim/MUTANTS.md, too
   --write FILE       write that list";
