@@ -25,8 +25,11 @@ var known = []knownFault{
 	{
 		"status and doctor take a member whose disk hangs for a sound one",
 		func(t Twins, f Finding) bool {
-			return f.is(statusCountsRight, doctorNamesFault) && f.Subject == string(day.HungDisk) ||
-				f.Rule == statusKnowsWrites && f.Subject == tooHopeful && t.during(f, day.HungDisk, day.HungDB) != ""
+			hung := t.Ours.During(f.Widen(notice, 0), day.HungDisk, day.HungDB)
+			// Such a member does not measure its free space either.
+			isAboutDisk := slices.Contains([]string{string(day.HungDisk), string(day.FullDisk), record.DiskFree}, f.Subject)
+			return f.is(statusCountsRight, doctorNamesFault, metricsShowFault) && isAboutDisk && isIn(f.Member, hung) ||
+				f.Rule == statusKnowsWrites && f.Subject == tooHopeful && hung != ""
 		},
 	},
 	{
@@ -42,14 +45,14 @@ var known = []knownFault{
 	{
 		"a damaged member leaves for its repair although the quorum needs it",
 		func(t Twins, f Finding) bool {
-			damaged := t.during(f, damage...)
+			damaged := t.damaged(f)
 			return f.Rule.Verdict == NeverWorse && t.Day.Size > 1 && damaged != "" && t.Day.Size-len(t.away(f, damaged)) < t.Day.Majority()
 		},
 	},
 	{
 		"a damaged member refuses all its clients during its repair, also those that need no damaged row",
 		func(t Twins, f Finding) bool {
-			damaged := t.during(f, damage...)
+			damaged := t.damaged(f)
 			return f.Rule.Verdict == NeverWorse && t.Day.Size > 1 && damaged != "" && (f.Member == "" || isIn(f.Member, damaged))
 		},
 	},
@@ -76,7 +79,7 @@ var known = []knownFault{
 		"a single member without a backup has no way out of damage: doctor's remedy needs an archive, and watchers wait for the row",
 		func(t Twins, f Finding) bool {
 			waits := f.Rule == keeps(record.CompleteWatches) && strings.Contains(f.Detail, "is at revision 0 of")
-			return t.Day.Size == 1 && !t.Day.Has(day.Backup) && t.during(f, damage...) != "" &&
+			return t.Day.Size == 1 && !t.Day.Has(day.Backup) && t.damaged(f) != "" &&
 				(waits || f.Rule == remedyHelps && f.Subject == "damage")
 		},
 	},
@@ -99,50 +102,25 @@ var known = []knownFault{
 			return f.Rule == doctorBlamesRight && hasJumped && (f.Subject == "clocks" || strings.Contains(f.Detail, "the backup is late"))
 		},
 	},
-
-	// Others.
 	{
-		"with --auto-join, a member that starts on its own log refuses its first calls like a learner",
+		"a member that catches up and then leads archives old writes with a new time",
 		func(t Twins, f Finding) bool {
-			return f.Rule == succeeds && t.Day.Has(day.AutoJoin) && strings.Contains(f.Call.Err, "not supported for learner") &&
-				t.hasJustStarted(f)
-		},
-	},
-	{
-		"doctor asks for up to 1,000 leases one after the other, which takes more than 25 s on slow links",
-		func(t Twins, f Finding) bool {
-			hasLeases := slices.ContainsFunc(t.Day.Clients, func(c day.Client) bool { return c.Kind == day.Leases })
-			return f.Rule == doctorAnswers && hasLeases && f.From < day.Length
-		},
-	},
-	{
-		"a base of the archive can end before the entry in its name, and no state can be restored from it",
-		func(t Twins, f Finding) bool {
-			isShort := func(b record.Breach) bool { return strings.Contains(b.Detail, "its database ends at entry") }
-			return f.is(keeps(record.ExactRestores), keeps(record.StandbyFollows)) && slices.ContainsFunc(t.Ours.Breaches, isShort)
+			wasAway := t.away(Finding{Span: record.Span{To: day.Length}}, "") != ""
+			return f.Rule == keeps(record.ExactRestores) && strings.Contains(f.Detail, "the state at a time") && t.Day.Size > 1 && wasAway
 		},
 	},
 }
 
-// damage are the events that change the files of a running member.
-var damage = []day.EventKind{day.Rot, day.OldRot, day.Spoil}
+// damaged returns the members whose files have changed under them at the time of a finding. The standby is no member.
+func (t Twins) damaged(f Finding) string {
+	return strings.ReplaceAll(t.during(f, day.Rot, day.OldRot, day.Spoil, day.DeleteDB, day.DeleteLog), day.StandbyName, "")
+}
 
 func (f Finding) is(rules ...Rule) bool { return slices.Contains(rules, f.Rule) }
 
 // during returns the members that have one of these faults at the time of a finding, or had it shortly before.
 func (t Twins) during(f Finding, kinds ...day.EventKind) string {
 	return t.Ours.During(f.Widen(nearby, 0), kinds...)
-}
-
-// hasJustStarted returns whether a member that the call of a finding may have reached was down shortly before.
-func (t Twins) hasJustStarted(f Finding) bool {
-	down := t.during(f, day.Kill, day.Stop, day.Restore, day.RollingRestart)
-	for _, exit := range t.Ours.Exits {
-		if moment(exit.Time).Overlaps(f.Widen(nearby, 0)) {
-			down += exit.Member
-		}
-	}
-	return isIn(f.Member, down) || f.Member == "" && down != ""
 }
 
 // away returns the given members, and those that another fault keeps from voting at the time of a finding.

@@ -25,9 +25,10 @@ func keeps(promise record.Promise) Rule {
 }
 
 func (t Twins) safe() (findings []Finding) {
+	// Whether a member of etcd returns is compared with the other twin. The others may need it for their quorum or their repair.
+	lacksEtcd := slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool { return isLost(c) && isIn(c.At, t.Day.Etcd) })
 	for _, b := range t.Ours.Breaches {
-		// Whether a member of etcd returns is compared with the other twin.
-		isEtcds := b.Promise == record.Whole && isIn(b.Member, t.Day.Etcd)
+		isEtcds := b.Promise == record.Whole && t.lacksEtcdAtTheEnd()
 		if !isEtcds && !(t.Day.MayLoseWrites() && slices.Contains(aboutHistory, b.Promise)) {
 			findings = append(findings, Finding{Rule: keeps(b.Promise), Member: b.Member, Span: moment(b.Time), Detail: b.Detail})
 		}
@@ -49,11 +50,19 @@ func (t Twins) safe() (findings []Finding) {
 		findings = append(findings, f)
 	}
 	for _, call := range t.Ours.Calls {
-		if call.Name == record.Recovery && call.Outcome != record.Succeeded && !isIn(call.At, t.Day.Etcd) && t.mustHealItself() {
+		if isLost(call) && !lacksEtcd && t.mustHealItself() {
 			findings = append(findings, Finding{Rule: healsItself, Member: call.At, Span: call.Span, Detail: call.Err})
 		}
 	}
 	return findings
+}
+
+// isLost returns whether the call has waited in vain for a member at the end of the day.
+func isLost(c record.Call) bool { return c.Name == record.Recovery && c.Outcome != record.Succeeded }
+
+// lacksEtcdAtTheEnd returns whether a member of etcd has not served even after the remedies.
+func (t Twins) lacksEtcdAtTheEnd() bool {
+	return slices.ContainsFunc(t.Ours.Breaches, func(b record.Breach) bool { return b.Promise == record.Whole && isIn(b.Member, t.Day.Etcd) })
 }
 
 func moment(at time.Duration) record.Span { return record.Span{From: at, To: at} }

@@ -32,6 +32,9 @@ const (
 	tooHopeful, tooGloomy = "too hopeful", "too gloomy"
 )
 
+// restarts are the events that give a member a new process.
+var restarts = []day.EventKind{day.Kill, day.Stop, day.Wipe, day.Rollback, day.LateMount, day.Restore, day.Replace, day.RollingRestart}
+
 // inspection judges what Stanchion has said at one time.
 type inspection struct {
 	Twins
@@ -89,7 +92,6 @@ func (i *inspection) broken() (faults []record.Fault) {
 	if i.Day.Has(day.Scrub) {
 		kinds = append(kinds, day.DeleteDB, day.DeleteLog)
 	}
-	restarts := []day.EventKind{day.Kill, day.Stop, day.Wipe, day.Rollback, day.LateMount, day.Restore, day.Replace, day.RollingRestart}
 	for _, f := range i.Ours.Faults {
 		interferes := func(other record.Fault) bool {
 			return other != f && isIn(f.At, other.At) && slices.Contains(restarts, other.Kind) && other.From < i.To
@@ -137,11 +139,16 @@ func (i *inspection) service(member string, names ...string) service {
 		return unclear
 	case quick == calls && i.isSteady():
 		return prompt
-	case succeeded == 0 && !(i.Day.Has(day.Users) && !i.isSteady()):
-		// After a restart, a sign-in can hold up the witness for its whole timeout.
+	case succeeded == 0 && !i.mayAwaitSignIn():
 		return none
 	}
 	return unclear
+}
+
+// mayAwaitSignIn returns whether the witness may have lost its token. A sign-in that a member without a leader has received holds
+// up all its calls for a whole timeout, also after that member serves again.
+func (i *inspection) mayAwaitSignIn() bool {
+	return i.Day.Has(day.Users) && (!i.isSteady() || i.Ours.During(record.Span{To: i.To}, restarts...) != "")
 }
 
 // isSteady returns whether no member has left or returned during the period, or just after it.

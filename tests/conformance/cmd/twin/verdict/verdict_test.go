@@ -112,6 +112,26 @@ func TestABreachCountsUnlessRaftsAssumptionsAreBroken(t *testing.T) {
 	}
 }
 
+func TestOnlyAMissingMemberOfEtcdExcusesOthersThatDoNotReturn(t *testing.T) {
+	for missing, rules := range map[string][]Rule{"b": {keeps(record.Whole), healsItself}, "a": nil, "ab": nil} {
+		both := twins(t, "etcd=a")
+		for _, member := range day.Each(missing) {
+			both.Ours.Calls = append(both.Ours.Calls, call(record.Recovery, member, 24, 49, record.TimedOut))
+			both.Ours.Breaches = append(both.Ours.Breaches, record.Breach{Promise: record.Whole, Member: member})
+		}
+		require.Equal(t, rules, both.broken(false), missing)
+	}
+}
+
+func TestAWitnessThatMayWaitForItsSignInProvesNothingAboutProbes(t *testing.T) {
+	for items, rules := range map[string][]Rule{"users": {probesFail}, "kill@b:1s-2s": {probesFail}, "users kill@b:1s-2s": nil} {
+		both := twins(t, items)
+		both.Ours.Calls = calls(record.Read, "b", record.TimedOut)
+		both.Ours.Inspections = []record.Inspection{{Span: span(11, 12), Doctor: &record.Doctor{}, Probes: map[string]record.Probes{"b": {Ready: true}}}}
+		require.Equal(t, rules, both.broken(false), items)
+	}
+}
+
 func TestAMemberMayEndOnlyForLostDataOrAFullDisk(t *testing.T) {
 	for _, c := range []struct {
 		items string
@@ -183,6 +203,8 @@ func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
 		{"old-rot@a:8s stop@b:4s-14s", "c", 20, false},
 		{"old-rot@a:8s stop@a:4s-14s", "c", 10, false},
 		{"members=5 old-rot@a:8s stop@b:4s-14s", "c", 10, false},
+		{"delete-log@a:8s stop@b:4s-14s", "c", 10, true},
+		{"backup standby rot@s:8s stop@b:4s-14s", "c", 10, false},
 		{"priority cut@ac:4s-14s", "c", 10, true},
 		{"priority cut@ac:4s-14s", "b", 10, false},
 		{"priority cut@bc:4s-14s", "c", 10, false},
