@@ -6,6 +6,10 @@ set positional-arguments
 default:
     @{{ just_executable() }} --list --unsorted
 
+# Check a change of one crate, as in `just crate wal`. Builds only what it needs.
+crate *arguments:
+    .ci/crate "$@"
+
 # Run the tests of all crates. Arguments go to cargo, as in `just test lease -- --nocapture`.
 test *arguments:
     cargo test --workspace "$@"
