@@ -22,24 +22,13 @@ jobs:
       options: --privileged
     env:
       XDG_CACHE_HOME: /var/cache/ci
+      CI_NEEDS_ADVISORIES: 1
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # `.ci/lint` compares with an earlier commit.
           fetch-depth: 0
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/conformance/go.mod
-          cache-dependency-path: tests/conformance/go.sum
-      # The judges `settings` and `chart` take kubeadm, Helm and Kubernetes from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - uses: actions/cache@v4
-        with:
-          path: /var/cache/ci/stanchion-*
-          key: ${{ hashFiles('Cargo.lock', 'tests/conformance/setup', 'tests/conformance/go.sum') }}
-      - run: git config --global --add safe.directory "$PWD"
+      - uses: ./.github/actions/tools
       - run: .ci/run --all
 
   # These jobs run on real machines what `.ci/platforms` only compiles or emulates.
@@ -51,7 +40,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: rustup toolchain install --no-self-update --profile minimal 1.95 && rustup default 1.95
       - name: Test the engines and the client
         run: cargo test --locked --no-fail-fast -pstanchion-{system,disk,raft,wal,snap,bolt,mvcc,lease,watch,raftlog,store,client}
