@@ -8,11 +8,11 @@ use std::io;
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use stanchion_backup::archiver::{
     Archiver, Condition, Image, KvHash, Next, Refusal, STALLED_MS, Source, Written,
 };
@@ -167,8 +167,8 @@ impl Backup {
             retention_ms,
         );
         publish(&metrics, Condition::Incomplete);
-        let (stop, stopped) = channel();
-        let (done, is_done) = channel();
+        let (stop, stopped) = unbounded();
+        let (done, is_done) = unbounded();
         let thread = thread::Builder::new().name("backup".to_owned()).spawn(move || {
             run(archiver, &source, &metrics, &stopped);
             drop(done);
@@ -302,7 +302,7 @@ impl Source for Leader {
     }
 
     fn hash(&self) -> Receiver<Result<KvHash, String>> {
-        let ((sender, result), answer) = (channel(), self.member.hash_kv(0));
+        let ((sender, result), answer) = (unbounded(), self.member.hash_kv(0));
         self.tokio.spawn(async move {
             let hash = answer.await.map_err(|refusal| refusal.to_string()).map(|answer| KvHash {
                 hash: answer.hash,

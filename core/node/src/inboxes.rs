@@ -19,6 +19,8 @@ use stanchion_sync::pipeline::Inbox;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::yield_now;
 
+use crate::channel::Channel;
+
 /// The queues of all threads.
 #[derive(Clone, Debug)]
 pub(crate) struct Inboxes {
@@ -27,9 +29,9 @@ pub(crate) struct Inboxes {
     pub(crate) applier: Arc<Queue<ToApplier>>,
     pub(crate) committer: Arc<CommitterInbox>,
     /// Receives an item when the thread for checkpoints must stop.
-    pub(crate) checkpoints: Arc<Queue<()>>,
+    pub(crate) checkpoints: Arc<Channel<()>>,
     /// Receives an item when the scrubber must stop.
-    pub(crate) scrubber: Arc<Queue<()>>,
+    pub(crate) scrubber: Arc<Channel<()>>,
 }
 
 impl Inboxes {
@@ -268,7 +270,7 @@ pub(crate) enum ToCommitter {
 /// The committer's queue, and the number of changes that wakes it.
 #[derive(Debug)]
 pub(crate) struct CommitterInbox {
-    pub(crate) queue: Queue<ToCommitter>,
+    pub(crate) queue: Channel<ToCommitter>,
     /// Number of uncommitted changes at which the applier must wake the committer. `usize::MAX` after it has
     /// done so.
     pub(crate) wake_at: AtomicUsize,
@@ -276,7 +278,7 @@ pub(crate) struct CommitterInbox {
 
 impl CommitterInbox {
     pub(crate) fn new() -> CommitterInbox {
-        CommitterInbox { queue: Queue::new(), wake_at: AtomicUsize::new(usize::MAX) }
+        CommitterInbox { queue: Channel::default(), wake_at: AtomicUsize::new(usize::MAX) }
     }
 
     pub(crate) fn push(&self, input: ToCommitter) {

@@ -30,6 +30,7 @@
 //! - Messages that wait for the raft thread are limited to 16,384 and 256 MiB. Further ones are dropped, as by a network.
 
 pub mod auto_compaction;
+mod channel;
 pub mod free_space;
 mod inboxes;
 mod pacer;

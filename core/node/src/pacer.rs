@@ -6,8 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use stanchion_sync::Queue;
-
+use crate::channel::Channel;
 use crate::shared::Shared;
 
 /// Shortest time for which a job works between two rests.
@@ -18,7 +17,7 @@ const REST_FACTOR: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(250);
 
 /// Returns a function for a job to call between pieces of work. It rests, and returns false when `stop` has an item.
-pub(crate) fn paced(shared: &Shared, stop: &Queue<()>) -> impl FnMut() -> bool {
+pub(crate) fn paced(shared: &Shared, stop: &Channel<()>) -> impl FnMut() -> bool {
     let mut pacer = Pacer { resumed: Instant::now(), requests: shared.requests() };
     move || {
         if let Some(end) = pacer.rest(Instant::now(), shared.requests()) {

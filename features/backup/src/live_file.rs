@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use stanchion_sync::Mutex;
+use parking_lot::Mutex;
 
 /// Maximum length of the file.
 const BYTES_MAX: u64 = 1 << 20;

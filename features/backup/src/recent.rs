@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
+use parking_lot::Mutex;
 use stanchion_raft::Entry;
-use stanchion_sync::Mutex;
 
 use crate::format::Batch;
 use crate::name::Position;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use stanchion_backup::archive::{Archive, Period};
 use stanchion_backup::archiver::Refusal;
 use stanchion_backup::objects::Objects;
 use stanchion_member::refusal::RpcError;
-use stanchion_sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::proto::Metric;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stanchion_checks::Histogram;
 use stanchion_observe::metrics::Metrics;
-use stanchion_sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::reports::Moment;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
-use stanchion_sync::Mutex;
 use tokio::time::timeout;
 
 use crate::Shared;

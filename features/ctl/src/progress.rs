@@ -1,9 +1,10 @@
 //! Progress of long operations: one line on a terminal, first shown after 1 s.
 
 use std::io::{self, IsTerminal as _, Write as _};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, Sender, unbounded};
 
 use crate::output::{has_commands, size};
 
@@ -70,7 +71,7 @@ pub(crate) struct Ticker(Option<(Sender<()>, JoinHandle<()>)>);
 impl Ticker {
     /// `done` returns the number of finished bytes out of `total`. If `total` is 0, only the elapsed time is shown.
     pub(crate) fn show(what: &'static str, total: u64, done: impl Fn() -> u64 + Send + 'static) -> Ticker {
-        let (mut progress, begin, (stop, stopped)) = (Progress::new(), Instant::now(), channel());
+        let (mut progress, begin, (stop, stopped)) = (Progress::new(), Instant::now(), unbounded());
         Ticker(progress.is_terminal.then(|| {
             let thread = thread::spawn(move || {
                 while stopped.recv_timeout(PACE) == Err(RecvTimeoutError::Timeout) {

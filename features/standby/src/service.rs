@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use stanchion_backup::format::Keys;
 use stanchion_backup::objects::Objects;
 use stanchion_backup::target::Target;
@@ -90,7 +90,7 @@ impl Standby {
         let places = settings.places.clone();
         let follower =
             Follower::open(disk, places, Objects::new(settings.target, settings.keys), &mut serving)?;
-        let (commands, requests) = channel();
+        let (commands, requests) = unbounded();
         let (condition, shown) = watch::channel(Condition::default());
         let worker = Worker {
             serving,

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, LazyLock};
 use std::thread::Builder;
 
-use stanchion_sync::Mutex;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Result of a lookup; `None` while it runs.

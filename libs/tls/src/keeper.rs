@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, SystemTime};
+
+use crossbeam_channel::{RecvTimeoutError, Sender, unbounded};
 
 use crate::acceptor::Acceptor;
 use crate::connector::Connector;
@@ -67,7 +68,7 @@ impl Keeper {
         parts: Vec<Box<dyn Refresh>>,
         observe: impl Fn(&Certificate) + Send + 'static,
     ) -> io::Result<Keeper> {
-        let (stop, stopped) = channel();
+        let (stop, stopped) = unbounded();
         let mut warnings = Warnings::default();
         thread::Builder::new().name("tls-files".to_owned()).spawn(move || {
             loop {

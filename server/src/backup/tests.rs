@@ -85,7 +85,7 @@ impl Source for Endless {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_that_hangs_keeps_nothing_of_the_member() {
-    let (answer, answers) = channel();
+    let (answer, answers) = unbounded();
     let (began, mut hangs) = mpsc::unbounded_channel();
     let (images, mut opened) = mpsc::unbounded_channel();
     let metrics = Arc::new(Metrics::new(false).unwrap());

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
 use stanchion_replica::repair::Part;
-use stanchion_sync::Queue;
 
 use super::disk_space::{self, DiskSpace};
+use crate::channel::Channel;
 use crate::inboxes::{CommitterInbox, ToCommitter};
 use crate::pacer::paced;
 use crate::shared::Shared;
@@ -30,7 +30,7 @@ pub(super) struct Checkpoints {
     /// This thread measures it while the committer sleeps.
     pub(super) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
-    pub(super) stop: Arc<Queue<()>>,
+    pub(super) stop: Arc<Channel<()>>,
     pub(super) to_committer: Arc<CommitterInbox>,
 }
 

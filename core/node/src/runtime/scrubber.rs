@@ -13,6 +13,7 @@ use stanchion_sync::Queue;
 
 use super::corruption::others;
 use super::handle::Handle;
+use crate::channel::Channel;
 use crate::inboxes::{ToCommitter, ToWriter};
 use crate::peers::ask_hashes;
 use crate::shared::Shared;
@@ -38,7 +39,7 @@ pub(super) struct Scrubber {
     pub(super) interval: Option<Duration>,
     pub(super) to_writer: Arc<Queue<ToWriter>>,
     /// Receives an item when the thread must stop.
-    pub(super) stop: Arc<Queue<()>>,
+    pub(super) stop: Arc<Channel<()>>,
 }
 
 impl Scrubber {

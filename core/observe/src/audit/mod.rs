@@ -10,10 +10,10 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::thread::Builder;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use prometheus::IntCounter;
-use stanchion_sync::Queue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use line::Facts;
@@ -58,7 +58,7 @@ pub struct AuditLog(Arc<Shared>);
 
 struct Shared {
     settings: Settings,
-    queue: Arc<Queue<Input>>,
+    queue: Sender<Input>,
     room: Arc<Semaphore>,
     lost: IntCounter,
 }
@@ -71,8 +71,9 @@ enum Input {
 /// Guard that writes the queued lines when it is dropped.
 #[derive(Debug)]
 pub struct Flush {
-    queue: Arc<Queue<Input>>,
-    ended: Arc<Queue<()>>,
+    queue: Sender<Input>,
+    /// Disconnects when the thread ends.
+    ended: Receiver<()>,
 }
 
 /// Line of a call in progress. Pass it to [`AuditLog::end`].
@@ -94,11 +95,10 @@ impl AuditLog {
     /// The target cannot be opened, or the thread cannot be created.
     pub fn start(settings: Settings, lost: IntCounter) -> io::Result<(AuditLog, Flush)> {
         let mut target = Target::open(&settings.target)?;
-        let (queue, ended) = (Arc::new(Queue::new()), Arc::new(Queue::new()));
-        let (inbox, at_end) = (queue.clone(), ended.clone());
+        let ((queue, inbox), (running, ended)) = (unbounded(), bounded(0));
         Builder::new().name("audit".to_owned()).spawn(move || {
             write_lines(&mut target, &inbox);
-            at_end.push(());
+            drop(running);
         })?;
         let room = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
         let shared = Shared { settings, queue: queue.clone(), room, lost };
@@ -153,7 +153,7 @@ impl AuditLog {
     pub fn end(&self, pending: Pending, code: i32, revision: i64) {
         let Pending { mut line, room } = pending;
         line::end(&mut line, Some(code_name(code)), revision);
-        self.0.queue.push(Input::Line(line, Some(room)));
+        self.queue(Input::Line(line, Some(room)));
     }
 
     /// Queues a line for an action of the member itself. It needs no reservation, because such lines are
@@ -161,7 +161,14 @@ impl AuditLog {
     pub fn note(&self, facts: &Facts, revision: i64) {
         let mut line = facts.to_line();
         line::end(&mut line, None, revision);
-        self.0.queue.push(Input::Line(line, None));
+        self.queue(Input::Line(line, None));
+    }
+
+    /// Queues a line. It counts as lost if the log is closed.
+    fn queue(&self, line: Input) {
+        if self.0.queue.send(line).is_err() {
+            self.0.lost.inc();
+        }
     }
 }
 
@@ -170,19 +177,19 @@ fn room_of(line: &str) -> u32 {
 }
 
 /// Writes queued lines in batches until the log is closed. Their queue space is released after the write.
-fn write_lines(target: &mut Target, inbox: &Queue<Input>) {
+fn write_lines(target: &mut Target, inbox: &Receiver<Input>) {
     let (mut text, mut rooms) = (String::new(), Vec::new());
-    loop {
-        inbox.wait();
+    while let Ok(first) = inbox.recv() {
         let mut ended = false;
-        while text.len() < BATCH_BYTES && !ended {
-            match inbox.try_pop() {
-                Some(Input::Line(line, room)) => {
-                    text.push_str(&line);
-                    rooms.push(room);
-                }
-                Some(Input::End) => ended = true,
-                None => break,
+        for input in std::iter::once(first).chain(inbox.try_iter()) {
+            let Input::Line(line, room) = input else {
+                ended = true;
+                break;
+            };
+            text.push_str(&line);
+            rooms.push(room);
+            if text.len() >= BATCH_BYTES {
+                break;
             }
         }
         target.write(text.as_bytes());
@@ -208,8 +215,9 @@ impl fmt::Debug for Input {
 
 impl Drop for Flush {
     fn drop(&mut self) {
-        self.queue.push(Input::End);
-        self.ended.wait_until(Instant::now() + LAST_LINES);
+        if self.queue.send(Input::End).is_ok() {
+            let _ = self.ended.recv_timeout(LAST_LINES);
+        }
     }
 }
 

@@ -4,9 +4,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::Builder;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use stanchion_sync::Queue;
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Maximum time to write the queued lines at exit if the output is blocked.
@@ -20,25 +20,26 @@ enum Input {
 /// Non-blocking log writer. Lines that do not fit into the queue are dropped and counted.
 #[derive(Clone)]
 pub(super) struct Lines {
-    queue: Arc<Queue<Input>>,
+    queue: Sender<Input>,
     limit: usize,
     lost: Arc<AtomicUsize>,
 }
 
 /// Guard that writes the queued lines when it is dropped.
 pub(super) struct Flush {
-    queue: Arc<Queue<Input>>,
-    ended: Arc<Queue<()>>,
+    queue: Sender<Input>,
+    /// Disconnects when the thread ends.
+    ended: Receiver<()>,
 }
 
 impl Lines {
-    /// Starts a thread that writes to `sink`. The queue holds at most `limit` lines.
+    /// Starts a thread that writes to `sink`. The queue takes no line while it holds `limit`.
     pub(super) fn start(sink: impl Write + Send + 'static, limit: usize) -> io::Result<(Lines, Flush)> {
-        let (queue, ended) = (Arc::new(Queue::new()), Arc::new(Queue::new()));
-        let (inbox, at_end) = (queue.clone(), ended.clone());
+        // A bounded channel would allocate all its slots at once.
+        let ((queue, inbox), (running, ended)) = (unbounded(), bounded(0));
         Builder::new().name("log".to_owned()).spawn(move || {
             write_lines(sink, &inbox);
-            at_end.push(());
+            drop(running);
         })?;
         Ok((Lines { queue: queue.clone(), limit, lost: Arc::default() }, Flush { queue, ended }))
     }
@@ -49,8 +50,8 @@ impl Lines {
     }
 }
 
-fn write_lines(mut sink: impl Write, inbox: &Queue<Input>) {
-    while let Input::Line(line) = inbox.pop() {
+fn write_lines(mut sink: impl Write, inbox: &Receiver<Input>) {
+    while let Ok(Input::Line(line)) = inbox.recv() {
         // An error of the output cannot be reported anywhere else.
         let _ = sink.write_all(&line);
         if inbox.is_empty() {
@@ -63,7 +64,7 @@ fn write_lines(mut sink: impl Write, inbox: &Queue<Input>) {
 impl Write for Lines {
     /// Queues a complete line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if !self.queue.push_below(self.limit, Input::Line(line.to_vec())) {
+        if self.queue.len() >= self.limit || self.queue.send(Input::Line(line.to_vec())).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
@@ -84,7 +85,8 @@ impl<'a> MakeWriter<'a> for Lines {
 
 impl Drop for Flush {
     fn drop(&mut self) {
-        self.queue.push(Input::End);
-        self.ended.wait_until(Instant::now() + LAST_LINES);
+        if self.queue.send(Input::End).is_ok() {
+            let _ = self.ended.recv_timeout(LAST_LINES);
+        }
     }
 }

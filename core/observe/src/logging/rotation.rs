@@ -6,10 +6,10 @@ use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::Builder;
 
 use chrono::{Local, NaiveDateTime, TimeDelta, Utc};
+use crossbeam_channel::{Sender, bounded};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
@@ -87,7 +87,7 @@ pub(super) struct RotatingFile {
     /// The last rotation has failed. Each write repeats it, without another warning.
     is_overdue: bool,
     /// Wakes the thread that removes and compresses old files. A compression takes too long for the writer of lines.
-    tidy: SyncSender<()>,
+    tidy: Sender<()>,
 }
 
 impl RotatingFile {
@@ -100,7 +100,7 @@ impl RotatingFile {
             let is_moved = files.path.is_file() && files.retire().is_ok();
             if is_moved { append_to(&files.path, None) } else { Err(error) }
         })?;
-        let (tidy, wakes) = sync_channel(1);
+        let (tidy, wakes) = bounded(1);
         let old = files.clone();
         Builder::new().name("log-rotation".to_owned()).spawn(move || {
             for () in std::iter::once(()).chain(wakes) {

@@ -1,7 +1,6 @@
 //! Records hashes of the cluster's keys, with which a trial restore compares its result.
 
-use std::sync::mpsc::{Receiver, TryRecvError};
-
+use crossbeam_channel::{Receiver, TryRecvError};
 use stanchion_mvcc::KvHash;
 
 use super::{Failure, Source};

@@ -1,9 +1,9 @@
 //! The archiver's access to its member.
 
 use std::fmt;
-use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
+use crossbeam_channel::Receiver;
 use stanchion_mvcc::KvHash;
 use stanchion_raft::Entry;
 

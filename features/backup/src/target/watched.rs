@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use stanchion_sync::Mutex;
+use parking_lot::Mutex;
 
 use super::{Listed, Result, Target};
 

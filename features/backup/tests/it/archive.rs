@@ -2,8 +2,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 
+use crossbeam_channel::Receiver;
 use stanchion_backup::archive::{Archive, Plan, Point, Unreachable};
 use stanchion_backup::archiver::{Archiver, Image, KvHash, Next, Source, Written};
 use stanchion_backup::format::{Batch, Keys};

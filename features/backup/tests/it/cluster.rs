@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
+use crossbeam_channel::{Receiver, unbounded};
 use prost::Message;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
@@ -134,7 +134,7 @@ impl Source for View<'_> {
     }
 
     fn hash(&self) -> Receiver<Result<KvHash, String>> {
-        let (sender, result) = channel();
+        let (sender, result) = unbounded();
         sender.send(Ok(self.applier.store().read().hash_kv(0).unwrap())).unwrap();
         result
     }

@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead as _, Write as _};
 
+use parking_lot::Mutex;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use stanchion_sync::Mutex;
 
 use crate::client::signals;
 use crate::output::has_commands;

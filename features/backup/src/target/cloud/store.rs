@@ -10,7 +10,7 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path;
 use object_store::{ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, Result, RetryConfig};
-use stanchion_sync::Mutex;
+use parking_lot::Mutex;
 
 use super::http::Http;
 use super::proxy::Proxies;

@@ -4,9 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use ring::digest::{Context, Digest, SHA256};
 use stanchion_disk::{Disk, File, OpenOptions};
 use stanchion_snap::DIR_MODE;
@@ -71,8 +71,8 @@ struct Hasher {
 
 impl Hasher {
     fn start() -> Hasher {
-        let (blocks, to_hash) = channel::<Vec<u8>>();
-        let (give_back, free) = channel();
+        let (blocks, to_hash) = unbounded::<Vec<u8>>();
+        let (give_back, free) = unbounded();
         for _ in 0..BLOCKS {
             let _ = give_back.send(Vec::new());
         }
@@ -131,7 +131,7 @@ fn pump(
     copied: &AtomicU64,
 ) -> io::Result<()> {
     thread::scope(|scope| {
-        let (flush, due) = channel::<()>();
+        let (flush, due) = unbounded::<()>();
         let flusher = scope.spawn(move || due.iter().try_for_each(|()| target.sync_data()));
         let (mut at, mut block) = (0, Vec::new());
         while at < len {
