@@ -204,7 +204,8 @@ impl Follower {
                 return Err(Error::Member(path.display().to_string()));
             }
             None => {
-                let has_log = follower.disk.exists(&log).map_err(file(&log))?;
+                let has_log = stanchion_wal::exists(&*follower.disk, &log);
+                let has_log = has_log.map_err(io::Error::other).map_err(file(&log))?;
                 let database = &follower.places.layout.db;
                 if has_log || follower.disk.exists(database).map_err(file(database))? {
                     return Err(Error::Member(path.display().to_string()));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use stanchion_backup::lineage::{Lineage, LineageFile};
 use stanchion_disk::Disk;
 use stanchion_mvcc::RecordEditor;
-use stanchion_replica::boot::{BootError, Layout, NewCluster, restore_member};
+use stanchion_replica::boot::{BootError, Layout, NewCluster, move_log, restore_member};
 use stanchion_wal::Options;
 
 use crate::record::{Places, Promotion, Record};
@@ -46,8 +46,8 @@ pub fn finish(
         _ => return Ok(None),
     };
     let Layout { wal, db, .. } = &places.layout;
-    if !disk.exists(wal)? {
-        let part = places.new_log();
+    let part = places.new_log();
+    if !stanchion_wal::exists(&**disk, wal).map_err(BootError::from)? {
         if disk.exists(&part)? {
             disk.remove_dir_all(&part)?;
         }
@@ -57,11 +57,13 @@ pub fn finish(
         let layout = Layout { wal: part.clone(), ..places.layout.clone() };
         let skipped = skips.then_some(promotion.skipped_revisions);
         restore_member(disk.clone(), &layout, cluster, skipped, wal_options)?;
-        disk.rename(&part, wal)?;
-        if let Some(parent) = wal.parent() {
-            disk.sync_dir(parent)?;
-        }
     }
+    if disk.exists(&part)? {
+        move_log(&**disk, &part, wal)?;
+        disk.remove_dir_all(&part)?;
+    }
+    // An interrupted call may have moved the log without this sync.
+    disk.sync_dir(wal)?;
     if let Some(relatives) = promotion.relatives {
         LineageFile::new(disk.clone(), &places.layout).write(Lineage::Restored(relatives.into()))?;
     }

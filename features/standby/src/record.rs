@@ -39,9 +39,9 @@ impl Places {
         self.layout.snap.join("standby.part")
     }
 
-    /// A log that is not complete yet.
+    /// A log that is not complete yet. It is inside the directory of the log, which may be a link or a mount point.
     pub(crate) fn new_log(&self) -> PathBuf {
-        self.layout.wal.with_extension("part")
+        self.layout.wal.join("standby.part")
     }
 }
 

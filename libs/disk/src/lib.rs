@@ -184,6 +184,15 @@ pub trait Disk: fmt::Debug + Send + Sync {
         }
     }
 
+    /// Whether the path is a symbolic link, or on another device than its parent. A rename of it, or of its parent, would
+    /// then take that device away from the path. The default suits disks that have neither.
+    ///
+    /// # Errors
+    /// Those of [`Disk::metadata`], except "not found".
+    fn is_link_or_mount(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Creates a directory and its missing parents. Syncs the parent of each new directory.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stanchion_system::file::{sync_all, sync_data};
@@ -63,6 +63,17 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         sync_all(&fs::File::open(dir)?)
+    }
+
+    fn is_link_or_mount(&self, path: &Path) -> io::Result<bool> {
+        // A final `/` or `/.` would follow a link.
+        let path: PathBuf = path.components().collect();
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        match fs::symlink_metadata(&path) {
+            Ok(own) => Ok(own.is_symlink() || own.dev() != fs::metadata(parent)?.dev()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(e) => Err(e),
+        }
     }
 }
 

@@ -29,6 +29,7 @@ use crate::snapshot::{conf_state, of_image};
 mod base;
 mod error;
 mod founding;
+mod move_log;
 mod outer_files;
 mod restored;
 mod short_log;
@@ -37,6 +38,7 @@ pub use error::BootError;
 pub(crate) use error::WAYS_BACK;
 pub use founding::{Bootstrap, Identity, NewCluster};
 pub(crate) use founding::{ENTRY_CONF_CHANGE, append_changes};
+pub use move_log::move_log;
 pub use restored::restore_member;
 
 /// Paths of a member's files.

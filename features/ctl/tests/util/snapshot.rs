@@ -122,3 +122,14 @@ fn a_bare_database_needs_a_flag() {
         "wal-dir \"log\" exists; choose a new directory",
     );
 }
+
+#[test]
+fn a_restore_writes_its_log_into_a_linked_directory() {
+    let place = Place::with_snapshot();
+    std::fs::create_dir_all(place.path("volume/lost+found")).unwrap();
+    std::os::unix::fs::symlink("volume", place.path("log")).unwrap();
+    place.succeed("snapshot restore snap.db --data-dir new --wal-dir log");
+    assert!(place.path("log").is_symlink());
+    let names = stanchion_disk::Disk::list(&stanchion_disk::RealDisk, &place.path("volume")).unwrap();
+    assert_eq!(names, ["0000000000000000-0000000000000000.wal", "lost+found"]);
+}

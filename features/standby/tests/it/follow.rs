@@ -203,6 +203,17 @@ fn the_directory_of_a_member_is_refused() {
     let mut standby = Standby::new(1);
     let disk: Arc<dyn Disk> = Arc::new(standby.disk.clone());
     assert_eq!(finish(&disk, &places(), &new_cluster(), wal_options()).unwrap(), None);
-    disk.create_dir_all(&places().layout.wal, 0o700).unwrap();
+    stanchion_wal::Wal::create(disk, places().layout.wal, b"", wal_options()).unwrap();
     assert!(matches!(standby.step(&cluster), Err(Error::Member(_))));
+}
+
+#[test]
+fn an_existing_directory_for_the_log_stays_in_place() {
+    let (cluster, _) = run(20);
+    let (mut standby, wal) = (Standby::new(1), places().layout.wal);
+    standby.disk.create_dir_all(&wal.join("lost+found"), 0o700).unwrap();
+    standby.catch_up(&cluster);
+    let promotion = standby.follower.take().unwrap().promote(1000, cluster.now_ms).unwrap();
+    assert_eq!(finish_with_kills(&mut standby).revision, promotion.revision + 1000);
+    assert!(standby.disk.exists(&wal.join("lost+found")).unwrap());
 }

@@ -226,3 +226,16 @@ fn a_map_shows_what_was_written_before_and_after_it() {
         }
     });
 }
+
+#[test]
+fn links_and_mount_points_differ_from_other_paths() {
+    on_both(|disk, dir| {
+        disk.create_dir(&dir.join("plain"), 0o700).unwrap();
+        assert!(["plain", "missing"].iter().all(|name| !disk.is_link_or_mount(&dir.join(name)).unwrap()));
+    });
+    let dir = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(".", dir.path().join("link")).unwrap();
+    for path in ["link", "link/", "link/.", "/dev"] {
+        assert!(RealDisk.is_link_or_mount(&dir.path().join(path)).unwrap(), "{path}");
+    }
+}

@@ -100,6 +100,39 @@ fn data_without_a_log_prevents_a_founding_and_is_set_aside_for_a_join() {
 }
 
 #[test]
+fn the_directory_of_a_log_that_is_set_aside_stays_on_its_volume() {
+    use stanchion_disk::RealDisk;
+    use stanchion_wal::{Options, Wal, exists};
+
+    for name in ["volume", "link", "link/", "data/member/wal"] {
+        let root = tempfile::tempdir().unwrap();
+        let (volume, data) = (root.path().join("volume"), root.path().join("data"));
+        let layout = Layout::new(&data, Some(&root.path().join(name)));
+        std::fs::create_dir_all(volume.join("lost+found")).unwrap();
+        std::fs::create_dir_all(data.join("member")).unwrap();
+        if name != "volume" {
+            std::os::unix::fs::symlink(&volume, root.path().join(name.trim_end_matches('/'))).unwrap();
+        }
+        for id in [b"1", b"2"] {
+            std::fs::create_dir_all(&layout.snap).unwrap();
+            std::fs::write(&layout.db, id).unwrap();
+            let options = Options::default().segment_size(4096);
+            let mut wal = Wal::create(Arc::new(RealDisk), &layout.wal, id, options).unwrap();
+            wal.cut().unwrap();
+            wal.close().unwrap();
+            assert!(exists(&RealDisk, &volume).unwrap(), "{name}");
+
+            assert!(set_aside(&RealDisk, &layout).unwrap(), "{name}");
+            assert_eq!(RealDisk.list(&layout.wal).unwrap(), ["former", "lost+found"], "{name}");
+            let former = stanchion_wal::verify(Arc::new(RealDisk), volume.join("former"), 0, 0).unwrap();
+            assert_eq!(former.metadata, &id[..], "{name}");
+            assert_eq!(std::fs::read(layout.former.join("snap/db")).unwrap(), id, "{name}");
+            assert!(!layout.snap.exists() && !set_aside(&RealDisk, &layout).unwrap(), "{name}");
+        }
+    }
+}
+
+#[test]
 fn a_newcomer_says_why_it_is_not_added() {
     let (mut cluster, long) = (Running::new(&[1, 2, 3]), list(&[1, 2, 3, 4]));
     let decide = |n, list: &List, cards: Vec<Card>| {

@@ -12,7 +12,7 @@ use stanchion_disk::{Disk, OpenOptions};
 use stanchion_snap::DIR_MODE;
 
 use super::mutant;
-use crate::boot::{BootError, Layout, NewCluster};
+use crate::boot::{BootError, Layout, NewCluster, move_log};
 
 /// Maximum size of the file in bytes.
 const SIZE_MAX: u64 = 1 << 20;
@@ -91,31 +91,44 @@ pub(super) fn remains(disk: &dyn Disk, layout: &Layout) -> Result<Option<PathBuf
     Ok(None)
 }
 
-/// Moves the files of a removed member to [`Layout::former`], in place of older ones. A log in a directory of
-/// its own gets the ending `.former`. Returns whether there were files.
+/// Moves the files of a removed member to [`Layout::former`], in place of older ones. A log's directory stays if it is elsewhere,
+/// a link or a mount point. Its segments then move to its subdirectory `former`. Returns whether [`Layout::former`] got files.
 ///
 /// # Errors
-/// Errors of the file system. The log is then complete or missing.
+/// Errors of the file system. The log is then missing, or has its end.
 pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
-    let rename = |from: &Path, to: &Path| {
-        if disk.exists(to)? {
-            disk.remove_dir_all(to)?;
+    let clear = |dir: &Path| if disk.exists(dir)? { disk.remove_dir_all(dir) } else { Ok(()) };
+    let (member, wal, former) = (&*layout.member, &layout.wal, &layout.former);
+    let is_inside = wal.starts_with(member);
+    let stays = !is_inside || disk.is_link_or_mount(wal).map_err(at(wal))?;
+    if stays && stanchion_wal::exists(disk, wal)? {
+        let to = wal.join("former");
+        let emptied = clear(&to).and_then(|()| disk.create_dir_all(&to, DIR_MODE));
+        emptied.and_then(|()| move_log(disk, wal, &to)).map_err(at(wal))?;
+    }
+    if !has_files(disk, &layout.snap)? && !stanchion_wal::exists(disk, wal)? {
+        return Ok(false);
+    }
+    let move_member = || {
+        clear(former)?;
+        if !(stays && is_inside) {
+            disk.rename(member, former)?;
+            return disk.sync_dir(parent(former));
         }
-        disk.rename(from, to)?;
-        disk.sync_dir(parent(to))
+        disk.create_dir_all(former, DIR_MODE)?;
+        let mut names = disk.list(member)?;
+        names.retain(|name| !wal.starts_with(member.join(name)));
+        // The database goes last, so that an interrupted call is repeated.
+        names.sort_by_key(|name| member.join(name) == layout.snap);
+        names.iter().try_for_each(|name| disk.rename(&member.join(name), &former.join(name)))?;
+        disk.sync_dir(former)?;
+        disk.sync_dir(member)
     };
-    let member = &*layout.member;
-    if !layout.wal.starts_with(member) && stanchion_wal::exists(disk, &layout.wal)? {
-        rename(&layout.wal, &layout.wal.with_added_extension("former")).map_err(at(&layout.wal))?;
-    }
-    let has_files = has_files(disk, &layout.snap)? || stanchion_wal::exists(disk, &layout.wal)?;
-    if has_files {
-        rename(member, &layout.former).map_err(at(member))?;
-        // The journal counts the repairs on this disk.
-        let journal = layout.former.join(layout.repairs.file_name().unwrap_or_default());
-        layout.move_inside(disk, &journal, &layout.repairs).map_err(at(&journal))?;
-    }
-    Ok(has_files)
+    move_member().map_err(at(member))?;
+    // The journal counts the repairs on this disk.
+    let journal = former.join(layout.repairs.file_name().unwrap_or_default());
+    layout.move_inside(disk, &journal, &layout.repairs).map_err(at(&journal))?;
+    Ok(true)
 }
 
 fn has_files(disk: &dyn Disk, dir: &Path) -> Result<bool, BootError> {

@@ -18,7 +18,7 @@ use clap::Args;
 use serde_json::Value;
 use stanchion_disk::Disk;
 use stanchion_mvcc::{DamageHandler, Store, StoreOptions, StoreSettings};
-use stanchion_replica::boot::{BootError, Layout, NewCluster, restore_member};
+use stanchion_replica::boot::{BootError, Layout, NewCluster, move_log, restore_member};
 use stanchion_replica::membership::bootstrap_member_id;
 use stanchion_snap::DIR_MODE;
 use stanchion_wal::{Options, Prepare};
@@ -255,10 +255,39 @@ fn check_places(disk: &dyn Disk, plan: &Plan) -> Result<(), Failure> {
         }
     }
     match &plan.wal_dir {
-        Some(wal) if disk.exists(wal).map_err(|cause| io(wal, cause))? => {
+        Some(wal) if stanchion_wal::exists(disk, wal).map_err(error)? => {
             Err(error(format_args!("wal-dir \"{}\" exists; choose a new directory", wal.display())))
         }
         _ => Ok(()),
+    }
+}
+
+/// The draft of a log outside the data directory.
+struct OuterLog<'a> {
+    dir: &'a Path,
+    /// Whether `dir` exists. It then stays and contains the draft, because it may be a link or a mount point.
+    is_there: bool,
+    draft: Draft,
+}
+
+impl<'a> OuterLog<'a> {
+    fn begin(disk: &Arc<dyn Disk>, dir: &'a Path) -> Result<Self, Failure> {
+        let is_there = disk.exists(dir).map_err(|cause| error(go_text(&cause)))?;
+        let draft = Draft::begin(disk, &if is_there { dir.join("restore") } else { dir.to_owned() })?;
+        Ok(Self { dir, is_there, draft })
+    }
+
+    fn publish(&self, disk: &dyn Disk) -> Result<(), Failure> {
+        if !self.is_there {
+            return self.draft.publish("wal", self.dir);
+        }
+        move_log(disk, &self.draft.path("wal"), self.dir)
+            .map_err(|cause| error(format_args!("rename to {}: {}", self.dir.display(), go_text(&cause))))
+    }
+
+    fn withdraw(&self, disk: &dyn Disk) -> std::io::Result<()> {
+        let draft = self.draft.path("wal");
+        if self.is_there { move_log(disk, self.dir, &draft) } else { disk.rename(self.dir, &draft) }
     }
 }
 
@@ -278,11 +307,11 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
         wal.strip_prefix(resolved(&target)).ok().map(|place| drafted.join(place))
     });
     let outer = plan.wal_dir.as_ref().filter(|_| inner.is_none());
-    let outer = outer.map(|wal| Draft::begin(disk, wal).map(|draft| (draft, wal))).transpose()?;
+    let outer = outer.map(|wal| OuterLog::begin(disk, wal)).transpose()?;
     if let Some(parent) = inner.as_ref().and_then(|wal| wal.parent()) {
         disk.create_dir_all(parent, DIR_MODE).map_err(|cause| error(go_text(&cause)))?;
     }
-    let wal = inner.or_else(|| outer.as_ref().map(|(draft, _)| draft.path("wal")));
+    let wal = inner.or_else(|| outer.as_ref().map(|log| log.draft.path("wal")));
     let layout = Layout::new(&data_dir, wal.as_deref());
 
     let (check, cluster, skip_revisions) = match &plan.source {
@@ -312,13 +341,13 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
             ],
         );
     }
-    if let Some((draft, wal)) = &outer {
-        draft.publish("wal", wal)?;
+    if let Some(log) = &outer {
+        log.publish(&**disk)?;
     }
     let published = draft.publish(if is_there { "data/member" } else { "data" }, &target);
-    if let (Err(_), Some((draft, wal))) = (&published, &outer) {
+    if let (Err(_), Some(log)) = (&published, &outer) {
         // Without this, the log would prevent the next restore. The first error is the one to report.
-        let _ = disk.rename(wal, &draft.path("wal"));
+        let _ = log.withdraw(&**disk);
     }
     published
 }
