@@ -69,21 +69,20 @@ impl RangeIndex {
 
     /// Removes `value` from `range`. Returns whether it was there.
     pub fn remove(&mut self, range: &KeyRange, value: u32) -> bool {
-        let members = match range.is_point() {
-            true => self.points.members_mut(range.begin()),
-            false => self.ranges.members_mut(range),
+        let mut was_there = false;
+        let mut remove = |members: &mut Members| {
+            was_there = members.binary_search(&value).map(|at| members.remove(at)).is_ok();
         };
-        let Some(members) = members else { return false };
-        let Ok(at) = members.binary_search(&value) else { return false };
-        members.remove(at);
-        if members.is_empty() {
-            match range.is_point() {
-                true => self.points.remove(range.begin()),
-                false => self.ranges.remove(range),
+        if !range.is_point() {
+            self.ranges.shrink(range, remove);
+        } else if let Some(members) = self.points.members_mut(range.begin()) {
+            remove(members);
+            if members.is_empty() {
+                self.points.remove(range.begin());
             }
         }
-        self.len -= 1;
-        true
+        self.len -= usize::from(was_there);
+        was_there
     }
 
     /// Calls `found` with every value whose range contains `key`, once for each such range.
@@ -91,12 +90,15 @@ impl RangeIndex {
         if let Some(members) = self.points.members(key) {
             members.iter().copied().for_each(&mut found);
         }
-        self.ranges.for_each_match(key, &mut |members| members.iter().copied().for_each(&mut found));
+        self.ranges.visit(key, &mut |members| {
+            members.iter().copied().for_each(&mut found);
+            true
+        });
     }
 
     /// Whether any range contains `key`.
     pub fn matches(&self, key: &[u8]) -> bool {
-        self.points.members(key).is_some() || self.ranges.matches(key)
+        self.points.members(key).is_some() || !self.ranges.visit(key, &mut |_| false)
     }
 
     /// The number of values.
