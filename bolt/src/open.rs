@@ -70,17 +70,28 @@ fn is_blank(file: &dyn File, page_size: u32) -> io::Result<bool> {
     }
     let mut start = vec![0; len as usize];
     file.read_exact_at(&mut start, 0)?;
-    // The meta pages are written last, after a sync of the others. So after an interruption only pages 2 and 3 can
-    // contain data.
-    Ok(start.is_empty() || (start.len() >= 2048 && start[..start.len() / 2].iter().all(|&b| b == 0)))
+    // The meta pages are written last, after a sync of the others. So after an interruption each byte is zero, or that of
+    // pages 2 and 3.
+    let is_part_of = |page_size: u32| {
+        let expected = [vec![0; 2 * page_size as usize], first_pages(page_size)].concat();
+        (expected.len() / 2..=expected.len()).contains(&start.len())
+            && start.iter().zip(expected).all(|(&found, expected)| found == 0 || found == expected)
+    };
+    let sizes = (MIN_PAGE_SIZE.ilog2()..=MAX_PAGE_SIZE.ilog2()).map(|bits| 1 << bits);
+    Ok(start.is_empty() || sizes.take_while(|&size| 2 * u64::from(size) <= len).any(is_part_of))
 }
 
-fn initialise(file: &dyn File, page_size: u32) -> io::Result<()> {
+/// Pages 2 and 3 of a new file: an empty freelist and an empty leaf.
+fn first_pages(page_size: u32) -> Vec<u8> {
     let mut pages = vec![0; 2 * page_size as usize];
     pages[..16].copy_from_slice(&Header { id: 2, flags: FLAG_FREELIST, count: 0, overflow: 0 }.encode());
     pages[page_size as usize..page_size as usize + 16]
         .copy_from_slice(&Header { id: 3, flags: FLAG_LEAF, count: 0, overflow: 0 }.encode());
-    file.write_all_at(&pages, 2 * u64::from(page_size))?;
+    pages
+}
+
+fn initialise(file: &dyn File, page_size: u32) -> io::Result<()> {
+    file.write_all_at(&first_pages(page_size), 2 * u64::from(page_size))?;
     file.sync_data()?;
     let meta = Meta { page_size, root: 3, sequence: 0, freelist: 2, high_water: INITIAL_PAGES, txid: 0 };
     let mut metas = meta.encode(0);

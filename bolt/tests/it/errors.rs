@@ -337,3 +337,15 @@ fn a_stored_freelist_that_cannot_be_true_is_refused() {
     overwrite(&disk, list + 16, &ids);
     open().unwrap();
 }
+
+#[test]
+fn a_file_that_only_begins_with_zeros_is_not_overwritten() {
+    for (zeros, rest) in [(2 * PAGE, 4000), (4 * PAGE, PAGE), (16 * PAGE, 1)] {
+        let disk = SimDisk::new(1);
+        let file = disk.open(Path::new("db"), OpenOptions::create()).unwrap();
+        file.write_all_at(&vec![7; rest as usize], zeros).unwrap();
+        let changes = disk.changes();
+        assert!(matches!(open(&disk), Err(Error::NotBolt { .. })));
+        assert_eq!(disk.changes(), changes);
+    }
+}
