@@ -108,7 +108,8 @@ pub(crate) fn is_zero(path: &Path, file: &dyn File, from: u64, to: u64) -> Resul
         let len = (to - offset).min(block.len() as u64) as usize;
         let bytes = &mut block[..len];
         file.read_exact_at(bytes, offset).map_err(|e| Error::io("read", path, e))?;
-        if bytes.iter().any(|b| *b != 0) {
+        // Without an early exit, the compiler uses vector instructions.
+        if bytes.iter().fold(0, |bits, byte| bits | byte) != 0 {
             return Ok(false);
         }
         offset += len as u64;
