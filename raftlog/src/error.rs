@@ -20,6 +20,14 @@ pub enum Error {
     /// A snapshot file cannot be read or written.
     #[error(transparent)]
     Snapshot(#[from] stanchion_snap::Error),
+    /// The file with the end of the log cannot be opened.
+    #[error("cannot open {path}: {source}")]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The error of the file system.
+        source: std::io::Error,
+    },
     /// The directory has the log of another program, for example of etcd.
     #[error("{dir} holds the log of another program; choose another directory")]
     Foreign {

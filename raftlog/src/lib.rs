@@ -17,6 +17,7 @@
 //! - An entry leaves the cache only after it is in the file.
 #![forbid(unsafe_code)]
 
+mod end;
 mod entries;
 mod error;
 mod storage;

@@ -11,6 +11,7 @@ use stanchion_raft::{
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Prepare, SEGMENT_SIZE, SnapshotMark, Wal, exists, newest_snapshot, purge};
 
+use crate::end::EndFile;
 use crate::entries::Entries;
 use crate::{Error, Result};
 
@@ -63,6 +64,9 @@ impl Options {
 pub struct DiskStorage {
     options: Options,
     wal: Wal,
+    end: EndFile,
+    /// The commit index that survives a power cut.
+    synced_commit: u64,
     entries: Entries,
     snapshots: Snapshotter,
     /// The newest snapshot. Without one, index 0 with the first members.
@@ -79,6 +83,7 @@ impl DiskStorage {
     ///
     /// # Errors
     /// [`Error::Foreign`], [`Error::Lost`], or an error of the files, also if another handle has them open.
+    /// [`Error::Refused`] if a new storage would have no voter, the ID 0, or an ID twice.
     pub fn open(dir: impl AsRef<Path>, members: &ConfState) -> Result<Self> {
         Self::open_with(dir, members, Options::default())
     }
@@ -100,6 +105,7 @@ impl DiskStorage {
             if disk.list(&snap_dir).is_ok() {
                 return Err(Error::Lost { dir: dir.to_owned(), what: "its log".to_owned() });
             }
+            check_members(members)?;
             Wal::create(disk.clone(), &log_dir, &[FORMAT, &members.encode()].concat(), log_options)?;
         }
         let foreign = || Error::Foreign { dir: dir.to_owned() };
@@ -107,16 +113,27 @@ impl DiskStorage {
         let members = first_members(disk, &log_dir)?.ok_or_else(foreign)?;
         let id = newest_snapshot(disk, &log_dir)?.id();
         let mut opening = Wal::open_at(disk.clone(), &log_dir, id, log_options)?;
+        // Without the directory of the snapshots, the storage is new, and a file with an end is that of a former one.
+        let (end, recorded) = EndFile::open(&**disk, dir, disk.list(&snap_dir).is_err() && id.index == 0)?;
+        if let Some(recorded) = recorded {
+            opening = opening.reaching(recorded);
+        }
         let mut entries = Entries::new(disk.clone(), log_dir, segment_size.min(RUN_SIZE), id);
         while let (bookmark, Some(entry)) = (opening.bookmark(), opening.next().transpose()?) {
             entries.note(&Entry::from(&entry), bookmark);
         }
         let (wal, recovery) = opening.finish()?;
         entries.truncate(recovery.last_index);
+        if let Some(repair) = &recovery.repair {
+            // The copy differs only by a write that was never acknowledged. If it stays, it merely takes space.
+            let _ = disk.remove_file(&repair.copy);
+        }
 
         let (snapshots, _) = Snapshotter::open(disk.clone(), snap_dir)?;
         let snapshot = SnapshotMetadata { conf_state: members, index: id.index, term: id.term };
-        let mut storage = Self { options, wal, entries, snapshots, snapshot, snapshot_size: 0 };
+        let synced_commit = wal.hard_state().commit;
+        let mut storage =
+            Self { options, wal, end, synced_commit, entries, snapshots, snapshot, snapshot_size: 0 };
         let Snapshot { data, metadata } = storage.load_snapshot()?;
         (storage.snapshot, storage.snapshot_size) = (metadata, data.len() as u64);
         storage.remove_old_files()?;
@@ -132,8 +149,11 @@ impl DiskStorage {
         self.write(ready.snapshot.as_deref(), &ready.entries, ready.hard_state)
     }
 
-    /// Writes the parts of a [`Ready`] durably. A snapshot replaces the whole log. The entries replace all from their first
-    /// index on. A hard state that only raises the commit index becomes durable with a later call.
+    /// Writes the parts of a [`Ready`] durably. The entries replace all from their first index on. A hard state that only
+    /// raises the commit index becomes durable with a later call, unless it commits a change of the configuration.
+    ///
+    /// A snapshot replaces the whole log. Raft passes none whose last entry is in the log; the entries behind such a snapshot
+    /// would return at the next start.
     ///
     /// # Errors
     /// [`Error::Refused`] if the parts contradict each other or the stored state. After an error of the files, some of the
@@ -164,10 +184,12 @@ impl DiskStorage {
         if state.commit > self.hard_state().commit {
             self.append_state(state)?;
         }
+        // A node that forgets a committed change would wait for the votes of members that are gone.
+        let commits_change = self.entries.has_change_between(self.synced_commit + 1, state.commit + 1);
         if snapshot.is_some() {
             self.sync()?;
             self.remove_old_files()?;
-        } else if self.wal.needs_sync() {
+        } else if self.wal.needs_sync() || commits_change {
             self.sync()?;
         }
         Ok(())
@@ -180,6 +202,8 @@ impl DiskStorage {
     /// An error of the log.
     pub fn sync(&mut self) -> Result<()> {
         self.wal.sync()?;
+        self.synced_commit = self.hard_state().commit;
+        self.end.record(&self.wal.end());
         self.entries.trim_cache(self.options.cache_size);
         Ok(())
     }
@@ -212,14 +236,15 @@ impl DiskStorage {
     /// the entry at `index`, and `members` is the configuration after that entry.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the entry is not committed, or not newer than the last snapshot. After an error of the files,
-    /// either snapshot may be the stored one.
+    /// [`Error::Refused`] if the entry is not committed, or not newer than the last snapshot, or if `members` are invalid.
+    /// After an error of the files, either snapshot may be the stored one.
     pub fn create_snapshot(&mut self, index: u64, members: ConfState, data: impl Into<Bytes>) -> Result<()> {
         let (held, commit) = (self.snapshot.index, self.hard_state().commit);
         if index <= held {
             return Err(StorageError::SnapshotOutOfDate { index, held }.into());
         }
         require(index <= commit, "the highest index of a snapshot is the commit index", commit, index)?;
+        check_members(&members)?;
         let metadata = SnapshotMetadata { conf_state: members, index, term: self.entries.term(index)? };
         self.append_snapshot(&Snapshot { data: data.into(), metadata })?;
         self.sync()?;
@@ -334,6 +359,16 @@ impl DiskStorage {
 /// Fails unless `holds`.
 fn require(holds: bool, what: &'static str, expected: u64, found: u64) -> Result<(), StorageError> {
     if holds { Ok(()) } else { Err(StorageError::Inconsistent { what, expected, found }) }
+}
+
+/// Refuses a configuration with which raft cannot start.
+fn check_members(members: &ConfState) -> Result<(), StorageError> {
+    require(!members.voters.is_empty(), "the lowest number of voters", 1, 0)?;
+    let mut ids = [&members.voters[..], &members.learners].concat();
+    ids.sort_unstable();
+    require(ids[0] > 0, "the lowest ID of a member", 1, 0)?;
+    let different = ids.chunk_by(u64::eq).count() as u64;
+    require(different == ids.len() as u64, "each member has an ID of its own", ids.len() as u64, different)
 }
 
 /// Reads the first members from the metadata of a log. Returns `None` for the log of another program.

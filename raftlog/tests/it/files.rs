@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_raftlog::disk::{Disk as _, SimDisk};
+use stanchion_raftlog::disk::{Disk as _, OpenOptions, SimDisk};
 use stanchion_raftlog::raft::{ConfChange, ConfChangeType, ConfState, Entry, HardState, Storage as _};
 use stanchion_raftlog::{DiskStorage, Error};
 
@@ -109,4 +109,66 @@ fn a_snapshot_is_due_when_it_lacks_a_member() {
     assert!(storage.is_snapshot_due(2));
     storage.write(None, &[entry(2, 2)], Some(HardState { term: 2, vote: 0, commit: 2 })).unwrap();
     assert!(!storage.is_snapshot_due(2), "another leader has replaced the change");
+}
+
+#[test]
+fn a_committed_change_of_members_is_durable() {
+    let disk = SimDisk::new(1);
+    let mut storage = open(&disk).unwrap();
+    let state = |commit| Some(HardState { term: 1, vote: 1, commit });
+    let change = Entry { index: 2, term: 1, ..ConfChange::new(ConfChangeType::RemoveNode, 2).to_entry() };
+    storage.write(None, &[entry(1, 1), change, entry(3, 1)], state(0)).unwrap();
+    for (commit, durable) in [(1, 0), (2, 2), (3, 2)] {
+        storage.write(None, &[], state(commit)).unwrap();
+        assert_eq!(open(&disk.after_power_cut(commit)).unwrap().hard_state().commit, durable);
+    }
+}
+
+#[test]
+fn a_log_that_has_lost_its_end_is_refused_until_the_storage_is_removed() {
+    for len in [None, Some(0), Some(120)] {
+        let disk = SimDisk::new(1);
+        let mut storage = open(&disk).unwrap();
+        fill(&mut storage, 9);
+        storage.write(None, &[], Some(HardState { term: 2, vote: 3, commit: 9 })).unwrap();
+        storage.write(None, &[entry(10, 2)], None).unwrap();
+        drop(storage);
+        let last = Path::new("node/wal").join(disk.list(Path::new("node/wal")).unwrap().pop().unwrap());
+        match len {
+            Some(len) => disk.open(&last, OpenOptions::write()).unwrap().set_len(len).unwrap(),
+            None => disk.remove_file(&last).unwrap(),
+        }
+        assert!(matches!(open(&disk), Err(Error::Log(error)) if error.is_damage()), "{len:?}");
+        ["node/wal", "node/snap"].iter().for_each(|dir| disk.remove_dir_all(Path::new(dir)).unwrap());
+        assert!((0..2).all(|_| open(&disk).unwrap().last_index() == Ok(0)));
+    }
+}
+
+#[test]
+fn a_torn_write_leaves_no_copy() {
+    for seed in 0..40 {
+        let disk = SimDisk::new(seed);
+        let mut storage = open(&disk).unwrap();
+        fill(&mut storage, 1);
+        disk.crash_at(disk.changes() + 2);
+        storage
+            .write(None, &[Entry { index: 2, term: 1, ..Entry::normal(vec![7; 3000]) }], None)
+            .unwrap_err();
+        let disk = disk.after_power_cut(seed);
+        open(&disk).unwrap();
+        assert!(disk.list(Path::new("node/wal")).unwrap().iter().all(|name| name.ends_with(".wal")));
+    }
+}
+
+#[test]
+fn members_that_raft_refuses_are_not_stored() {
+    let dir = tempfile::tempdir().unwrap();
+    let invalid = [(&[][..], &[1][..]), (&[0, 1], &[]), (&[1, 2, 1], &[]), (&[1], &[1])];
+    let mut storage = open(&SimDisk::new(1)).unwrap();
+    fill(&mut storage, 1);
+    for members in invalid.map(|(voters, learners)| ConfState::new(voters, learners)) {
+        assert!(matches!(DiskStorage::open(dir.path(), &members), Err(Error::Refused(_))));
+        assert!(matches!(storage.create_snapshot(1, members, "state"), Err(Error::Refused(_))));
+    }
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
 }
