@@ -1,5 +1,6 @@
 //! The work that keeps a store bounded: expiry, compaction of old revisions, and shrinking of the file.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use stanchion_mvcc::schema::{ReadRecords as _, Table, WriteRecords as _};
@@ -39,8 +40,8 @@ impl Chores {
         Ok(Self { compacted_size, is_shrinking: is_sparse(file) })
     }
 
-    /// The revision at which a compaction is due. It visits all keys, so it waits until the old revisions or the growth of the
-    /// file are in proportion to the store. Its cost per write then does not depend on the number of keys.
+    /// The revision at which a compaction is due. It visits all keys, so it waits until the old revisions, the deleted keys or
+    /// the growth of the file are in proportion to the store. Its cost per write then does not depend on the number of keys.
     fn compaction_due(&self, engine: &Engine) -> Option<i64> {
         let (file, history) = (&engine.file, engine.options.history);
         let revision = engine.durable().checked_sub_unsigned(history)?;
@@ -48,7 +49,10 @@ impl Chores {
         let is_long = surplus >= (history / 2).max(file.key_count() / 4).max(SLACK_REVISIONS);
         let has_grown =
             file.size_in_use().saturating_sub(self.compacted_size) >= self.compacted_size / 4 + SLACK_BYTES;
-        (surplus > 0 && (is_long || has_grown)).then_some(revision)
+        let has_emptied = surplus >= history / 2
+            && file.key_count() < engine.peak_keys.load(Relaxed) / 2
+            && file.size_in_use() > SLACK_BYTES;
+        (surplus > 0 && (is_long || has_grown || has_emptied)).then_some(revision)
     }
 
     /// Performs one step. Returns false if there is nothing to do before the next write.
@@ -57,6 +61,7 @@ impl Chores {
         if file.is_compacting() {
             if let CompactionStep::Finished(_) = file.compaction_step(STEP_ROWS)? {
                 (self.compacted_size, self.is_shrinking) = (file.size_in_use(), is_sparse(file));
+                engine.peak_keys.store(file.indexed_key_count() as u64, Relaxed);
                 let mut txn = file.write();
                 txn.put_record(
                     Table::Meta,

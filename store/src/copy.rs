@@ -15,16 +15,21 @@ pub(crate) fn copy(disk: &dyn Disk, view: &ReadTxn, path: &Path) -> Result<()> {
         let text = format!("cannot copy the store to {}: {error}", path.display());
         Error::Io(Arc::new(io::Error::new(error.kind(), text)))
     };
-    let check_absent = || match disk.exists(path).map_err(failed)? {
-        true => Err(failed(io::Error::new(
-            ErrorKind::AlreadyExists,
-            "it exists; remove it or choose another path",
-        ))),
-        false => Ok(()),
-    };
+    let check_absent =
+        || match disk.exists(path).map_err(failed)? || disk.is_link_or_mount(path).map_err(failed)? {
+            true => Err(failed(io::Error::new(
+                ErrorKind::AlreadyExists,
+                "it exists; remove it or choose another path",
+            ))),
+            false => Ok(()),
+        };
     check_absent()?;
     let part = path.with_added_extension("part");
-    let file = disk.open(&part, OpenOptions::create()).map_err(failed)?;
+    if disk.is_link_or_mount(&part).map_err(failed)? {
+        let text = format!("{} is a link; remove it or choose another path", part.display());
+        return Err(failed(io::Error::new(ErrorKind::AlreadyExists, text)));
+    }
+    let file = disk.open(&part, OpenOptions::create().mode(0o600)).map_err(failed)?;
     if !file.try_lock(LockKind::FlockExclusive).map_err(failed)? {
         return Err(Error::Locked { path: part });
     }

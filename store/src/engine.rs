@@ -7,9 +7,13 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use stanchion_bolt as bolt;
+use stanchion_disk::{Disk, OpenOptions};
 use stanchion_mvcc::schema::{ReadRecords as _, Table, WriteRecords as _};
 use stanchion_mvcc::{self as mvcc, DamageHandler, KeyRange, StoreSettings, WriteTxn};
 use stanchion_sync::{CheckedGuard, CheckedMutex};
@@ -22,6 +26,8 @@ use crate::{Error, Options, Result, Snapshot};
 const MARK: (&[u8], &[u8]) = (b"stanchionStore", b"1");
 /// Maximum number of expired keys in one revision. It limits the memory of a watcher, which reads whole revisions.
 const EXPIRED_MAX: usize = 10_000;
+/// Time for which another process may keep the file locked while it ends.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An open file with its state in memory.
 #[derive(Debug)]
@@ -29,6 +35,8 @@ pub(crate) struct Engine {
     pub(crate) file: mvcc::Store,
     pub(crate) options: Options,
     pub(crate) chores: Mutex<Chores>,
+    /// The highest number of keys since the last compaction, including the deleted ones that it has kept.
+    pub(crate) peak_keys: AtomicU64,
     /// Held by a transaction. The caller's code runs meanwhile, so the lock must notice a second call of that thread.
     writer: CheckedMutex<Deadlines>,
     pub(crate) progress: Mutex<Progress>,
@@ -50,35 +58,45 @@ pub(crate) struct Progress {
 }
 
 impl Engine {
-    /// Opens or creates the file, and deletes the keys that have expired meanwhile.
+    /// Opens or creates the file, and deletes the keys that have expired meanwhile. On a full disk, an existing store opens
+    /// without that, and refuses writes.
     pub(crate) fn open(path: &Path, options: Options) -> Result<Self> {
+        check_owner(&options.disk, path)?;
         // The call that finds damage returns it, so the handler has nothing to do.
         let settings = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
         let (file, found) =
             mvcc::Store::open_with(options.disk.clone(), path, &settings).map_err(Error::of)?;
-        match file.read().record(Table::Meta, MARK.0).map_err(Error::of)? {
-            Some(mark) if mark == MARK.1 && file.is_verified() => {}
-            None if found.revision == 1 && found.applied.index == 0 => {}
+        let is_new = match file.read().record(Table::Meta, MARK.0).map_err(Error::of)? {
+            Some(mark) if mark == MARK.1 && file.is_verified() => false,
+            None if found.revision == 1 && found.applied.index == 0 => true,
             _ => return Err(Error::Foreign { path: path.to_owned() }),
+        };
+        if is_new {
+            let mut txn = file.write();
+            txn.put_record(Table::Meta, MARK.0, MARK.1.into());
+            drop(txn.end());
+            file.commit().map_err(Error::of)?;
+        } else {
+            // A killed process may not have synced its last commit, which reads must not show earlier.
+            let synced = options.disk.open(path, OpenOptions::write()).and_then(|file| file.sync_data());
+            synced.map_err(|error| Error::io(format!("cannot sync {}: {error}", path.display())))?;
         }
-        // This commit marks a new file. It also syncs the last commit of a killed process, which reads must not show earlier.
-        let mut txn = file.write();
-        txn.put_record(Table::Meta, MARK.0, MARK.1.into());
-        drop(txn.end());
-        file.commit().map_err(Error::of)?;
 
         let mut deadlines = Deadlines::default();
         found.lease_keys.iter().for_each(|leased| deadlines.set(&leased.key, leased.lease));
         let engine = Self {
             chores: Mutex::new(Chores::recover(&file)?),
+            peak_keys: AtomicU64::new(file.indexed_key_count() as u64),
             file,
             options,
             writer: CheckedMutex::new(deadlines),
             progress: Mutex::new(Progress { durable: found.revision, ..Progress::default() }),
             changed: Condvar::new(),
         };
-        engine.expire()?;
-        Ok(engine)
+        match engine.expire() {
+            Err(error) if !error.is_no_space() => Err(error),
+            _ => Ok(engine),
+        }
     }
 
     pub(crate) fn durable(&self) -> i64 {
@@ -142,6 +160,7 @@ impl Engine {
             progress.is_committing = true;
             let reached = MutexGuard::unlocked(&mut progress, || {
                 let reached = self.file.revision();
+                self.peak_keys.fetch_max(self.file.key_count(), Relaxed);
                 self.change_file(|| self.file.commit().map_err(Error::of)).map(|_| reached)
             });
             (progress.is_committing, progress.has_news) = (false, true);
@@ -163,6 +182,31 @@ impl Engine {
     pub(crate) fn announce(&self, change: impl FnOnce(&mut Progress)) {
         change(&mut self.progress.lock());
         self.changed.notify_all();
+    }
+}
+
+/// Refuses the database of another program before `mvcc` adds its buckets to it. Each commit of a store has a seal, except those
+/// that create its empty buckets. `mvcc` reports all other faults.
+fn check_owner(disk: &Arc<dyn Disk>, path: &Path) -> Result<()> {
+    let is_foreign = || -> bolt::Result<bool> {
+        let options = bolt::Options { lock_timeout: Some(LOCK_TIMEOUT), ..bolt::Options::read_only() };
+        let tx = bolt::Db::open(disk.clone(), path, options)?.begin_read()?;
+        if tx.seal().is_some() {
+            return Ok(false);
+        }
+        for bucket in tx.buckets() {
+            let (name, _) = bucket?;
+            let is_known = Table::ALL.iter().any(|table| table.name().as_bytes() == name);
+            if !is_known || tx.bucket(name)?.is_none_or(|bucket| bucket.iter().next().is_some()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    };
+    match is_foreign() {
+        Ok(true) => Err(Error::Foreign { path: path.to_owned() }),
+        Err(bolt::Error::Locked { .. }) => Err(Error::Locked { path: path.to_owned() }),
+        Ok(false) | Err(_) => Ok(()),
     }
 }
 

@@ -1,5 +1,7 @@
 //! The error type of the crate.
 
+use std::io::ErrorKind;
+use std::iter::successors;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -78,6 +80,14 @@ pub enum Error {
 impl Error {
     pub(crate) fn io(text: String) -> Self {
         Self::Io(Arc::new(std::io::Error::other(text)))
+    }
+
+    /// Whether the disk or the quota is full.
+    pub(crate) fn is_no_space(&self) -> bool {
+        let Self::Io(cause) = self else { return false };
+        successors(cause.source(), |error| error.source())
+            .filter_map(|error| error.downcast_ref::<std::io::Error>())
+            .any(|error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
     }
 
     /// Converts an error of the engine. This is no `From`, which would make the engine part of the interface.

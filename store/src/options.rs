@@ -37,7 +37,8 @@ impl Default for Options {
 
 impl Options {
     /// Sets the number of past revisions that stay readable; 10,000 by default, and `u64::MAX` keeps all. A watcher may lag by
-    /// as many. The file keeps the values of these revisions, so choose fewer if large values change often.
+    /// as many, and one commit of concurrent writers makes it lag by their number. The file keeps the values of these revisions,
+    /// also deleted ones, so choose fewer if large values change often.
     pub fn history(self, revisions: u64) -> Self {
         Self { history: revisions, ..self }
     }

@@ -38,6 +38,8 @@ impl Store {
     /// would be undefined behaviour, or end the process with `SIGBUS`. The file lock keeps out other stores, but not programs like
     /// `cp`. Do not use a network file system.
     ///
+    /// If the disk is too full to delete the expired keys, the store opens with them, and refuses writes.
+    ///
     /// # Errors
     /// [`Error::Locked`] after a second, [`Error::Foreign`], [`Error::Damaged`], [`Error::Io`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
@@ -171,10 +173,11 @@ impl Store {
     }
 
     /// Writes a checked copy of the store with its history to a new file, while reads and writes continue. The copy contains all
-    /// writes that have returned before this call. It has the name `<path>.part` until it is complete and durable.
+    /// writes that have returned before this call. Only its owner can read it. It has the name `<path>.part` until it is complete
+    /// and durable, and replaces a file of that name.
     ///
     /// # Errors
-    /// [`Error::Io`], also if `path` exists; [`Error::Damaged`]; [`Error::Locked`] during another copy to `path`.
+    /// [`Error::Io`], also if `path` exists or is a link; [`Error::Damaged`]; [`Error::Locked`] during another copy to `path`.
     pub fn copy_to(&self, path: impl AsRef<Path>) -> Result<()> {
         copy::copy(&*self.engine().options.disk, &self.engine().file.read(), path.as_ref())
     }

@@ -215,3 +215,63 @@ fn files_of_other_programs_are_refused() {
     assert!(open(&disk, 10).is_err());
     assert_eq!(disk.read(Path::new("db")).unwrap(), b"my notes");
 }
+
+#[test]
+fn bolt_files_of_other_programs_stay_unchanged() {
+    for (name, rows) in [("fruit", 0), ("fruit", 1), ("meta", 1), ("key", 1)] {
+        let disk = SimDisk::new(1);
+        let db = stanchion_bolt::Db::open(Arc::new(disk.clone()), "db", Default::default()).unwrap();
+        let mut tx = db.begin_write().unwrap();
+        let mut bucket = tx.create_bucket(name).unwrap();
+        (0..rows).for_each(|_| bucket.put("apple", "green").unwrap());
+        tx.commit().unwrap();
+        drop(db);
+        let changes = disk.changes();
+        assert!(matches!(open(&disk, 10), Err(Error::Foreign { .. })), "{name}");
+        assert_eq!(disk.changes(), changes);
+    }
+}
+
+#[test]
+fn a_store_with_expired_keys_opens_on_a_full_disk() {
+    let (disk, clock) = (SimDisk::new(1), Clock::default());
+    let store = Store::open_with("db", clock.options(&disk)).unwrap();
+    let mut txn = store.begin().unwrap();
+    (0..5000_u32).for_each(|n| txn.put_with_ttl(n.to_be_bytes(), "", Duration::from_millis(1)).unwrap());
+    txn.put("lasting", "value").and_then(|_| txn.commit()).unwrap();
+    drop(store);
+    clock.set(2);
+    disk.set_faults(Faults { space_bytes: Some(disk.used_bytes()), ..Faults::default() });
+    let store = Store::open_with("db", clock.options(&disk)).unwrap();
+    assert_eq!(store.get("lasting").unwrap().unwrap().value, "value");
+    assert!(matches!(store.put("k", "v"), Err(Error::Stopped(_))));
+    drop(store);
+    disk.set_faults(Faults::default());
+    assert_eq!(Store::open_with("db", clock.options(&disk)).unwrap().snapshot().count(..).unwrap(), 1);
+}
+
+#[test]
+fn deleted_keys_free_their_space_when_they_leave_the_history() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk, 0).unwrap();
+    fill(&store, 400, 1);
+    store.maintain().unwrap();
+    let mut txn = store.begin().unwrap();
+    txn.delete_range(..).and_then(|_| txn.commit()).and_then(|_| store.maintain()).unwrap();
+    assert!(file_len(&disk) <= 2 << 20, "{} bytes", file_len(&disk));
+}
+
+#[test]
+fn a_copy_is_private_and_follows_no_link() {
+    use std::os::unix::fs::{MetadataExt as _, symlink};
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name| dir.path().join(name);
+    let store = Store::open(path("db")).unwrap();
+    store.copy_to(path("copy")).unwrap();
+    assert_eq!(path("copy").metadata().unwrap().mode() & 0o777, 0o600);
+    std::fs::write(path("notes"), "mine").unwrap();
+    symlink("notes", path("one.part")).and_then(|()| symlink("unmounted/two", path("two"))).unwrap();
+    assert!(store.copy_to(path("one")).is_err() && store.copy_to(path("two")).is_err());
+    assert!(std::fs::read(path("notes")).unwrap() == b"mine" && path("two").is_symlink());
+}
