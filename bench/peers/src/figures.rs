@@ -62,6 +62,9 @@ pub struct Row {
 pub type Contender<'a, const ROWS: usize> = (&'static str, Box<dyn FnMut() -> Outcome<[f64; ROWS]> + 'a>);
 
 /// Runs the contenders in turn, so that a slow phase of the machine affects all.
+///
+/// Consecutive contenders with one name are settings of one library. Each row gets the best of them: the highest median if
+/// its name says "per second", and otherwise the lowest.
 pub fn compare<const ROWS: usize>(
     names: [&'static str; ROWS],
     rounds: usize,
@@ -78,25 +81,45 @@ pub fn compare<const ROWS: usize>(
     }
     let rows = names.into_iter().enumerate().map(|(at, name)| {
         let spreads = results.iter_mut().map(|values| Spread::of(std::mem::take(&mut values[at])));
-        Row { name, results: contenders.iter().map(|(library, _)| *library).zip(spreads).collect() }
+        let all: Vec<_> = contenders.iter().map(|(library, _)| *library).zip(spreads).collect();
+        let sign = if name.contains("per second") { -1.0 } else { 1.0 };
+        let best = all.chunk_by(|a, b| a.0 == b.0).map(|settings| {
+            let spreads = settings.iter().filter_map(|(_, spread)| *spread);
+            (settings[0].0, spreads.min_by(|a, b| (sign * a.median).total_cmp(&(sign * b.median))))
+        });
+        Row { name, results: best.collect() }
     });
     Ok(rows.collect())
 }
 
-/// Repeats `work` for this time. Returns the microseconds of one call.
+/// CPU time of the calling thread in seconds. Unlike the wall clock, it stands still while other programs run.
+fn cpu_seconds() -> f64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes only to `time`.
+    assert_eq!(unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) }, 0);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+/// Runs `work`, which does `count` operations in memory. Returns the CPU time of one in nanoseconds.
+pub fn nanos_each(count: u64, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+    let start = cpu_seconds();
+    work()?;
+    Ok((cpu_seconds() - start) * 1e9 / count as f64)
+}
+
+/// Repeats `work` for this time. Returns the CPU time of one call in microseconds.
 pub fn micros(length: Duration, mut work: impl FnMut()) -> f64 {
     /// Calls between two looks at the clock.
     const CALLS: u32 = 8;
     work();
-    let (start, mut calls) = (Instant::now(), 0);
+    let (start, cpu_start, mut calls) = (Instant::now(), cpu_seconds(), 0);
     loop {
         for _ in 0..CALLS {
             work();
         }
         calls += CALLS;
-        let elapsed = start.elapsed();
-        if elapsed >= length {
-            return elapsed.as_secs_f64() * 1e6 / f64::from(calls);
+        if start.elapsed() >= length {
+            return (cpu_seconds() - cpu_start) * 1e6 / f64::from(calls);
         }
     }
 }
@@ -128,6 +151,15 @@ mod tests {
     fn numbers_have_three_digits_or_separators() {
         let texts = [0.684, 1.2, 17.44, 99.96, 125.4, 185_817.2, 10.0].map(number);
         assert_eq!(texts, ["0.68", "1.20", "17.4", "100", "125", "185,817", "10"]);
+    }
+
+    #[test]
+    fn a_library_gets_its_best_settings_in_each_row() {
+        let settings = |figures: [f64; 3]| -> Contender<'_, 3> { ("theirs", Box::new(move || Ok(figures))) };
+        let contenders = vec![settings([1.0, 1.0, f64::NAN]), settings([2.0, 2.0, 3.0])];
+        let rows =
+            compare(["get, ns", "puts per second", "open, ms"], 1, contenders).expect("no round fails");
+        assert!(table(&rows).ends_with("| get, ns | 1 |\n| puts per second | 2 |\n| open, ms | 3 |\n"));
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Compares the engine crates with similar libraries on the same work, and writes the comparison tables.
 //!
 //! ```text
-//! cargo run --release --locked [-- [--write] [--try] [raft] [wal] [bolt] [watch] [cost]]
+//! cargo run --release --locked [-- [--write] [--try] [raft] [wal] [snap] [bolt] [mvcc] [lease] [watch] [cost]]
 //! ```
 //!
-//! Without names all parts run. `cost` is the build time and the number of crates. `--write` inserts the
+//! Without names all parts run. `cost` is the number of crates. `--write` inserts the
 //! figures into the READMEs of the crates. `--try` runs every part once with
 //! little work, to test this program; its figures mean nothing.
 //!
@@ -14,7 +14,12 @@ mod bolt;
 mod cost;
 mod documents;
 mod figures;
+mod go;
+mod keys;
+mod lease;
+mod mvcc;
 mod raft;
+mod snap;
 mod wal;
 mod watch;
 
@@ -55,10 +60,13 @@ impl Settings {
 }
 
 type Part = (&'static str, fn(&Settings) -> Outcome<Vec<Row>>);
-const PARTS: [Part; 5] = [
+const PARTS: [Part; 8] = [
     ("raft", raft::measure),
     ("wal", wal::measure),
+    ("snap", snap::measure),
     ("bolt", bolt::measure),
+    ("mvcc", mvcc::measure),
+    ("lease", lease::measure),
     ("watch", watch::measure),
     ("cost", cost::measure),
 ];
@@ -71,7 +79,9 @@ fn main() -> Outcome<()> {
         return Err(format!("unknown option `{unknown}`: --write or --try").into());
     }
     if let Some(unknown) = names.iter().find(|name| PARTS.iter().all(|(part, _)| part != *name)) {
-        return Err(format!("unknown part `{unknown}`: raft, wal, bolt, watch or cost").into());
+        return Err(
+            format!("unknown part `{unknown}`: one of {}", PARTS.map(|(part, _)| part).join(", ")).into()
+        );
     }
     let trial = options.contains(&"--try");
     let write = options.contains(&"--write");

@@ -1,8 +1,10 @@
 //! Adapters for the compared engines: one table, one durable commit per batch, reads in one transaction.
 //!
-//! The settings fit the workload: durable commits, enough address space, and no stored list of free pages.
+//! The settings fit the workload: durable commits, enough address space or cache, and no stored list of free pages.
 
+use std::borrow::Cow;
 use std::ops::Bound;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,7 +14,9 @@ use stanchion_disk::RealDisk;
 use crate::Outcome;
 
 /// Address space in bytes, for engines that need a limit.
-const MAP_SIZE: usize = 32 << 30;
+const MAP_SIZE: usize = 8 << 30;
+/// Size of a cache in bytes that holds all rows. It is the default of redb.
+const CACHE_SIZE: u64 = 1 << 30;
 
 pub trait Engine {
     /// Writes rows in one durable commit.
@@ -38,7 +42,7 @@ pub struct Bolt {
 
 impl Bolt {
     pub fn open(dir: &Path, fill_percent: f64) -> Outcome<Self> {
-        let options = stanchion_bolt::Options { initial_map_size: 8 << 30, ..Default::default() };
+        let options = stanchion_bolt::Options { initial_map_size: MAP_SIZE as u64, ..Default::default() };
         let db = stanchion_bolt::Db::open(Arc::new(RealDisk), dir.join("db"), options)?;
         Ok(Self { db, fill_percent })
     }
@@ -153,12 +157,10 @@ pub struct Heed {
 
 impl Heed {
     /// With ascending keys, a put appends without a search.
-    pub fn open(dir: &Path, ascending: bool) -> Outcome<Self> {
-        // SAFETY: the directory was created for this run, and no other process opens it.
-        let env = unsafe { heed::EnvOpenOptions::new().map_size(MAP_SIZE).open(dir)? };
-        let mut tx = env.write_txn()?;
-        let table = env.create_database(&mut tx, None)?;
-        tx.commit()?;
+    pub fn open(dir: &Path, ascending: bool, flags: heed::EnvFlags) -> Outcome<Self> {
+        // SAFETY: the directory was created for this run, and no other process opens it. No flag disables syncs or locks.
+        let env = unsafe { heed::EnvOpenOptions::new().map_size(MAP_SIZE).flags(flags).open(dir)? };
+        let table = env.open_database(&*env.read_txn()?, None)?.ok_or("no table")?;
         let put_flags = if ascending { heed::PutFlags::APPEND } else { heed::PutFlags::empty() };
         Ok(Self { env, table, put_flags })
     }
@@ -204,7 +206,130 @@ impl Engine for Heed {
     }
 }
 
-/// Total size of the files in a directory.
+pub struct Mdbx<K: libmdbx::DatabaseKind> {
+    db: libmdbx::Database<K>,
+    put_flags: libmdbx::WriteFlags,
+}
+
+impl<K: libmdbx::DatabaseKind> Mdbx<K> {
+    /// With ascending keys, a put appends without a search.
+    pub fn open(dir: &Path, ascending: bool) -> Outcome<Self> {
+        let mode = libmdbx::Mode::ReadWrite(libmdbx::ReadWriteOptions {
+            max_size: Some(MAP_SIZE as isize),
+            growth_step: Some(16 << 20),
+            ..Default::default()
+        });
+        let options = libmdbx::DatabaseOptions { mode, no_meminit: true, ..Default::default() };
+        let put_flags = if ascending { libmdbx::WriteFlags::APPEND } else { libmdbx::WriteFlags::UPSERT };
+        Ok(Self { db: libmdbx::Database::open_with_options(dir, options)?, put_flags })
+    }
+}
+
+impl<K: libmdbx::DatabaseKind> Engine for Mdbx<K> {
+    fn put(&mut self, rows: &mut dyn Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Outcome<()> {
+        let tx = self.db.begin_rw_txn()?;
+        {
+            let mut cursor = tx.cursor(&tx.open_table(None)?)?;
+            for (key, value) in rows {
+                cursor.put(&key, &value, self.put_flags)?;
+            }
+        }
+        Ok(tx.commit().map(drop)?)
+    }
+
+    fn delete(&mut self, keys: &mut dyn Iterator<Item = Vec<u8>>) -> Outcome<()> {
+        let tx = self.db.begin_rw_txn()?;
+        let table = tx.open_table(None)?;
+        for key in keys {
+            tx.del(&table, key, None)?;
+        }
+        Ok(tx.commit().map(drop)?)
+    }
+
+    fn get(&self, keys: &[Vec<u8>]) -> Outcome<u64> {
+        let tx = self.db.begin_ro_txn()?;
+        let table = tx.open_table(None)?;
+        let mut bytes = 0;
+        for key in keys {
+            bytes += tx.get::<Cow<'_, [u8]>>(&table, key)?.map_or(0, |value| seen(&value));
+        }
+        Ok(bytes)
+    }
+
+    fn scan(&self, from: &[Vec<u8>], rows: usize) -> Outcome<u64> {
+        let tx = self.db.begin_ro_txn()?;
+        let mut cursor = tx.cursor(&tx.open_table(None)?)?;
+        let mut bytes = 0;
+        for from in from {
+            for entry in cursor.iter_from::<Cow<'_, [u8]>, Cow<'_, [u8]>>(from).take(rows) {
+                let (key, value) = entry?;
+                bytes += key.len() as u64 + seen(&value);
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+pub struct Fjall {
+    table: fjall::Keyspace,
+    db: fjall::Database,
+    ingests: bool,
+}
+
+impl Fjall {
+    /// With `ingests`, ascending rows go directly to a table, without the journal.
+    pub fn open(dir: &Path, ingests: bool) -> Outcome<Self> {
+        let db = fjall::Database::builder(dir).cache_size(CACHE_SIZE).open()?;
+        let options = || fjall::KeyspaceCreateOptions::default().expect_point_read_hits(true);
+        Ok(Self { table: db.keyspace("key", options)?, db, ingests })
+    }
+
+    fn batch(&self) -> fjall::OwnedWriteBatch {
+        self.db.batch().durability(Some(fjall::PersistMode::SyncData))
+    }
+}
+
+impl Engine for Fjall {
+    fn put(&mut self, rows: &mut dyn Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Outcome<()> {
+        if self.ingests {
+            let mut ingestion = self.table.start_ingestion()?;
+            for (key, value) in rows {
+                ingestion.write(key, value)?;
+            }
+            return Ok(ingestion.finish()?);
+        }
+        let mut batch = self.batch();
+        rows.for_each(|(key, value)| batch.insert(&self.table, key, value));
+        Ok(batch.commit()?)
+    }
+
+    fn delete(&mut self, keys: &mut dyn Iterator<Item = Vec<u8>>) -> Outcome<()> {
+        let mut batch = self.batch();
+        keys.for_each(|key| batch.remove(&self.table, key));
+        Ok(batch.commit()?)
+    }
+
+    fn get(&self, keys: &[Vec<u8>]) -> Outcome<u64> {
+        let mut bytes = 0;
+        for key in keys {
+            bytes += self.table.get(key)?.map_or(0, |value| seen(&value));
+        }
+        Ok(bytes)
+    }
+
+    fn scan(&self, from: &[Vec<u8>], rows: usize) -> Outcome<u64> {
+        let mut bytes = 0;
+        for from in from {
+            for entry in self.table.range(from.as_slice()..).take(rows) {
+                let (key, value) = entry.into_inner()?;
+                bytes += key.len() as u64 + seen(&value);
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+/// Disk space of the files in a directory.
 pub fn bytes_in(dir: &Path) -> Outcome<u64> {
     let mut bytes = 0;
     let mut paths: Vec<PathBuf> = vec![dir.to_path_buf()];
@@ -214,7 +339,7 @@ pub fn bytes_in(dir: &Path) -> Outcome<u64> {
             if entry.file_type()?.is_dir() {
                 paths.push(entry.path())
             } else {
-                bytes += entry.metadata()?.len()
+                bytes += entry.metadata()?.blocks() * 512
             }
         }
     }

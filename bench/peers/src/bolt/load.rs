@@ -4,102 +4,101 @@ use std::time::Instant;
 
 use super::engines::Engine;
 use crate::Outcome;
+use crate::figures::nanos_each;
+use crate::keys::{VALUE_LEN, mix, path, value};
 
 const BATCH: u64 = 10_000;
 const GETS: u64 = 200_000;
-const SCANS: u64 = 1_000;
-const SCAN_ROWS: usize = 1_000;
-const VALUE_LEN: usize = 300;
+const SCANS: u64 = 500;
+const SCAN_ROWS: u64 = 1_000;
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Keys {
+    /// Ascending keys of 17 bytes, as in etcd's database.
+    Counters,
+    /// Random keys of 32 bytes.
+    Hashes,
+    /// Keys of Kubernetes objects, in random order.
+    Paths,
+}
+
+impl Keys {
+    /// The name of the workload in the Go program.
+    pub fn name(self) -> &'static str {
+        match self {
+            Keys::Counters => "counters",
+            Keys::Hashes => "hashes",
+            Keys::Paths => "paths",
+        }
+    }
+}
 
 #[derive(Clone, Copy)]
 pub struct Load {
-    pub name: &'static str,
-    pub keys: u64,
-    pub rising: bool,
+    pub keys: Keys,
+    pub rows: u64,
 }
 
 impl Load {
-    /// Keys as in etcd's database.
-    pub fn ascending(keys: u64) -> Self {
-        Self { name: "ascending", keys, rising: true }
-    }
-
-    pub fn random(keys: u64) -> Self {
-        Self { name: "random", keys, rising: false }
+    pub fn ascends(&self) -> bool {
+        self.keys == Keys::Counters
     }
 
     /// Fill level of split pages, for engines with such a setting.
     pub fn fill_percent(&self) -> f64 {
-        if self.rising { 0.9 } else { 0.5 }
+        if self.ascends() { 0.9 } else { 0.5 }
     }
 
     fn key(&self, i: u64) -> Vec<u8> {
-        if self.rising {
-            let mut key = vec![0; 17];
-            key[..8].copy_from_slice(&i.to_be_bytes());
-            key[8] = b'_';
-            return key;
+        match self.keys {
+            Keys::Counters => [&i.to_be_bytes()[..], b"_", &[0; 8]].concat(),
+            Keys::Hashes => (0..4).flat_map(|part| mix(4 * i + part).to_be_bytes()).collect(),
+            Keys::Paths => path(i),
         }
-        (0..4).flat_map(|part| mix(4 * i + part).to_be_bytes()).collect()
     }
 
-    fn value(i: u64) -> Vec<u8> {
-        let mut value = vec![i as u8; VALUE_LEN];
-        value[..8].copy_from_slice(&mix(i).to_be_bytes());
-        value
-    }
-
-    /// Rows put per second.
+    /// Thousands of rows put per second.
     pub fn put(&self, engine: &mut dyn Engine) -> Outcome<f64> {
+        // The puts of paths are not reported, and fewer commits shorten the run.
+        let batch = if self.keys == Keys::Paths { self.rows / 2 } else { BATCH };
         let start = Instant::now();
-        for first in (0..self.keys).step_by(BATCH as usize) {
-            let rows = first..self.keys.min(first + BATCH);
-            engine.put(&mut rows.map(|i| (self.key(i), Self::value(i))))?;
+        for first in (0..self.rows).step_by(batch as usize) {
+            let mut rows: Vec<_> = (first..self.rows.min(first + batch)).map(|i| (self.key(i), i)).collect();
+            // A B-tree takes the rows of one commit fastest in their order.
+            rows.sort_unstable();
+            engine.put(&mut rows.into_iter().map(|(key, i)| (key, value(i))))?;
         }
-        Ok(self.keys as f64 / start.elapsed().as_secs_f64())
+        Ok(self.rows as f64 / start.elapsed().as_secs_f64() / 1000.0)
     }
 
-    /// Duration of a lookup in nanoseconds.
+    /// CPU time of a lookup in nanoseconds. A first pass maps the pages or fills the cache.
     pub fn get(&self, engine: &dyn Engine) -> Outcome<f64> {
-        let keys: Vec<Vec<u8>> = (0..GETS).map(|n| self.key(mix(n) % self.keys)).collect();
-        let start = Instant::now();
-        let bytes = engine.get(&keys)?;
-        let nanos = start.elapsed().as_nanos() as f64 / GETS as f64;
-        if bytes == GETS * VALUE_LEN as u64 { Ok(nanos) } else { Err("a row was not found".into()) }
+        let keys: Vec<Vec<u8>> = (0..GETS).map(|n| self.key(mix(n) % self.rows)).collect();
+        engine.get(&keys)?;
+        nanos_each(GETS, || match engine.get(&keys)? == GETS * VALUE_LEN as u64 {
+            true => Ok(()),
+            false => Err("a row was not found".into()),
+        })
     }
 
-    /// Duration of a scan in microseconds.
+    /// CPU time of a scan of counters in microseconds, also after a first pass.
     pub fn scan(&self, engine: &dyn Engine) -> Outcome<f64> {
-        // With ascending keys, every scan finds enough rows. With random keys, one in a thousand may find
-        // fewer.
-        let from: Vec<Vec<u8>> =
-            (0..SCANS).map(|n| self.key(mix(n) % (self.keys - SCAN_ROWS as u64))).collect();
-        let start = Instant::now();
-        let bytes = engine.scan(&from, SCAN_ROWS)?;
-        let micros = start.elapsed().as_micros() as f64 / SCANS as f64;
-        let row = (VALUE_LEN + self.key(0).len()) as u64;
-        if bytes > SCANS * SCAN_ROWS as u64 * row * 9 / 10 {
-            Ok(micros)
-        } else {
-            Err("rows are missing".into())
-        }
+        let from: Vec<Vec<u8>> = (0..SCANS).map(|n| self.key(mix(n) % (self.rows - SCAN_ROWS))).collect();
+        let expected = SCANS * SCAN_ROWS * (VALUE_LEN + self.key(0).len()) as u64;
+        engine.scan(&from, SCAN_ROWS as usize)?;
+        nanos_each(SCANS * 1000, || match engine.scan(&from, SCAN_ROWS as usize)? == expected {
+            true => Ok(()),
+            false => Err("rows are missing".into()),
+        })
     }
 
-    /// Rows deleted per second, for the oldest tenth.
+    /// Thousands of rows deleted per second, for the oldest fifth.
     pub fn delete(&self, engine: &mut dyn Engine) -> Outcome<f64> {
-        let dead = self.keys / 10;
+        let dead = self.rows / 5;
         let start = Instant::now();
         for first in (0..dead).step_by(BATCH as usize) {
             engine.delete(&mut (first..dead.min(first + BATCH)).map(|i| self.key(i)))?;
         }
-        Ok(dead as f64 / start.elapsed().as_secs_f64())
+        Ok(dead as f64 / start.elapsed().as_secs_f64() / 1000.0)
     }
-}
-
-/// Pseudo-random number (finalizer of SplitMix64).
-fn mix(i: u64) -> u64 {
-    let mut z = i.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

@@ -17,14 +17,13 @@ use crate::figures::{Contender, Row, compare, micros};
 use crate::{Outcome, Settings};
 
 const ROUNDS: usize = 9;
-const ROUND_MILLIS: u64 = 250;
+const ROUND_MILLIS: u64 = 100;
 /// Names of the measured commits, number of nodes, size of a proposal, and number of concurrent proposals.
 const COMMITS: [(&str, u64, usize, usize); 3] = [
     ("commit of 1 proposal of 128 B on three nodes, µs", 3, 128, 1),
     ("commit of 64 proposals of 128 B on three nodes, µs", 3, 128, 64),
     ("commit of 1,024 proposals of 4 KiB on five nodes, µs", 5, 4096, 1024),
 ];
-const READS: usize = 1000;
 const IDLE_GROUPS: u64 = 10_000;
 
 pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
@@ -47,12 +46,13 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
     let mut ours = support::Group::new(3);
     let mut raft_rs = raft_rs::Group::new(3);
     let openraft = openraft::Group::new(3)?;
+    // One read at a time: only stanchion-raft combines concurrent reads, but a program can do that for the others.
     let contenders: Vec<Contender<'_, 1>> = vec![
-        ("raft", Box::new(|| Ok([micros(length, || assert_eq!(ours.read(READS), READS))]))),
-        ("raft-rs", Box::new(|| Ok([micros(length, || assert_eq!(raft_rs.read(READS), READS))]))),
-        ("openraft", Box::new(|| Ok([micros(length, || openraft.read(READS))]))),
+        ("raft", Box::new(|| Ok([micros(length, || assert_eq!(ours.read(1), 1))]))),
+        ("raft-rs", Box::new(|| Ok([micros(length, || assert_eq!(raft_rs.read(1), 1))]))),
+        ("openraft", Box::new(|| Ok([micros(length, || openraft.read(1))]))),
     ];
-    rows.extend(compare(["1,000 linearizable reads on three nodes, µs"], rounds, contenders)?);
+    rows.extend(compare(["linearizable read on three nodes, µs"], rounds, contenders)?);
 
     // A group of openraft has tasks with timers of their own, and no call for a tick.
     let mut ours: Vec<_> = (0..IDLE_GROUPS).map(|_| support::idle()).collect();

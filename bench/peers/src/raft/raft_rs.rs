@@ -59,10 +59,10 @@ impl Group {
                     let mut ready = node.ready();
                     self.wire.append(&mut ready.take_messages());
                     {
-                        let store = node.raft.raft_log.store.clone();
-                        store.wl().append(ready.entries()).expect("no gap");
+                        let mut store = node.store().wl();
+                        store.append(ready.entries()).expect("no gap");
                         if let Some(hs) = ready.hs() {
-                            store.wl().set_hardstate(hs.clone());
+                            store.set_hardstate(hs.clone());
                         }
                     }
                     self.wire.append(&mut ready.take_persisted_messages());

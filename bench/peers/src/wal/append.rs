@@ -6,12 +6,15 @@ use std::time::{Duration, Instant};
 
 use stanchion_wal::{Committer, EntryRef, HardState, Options, Wal};
 
-use super::{Engine, LogBatch, LogVoid, WriteAheadLog, create_ours, noise, okaywal, raft_engine};
+use super::{
+    Config, Engine, LogBatch, LogVoid, ReadableSize, WriteAheadLog, create_ours, engine_config, noise,
+    okaywal, raft_engine,
+};
 use crate::figures::{Contender, Row, compare};
 use crate::{Outcome, Settings};
 
-const ROUNDS: usize = 5;
-const ROUND_MILLIS: u64 = 700;
+const ROUNDS: usize = 9;
+const ROUND_MILLIS: u64 = 400;
 /// Name, number of threads and size of a record.
 const LOADS: [(&str, usize, usize); 3] = [
     ("durable records per second, 64 threads, 128 B", 64, 128),
@@ -69,6 +72,7 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
         let contenders: Vec<Contender<'_, 1>> = vec![
             ("wal", Box::new(|| round(ours))),
             ("raft-engine", Box::new(|| round(|dir| Ok(Box::new(raft_engine(dir, None)?))))),
+            ("raft-engine", Box::new(|| round(recycling_engine))),
             ("okaywal", Box::new(|| round(|dir| Ok(Box::new(okaywal(dir, SEGMENT_LEN, LogVoid)?))))),
         ];
         rows.extend(compare([name], settings.rounds(ROUNDS), contenders)?);
@@ -78,6 +82,14 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
 
 fn ours(dir: &Path) -> Outcome<Box<dyn Log>> {
     Ok(Box::new(Committer::new(create_ours(dir, Options::default())?)))
+}
+
+/// Opens raft-engine with files that it has written before, as after a purge. Their syncs change no metadata.
+fn recycling_engine(dir: &Path) -> Outcome<Box<dyn Log>> {
+    let target_file_size = ReadableSize(SEGMENT_LEN.into());
+    let prefill_limit = Some(ReadableSize(2 * target_file_size.0));
+    let config = Config { target_file_size, prefill_for_recycle: true, prefill_limit, ..engine_config(dir) };
+    Ok(Box::new(Engine::open(config)?))
 }
 
 /// Durable records per second.

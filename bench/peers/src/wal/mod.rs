@@ -26,15 +26,17 @@ fn create_ours(dir: &Path, options: Options) -> Outcome<Wal> {
     Ok(Wal::create(Arc::new(RealDisk), dir.join("wal"), b"", options)?)
 }
 
-/// Opens raft-engine with files of this size, or with its default. Random data is not compressed.
+/// Settings of raft-engine. Random data is not compressed.
+fn engine_config(dir: &Path) -> Config {
+    let dir = dir.join("raft-engine").to_string_lossy().into_owned();
+    Config { dir, batch_compression_threshold: ReadableSize(0), ..Config::default() }
+}
+
+/// Opens raft-engine with files of this size, or with its default.
 fn raft_engine(dir: &Path, file_size: Option<u64>) -> Outcome<Engine> {
-    let mut config = Config::default();
-    config.dir = dir.join("raft-engine").to_string_lossy().into_owned();
-    config.batch_compression_threshold = ReadableSize(0);
-    if let Some(bytes) = file_size {
-        config.target_file_size = ReadableSize(bytes);
-    }
-    Ok(Engine::open(config)?)
+    let config = engine_config(dir);
+    let target_file_size = file_size.map_or(config.target_file_size, ReadableSize);
+    Ok(Engine::open(Config { target_file_size, ..config })?)
 }
 
 /// Opens okaywal with segments of this size. Its default of 1 MB would replace segments many times per second.

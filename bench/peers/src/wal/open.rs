@@ -1,4 +1,4 @@
-//! Measures opening a log of 100 segments for append.
+//! Measures opening a log for append: one of 100 small segments, and a new one with the default sizes.
 //!
 //! Both libraries read all records. okaywal has no part, because it empties the segments when it opens them.
 
@@ -13,7 +13,7 @@ use super::{LogBatch, create_ours, noise, raft_engine};
 use crate::figures::{Contender, Row, compare, once};
 use crate::{Outcome, Settings};
 
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 21;
 const SEGMENTS: u64 = 100;
 const SEGMENT_LEN: u64 = 256 << 10;
 const RECORD_LEN: usize = 1 << 10;
@@ -24,11 +24,24 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
     let dir = place.path();
     write(dir)?;
     let contenders: Vec<Contender<'_, 1>> = vec![
-        ("wal", Box::new(|| once(|| open(dir)))),
+        ("wal", Box::new(|| once(|| open(dir, options())))),
         ("raft-engine", Box::new(|| once(|| raft_engine(dir, Some(SEGMENT_LEN)).map(drop)))),
         ("okaywal", Box::new(|| Ok([f64::NAN]))),
     ];
-    compare(["open 100 segments from the beginning, ms"], settings.rounds(ROUNDS), contenders)
+    let mut rows =
+        compare(["open 100 segments from the beginning, ms"], settings.rounds(ROUNDS), contenders)?;
+
+    let place = settings.place()?;
+    let dir = place.path();
+    create_ours(dir, Options::default())?.close()?;
+    drop(raft_engine(dir, None)?);
+    let contenders: Vec<Contender<'_, 1>> = vec![
+        ("wal", Box::new(|| once(|| open(dir, Options::default())))),
+        ("raft-engine", Box::new(|| once(|| raft_engine(dir, None).map(drop)))),
+        ("okaywal", Box::new(|| Ok([f64::NAN]))),
+    ];
+    rows.extend(compare(["open an empty log, ms"], settings.rounds(ROUNDS), contenders)?);
+    Ok(rows)
 }
 
 fn options() -> Options {
@@ -52,8 +65,8 @@ fn write(dir: &Path) -> Outcome<()> {
     Ok(wal.close()?)
 }
 
-fn open(dir: &Path) -> Outcome<()> {
-    let opening = Wal::open(Arc::new(RealDisk), dir.join("wal"), 0, 0, options())?;
+fn open(dir: &Path, options: Options) -> Outcome<()> {
+    let opening = Wal::open(Arc::new(RealDisk), dir.join("wal"), 0, 0, options)?;
     drop(opening.finish()?);
     Ok(())
 }

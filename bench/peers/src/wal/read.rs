@@ -3,12 +3,12 @@
 //! stanchion-wal and okaywal read the files in order. raft-engine reads them to build an index in memory, and then
 //! fetches the entries, which are `eraftpb.Entry` messages of one region.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use okaywal::{EntryId, LogManager, SegmentReader, WriteAheadLog};
+use okaywal::{EntryId, LogManager, ReadChunkResult, SegmentReader, WriteAheadLog};
 use raft_engine::MessageExt;
 use raft_proto::eraftpb::Entry;
 use stanchion_disk::RealDisk;
@@ -134,8 +134,16 @@ struct Counter(Arc<AtomicUsize>);
 
 impl LogManager for Counter {
     fn recover(&mut self, entry: &mut okaywal::Entry<'_>) -> io::Result<()> {
-        let records = entry.read_all_chunks()?.unwrap_or_default();
-        self.0.fetch_add(records.iter().map(Vec::len).sum(), Ordering::Relaxed);
+        let (mut record, mut bytes) = (Vec::new(), 0);
+        while let ReadChunkResult::Chunk(mut chunk) = entry.read_chunk()? {
+            record.resize(chunk.bytes_remaining() as usize, 0);
+            chunk.read_exact(&mut record)?;
+            if !chunk.check_crc()? {
+                return Err(io::Error::other("a record is damaged"));
+            }
+            bytes += record.len();
+        }
+        self.0.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 

@@ -1,7 +1,0 @@
-module stanchion.invalid/bench/bbolt
-
-go 1.26.0
-
-require go.etcd.io/bbolt v1.5.0
-
-require golang.org/x/sys v0.49.0 // indirect
