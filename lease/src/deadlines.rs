@@ -1,122 +1,103 @@
-//! A binary min-heap of deadlines with at most one entry per slot. Entries can be changed or removed in O(log n).
+//! Deadlines in the order of their times, with at most one per slot. They can be changed or removed in O(log n).
 //!
-//! The owner of the heap assigns slots to leases.
+//! The owner assigns slots to leases. They form a sorted linked list, and a B-tree finds the place for a time. A renewal
+//! moves a lease from near the front to near the end, for which a heap would need its whole height.
 
-/// Position of slots without a deadline.
-const ABSENT: u32 = u32::MAX;
+use std::collections::BTreeMap;
+
+/// The end of the list.
+const NONE: u32 = u32::MAX;
 
 /// One deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Deadline {
-    /// Time of the deadline. Compared first.
     pub(crate) at_ms: u64,
-    /// The slot. It orders equal times, so that equal inputs give equal outputs.
     pub(crate) slot: u32,
 }
 
-/// The heap.
-///
-/// Invariants: `position[heap[i].slot] == i` for every `i`, all other positions are `ABSENT`, and `heap[(i - 1) / 2]
-/// <= heap[i]`.
-#[derive(Debug, Default)]
+/// The place of a slot in the list.
+#[derive(Debug, Clone, Copy)]
+struct Link {
+    at_ms: u64,
+    /// The slot itself if it has no deadline.
+    before: u32,
+    after: u32,
+}
+
+/// The list. Deadlines with equal times are in the order in which they were set.
+#[derive(Debug)]
 pub(crate) struct Deadlines {
-    heap: Vec<Deadline>,
-    position: Vec<u32>,
+    links: Vec<Link>,
+    first: u32,
+    /// The last slot of each time.
+    last_at: BTreeMap<u64, u32>,
+}
+
+impl Default for Deadlines {
+    fn default() -> Self {
+        Self { links: Vec::new(), first: NONE, last_at: BTreeMap::new() }
+    }
 }
 
 impl Deadlines {
     /// The earliest deadline.
     pub(crate) fn peek(&self) -> Option<Deadline> {
-        self.heap.first().copied()
+        self.links.get(self.first as usize).map(|link| Deadline { at_ms: link.at_ms, slot: self.first })
     }
 
     /// The deadline of `slot`.
-    #[cfg(test)]
-    pub(crate) fn get(&self, slot: u32) -> Option<u64> {
-        let at = self.find(slot)?;
-        Some(self.heap[at].at_ms)
+    fn get(&self, slot: u32) -> Option<u64> {
+        self.links.get(slot as usize).filter(|link| link.before != slot).map(|link| link.at_ms)
     }
 
     /// Sets or replaces the deadline of `slot`.
     pub(crate) fn set(&mut self, slot: u32, at_ms: u64) {
-        let entry = Deadline { at_ms, slot };
-        let at = match self.find(slot) {
-            Some(at) => {
-                self.heap[at] = entry;
-                at
-            }
-            None => {
-                if self.position.len() <= slot as usize {
-                    self.position.resize(slot as usize + 1, ABSENT);
-                }
-                self.heap.push(entry);
-                self.heap.len() - 1
+        self.remove(slot);
+        let unused = self.links.len() as u32..=slot;
+        self.links.extend(unused.map(|slot| Link { at_ms: 0, before: slot, after: NONE }));
+        let before = match self.last_at.range_mut(..=at_ms).next_back() {
+            Some((&time, last)) if time == at_ms => std::mem::replace(last, slot),
+            earlier => {
+                let before = earlier.map_or(NONE, |(_, last)| *last);
+                self.last_at.insert(at_ms, slot);
+                before
             }
         };
-        let at = self.sift_up(at);
-        self.sift_down(at);
+        let after = std::mem::replace(self.after_mut(before), slot);
+        self.links[slot as usize] = Link { at_ms, before, after };
+        if let Some(next) = self.links.get_mut(after as usize) {
+            next.before = slot;
+        }
     }
 
     /// Removes the deadline of `slot`, if it has one.
     pub(crate) fn remove(&mut self, slot: u32) {
-        let Some(at) = self.find(slot) else { return };
-        self.heap.swap_remove(at);
-        self.position[slot as usize] = ABSENT;
-        if at < self.heap.len() {
-            let at = self.sift_up(at);
-            self.sift_down(at);
+        let Some(at_ms) = self.get(slot) else { return };
+        let Link { before, after, .. } = self.links[slot as usize];
+        self.links[slot as usize].before = slot;
+        *self.after_mut(before) = after;
+        if let Some(next) = self.links.get_mut(after as usize) {
+            next.before = before;
+            if next.at_ms == at_ms {
+                return;
+            }
         }
+        match self.links.get(before as usize) {
+            Some(previous) if previous.at_ms == at_ms => self.last_at.insert(at_ms, before),
+            _ => self.last_at.remove(&at_ms),
+        };
     }
 
-    /// Removes all deadlines, but keeps the allocated memory.
+    /// Removes all deadlines.
     pub(crate) fn clear(&mut self) {
-        self.heap.clear();
-        self.position.fill(ABSENT);
+        self.links.clear();
+        self.last_at.clear();
+        self.first = NONE;
     }
 
-    fn find(&self, slot: u32) -> Option<usize> {
-        match self.position.get(slot as usize) {
-            None | Some(&ABSENT) => None,
-            Some(&at) => Some(at as usize),
-        }
-    }
-
-    fn sift_up(&mut self, mut at: usize) -> usize {
-        let entry = self.heap[at];
-        while at > 0 {
-            let parent = (at - 1) / 2;
-            if self.heap[parent] <= entry {
-                break;
-            }
-            self.place(at, self.heap[parent]);
-            at = parent;
-        }
-        self.place(at, entry);
-        at
-    }
-
-    fn sift_down(&mut self, mut at: usize) {
-        let entry = self.heap[at];
-        loop {
-            let mut child = 2 * at + 1;
-            if child >= self.heap.len() {
-                break;
-            }
-            if child + 1 < self.heap.len() && self.heap[child + 1] < self.heap[child] {
-                child += 1;
-            }
-            if entry <= self.heap[child] {
-                break;
-            }
-            self.place(at, self.heap[child]);
-            at = child;
-        }
-        self.place(at, entry);
-    }
-
-    fn place(&mut self, at: usize, entry: Deadline) {
-        self.heap[at] = entry;
-        self.position[entry.slot as usize] = at as u32;
+    /// The reference to the slot after `slot`, or to the first one for [`NONE`].
+    fn after_mut(&mut self, slot: u32) -> &mut u32 {
+        self.links.get_mut(slot as usize).map_or(&mut self.first, |link| &mut link.after)
     }
 }
 
@@ -124,28 +105,29 @@ impl Deadlines {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use std::collections::BTreeMap;
 
     proptest! {
         #[test]
-        fn pops_as_a_sorted_list_would(steps in prop::collection::vec((0u32..24, 0u64..50, 0u8..3), 0..200)) {
-            let mut heap = Deadlines::default();
-            let mut model: BTreeMap<u32, u64> = BTreeMap::new();
+        fn pops_as_a_sorted_list_would(steps in prop::collection::vec((0u32..24, 0u64..20, 0u8..60), 0..200)) {
+            let (mut deadlines, mut model) = (Deadlines::default(), Vec::<Deadline>::new());
             for (slot, at_ms, step) in steps {
+                model.retain(|deadline| deadline.slot != slot && step > 0);
                 match step {
-                    0 => { heap.remove(slot); model.remove(&slot); }
-                    _ => { heap.set(slot, at_ms); model.insert(slot, at_ms); }
+                    0 => deadlines.clear(),
+                    1..20 => deadlines.remove(slot),
+                    _ => {
+                        deadlines.set(slot, at_ms);
+                        model.insert(model.partition_point(|it| it.at_ms <= at_ms), Deadline { at_ms, slot });
+                    }
                 }
-                prop_assert_eq!(heap.get(slot), model.get(&slot).copied());
-                let first = model.iter().map(|(&slot, &at_ms)| Deadline { at_ms, slot }).min();
-                prop_assert_eq!(heap.peek(), first);
+                prop_assert_eq!(deadlines.get(slot), (step >= 20).then_some(at_ms));
+                prop_assert_eq!(deadlines.peek(), model.first().copied());
             }
-            while let Some(first) = heap.peek() {
-                heap.remove(first.slot);
-                prop_assert_eq!(model.remove(&first.slot), Some(first.at_ms));
-                prop_assert!(heap.peek().is_none_or(|next| next > first));
+            for first in model {
+                prop_assert_eq!(deadlines.peek(), Some(first));
+                deadlines.remove(first.slot);
             }
-            prop_assert!(model.is_empty());
+            prop_assert!(deadlines.peek().is_none() && deadlines.last_at.is_empty());
         }
     }
 }

@@ -7,7 +7,7 @@
 //! - Delete the keys that [`Lessor::revoke`] returns.
 //! - Propose the batches of [`Lessor::take_expired`] and [`Lessor::take_checkpoints`] to the cluster.
 //!
-//! Modules: `lessor` contains the state machine, `attachments` its keys, `deadlines` the indexed heap, `schedule` the
+//! Modules: `lessor` contains the state machine, `attachments` its keys, `deadlines` the sorted list, `schedule` the
 //! periodic tasks of the primary, and `error` the error types.
 #![doc = include_str!("../README.md")]
 //!
@@ -15,7 +15,7 @@
 //!
 //! - The methods of [`Lessor`] are changes that every member applies in log order, methods for the leader's lessor only, or
 //!   getters.
-//! - The heap holds one deadline per lease; a renewal moves it.
+//! - The list holds one deadline per lease; a renewal moves it.
 //! - Deadlines exist only while the lessor is primary. A follower can thus never propose a revocation.
 //! - The lessor does not delete keys. It returns them in order, and the caller deletes them.
 #![forbid(unsafe_code)]

@@ -120,7 +120,7 @@ impl Lessor {
         let mut batch = Vec::new();
         while batch.len() < self.batch_max {
             let Some(due) = self.expiries.peek().filter(|due| due.at_ms <= now_ms) else { break };
-            // Keep the lease in the heap with a later time. Otherwise it would never expire if the revocation is lost.
+            // Keep the lease in the list with a later time. Otherwise it would never expire if the revocation is lost.
             self.expiries.set(due.slot, now_ms.saturating_add(self.config.retry_ms.max(1)));
             #[cfg(feature = "mutants")]
             if crate::mutant::active(crate::mutant::Mutant::ExpiryOfferedOnce) {
