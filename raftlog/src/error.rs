@@ -20,10 +20,10 @@ pub enum Error {
     /// A snapshot file cannot be read or written.
     #[error(transparent)]
     Snapshot(#[from] stanchion_snap::Error),
-    /// The file with the end of the log cannot be opened.
-    #[error("cannot open {path}: {source}")]
+    /// A directory, or the file with the end of the log, cannot be opened or synced.
+    #[error("cannot open or sync {path}: {source}")]
     Io {
-        /// The file.
+        /// The file or directory.
         path: PathBuf,
         /// The error of the file system.
         source: std::io::Error,

@@ -1,5 +1,6 @@
 //! [`DiskStorage`]: opens the files of a node, and writes them in an order that survives a crash at any point.
 
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -130,6 +131,7 @@ impl DiskStorage {
         }
 
         let (snapshots, _) = Snapshotter::open(disk.clone(), snap_dir)?;
+        sync_names(&**disk, dir)?;
         let snapshot = SnapshotMetadata { conf_state: members, index: id.index, term: id.term };
         let synced_commit = wal.hard_state().commit;
         let mut storage =
@@ -359,6 +361,18 @@ impl DiskStorage {
 /// Fails unless `holds`.
 fn require(holds: bool, what: &'static str, expected: u64, found: u64) -> Result<(), StorageError> {
     if holds { Ok(()) } else { Err(StorageError::Inconsistent { what, expected, found }) }
+}
+
+/// Makes the name of `dir` durable, and the names in it. The caller, or an interrupted start, may have created them without a sync.
+fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let failed = |path: &Path, source| Error::Io { path: path.to_owned(), source };
+    disk.sync_dir(dir).map_err(|error| failed(dir, error))?;
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    match disk.sync_dir(parent) {
+        // A volume may be mounted in a directory that this user cannot open, or in an image that has no syncs.
+        Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => Ok(()),
+        synced => synced.map_err(|error| failed(parent, error)),
+    }
 }
 
 /// Refuses a configuration with which raft cannot start.

@@ -172,3 +172,19 @@ fn members_that_raft_refuses_are_not_stored() {
     }
     assert_eq!(dir.path().read_dir().unwrap().count(), 0);
 }
+
+#[test]
+fn directories_that_were_never_synced_survive_a_power_cut() {
+    for has_log in [false, true] {
+        let disk = SimDisk::new(1);
+        disk.create_dir(Path::new("node"), 0o700).unwrap();
+        if has_log {
+            drop(open(&disk).unwrap());
+            disk.remove_dir_all(Path::new("node/snap")).unwrap();
+            disk.sync_dir(Path::new("node")).unwrap();
+            disk.create_dir(Path::new("node/snap"), 0o700).unwrap();
+        }
+        fill(&mut open(&disk).unwrap(), 40);
+        assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).unwrap().last_index() == Ok(40)));
+    }
+}
