@@ -1,5 +1,5 @@
-//! `--auto-join` and `--leader-priority` in the server: the source of the list, the wait before a member has a log or a
-//! vote, and the next start of a removed member.
+//! `--auto-join` and `--leader-priority` in the server: the source of the list, the wait before a member has a log,
+//! and the next start of a removed member.
 //!
 //! `stanchion_replica::membership::auto` decides, and `stanchion-node` runs the rounds.
 
@@ -21,7 +21,6 @@ use crate::config::{self, Config};
 use crate::discovery::srv;
 use crate::front::{Awaited, serve_waiting};
 use crate::listeners::Bound;
-use crate::member::MemberHandle;
 use crate::metrics::Metrics;
 use crate::peers::{Admission, MemberList, round_limit};
 use crate::runtime::StewardConfig;
@@ -31,8 +30,6 @@ use crate::tls::Tls;
 const FILE_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two requests to the DNS resolver, which has a cache.
 const DNS_PAUSE: Duration = Duration::from_secs(2);
-/// Pause between two checks whether a learner has been promoted.
-const VOTE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The list of a member with `--auto-join`.
 #[derive(Debug)]
@@ -104,6 +101,17 @@ impl<'a> AutoJoin<'a> {
         Some(self.list.borrow().as_ref().ok()?.urls_without(&settings(self.config).peer_urls))
     }
 
+    /// Waits until the list is known and has no other member.
+    pub(crate) async fn until_alone(&self) {
+        let own = settings(self.config).peer_urls;
+        let is_alone =
+            |list: &Result<List, String>| list.as_ref().is_ok_and(|it| it.urls_without(&own).is_empty());
+        if self.list.clone().wait_for(is_alone).await.is_err() {
+            // The list no longer changes.
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Whether the list names this member, so that it should join again after its removal. An unknown list may do so.
     pub(crate) fn is_listed(&self) -> bool {
         self.list.borrow().as_ref().map_or(true, |list| list.names(&self.config.name))
@@ -163,13 +171,6 @@ pub(crate) async fn turn_clients_away(
     }
     join_all(serving).await;
     std::future::pending().await
-}
-
-/// With `--auto-join`, waits until the member votes. A learner would refuse the calls of its clients.
-pub(crate) async fn await_vote(config: &Config, member: &MemberHandle) {
-    while config.auto_join && member.standing().is_learner {
-        tokio::time::sleep(VOTE_PAUSE).await;
-    }
 }
 
 /// Moves the files of a removed member aside, so that its next start joins with a new id.

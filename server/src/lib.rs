@@ -70,7 +70,7 @@ pub use stanchion_config as config;
 pub use stanchion_front as front;
 pub use stanchion_member as member;
 pub use stanchion_member::refusal;
-pub use stanchion_node::{auto_compaction, free_space, peers, runtime};
+pub use stanchion_node::{auto_compaction, peers, runtime};
 pub use stanchion_observe::{logging, metrics};
 #[cfg(feature = "test-cluster")]
 pub use test_cluster::TestCluster;

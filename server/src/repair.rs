@@ -1,8 +1,5 @@
 //! The way of a damaged member to a new id.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
 use stanchion_peer::Asker;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::repair::RepairError;
@@ -10,9 +7,7 @@ use stanchion_replica::repair::RepairError;
 use crate::auto_join::AutoJoin;
 use crate::config::Config;
 use crate::embedded::Error;
-
-/// Pause between two requests for a quorum.
-const PAUSE: Duration = Duration::from_millis(200);
+use crate::runtime;
 
 /// Waits until the member may set its files aside and join again: the others must have a quorum without it.
 ///
@@ -27,20 +22,10 @@ pub(crate) async fn await_new_id(
     let manual = || Error::Start(format!("{cause}. {}", replacement(config)));
     let auto_join = auto_join.ok_or_else(manual)?;
     tracing::warn!(%cause, "the member takes a new id as soon as the others have a quorum");
-    loop {
-        match auto_join.other_urls() {
-            Some(urls) if urls.is_empty() => return Err(manual()),
-            // Also etcd answers this after a linearizable read.
-            Some(urls)
-                if join_all(urls.iter().map(|url| asker.downgrade_enabled(url)))
-                    .await
-                    .iter()
-                    .any(Result::is_ok) =>
-            {
-                return Ok(());
-            }
-            _ => tokio::time::sleep(PAUSE).await,
-        }
+    let others = || auto_join.other_urls().unwrap_or_default().into_iter().collect();
+    tokio::select! {
+        () = auto_join.until_alone() => Err(manual()),
+        () = runtime::await_new_id(asker, config.election_timeout, others) => Ok(()),
     }
 }
 

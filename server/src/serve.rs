@@ -4,12 +4,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use prost::Message as _;
-use stanchion_api::membershippb;
-use stanchion_api::raft_request::RequestKind;
+use stanchion_api::membershippb::Attributes;
 use stanchion_disk::RealDisk;
 use stanchion_observe::duration;
 use stanchion_peer::{Asker, PeerListener};
@@ -23,7 +21,6 @@ use stanchion_wal as wal;
 use tokio::task::JoinSet;
 
 use crate::announce;
-use crate::auto_compaction;
 use crate::auto_join::{self, AutoJoin};
 #[cfg(feature = "backup")]
 use crate::backup::Backup;
@@ -31,14 +28,13 @@ use crate::config::{self, Config, ETCD_VERSION, GATES, Stage};
 use crate::discovery;
 use crate::embedded::{Error, Host};
 use crate::existing;
-use crate::free_space;
 use crate::front::{
     EventLoops, Front, HttpService, Limits, LimitsFile, Listener, Offer, max_connections, memory_limit,
     serve, serve_with,
 };
 use crate::listeners;
 use crate::log::{start_audit_log, start_tracing};
-use crate::member::{Budget, Caller, MemberHandle};
+use crate::member::{Budget, MemberHandle};
 use crate::metrics::Metrics;
 use crate::peers::{self, PeersConfig};
 use crate::refusal;
@@ -237,9 +233,8 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     let prepare = async {
         let ready = async {
             runtime.await_compatible_peers().await?;
-            publish(&runtime, config).await?;
-            auto_join::await_vote(config, &member).await;
-            runtime.verify().await;
+            let client_urls = config.advertise_client_urls.iter().map(ToString::to_string).collect();
+            runtime.become_ready(Attributes { name: config.name.clone(), client_urls }).await;
             if let Some(password) = &root_password {
                 password.enable_access_control(&member).await;
             }
@@ -255,9 +250,6 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
             let given = new_cluster(config, &config.initial_cluster, &config.initial_cluster_token);
             existing::report_ignored_members(&given, &member, &metrics).await;
         }
-        if let Err(error) = runtime.keep_versions().await {
-            tracing::warn!(%error, "failed to update cluster version");
-        }
         defragment_at_start(&member, config).await;
         anyhow::Ok(())
     };
@@ -272,13 +264,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
     if host.owns_process() {
         runtime.keep_adapting_time_slices();
     }
-    runtime.keep_ending_downgrades(config.downgrade_check_time);
-    runtime.keep_comparing(corruption_checks(config));
     let mut upkeep = JoinSet::new();
-    upkeep.spawn(auto_compaction::run(config.auto_compaction, member.clone()));
-    if config.auto_free_space {
-        upkeep.spawn(free_space::run(config.auto_compaction, config.max_request_bytes, member.clone()));
-    }
     if let Some(file) = limits_file {
         upkeep.spawn(front.clone().limit_with(file).await);
     }
@@ -342,9 +328,11 @@ async fn await_end(
     if host.is_killed() {
         runtime.halt();
     }
-    if matches!(ending, Err(Error::Failed(_))) {
+    match &ending {
         // A thread may hang on the failed disk. The program must not wait for it.
-        host.report_end(ending.clone().map(drop));
+        Err(failed @ Error::Failed(_)) => host.report_end(Err(failed.clone())),
+        Ok(Ending::Repair | Ending::Rejoin) => host.report_restart(),
+        Ok(Ending::Stopped) | Err(_) => {}
     }
     ending
 }
@@ -499,6 +487,9 @@ fn runtime_config(
         strict_reconfig_check: config.strict_reconfig_check,
         warning_apply_duration: config.warning_apply_duration,
         hold_cluster_version: config.hold_cluster_version,
+        downgrade_check: (!config.downgrade_check_time.is_zero()).then_some(config.downgrade_check_time),
+        auto_compaction: config.auto_compaction,
+        auto_free_space: config.auto_free_space,
         corruption: corruption_checks(config),
         scrub_interval: (!config.scrub_interval.is_zero()).then_some(config.scrub_interval),
         repairs_per_day: count(config.max_repairs_per_day),
@@ -611,36 +602,4 @@ pub(crate) fn budget(config: &Config) -> Budget {
 pub(crate) fn limits_file(config: &Config) -> Result<Option<LimitsFile>> {
     let read = config.limits_file.as_deref().map(LimitsFile::read).transpose();
     read.map_err(|error| anyhow::anyhow!("--limits-file {error}"))
-}
-
-/// Publishes this member's name and client URLs through the log, and waits until they are applied. Clients
-/// are served only after that.
-async fn publish(runtime: &Runtime, config: &Config) -> Result<()> {
-    let member = runtime.member();
-    let attributes = membershippb::Attributes {
-        name: config.name.clone(),
-        client_urls: config.advertise_client_urls.iter().map(ToString::to_string).collect(),
-    };
-    let member_id = member.standing().member_id;
-    let request =
-        membershippb::ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attributes) }
-            .encode_to_vec();
-    loop {
-        let began = Instant::now();
-        match member
-            .propose(Caller::default(), RequestKind::ClusterMemberAttrSet, request.clone().into())
-            .await
-        {
-            Ok(_) => break,
-            Err(_) if runtime.receives_snapshot(began) => {
-                tracing::info!("waiting for the leader's database snapshot before serving clients");
-            }
-            Err(refusal) => {
-                tracing::warn!(error = %refusal, "failed to publish local member to cluster through raft");
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    tracing::info!("published local member to cluster through raft");
-    Ok(())
 }

@@ -49,7 +49,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio_stream::Stream;
 use tonic::Status;
-use tonic_health::server::HealthReporter;
 
 use stanchion_member::{Backend, Budget, Encoded};
 use stanchion_observe::audit::AuditLog;
@@ -158,8 +157,8 @@ pub struct Front {
     backend: Backend,
     limits: Limits,
     metrics: Arc<Metrics>,
-    /// Status of the `grpc.health.v1` service. It is serving from the start.
-    health: HealthReporter,
+    /// A defragmentation runs, and `grpc.health.v1` must say so.
+    is_defragmenting: tokio::sync::watch::Sender<bool>,
     event_loops: EventLoops,
     passwords: services::passwords::Passwords,
     permits: connection::descriptors::Permits,
@@ -209,7 +208,7 @@ impl Front {
             backend,
             limits,
             metrics,
-            health: HealthReporter::new(),
+            is_defragmenting: tokio::sync::watch::Sender::new(false),
             event_loops,
             log,
             reserved: calls::reserved::Reserved(

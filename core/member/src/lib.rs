@@ -12,11 +12,12 @@
 //!
 //! `services.rs` defines one trait for each service. `front` calls them through a `Backend`: a `Member` has all services, a
 //! standby is a `Reader`, and a proxy is an `Upstream`, which forwards calls. `refusal.rs` lists every error with its gRPC
-//! code and etcd's text.
+//! code and etcd's text, and `condition.rs` has the texts of a status.
 
 pub mod audit;
 mod backend;
 mod budget;
+pub mod condition;
 mod deferred;
 pub mod flows;
 pub mod refusal;
@@ -312,8 +313,6 @@ pub struct Space {
     pub allocated: u64,
     /// Maximum size of the file. `None` if the quota is disabled.
     pub quota: Option<u64>,
-    /// Whether the member's disk is full.
-    pub disk_is_full: bool,
 }
 
 /// Returns the number of bytes that the pairs of one response may take now. Larger ranges are [deferred](Deferred).

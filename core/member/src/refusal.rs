@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use tonic::{Code, Status};
+pub use tonic::Code;
+use tonic::Status;
 
 /// An error response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -286,9 +287,9 @@ catalogue! {
     /// The disk of the only voting member is full. etcd has no such refusal.
     DISK_FULL = ResourceExhausted "etcdserver: the disk is full, only reads are served",
         "Free some disk space. The member then stops; start it again unless a service manager does.";
-    /// The database is damaged, and no majority of other members can repair it. etcd has no such refusal.
+    /// The database is damaged, and no majority of other members can repair it now. With three or more voters, the code is `Unavailable`. etcd has no such refusal.
     DAMAGED = DataLoss "etcdserver: the database is damaged",
-        "The message names the key, and other keys still work. Rebuild the member with `stanchion util rebuild`.";
+        "Use another member, and start the missing ones. Rebuild one of fewer than three with `stanchion util rebuild`.";
     /// A defragmentation has waited 10 s for a reader of the database, such as a slow snapshot. etcd has no such refusal.
     DEFRAGMENTATION_BLOCKED = Aborted "etcdserver: a running snapshot blocks the defragmentation",
         "Repeat the defragmentation after the snapshot, or end the client that reads it. No data is lost.";

@@ -9,7 +9,9 @@ use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
+use tokio::sync::watch;
 
+use crate::condition::Condition;
 use crate::flows::{FlowReport, FlowSource};
 use crate::refusal::RpcError;
 use crate::{
@@ -46,6 +48,15 @@ pub trait State: Send + Sync + 'static {
     fn refresh(&self, metrics: &Metrics);
     /// Returns the active alarms: member id and type.
     fn alarms(&self) -> Vec<pb::AlarmMember>;
+    /// Returns the condition at this moment. A server without a supervisor knows only its leader and its alarms.
+    fn condition(&self) -> Condition {
+        let Standing { leader, is_learner, .. } = self.standing();
+        Condition { lacks_leader: leader == 0, is_learner, alarms: self.alarms(), ..Condition::default() }
+    }
+    /// Returns the condition and its changes, if the server has a supervisor.
+    fn conditions(&self) -> Option<watch::Receiver<Condition>> {
+        None
+    }
     /// Returns the raft status.
     fn raft_status(&self) -> RaftStatus;
     /// Returns the audit log, if one is configured.

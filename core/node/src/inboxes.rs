@@ -30,8 +30,6 @@ pub(crate) struct Inboxes {
     pub(crate) committer: Arc<CommitterInbox>,
     /// Receives an item when the thread for checkpoints must stop.
     pub(crate) checkpoints: Arc<Channel<()>>,
-    /// Receives an item when the scrubber must stop.
-    pub(crate) scrubber: Arc<Channel<()>>,
 }
 
 impl Inboxes {
@@ -42,7 +40,6 @@ impl Inboxes {
             applier: Arc::default(),
             committer: Arc::new(CommitterInbox::new()),
             checkpoints: Arc::default(),
-            scrubber: Arc::default(),
         }
     }
 }

@@ -20,18 +20,14 @@
 //!   leader as soon as it is elected.
 //! - `transfer.rs` transfers leadership before the leader stops or is removed, so that writes need not wait for an
 //!   election.
-//! - `steward.rs` and `peers/cards.rs` run the rounds of `--auto-join`, with and without a log. Each round asks all
-//!   processes for their cards.
-//! - `corruption.rs` compares the store with other members: before a restarted member serves, periodically, and after
-//!   compactions.
-//! - `disk_space.rs` releases a reserve before a commit can fail on a full disk. `disk_alarm.rs` stops writes if no
-//!   majority has room.
+//! - `supervisor/` drives the supervisor of `replica`, which decides about damage, comparisons, space, versions and
+//!   `--auto-join`. `peers/cards.rs` runs the rounds of a process without a log.
+//! - `disk_space.rs` releases a reserve before a commit can fail on a full disk.
 //! - `watch.rs` holds the hub behind one lock and limits the memory for undelivered events.
 //! - Messages that wait for the raft thread are limited to 16,384 and 256 MiB. Further ones are dropped, as by a network.
 
 pub mod auto_compaction;
 mod channel;
-pub mod free_space;
 mod inboxes;
 mod pacer;
 pub mod peers;

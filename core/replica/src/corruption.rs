@@ -1,7 +1,7 @@
 //! Detects members with different data by comparing hashes of their stores.
 //!
-//! The hash of a majority of the voters is the right one, whichever member leads. Requesting hashes and scheduling the
-//! checks is done elsewhere.
+//! The hash of a majority of the voters is the right one, whichever member leads. The [supervisor](crate::supervisor)
+//! schedules the checks.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub fn compare(cluster: &Cluster, hashes: &BTreeMap<u64, u32>) -> Compared {
 
 fn is_majority(cluster: &Cluster, ids: &[u64]) -> bool {
     let votes = cluster.voters().filter(|voter| ids.contains(&voter.id)).count();
-    ids.len() > 1 && votes > cluster.voters().count() / 2
+    ids.len() > 1 && cluster.is_majority(votes)
 }
 
 /// Compares the hash of the member `member_id` with the responses of the others for the same revision.
@@ -66,6 +66,39 @@ pub fn compare_with_peers(cluster: &Cluster, member_id: u64, own: KvHash, peers:
     let comparable = peers.iter().filter(|peer| peer.compact_revision == own.compact_revision);
     let hashes = comparable.map(|peer| (peer.member_id, peer.hash)).chain([(member_id, own.hash)]);
     compare(cluster, &hashes.collect())
+}
+
+/// The result of a comparison for the own store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// A majority of the voters has the same data. These members have other data.
+    Confirmed(Vec<u64>),
+    /// A majority has other data.
+    Damaged,
+    /// Members differ, and no data has a majority.
+    Disputed,
+    /// Too few members have answered with a comparable hash.
+    Unknown,
+}
+
+/// Compares the hash of the member `own` with the responses of its peers for the same revision.
+#[must_use]
+pub fn judge(cluster: &Cluster, own: u64, hash: KvHash, peers: &[PeerHash]) -> Verdict {
+    match compare_with_peers(cluster, own, hash, peers) {
+        Compared::Minority(wrong) if wrong.contains(&own) => Verdict::Damaged,
+        Compared::Minority(wrong) => Verdict::Confirmed(wrong),
+        Compared::NoMajority => Verdict::Disputed,
+        Compared::Same | Compared::Incomplete => {
+            let agrees = |id: u64| {
+                id == own
+                    || peers
+                        .iter()
+                        .any(|peer| (peer.member_id, peer.compact_revision) == (id, hash.compact_revision))
+            };
+            let votes = cluster.voters().filter(|voter| agrees(voter.id)).count();
+            if cluster.is_majority(votes) { Verdict::Confirmed(Vec::new()) } else { Verdict::Unknown }
+        }
+    }
 }
 
 /// Members whose different store keeps the member `member_id` from serving. None does if the majority agrees with it.
@@ -226,6 +259,30 @@ mod tests {
             assert_eq!(find(&[answer, peer(3, 7, 3, 12)]), alarm(2), "{answer:?}");
             assert_eq!(find(&[answer, PeerHash { member_id: 3, ..answer }]), alarm(1), "{answer:?}");
             assert_eq!(find(&[answer]), alarm(0), "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_majority_confirms_or_condemns() {
+        let own = KvHash { hash: 7, compact_revision: 3, revision: 9 };
+        for (voters, hashes, expected) in [
+            (1, &[][..], Verdict::Confirmed(vec![])),
+            (3, &[], Verdict::Unknown),
+            (3, &[(7, 3)], Verdict::Confirmed(vec![])),
+            (3, &[(7, 4), (8, 4)], Verdict::Unknown),
+            (3, &[(7, 3), (8, 3)], Verdict::Confirmed(vec![3])),
+            (3, &[(8, 3)], Verdict::Disputed),
+            (3, &[(8, 3), (8, 3)], Verdict::Damaged),
+            (5, &[(7, 3)], Verdict::Unknown),
+        ] {
+            let peer = |(member_id, &(hash, compact_revision))| PeerHash {
+                member_id,
+                current_revision: 9,
+                hash,
+                compact_revision,
+            };
+            let peers: Vec<PeerHash> = (2..).zip(hashes).map(peer).collect();
+            assert_eq!(judge(&cluster(voters, 0), 1, own, &peers), expected, "{voters} voters, {hashes:?}");
         }
     }
 }

@@ -9,13 +9,14 @@
 
 use std::io;
 
-use stanchion_disk::{Disk, OpenOptions};
+use stanchion_disk::Disk;
 use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_wal::HardState;
 
 use crate::apply::Fatal;
 use crate::boot::{BootError, Booted, ENTRY_CONF_CHANGE, Layout, append_changes};
 use crate::membership::{Change, ChangeContext, Cluster, Member};
+use crate::small_file;
 
 /// Makes the member the only voter, and removes all others. Returns their ids.
 ///
@@ -82,11 +83,10 @@ pub fn check_not_interrupted(disk: &dyn Disk, layout: &Layout) -> Result<(), Boo
 /// Creates or removes the file [`Layout::forcing`] durably.
 fn set_forcing(disk: &dyn Disk, layout: &Layout, exists: bool) -> io::Result<()> {
     if exists {
-        disk.open(&layout.forcing, OpenOptions::create())?.sync_all()?;
+        small_file::write(disk, &layout.forcing, &[])
     } else {
-        disk.remove_file(&layout.forcing)?;
+        small_file::remove(disk, &layout.forcing)
     }
-    layout.forcing.parent().map_or(Ok(()), |dir| disk.sync_dir(dir))
 }
 
 /// The members that the applier will have at `commit`. Changes that it will refuse do not count.

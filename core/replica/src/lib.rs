@@ -12,11 +12,13 @@
 //! | `member/` | log writer, state machine, database file |
 //! | `apply/` | effects of committed entries on store, leases, alarms, users and members |
 //! | `boot/`, `force`, `older` | start, `--force-new-cluster`, directories of etcd 3.4 and 3.5 |
-//! | `repair/` | journal of damage, repairs at the start, choice of a donor, verdicts about hashes |
-//! | `space/` | full disks and their alarm, steps of `--auto-free-space` |
+//! | [`supervisor`] | all decisions that no client causes, with their timers; the condition of the member |
+//! | `repair/` | journal of damage, repairs at the start |
+//! | `space/` | full disks and their alarm, retention of history, steps of `--auto-free-space` |
 //! | `membership/`, `version` | members and their replacement, cluster version, storage version |
 //! | `membership/auto/` | `--auto-join` and `--leader-priority`; its module documentation has the protocol |
 //! | `corruption`, `snapshot` | comparison of hashes, description of the database for raft |
+//! | `small_file` | durable changes of the journal and other small files |
 //!
 //! Three structs process writes. `node` gives each a thread and a queue, and `sim` runs them as events.
 //!
@@ -38,10 +40,10 @@
 //! - A new leader extends all leases by two election timeouts. A predecessor that runs etcd confirms renewals for that long
 //!   without a quorum.
 //! - An entry at or below the applied index has no effect.
-//! - An entry that cannot be applied exactly stops the member. Only a single member refuses an entry that needs a damaged
+//! - After an entry that it cannot apply exactly, a member applies no further one. Only a single member refuses an entry that needs a damaged
 //!   row; its journal keeps that entry from taking effect later.
-//! - A running member only records damage, and stops. Each repair of the database or the log happens at a start, and a
-//!   crash repeats it.
+//! - A running member only records damage, and stops when the others can serve without it. Each repair of the database
+//!   or the log happens at a start, and a crash repeats it.
 
 pub mod apply;
 pub mod boot;
@@ -54,6 +56,20 @@ pub mod membership;
 pub mod mutant;
 pub mod older;
 pub mod repair;
+pub mod small_file;
 pub mod snapshot;
 pub mod space;
+pub mod supervisor;
 pub mod version;
+
+/// Whether a deliberate bug is enabled. Without the feature `mutants` it is the constant `false`.
+macro_rules! is_mutant {
+    ($name:ident) => {{
+        #[cfg(feature = "mutants")]
+        let is_active = crate::mutant::active(crate::mutant::Mutant::$name);
+        #[cfg(not(feature = "mutants"))]
+        let is_active = false;
+        is_active
+    }};
+}
+use is_mutant;

@@ -7,6 +7,10 @@ stanchion_mutants::mutants! {
     LogEndNotChecked,
     /// A damaged member fetches a database although the others are no majority.
     RepairWithoutMajority,
+    /// A damaged member leaves if the other voters are a majority, whether or not they run.
+    LeavesWithoutSpareVoter,
+    /// With one of etcd's periodic checks, a member ignores that the majority has other data.
+    DivergenceIgnored,
     /// A fetched database is installed without a snapshot record in the log.
     FetchedWithoutRecord,
     /// A member forgets its term and vote when it installs a fetched database.

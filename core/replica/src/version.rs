@@ -1,6 +1,6 @@
 //! Versions of the cluster and of the database file, and the rules for changing them.
 //!
-//! The rules are pure functions. Asking members for their versions and proposing changes is done elsewhere.
+//! The rules are pure functions. The [supervisor](crate::supervisor) applies them.
 
 pub use stanchion_api::version::Version;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use stanchion_disk::{Disk, OpenOptions};
 use stanchion_replica::boot::Layout;
+use stanchion_replica::small_file;
 
 use crate::note::Descent;
 
@@ -72,12 +73,7 @@ impl LineageFile {
             Lineage::Restored(descent) => ("restored", descent),
             Lineage::Foreign(descent) => ("foreign", descent),
         };
-        let part = self.folder.join("lineage.part");
-        let file = self.disk.open(&part, OpenOptions::create().truncate())?;
-        file.write_all_at(format!("{word} {family} {line}\n").as_bytes(), 0)?;
-        file.sync_all()?;
-        self.disk.rename(&part, &self.path())?;
-        self.disk.sync_dir(&self.folder)
+        small_file::write(&*self.disk, &self.path(), format!("{word} {family} {line}\n").as_bytes())
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
-use stanchion_member::refusal::DAMAGED;
-use stanchion_replica::repair::Remedy;
+use stanchion_member::condition;
+use stanchion_replica::repair::{PENDING, Remedy};
 
 use crate::survey::Cluster;
 
@@ -24,6 +24,9 @@ pub struct Damage {
     pub age_seconds: u64,
     /// False while the member runs with the damage.
     pub is_repaired: bool,
+    /// The member's present condition.
+    #[serde(skip)]
+    pub effect: Option<condition::Damage>,
 }
 
 impl Damage {
@@ -35,11 +38,18 @@ impl Damage {
             let Ok(metrics) = &answer.metrics else { continue };
             let labels = |label| metrics.by_label("stanchion_damage_timestamp_seconds", label);
             for ((part, at), (repair, _)) in labels("part").zip(labels("repair")) {
-                let is_repaired = repair != Remedy::None.to_string();
-                let persists = answer.status.errors.iter().any(|error| *error == DAMAGED.message);
-                if if is_repaired { now - at < SHOWN_SECONDS } else { persists } {
+                let is_repaired = repair != Remedy::None.to_string() && repair != PENDING;
+                let effect = answer.condition().damage;
+                if if is_repaired { now - at < SHOWN_SECONDS } else { effect.is_some() } {
                     let (member, part, repair) = (seen.name(), part.to_owned(), repair.to_owned());
-                    all.push(Damage { member, part, repair, age_seconds: (now - at) as u64, is_repaired });
+                    all.push(Damage {
+                        member,
+                        part,
+                        repair,
+                        age_seconds: (now - at) as u64,
+                        is_repaired,
+                        effect,
+                    });
                 }
             }
         }
@@ -48,7 +58,13 @@ impl Damage {
 
     /// Describes the damage and the repair.
     pub fn fact(&self) -> String {
-        let Damage { part, repair, age_seconds, .. } = self;
+        let Damage { part, age_seconds, .. } = self;
+        let repair = match self.effect.filter(|_| !self.is_repaired) {
+            None | Some(condition::Damage::Rows) => &self.repair,
+            Some(condition::Damage::Log) => "waits for its repair",
+            Some(condition::Damage::Diverged) => "refuses all keys, because the majority has other data",
+            Some(condition::Damage::Stalled) => "refuses all keys, because it cannot apply entries",
+        };
         format!("found its {part} damaged {} min ago, and {repair}", age_seconds / 60)
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Error};
-use stanchion_member::refusal::{DISK_FULL, DISK_RESERVE};
+use stanchion_member::condition::{self, Condition};
 use stanchion_replica::membership;
 use stanchion_replica::space::disk::Room;
 use tokio::task::JoinSet;
@@ -79,30 +79,27 @@ impl Answer {
     /// Returns the free bytes on the member's disk. etcd and standbys do not report them.
     pub fn disk_free(&self) -> Option<u64> {
         let free = self.metrics.as_ref().ok()?.value("stanchion_disk_free_bytes")? as u64;
-        (free > 0 || self.says_disk_is_full()).then_some(free)
+        (free > 0 || self.condition().has_full_disk()).then_some(free)
     }
 
     /// Returns the state of the member's disk, as far as it is known.
     pub fn room(&self) -> Room {
         match self.disk_free() {
-            _ if self.says_disk_is_full() => Room::Full,
+            _ if self.condition().has_full_disk() => Room::Full,
             Some(free) => Room::Enough.after(free, self.status.db_size.unsigned_abs()),
             None => Room::Enough,
         }
     }
 
-    fn says_disk_is_full(&self) -> bool {
-        self.status.errors.iter().any(|error| *error == DISK_FULL.message || *error == DISK_RESERVE.message)
+    /// Returns the condition that the member reports.
+    pub fn condition(&self) -> Condition {
+        condition::of_status(&self.status)
     }
 
     /// Returns the alarms that this member reports, such as `NOSPACE` or `CORRUPT`, with the ids of the
     /// members that raised them. The id is 0 if the cluster does not know which member is wrong.
     pub fn alarms(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.status.errors.iter().filter_map(|text| {
-            let word = |name| text.split_whitespace().find_map(|word| word.strip_prefix(name));
-            // etcd omits fields that are zero.
-            Some((word("memberID:").unwrap_or("0").parse().ok()?, word("alarm:")?))
-        })
+        self.condition().alarms.into_iter().map(|alarm| (alarm.member_id, condition::alarm_name(&alarm)))
     }
 }
 
@@ -287,21 +284,4 @@ fn silence(member: &Member, reasons: &HashMap<String, String>) -> String {
     }
     let reason = member.client_ur_ls.iter().find_map(|url| reasons.get(url));
     reason.cloned().unwrap_or_else(|| "another member answers at its client URL".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn alarms_are_read_from_the_status() {
-        let errors =
-            ["etcdserver: no leader", "memberID:5485004264193368478 alarm:NOSPACE ", "alarm:CORRUPT "];
-        let status = StatusResponse { errors: errors.map(str::to_owned).to_vec(), ..Default::default() };
-        let answer = Answer { endpoint: String::new(), status, metrics: Err(String::new()) };
-        assert_eq!(
-            answer.alarms().collect::<Vec<_>>(),
-            [(5_485_004_264_193_368_478, "NOSPACE"), (0, "CORRUPT")]
-        );
-    }
 }

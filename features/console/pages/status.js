@@ -10,7 +10,10 @@ export const LATE = 60;
 export const nameOf = (member) => member.name || member.id;
 export const byName = (members) => members.toSorted((a, b) => nameOf(a).localeCompare(nameOf(b), "en", { numeric: true }));
 const names = (members) => members.map(nameOf).join(" and ");
-const isDamaged = (member) => member.facts?.errors?.some((error) => error.includes("is damaged"));
+/** Whether the condition that a member reports has one of these causes. */
+const reports = (member, ...causes) => member?.facts?.condition?.some((cause) => causes.includes(cause));
+const isDamaged = (member) => reports(member, "damaged-rows", "diverged", "stalled");
+const hasFullDisk = (member) => reports(member, "full-disk");
 
 /** Returns the state of a member in a few words, with its `level`. */
 export function condition(member, cluster) {
@@ -18,6 +21,8 @@ export function condition(member, cluster) {
   if (!member.is_connected) return { level: "bad", text: member.name ? "Not connected" : "Not started" };
   if (alarm) return { level: "bad", text: `Alarm ${alarm.type}` };
   if (isDamaged(member)) return { level: "bad", text: "Damaged" };
+  if (reports(member, "damaged-log")) return { level: "warning", text: "Damaged log" };
+  if (hasFullDisk(member)) return { level: "bad", text: "Disk full" };
   if (member.is_leader) return { level: "accent", text: "Leader" };
   if (!cluster.leader) return { level: "warning", text: "No leader" };
   return { level: member.lag > BEHIND ? "warning" : "good", text: member.is_learner ? "Learner" : "Follower" };
@@ -47,7 +52,8 @@ export function assess(cluster) {
   if (cluster.alarms.length) {
     const causes = cluster.alarms.map(({ type, member }) => {
       const owner = cluster.members.find(({ id }) => id === member);
-      const cause = { NOSPACE: "the database has reached its quota", CORRUPT: "the data of members differs" }[type] ?? "an alarm is active";
+      const space = hasFullDisk(owner) ? "a disk is full" : "the database has reached its quota";
+      const cause = { NOSPACE: space, CORRUPT: "the data of members differs" }[type] ?? "an alarm is active";
       return `${cause} (alarm ${type}${owner ? ` of ${names([owner])}` : ""})`;
     });
     return { level: "bad", text: `The cluster refuses writes: ${causes.join(", and ")}.` };
@@ -57,6 +63,7 @@ export function assess(cluster) {
   const fullest = cluster.members.reduce((a, b) => share(b) > share(a) ? b : a);
   const more = [
     cluster.members.some(isDamaged) && `The database of ${names(cluster.members.filter(isDamaged))} is damaged.`,
+    cluster.members.some(hasFullDisk) && `The disk of ${names(cluster.members.filter(hasFullDisk))} is full.`,
     behind && `${names([behind])} is ${counted(behind.lag, "entry", "entries")} behind.`,
     share(fullest) > 0.8 && `The database of ${names([fullest])} fills ${Math.floor(100 * share(fullest))} % of its quota.`,
     backupProblem(cluster),

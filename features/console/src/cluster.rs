@@ -7,6 +7,7 @@ use prometheus::core::Collector;
 use serde_json::{Value, json};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_checks::Standpoint;
+use stanchion_member::condition::alarm_name;
 use stanchion_member::refusal::RpcError;
 
 use crate::{Shared, unix_seconds};
@@ -32,10 +33,7 @@ impl Shared {
             described["peer_urls"] = json!(member.peer_ur_ls);
             described
         };
-        let alarm = |alarm: pb::AlarmMember| {
-            let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-            json!({"member": format!("{:x}", alarm.member_id), "type": kind})
-        };
+        let alarm = |alarm: pb::AlarmMember| json!({"member": format!("{:x}", alarm.member_id), "type": alarm_name(&alarm)});
         Ok(json!({
             "cluster_id": format!("{:x}", standing.cluster_id),
             "member_id": format!("{:x}", standing.member_id),

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
+use stanchion_member::condition;
 use tokio::time::timeout;
 
 use crate::Shared;
@@ -96,6 +97,7 @@ impl Known {
             "is_silent": self.is_silent(),
             "version": status.map(|status| &status.version),
             "errors": status.map(|status| &status.errors),
+            "condition": complete.map(|status| condition::of_status(status).causes().collect::<Vec<_>>()),
             "db_size": complete.map(|status| status.db_size),
             "db_size_in_use": complete.map(|status| status.db_size_in_use),
             "db_size_quota": complete.map(|status| status.db_size_quota),

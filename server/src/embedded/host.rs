@@ -63,6 +63,11 @@ impl Host {
         self.state.send_replace(State::Serving(Arc::downgrade(member)));
     }
 
+    /// Reports that the member has left service, and will start again.
+    pub(crate) fn report_restart(&self) {
+        self.state.send_replace(State::Starting);
+    }
+
     pub(crate) fn report_end(&self, ending: Result<(), Error>) {
         self.state.send_replace(State::Ended(ending));
     }

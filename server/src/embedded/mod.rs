@@ -98,7 +98,8 @@ impl Embedded {
         &self.config
     }
 
-    /// Waits until the member serves clients. That takes as long as a majority of its cluster is missing.
+    /// Waits until the member serves clients. That takes as long as a majority of its cluster is missing. It waits again
+    /// while the member repairs itself or takes a new id.
     ///
     /// # Errors
     /// The reason why the member has ended.

@@ -102,6 +102,9 @@ pub struct Scenario {
     /// themselves. Defaults to none in replay files without this field.
     #[serde(default)]
     pub damage_us: Option<u64>,
+    /// Whether the only damage is a wrong value that no checksum reveals. Defaults to false in replay files without this field.
+    #[serde(default)]
+    pub wrong_value: bool,
     /// Enabled kinds of faults.
     pub faults: Vec<Fault>,
     /// Numbers of the interventions to skip. The shrinker fills this list.
@@ -251,6 +254,7 @@ impl Scenario {
             members,
             auto_join: false,
             damage_us: None,
+            wrong_value: false,
             faults,
             skipped: Vec::new(),
             intervention_us: *random.pick(&[100_000, 300_000, 1_000_000, 3_000_000]),
@@ -295,9 +299,13 @@ impl Scenario {
     }
 
     /// Damages the files of one member at a time. Half of these runs use `--auto-join`. Some have hardly any damage, so
-    /// that they show false alarms.
+    /// that they show false alarms. One in ten has a wrong value in a directory of etcd, and no other fault.
     #[must_use]
     pub fn with_damage(self) -> Scenario {
+        if !self.auto_join && Random::of(self.seed, "wrong value", 0).chance(0.1) {
+            let calm = Scenario { members: 3, faults: Vec::new(), quota_bytes: None, ..self };
+            return Scenario { damage_us: Some(300_000), wrong_value: true, think_us: 20_000, ..calm };
+        }
         let mut random = Random::of(self.seed, "damage", u64::MAX);
         let mut scenario = if random.chance(0.5) && !self.auto_join { self.with_auto_join() } else { self };
         // With another lost member, no majority would remain.

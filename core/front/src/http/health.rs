@@ -1,11 +1,12 @@
-//! `/health`, `/livez` and `/readyz`: check alarms, the disk and the leader, and run test reads.
+//! `/health`, `/livez` and `/readyz`: show the member's condition, and run test reads.
 
 use http::{HeaderValue, StatusCode};
 use stanchion_api::etcdserverpb as pb;
 
 use crate::Front;
 use crate::http::{HttpRequest, HttpResponse, PLAIN, refusal, text};
-use stanchion_member::Caller;
+use stanchion_member::condition::{Condition, Phase};
+use stanchion_member::{Caller, refusal::DAMAGED};
 
 /// Query parameters of the health endpoints.
 pub(crate) struct Query {
@@ -30,7 +31,11 @@ impl Query {
 }
 
 /// Runs a test read. The key need not exist.
-async fn probe(front: &Front, serializable: bool) -> Result<(), String> {
+async fn probe(front: &Front, condition: &Condition, serializable: bool) -> Result<(), String> {
+    // Liveness probes read this way. A restart would repair nothing, and would cost the cluster a vote.
+    if serializable && condition.refuses_keys() {
+        return Ok(());
+    }
     let request = pb::RangeRequest {
         key: "health".into(),
         keys_only: true,
@@ -40,7 +45,8 @@ async fn probe(front: &Front, serializable: bool) -> Result<(), String> {
     };
     let read = front.backend.reader().map_err(|refusal| refusal.to_string())?.range(Caller::Server, request);
     match tokio::time::timeout(front.limits.request_timeout, read).await {
-        Ok(Ok(_)) => Ok(()),
+        Ok(Ok(_)) if serializable || condition.phase == Phase::Serving => Ok(()),
+        Ok(Ok(_)) => Err("the member serves no clients".into()),
         Ok(Err(refusal)) => Err(refusal.to_string()),
         Err(_) => Err("context deadline exceeded".into()),
     }
@@ -65,7 +71,8 @@ pub(crate) async fn health(front: &Front, query: &Query) -> HttpResponse {
 
 async fn unhealthy(front: &Front, query: &Query) -> Option<String> {
     let is_excluded = |name| query.exclude.iter().any(|excluded| excluded == name);
-    for alarm in front.backend.alarms() {
+    let condition = front.backend.condition();
+    for alarm in &condition.alarms {
         let name = match alarm.alarm() {
             pb::AlarmType::Nospace => "NOSPACE",
             pb::AlarmType::Corrupt => "CORRUPT",
@@ -76,13 +83,13 @@ async fn unhealthy(front: &Front, query: &Query) -> Option<String> {
         }
     }
     // Liveness probes exclude NOSPACE, because a restart frees no space.
-    if front.backend.space().disk_is_full && !is_excluded("NOSPACE") {
+    if condition.has_full_disk() && !is_excluded("NOSPACE") {
         return Some("DISK FULL".into());
     }
-    if !query.serializable && front.backend.standing().leader == 0 {
+    if !query.serializable && condition.lacks_leader {
         return Some("RAFT NO LEADER".into());
     }
-    probe(front, query.serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
+    probe(front, &condition, query.serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
 }
 
 const LIVE: &[&str] = &["serializable_read"];
@@ -108,10 +115,10 @@ pub(crate) fn is_check(path: &str) -> bool {
 
 pub(crate) async fn checks(front: &Front, path: &str, query: &Query) -> HttpResponse {
     let names = checks_of(path).unwrap_or_default();
-    let mut lines = String::new();
+    let (condition, mut lines) = (front.backend.condition(), String::new());
     let mut failed = false;
     for name in names.into_iter().filter(|name| !query.exclude.iter().any(|excluded| excluded == name)) {
-        let outcome = check(front, name).await;
+        let outcome = check(front, &condition, name).await;
         count(front, path, name, outcome.is_ok());
         match outcome {
             Ok(()) => lines.push_str(&format!("[+]{name} ok\n")),
@@ -139,15 +146,15 @@ fn count(front: &Front, path: &str, name: &str, success: bool) {
     families.checks.with_label_values(&[kind, name, status]).inc();
 }
 
-async fn check(front: &Front, name: &str) -> Result<(), String> {
+async fn check(front: &Front, condition: &Condition, name: &str) -> Result<(), String> {
     match name {
-        "data_corruption" => {
-            let corrupt = front.backend.alarms().iter().any(|a| a.alarm() == pb::AlarmType::Corrupt);
-            if corrupt { Err("alarm activated: CORRUPT".into()) } else { Ok(()) }
+        "data_corruption" if condition.has_alarm(pb::AlarmType::Corrupt) => {
+            Err("alarm activated: CORRUPT".into())
         }
-        "non_learner" if front.backend.standing().is_learner => Err("not supported for learner".into()),
-        "non_learner" => Ok(()),
-        "linearizable_read" => probe(front, false).await,
-        _ => probe(front, true).await,
+        "data_corruption" if condition.refuses_keys() => Err(DAMAGED.to_string()),
+        "non_learner" if condition.is_learner => Err("not supported for learner".into()),
+        "data_corruption" | "non_learner" => Ok(()),
+        "linearizable_read" => probe(front, condition, false).await,
+        _ => probe(front, condition, true).await,
     }
 }

@@ -1,19 +1,21 @@
-//! gRPC's standard health service. It has one service with an empty name, which is serving as soon as the
-//! port is open. Leader loss and alarms do not affect it.
+//! gRPC's standard health service. It has one service with an empty name.
+//!
+//! That service is serving unless the member refuses all keys or leaves, or `StopGRPCServiceOnDefrag` applies. As in etcd,
+//! the loss of the leader and alarms do not affect it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio_stream::StreamExt as _;
-use tonic::{Code, Request};
+use futures_util::stream::{self, Stream, StreamExt as _};
+use tokio::sync::watch;
+use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
-use tonic_health::pb::health_server::Health as _;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
-use tonic_health::server::HealthService;
 
 use crate::calls::admission::Call;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::Encoded;
+use stanchion_member::condition::Phase;
 use stanchion_member::refusal::RpcError;
 
 /// A request for the health of all services.
@@ -32,8 +34,11 @@ fn answer(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
-fn service(front: &Front) -> HealthService {
-    HealthService::from_health_reporter(front.health.clone())
+fn status(front: &Front) -> ServingStatus {
+    let condition = front.backend.condition();
+    let is_out =
+        condition.refuses_keys() || condition.phase == Phase::Leaving || *front.is_defragmenting.borrow();
+    if is_out { ServingStatus::NotServing } else { ServingStatus::Serving }
 }
 
 pub(crate) async fn check(
@@ -41,9 +46,9 @@ pub(crate) async fn check(
     _: Call,
     request: Raw<HealthCheckRequest>,
 ) -> Result<Encoded<HealthCheckResponse>, RpcError> {
-    match service(&front).check(Request::new(request.message)).await {
-        Ok(answer) => Ok(answer.into_inner().into()),
-        Err(_) => Err(RpcError::fixed(Code::NotFound, "unknown service")),
+    match request.message.service.as_str() {
+        "" => Ok(answer(status(&front)).into()),
+        _ => Err(RpcError::fixed(Code::NotFound, "unknown service")),
     }
 }
 
@@ -52,9 +57,7 @@ pub(crate) async fn list(
     _: Call,
     _: Raw<HealthListRequest>,
 ) -> Result<Encoded<HealthListResponse>, RpcError> {
-    let all = Request::new(HealthCheckRequest::default());
-    let status = service(&front).check(all).await.map_err(RpcError::unknown)?;
-    Ok(HealthListResponse { statuses: BTreeMap::from([(String::new(), status.into_inner())]) }.into())
+    Ok(HealthListResponse { statuses: BTreeMap::from([(String::new(), answer(status(&front)))]) }.into())
 }
 
 /// Streams the current status and each change. For an unknown service, it sends `SERVICE_UNKNOWN` and keeps
@@ -64,11 +67,21 @@ pub(crate) async fn watch(
     _: Call,
     request: Raw<HealthCheckRequest>,
 ) -> Result<Outbound<HealthCheckResponse>, RpcError> {
-    match service(&front).watch(Request::new(request.message)).await {
-        Ok(stream) => Ok(Box::pin(stream.into_inner().map(|answer| answer.map(Encoded::from)))),
-        Err(_) => {
-            let first = tokio_stream::once(Ok(answer(ServingStatus::ServiceUnknown).into()));
-            Ok(Box::pin(first.chain(tokio_stream::pending())))
-        }
+    if !request.message.service.is_empty() {
+        let first = stream::iter([Ok(answer(ServingStatus::ServiceUnknown).into())]);
+        return Ok(Box::pin(first.chain(stream::pending())));
     }
+    let conditions = stream::iter(front.backend.conditions()).flat_map(changes);
+    let changed = stream::select(conditions, changes(front.is_defragmenting.subscribe()));
+    let mut last = None;
+    let statuses = stream::iter([()]).chain(changed).filter_map(move |()| {
+        let now = status(&front);
+        std::future::ready((last.replace(now) != Some(now)).then(|| Ok(answer(now).into())))
+    });
+    Ok(Box::pin(statuses))
+}
+
+/// One item for each change of a value.
+fn changes<T: Send + Sync>(value: watch::Receiver<T>) -> impl Stream<Item = ()> {
+    stream::unfold(value, async |mut value| value.changed().await.ok().map(|()| ((), value)))
 }

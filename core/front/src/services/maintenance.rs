@@ -13,7 +13,6 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
-use tonic_health::ServingStatus;
 
 use crate::calls::admission::Call;
 use crate::{Front, Outbound, Raw};
@@ -78,14 +77,10 @@ pub(crate) async fn defragment(
 ) -> Result<Encoded<pb::DefragmentResponse>, RpcError> {
     // Runs in its own task, so that the health status is restored even if the caller disconnects.
     let defragmenting = tokio::spawn(async move {
-        let stops = front.limits.stop_on_defrag;
-        if stops {
-            front.health.set_service_status("", ServingStatus::NotServing).await;
-        }
-        let done = front.backend.member()?.defragment().await;
-        if stops {
-            front.health.set_service_status("", ServingStatus::Serving).await;
-        }
+        let defragmented = front.backend.member()?.defragment();
+        front.is_defragmenting.send_replace(front.limits.stop_on_defrag);
+        let done = defragmented.await;
+        front.is_defragmenting.send_replace(false);
         done
     });
     defragmenting.await.map_err(RpcError::unknown)??;

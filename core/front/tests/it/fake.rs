@@ -243,7 +243,7 @@ impl stanchion_member::State for Fake {
         }
     }
     fn space(&self) -> Space {
-        self.0.lock().unwrap().space.unwrap_or(Space { allocated: 0, quota: None, disk_is_full: false })
+        self.0.lock().unwrap().space.unwrap_or(Space { allocated: 0, quota: None })
     }
     fn refresh(&self, _: &Metrics) {}
     fn alarms(&self) -> Vec<pb::AlarmMember> {

@@ -131,8 +131,7 @@ async fn refusals_have_etcds_code_and_text() {
     let large = server.kv().put(put("k", &"v".repeat(2_097_152))).await.unwrap_err();
     assert_eq!(large.code(), Code::ResourceExhausted);
     assert_eq!(large.message(), "grpc: received message larger than max (2097160 vs. 2097152)");
-    server.fake.0.lock().unwrap().space =
-        Some(Space { allocated: 100, quota: Some(358), disk_is_full: false });
+    server.fake.0.lock().unwrap().space = Some(Space { allocated: 100, quota: Some(358) });
     let full = server.kv().put(put("k", "v")).await.unwrap_err();
     assert_eq!(full.message(), "etcdserver: mvcc: database space exceeded");
     assert_eq!(server.fake.0.lock().unwrap().proposed.last().unwrap().0, RequestKind::Alarm);

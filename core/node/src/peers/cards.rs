@@ -26,12 +26,6 @@ const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
 /// The newest list of members, or the reason why it is unknown.
 pub type MemberList = watch::Receiver<Result<List, String>>;
 
-/// Time limit of a request for a card, and of the barrier of a round.
-#[must_use]
-pub fn round_limit(election: Duration) -> Duration {
-    election.max(Duration::from_secs(1))
-}
-
 /// Requests the cards at all URLs at the same time.
 pub(crate) async fn ask_cards(asker: &Asker, urls: BTreeSet<String>) -> Answers {
     let ask = async |url: String| {
@@ -110,7 +104,7 @@ pub struct Admission {
     pub list: MemberList,
     /// Its peer port.
     pub port: WaitingPort,
-    /// Client for the other processes, with the [`round_limit`].
+    /// Client for the other processes, with the [`round_limit`](super::round_limit).
     pub asker: Asker,
     /// Shows the waits.
     pub metrics: Arc<Metrics>,

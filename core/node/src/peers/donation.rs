@@ -31,6 +31,8 @@ impl Peers {
             return refused("the id belongs to no other member");
         } else if shared.connected_since.lock().contains_key(&to) {
             return refused("the member still runs");
+        } else if shared.supervision.has_damaged_database() {
+            return refused("the database of this member is damaged too");
         } else if !store.is_verified() {
             return refused("this member has not compared its database with the others yet");
         }

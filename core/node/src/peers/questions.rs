@@ -1,5 +1,6 @@
 //! Requests to other members: lease operations and promotions to the leader; versions, states and hashes of all members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use stanchion_api::report::MemberReport;
 use stanchion_member::flows::FlowReport;
 use stanchion_peer::{AskError, Asker, MemberInfo, PromoteError, VersionInfo};
 use stanchion_replica::corruption::PeerHash;
+use stanchion_replica::membership::Cluster;
 use stanchion_replica::version::Version;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -194,14 +196,18 @@ impl Peers {
         Err(failure)
     }
 
-    /// Requests the versions of all other members and stores them. A member that does not respond has no
-    /// version.
-    pub(crate) async fn learn_versions(&self) {
+    /// Requests the releases of all other members. A member that does not respond is missing in the result.
+    pub(crate) async fn ask_releases(&self) -> BTreeMap<u64, Version> {
         let known = self.known.lock().clone();
         let versions = versions_of(&self.asker, known).await.into_iter();
-        *self.shared.member_versions.lock() =
-            versions.filter_map(|(id, info)| Some((id, Version::parse(&info.etcdserver)?))).collect();
+        versions.filter_map(|(id, info)| Some((id, Version::parse(&info.etcdserver)?))).collect()
     }
+}
+
+/// The ids and the peer URLs of all members but `own`.
+pub(crate) fn others(cluster: &Cluster, own: u64) -> Vec<(u64, Vec<String>)> {
+    let others = cluster.members().filter(|member| member.id != own);
+    others.map(|member| (member.id, member.peer_urls.clone())).collect()
 }
 
 /// Requests hashes from all `members` (id and peer URLs) concurrently. Returns the responses, sorted by

@@ -2,6 +2,7 @@
 //! proposers. On the leader, it also expires leases.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -13,9 +14,10 @@ use stanchion_member::Caller;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_raft::Entry;
 use stanchion_replica::apply::{self, ApplyError, AuthReply, Reply};
-use stanchion_replica::consensus::{ApplyWork, Report};
+use stanchion_replica::consensus::{ApplyWork, Leadership, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
 use stanchion_replica::repair::Part;
+use stanchion_replica::supervisor::Damage;
 use stanchion_replica::version::Version;
 use stanchion_sync::pipeline::Second;
 use stanchion_sync::{Mutex, Queue};
@@ -45,8 +47,6 @@ pub(super) struct ApplierLoop {
     leases_are_scheduled: bool,
     /// Version of the settings last published in `Shared`. `u64::MAX` before the first publication.
     published_settings: u64,
-    /// An entry has met damage. No further one is applied, and the member stops for its repair.
-    is_halted: bool,
 }
 
 /// Handle for other threads: the applier's queue and its state.
@@ -94,7 +94,6 @@ impl ApplierLoop {
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
-            is_halted: false,
         }
     }
 
@@ -131,7 +130,15 @@ impl ApplierLoop {
         u64::try_from(self.clock.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Ends the care for leases if this member is stalled, because it no longer learns of new or revoked ones.
+    fn demote_if_stalled(&mut self) {
+        if self.shared.supervision.is_stalled() {
+            self.machine.handle_leadership(self.now_ms(), Leadership::default());
+        }
+    }
+
     fn handle(&mut self, input: ToApplier) -> Result<(), Fatal> {
+        self.demote_if_stalled();
         match input {
             ToApplier::Leadership(leadership) => {
                 let now_ms = self.now_ms();
@@ -168,20 +175,20 @@ impl ApplierLoop {
 
     /// Applies a batch of entries. `report_to_raft` passes the report to raft.
     fn apply(&mut self, work: ApplyWork, report_to_raft: impl FnOnce(Report)) -> Result<(), Fatal> {
-        if self.is_halted {
+        if self.shared.supervision.is_stalled() {
             return Ok(());
         }
         self.shared.cold.load_for(work.entries());
         let now_ms = self.now_ms();
         self.machine.limit_ranges(self.shared.response_bytes_max());
         self.apply_metrics.begin();
-        let (apply_metrics, Shared { access, damage, .. }) = (&mut self.apply_metrics, &*self.shared);
+        let (apply_metrics, Shared { access, supervision, .. }) = (&mut self.apply_metrics, &*self.shared);
         let (mut refused, mut recorded) = (Vec::new(), Ok(()));
         let applied = self.machine.apply(now_ms, work, |applier, entry, effect| {
             apply_metrics.applied(entry, effect);
             if let Some(Err(ApplyError::Damaged { .. })) = effect.map(|effect| &effect.result) {
                 // The last write of the journal has all entries.
-                recorded = damage.journal(|journal| journal.refuse(entry.index));
+                recorded = supervision.journal.change(|journal| journal.refuse(entry.index));
                 refused.push(entry.index);
             }
             // Readers see the data of the next entry at once, so they must know the permissions before.
@@ -194,7 +201,7 @@ impl ApplierLoop {
             Ok(batch) => batch,
             Err(error) => {
                 let is_damage = matches!(&error, apply::Fatal::Store { source, .. } if source.is_damage());
-                return self.halt("a committed entry cannot be applied", &error, is_damage);
+                return self.stall("a committed entry cannot be applied", &error, is_damage);
             }
         };
         if let Some(observer) = &self.observer {
@@ -240,18 +247,14 @@ impl ApplierLoop {
         Ok(())
     }
 
-    /// Stops applying after an error. Only a member that gets a repair survives that.
-    fn halt(
-        &mut self,
-        what: &'static str,
-        error: &dyn std::fmt::Display,
-        is_damage: bool,
-    ) -> Result<(), Fatal> {
-        if is_damage {
-            self.shared.damage.found(Part::Database, error);
+    /// Stops applying after an error. Only an error that damage has caused is not fatal.
+    fn stall(&self, what: &'static str, error: &dyn Display, is_damage: bool) -> Result<(), Fatal> {
+        let fatal = Fatal::new(what, error);
+        if !is_damage && !self.shared.supervision.has_damaged_database() {
+            return Err(fatal);
         }
-        self.is_halted = true;
-        if self.shared.damage.stops() { Ok(()) } else { Err(Fatal::new(what, error)) }
+        self.shared.supervision.report(Damage::Stalled, &fatal);
+        Ok(())
     }
 
     /// Publishes members, alarms, versions and users to other threads. Called only after a change, so most
@@ -266,8 +269,8 @@ impl ApplierLoop {
                 cluster,
             ));
         }
-        self.shared.damage.follow(&view.cluster, self.shared.identity.member_id);
         *self.shared.view.write() = view;
+        self.shared.supervision.wake();
         self.shared.access.publish(self.machine.applier().auth(), None);
         self.published_settings = self.machine.applier().settings_changed();
         Ok(())
@@ -281,6 +284,7 @@ impl ApplierLoop {
 
     /// Proposes to revoke expired leases. Returns the time of the next round, or `None` if no lease can expire.
     fn propose_lease_changes(&mut self) -> Option<Instant> {
+        self.demote_if_stalled();
         let now_ms = self.now_ms();
         let requests = self.machine.handle_lease_round(now_ms);
         let expired = requests.iter().filter(|request| request.kind == RequestKind::LeaseRevoke).count();
@@ -309,7 +313,7 @@ impl ApplierLoop {
     /// Entries that the snapshot covers give no results here. Requests from before its transfer therefore end with an
     /// error.
     fn install(&mut self, index: u64) -> Result<(), Fatal> {
-        if self.is_halted {
+        if self.shared.supervision.is_stalled() {
             return Ok(());
         }
         tracing::info!(
@@ -326,7 +330,7 @@ impl ApplierLoop {
             Ok(store) => store,
             Err(error) => {
                 let is_damage = error.damaged_part() == Some(Part::Database);
-                return self.halt("the leader's snapshot cannot be installed", &error, is_damage);
+                return self.stall("the leader's snapshot cannot be installed", &error, is_damage);
             }
         };
         tracing::info!("applySnapshot: opened snapshot backend");

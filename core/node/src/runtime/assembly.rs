@@ -25,8 +25,8 @@ use super::open::Opened;
 use super::proposals::Proposer;
 use super::raft_loop::{RaftLoop, Reader};
 use super::raft_thread::{self, Network, RaftPipeline};
-use super::scrubber::Scrubber;
 use super::start_error::StartError;
+use super::supervisor::Scrubber;
 use super::watch::{WatchHub, catch_up_loop};
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
@@ -47,7 +47,7 @@ fn catch_up_bytes(tick: Duration) -> u64 {
 
 /// Starts a member on an open data directory. Also returns its term at the start.
 pub(super) fn assemble(
-    Opened { booted, files, damage }: Opened,
+    Opened { booted, files, supervision }: Opened,
     config: &Arc<RuntimeConfig>,
     metrics: &Arc<Metrics>,
 ) -> Result<(Arc<Handle>, Threads, u64), StartError> {
@@ -56,12 +56,13 @@ pub(super) fn assemble(
     pass_applied_entries(&booted, config);
 
     // State and queues, which all threads use.
-    let disk = Arc::new(DiskSpace::new(&files.layout, metrics.clone()));
+    let disk = Arc::new(DiskSpace::new(&files.layout, metrics.clone(), supervision.clone()));
     disk.measure(booted.applier.store().size());
     let access =
         Access::new(booted.applier.auth().clone(), config.token_provider.clone(), config.simple_token_ttl);
     let (slow, audit) = (config.warning_apply_duration, config.audit.clone());
-    let shared = Shared::new(booted.identity, &booted.applier, access, damage, metrics.clone(), slow, audit);
+    let shared =
+        Shared::new(booted.identity, &booted.applier, access, supervision, metrics.clone(), slow, audit);
     shared.write_buffer.limit(config.write_buffer_memory);
     let watch = WatchHub::new(shared.store.clone(), config.budget);
     let inboxes = Inboxes::new();
@@ -83,13 +84,7 @@ pub(super) fn assemble(
     });
     let writer =
         LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention).with_end(end);
-    let scrubber = Scrubber {
-        shared: shared.clone(),
-        files: files.clone(),
-        interval: config.scrub_interval,
-        to_writer: inboxes.writer.clone(),
-        stop: inboxes.scrubber.clone(),
-    };
+    let scrubber = Arc::new(Scrubber::new(shared.clone(), files.clone(), inboxes.writer.clone()));
     let machine = StateMachine::new(booted.applier, booted.identity.member_id, config.election_ms());
     let applier = ApplierLoop::new(
         machine,
@@ -120,7 +115,7 @@ pub(super) fn assemble(
     let (to_writer, reports) = (inboxes.writer.clone(), raft.clone());
     let (handle, catch_up) = (Arc::new(handle), catch_up_loop(watch));
     let apply = move || ApplierLoop::run(&applier, |report| reports.offer(report));
-    let mut threads = Threads { handle: handle.clone(), inboxes, running: Vec::new() };
+    let mut threads = Threads { handle: handle.clone(), inboxes, scrubber, running: Vec::new() };
     threads.spawn("applier", |inboxes| inboxes.applier.push(ToApplier::Stop), infallible(apply))?;
     threads.spawn(
         "log-writer",
@@ -137,7 +132,6 @@ pub(super) fn assemble(
         |inboxes| inboxes.checkpoints.push(()),
         infallible(move || checkpoints.run()),
     )?;
-    threads.spawn("scrubber", |inboxes| inboxes.scrubber.push(()), infallible(move || scrubber.run()))?;
     threads.spawn("catch-up", |_| (), infallible(catch_up))?;
     threads.spawn(
         "raft",
@@ -193,6 +187,7 @@ fn infallible(run: impl FnOnce() + Send + 'static) -> Main {
 pub(super) struct Threads {
     handle: Arc<Handle>,
     inboxes: Inboxes,
+    pub(super) scrubber: Arc<Scrubber>,
     /// A thread may wait for earlier ones, so they end in reverse order.
     running: Vec<(End, JoinHandle<()>)>,
 }
@@ -207,10 +202,13 @@ impl Threads {
         Ok(())
     }
 
-    /// Stops the threads. Commits the database unless the member is halted, or the database is damaged.
+    /// Stops the threads. Commits the database unless the member is halted, or its database cannot be
+    /// written or is about to be replaced.
     pub(super) fn stop(mut self) {
         self.join();
-        if self.handle.shared.is_halted() || self.handle.shared.damage.part() == Some(Part::Database) {
+        let supervision = &self.handle.shared.supervision;
+        let is_replaced = *supervision.repair.borrow() == Some(Part::Database);
+        if self.handle.shared.is_halted() || supervision.is_stalled() || is_replaced {
             return;
         }
         let store = self.handle.shared.store.now();
@@ -222,6 +220,7 @@ impl Threads {
     fn join(&mut self) {
         self.handle.peers.stop();
         self.handle.watch.stop();
+        self.scrubber.stop();
         while let Some((end, thread)) = self.running.pop() {
             end(&self.inboxes);
             // The thread has reported its panic.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
 use stanchion_replica::repair::Part;
+use stanchion_replica::supervisor::Damage;
 
 use super::disk_space::{self, DiskSpace};
 use crate::channel::Channel;
@@ -52,7 +53,7 @@ impl Checkpoints {
     fn paced(&self, store: &Store) -> impl FnMut() -> bool {
         let mut rest = paced(&self.shared, &self.stop);
         move || {
-            let is_awaited = store.is_compacting() || self.shared.metrics.backend.defrag_inflight.get() > 0;
+            let is_awaited = store.is_compacting() || self.shared.is_defragmenting();
             if is_awaited { self.stop.is_empty() } else { rest() }
         }
     }
@@ -71,11 +72,11 @@ impl Checkpoints {
         *last = Some((Instant::now(), store.revision()));
         match store.checkpoint(CheckpointExtent::Usual, &mut self.paced(store)) {
             // The last checkpoint stays, and a single member goes on with its other rows.
-            Err(error) if error.is_damage() => self.shared.damage.found(Part::Database, &error),
+            Err(error) if error.is_damage() => self.shared.supervision.report(Damage::Rows, &error),
             written => warn(written)?,
         }
         if let Some(damage) = damage.filter(|_| store.checkpoint_damage().is_none()) {
-            self.shared.damage.rewritten(Part::Checkpoint, &damage);
+            self.shared.supervision.journal.record_rewritten(Part::Checkpoint, &damage);
         }
         Ok(())
     }

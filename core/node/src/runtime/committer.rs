@@ -9,7 +9,7 @@ use stanchion_member::refusal::{self, RpcError};
 use stanchion_mvcc::{CommitSchedule, Committed, CompactionStep, Store};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::Truncation;
-use stanchion_replica::repair::Part;
+use stanchion_replica::supervisor::Damage;
 use stanchion_sync::Queue;
 use tokio::sync::oneshot;
 
@@ -101,10 +101,19 @@ impl Committer {
     pub(super) fn run(mut self) -> Result<(), Fatal> {
         let Err(error) = self.work() else { return Ok(()) };
         let error = self.first_failure(error);
-        if error.is_damage() {
-            self.shared.damage.found(Part::Database, &error);
+        // The callers of a running defragmentation get an error.
+        (self.defragmentation, self.compaction_steps) = (None, None);
+        self.shared.set_defragmenting(false);
+        let is_poisoned = matches!(error, stanchion_mvcc::Error::Poisoned);
+        if !(error.is_damage() || is_poisoned && self.shared.supervision.has_damaged_database()) {
+            return self.serve_reads_only(&error);
         }
-        if self.shared.damage.stops() { Ok(()) } else { self.serve_reads_only(&error) }
+        self.shared.supervision.report(Damage::Stalled, &error);
+        // Dropping a request ends the wait of its caller.
+        while !matches!(self.inbox.queue.try_pop(), Some(ToCommitter::Stop)) {
+            self.inbox.queue.wait();
+        }
+        Ok(())
     }
 
     /// Returns the error that made the store refuse commits, if another thread has met it and reports it soon.
@@ -171,9 +180,7 @@ impl Committer {
         }
         self.shared.disk_is_full.store(true, Ordering::Relaxed);
         tracing::error!(%error, "the disk is full: writes are refused, reads continue; free some space");
-        // The callers of a running defragmentation get an error.
-        (self.defragmentation, self.compaction_steps) = (None, None);
-        self.shared.metrics.backend.defrag_inflight.set(0);
+        self.shared.supervision.wake();
         loop {
             self.inbox.queue.wait_until(Instant::now() + SPACE_CHECK_INTERVAL);
             if let Some(ToCommitter::Stop) = self.inbox.queue.try_pop() {
@@ -219,7 +226,7 @@ impl Committer {
     fn begin_defragmentation(&mut self, reply: oneshot::Sender<Result<(), RpcError>>) {
         let size_before = self.shared.store.now().size();
         let defragmentation = self.defragmentation.get_or_insert_with(|| {
-            self.shared.metrics.backend.defrag_inflight.set(1);
+            self.shared.set_defragmenting(true);
             Defragmentation {
                 began: Instant::now(),
                 size_before,
@@ -256,7 +263,7 @@ impl Committer {
     fn end_defragmentation(&self, defragmentation: Defragmentation, timed_out: bool) {
         let took = defragmentation.began.elapsed();
         self.shared.metrics.backend.defrag_duration.observe(took.as_secs_f64());
-        self.shared.metrics.backend.defrag_inflight.set(0);
+        self.shared.set_defragmenting(false);
         let store = self.shared.store.now();
         let (size_before, size_after, size_in_use) =
             (defragmentation.size_before, store.size(), store.size_in_use());

@@ -11,9 +11,11 @@ use stanchion_raft::Entry;
 use stanchion_replica::boot::Bootstrap;
 use stanchion_replica::consensus::TruncationPolicy;
 use stanchion_replica::member::Retention;
+use stanchion_replica::membership::auto::Settings;
+use stanchion_replica::space::AutoCompaction;
 use stanchion_tokens::TokenProvider;
 
-use crate::peers::PeersConfig;
+use crate::peers::{MemberList, PeersConfig};
 
 /// Configuration of a member's runtime.
 #[derive(Clone, Debug)]
@@ -68,6 +70,12 @@ pub struct RuntimeConfig {
     pub warning_apply_duration: Duration,
     /// Do not raise the cluster version and the storage version.
     pub hold_cluster_version: bool,
+    /// Interval at which the leader checks whether a downgrade is complete. `None` disables the check.
+    pub downgrade_check: Option<Duration>,
+    /// The history that automatic compactions keep.
+    pub auto_compaction: AutoCompaction,
+    /// Compact and defragment before and after the database reaches its quota.
+    pub auto_free_space: bool,
     /// Schedule of the corruption checks.
     pub corruption: CorruptionChecks,
     /// Time between two passes of the scrubber. `None` disables it.
@@ -85,7 +93,7 @@ pub struct RuntimeConfig {
     /// Follows the applied log.
     pub observer: Option<Arc<dyn AppliedObserver>>,
     /// Settings of `--auto-join` and `--leader-priority`; `None` without both.
-    pub steward: Option<super::StewardConfig>,
+    pub steward: Option<StewardConfig>,
     /// Configuration of the peer layer.
     pub peers: PeersConfig,
 }
@@ -99,6 +107,15 @@ impl RuntimeConfig {
 
 pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Settings of `--auto-join` and `--leader-priority`.
+#[derive(Clone, Debug)]
+pub struct StewardConfig {
+    /// Name, URLs and priority of the member.
+    pub settings: Settings,
+    /// The list of members. `None` without `--auto-join`.
+    pub list: Option<MemberList>,
 }
 
 /// Schedule of the corruption checks.

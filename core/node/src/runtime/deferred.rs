@@ -69,7 +69,7 @@ mod tests {
     use stanchion_observe::metrics::Metrics;
 
     use super::super::Runtime;
-    use super::super::versions::tests::config;
+    use super::super::supervisor::tests::config;
     use super::*;
 
     async fn start() -> Runtime {

@@ -11,10 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use stanchion_disk::{Disk, File, OpenOptions, RealDisk};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::boot::Layout;
+use stanchion_replica::small_file;
 use stanchion_replica::space::disk::{RESERVE, ROOM_FROM, Room};
 use stanchion_sync::Mutex;
 use stanchion_wal::{SEGMENT_SIZE, SegmentName};
-use tokio::sync::Notify;
+
+use crate::shared::Supervision;
 
 /// The room on the file systems of the log and the database.
 pub(super) struct DiskSpace {
@@ -22,8 +24,7 @@ pub(super) struct DiskSpace {
     metrics: Arc<Metrics>,
     state: Mutex<State>,
     is_full: AtomicBool,
-    /// Notified when the disk becomes full, and when the member ends.
-    pub(super) filled: Arc<Notify>,
+    supervision: Arc<Supervision>,
 }
 
 #[derive(Default)]
@@ -34,9 +35,9 @@ struct State {
 }
 
 impl DiskSpace {
-    pub(super) fn new(layout: &Layout, metrics: Arc<Metrics>) -> DiskSpace {
-        let (state, is_full, filled) = Default::default();
-        DiskSpace { layout: layout.clone(), metrics, state, is_full, filled }
+    pub(super) fn new(layout: &Layout, metrics: Arc<Metrics>, supervision: Arc<Supervision>) -> DiskSpace {
+        let (state, is_full) = Default::default();
+        DiskSpace { layout: layout.clone(), metrics, state, is_full, supervision }
     }
 
     /// Whether the last measurement has found a full disk.
@@ -63,14 +64,30 @@ impl DiskSpace {
                 Some(reserve.inspect_err(|error| tracing::warn!(%error, "failed to reserve disk space")));
         }
         self.is_full.store(room == Room::Full, Ordering::Relaxed);
-        match (std::mem::replace(&mut state.room, room), room) {
+        let before = std::mem::replace(&mut state.room, room);
+        if before != room {
+            self.supervision.wake();
+        }
+        match (before, room) {
             (Room::Enough | Room::Low, Room::Full) => {
-                tracing::error!(%dir, free, "the disk is full: free some space");
-                self.filled.notify_one();
+                tracing::error!(%dir, free, "the disk is full: free some space")
             }
             (Room::Enough, Room::Low) => tracing::warn!(%dir, free, "the disk has little space left"),
             (Room::Full, Room::Enough | Room::Low) => tracing::info!(%dir, free, "the disk has space again"),
             _ => {}
+        }
+    }
+
+    /// Stores whether the disk is the cause of this member's alarm `NOSPACE`, for the next start.
+    pub(super) fn remember_alarm(&self, is_raised: bool) {
+        let mark = &self.layout.disk_full;
+        let stored = if is_raised {
+            small_file::write(&RealDisk, mark, &[])
+        } else {
+            small_file::remove(&RealDisk, mark)
+        };
+        if let Err(error) = stored {
+            tracing::warn!(file = %mark.display(), %error, "failed to record the cause of the alarm NOSPACE");
         }
     }
 
@@ -104,12 +121,6 @@ fn fill(file: &dyn File) -> io::Result<()> {
         file.write_all_at(&piece, offset)?;
     }
     Ok(())
-}
-
-impl Drop for DiskSpace {
-    fn drop(&mut self) {
-        self.filled.notify_one();
-    }
 }
 
 /// Logs a warning if the disk has no space for another log segment. `base` is the index after which a start reads
@@ -167,7 +178,7 @@ mod tests {
     use stanchion_member::{Caller, Inspection as _, Reads as _, Writes as _};
 
     use super::super::Runtime;
-    use super::super::versions::tests::config;
+    use super::super::supervisor::tests::config;
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

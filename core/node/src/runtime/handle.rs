@@ -12,6 +12,7 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
+use stanchion_member::condition::Condition;
 use stanchion_member::flows::{FlowReport, FlowSource};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{
@@ -21,7 +22,7 @@ use stanchion_member::{
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::lacks_space;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::applier::ApplierInbox;
@@ -37,7 +38,7 @@ use super::watch::WatchHub;
 use super::{maintenance, reads};
 use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
 use crate::peers::Peers;
-use crate::shared::{Callback, Shared, damaged};
+use crate::shared::{Callback, Shared, UNTRUSTED, damaged};
 
 /// Maximum number of committed entries that are not applied yet. Beyond it, requests without a queue are rejected. From half
 /// of it, the window of the other ones stays closed.
@@ -60,7 +61,7 @@ pub(super) struct Handle {
     pub(super) proposer: Proposer,
     pub(super) leases: Arc<LeaseRequests>,
     reconfiguration: Reconfiguration,
-    reports: Reports,
+    pub(super) reports: Reports,
     pub(super) transfers: Transfers,
     pub(super) to_committer: Arc<CommitterInbox>,
     pub(super) peers: Arc<Peers>,
@@ -154,8 +155,7 @@ impl State for Handle {
     }
 
     fn space(&self) -> Space {
-        let disk_is_full = self.disk.is_full() || self.shared.disk_is_full.load(Ordering::Relaxed);
-        Space { allocated: self.shared.store.now().size(), quota: self.config.quota_bytes, disk_is_full }
+        Space { allocated: self.shared.store.now().size(), quota: self.config.quota_bytes }
     }
 
     fn refresh(&self, metrics: &Metrics) {
@@ -164,6 +164,14 @@ impl State for Handle {
 
     fn alarms(&self) -> Vec<pb::AlarmMember> {
         self.shared.alarms()
+    }
+
+    fn condition(&self) -> Condition {
+        self.reports.condition()
+    }
+
+    fn conditions(&self) -> Option<watch::Receiver<Condition>> {
+        Some(self.shared.supervision.conditions.subscribe())
     }
 
     fn raft_status(&self) -> RaftStatus {
@@ -310,6 +318,12 @@ impl Writes for Handle {
         if self.shared.disk_is_full.load(Ordering::Relaxed) && needs_space(kind) {
             return refused(refusal::DISK_FULL);
         }
+        match self.shared.supervision.refuses_keys() {
+            true if self.shared.supervision.is_stalled() => return refused(UNTRUSTED),
+            // The response could show the different data.
+            true if has_queue(kind) => return refused(refusal::CORRUPT),
+            _ => {}
+        }
         let identity = match self.shared.access.identify(&caller) {
             Ok(identity) => identity,
             Err(refusal) => return refused(refusal),
@@ -350,10 +364,11 @@ impl Writes for Handle {
     }
 
     fn await_backlog(&self) -> Option<Answer<()>> {
-        // A full disk ends the commits, and further proposals get its error.
+        // A full disk or damage ends the commits, and further proposals get its error.
         let lags = |shared: &Shared| {
             (shared.backlog() > BACKLOG_MAX / 2 || shared.write_buffer.is_full())
                 && !shared.disk_is_full.load(Ordering::Relaxed)
+                && !shared.supervision.is_stalled()
                 && !shared.waiters.are_closed()
         };
         let shared = lags(&self.shared).then(|| self.shared.clone())?;

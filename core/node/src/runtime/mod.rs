@@ -8,24 +8,23 @@
 //! | applier | `applier` | the store's write side, leases | its inbox |
 //! | committer | `committer` | commits, compaction steps | the database's sync |
 //! | catch-up | `watch` | history scans for watchers | its wake-up |
-//! | scrubber | `scrubber` | checks of all files | its next pass |
+//! | checkpoints | `checkpoints` | checkpoints of the key index | the checkpoint's sync |
 //!
-//! `open` opens the data directory, `assembly` connects the threads, and `handle` serves client requests. This module takes
-//! no decisions about data. The inboxes are unbounded; `handle` limits the load at admission.
+//! `open` opens the data directory, `assembly` connects the threads, `handle` serves client requests, and `supervisor`
+//! executes all other work. This module takes no decisions about data. The inboxes are unbounded; `handle` limits the load at admission.
 
 mod applier;
 mod assembly;
 mod checkpoints;
 mod committer;
 mod config;
-mod corruption;
 mod deferred;
-mod disk_alarm;
 mod disk_space;
 mod fatal;
 mod first_election;
 mod handle;
 mod history;
+mod initial_check;
 mod leases;
 mod log_writer;
 mod lost_proposals;
@@ -33,7 +32,7 @@ mod maintenance;
 mod open;
 mod previous;
 mod proposals;
-mod quorum;
+mod publication;
 mod raft_loop;
 mod raft_metrics;
 mod raft_thread;
@@ -43,46 +42,45 @@ mod reconfiguration;
 mod repair;
 mod replies;
 mod report;
-mod scrubber;
 mod start_error;
 mod steps;
-mod steward;
+mod supervisor;
 mod time_slices;
 mod timer;
 mod transfer;
-mod versions;
 mod watch;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
+use stanchion_api::membershippb::Attributes;
 use stanchion_disk::{Disk, RealDisk};
-use stanchion_member::refusal::RpcError;
 use stanchion_member::{Answer, MemberHandle};
 use stanchion_observe::metrics::Metrics;
 use stanchion_peer::{Asker, PeerServer};
+use stanchion_replica::repair::peers_can_repair;
+use stanchion_replica::supervisor::{Phase, Supervisor};
 use tokio::task::JoinSet;
 
 use crate::peers::{JoinError, Questions};
 pub use crate::shared::Fatal;
 use assembly::{Threads, assemble};
-pub use config::{AppliedObserver, CorruptionChecks, RuntimeConfig};
+pub use config::{AppliedObserver, CorruptionChecks, RuntimeConfig, StewardConfig};
 use handle::Handle;
 pub(crate) use leases::LeaseRequests;
 pub(crate) use maintenance::open_image;
 use open::open;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};
+pub use repair::await_new_id;
 pub use start_error::StartError;
-pub use steward::StewardConfig;
 
 /// A running member. Dropping it [halts](Self::halt) the member and waits for its threads.
 #[derive(Debug)]
 pub struct Runtime {
+    /// Dropping the set ends the task that drives the supervisor.
+    supervisor: JoinSet<()>,
     handle: Arc<Handle>,
     threads: Threads,
-    /// Dropping the set ends the rounds of `steward`.
-    rounds: Option<JoinSet<()>>,
 }
 
 impl Runtime {
@@ -111,9 +109,11 @@ impl Runtime {
         let booted = &opened.booted;
         if config.corruption.initial && booted.recovery.is_some() {
             let asker = Asker::with_dialler(config.request_timeout, config.peers.dialler.clone());
-            let checked = corruption::check_before_serving(booted.identity, &booted.applier, &asker).await;
-            // A damaged member starts, and stops at once for its repair.
-            checked.or_else(|error| if opened.damage.stops() { Ok(()) } else { Err(error) })?;
+            let checked = initial_check::check_before_serving(booted.identity, &booted.applier, &asker).await;
+            // A member whose checksums show damage starts, so that the others can repair it.
+            let is_repairable = opened.supervision.has_damaged_database()
+                && peers_can_repair(booted.applier.cluster(), booted.identity.member_id);
+            checked.or_else(|error| if is_repairable { Ok(()) } else { Err(error) })?;
         }
         let (handle, threads, start_term) = assemble(opened, &config, metrics)?;
         if config.initial_election_tick_advance {
@@ -121,22 +121,14 @@ impl Runtime {
             tokio::spawn(first_election::shorten(Arc::downgrade(&handle), start_term, ticks, tick));
         }
         tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&handle.shared.store)));
-        tokio::spawn(disk_alarm::keep(Arc::downgrade(&handle)));
-        tokio::spawn(quorum::report(Arc::downgrade(&handle), config.peers.election));
-        let rounds = config.steward.as_ref().map(|steward| steward::start(&handle, steward));
-        Ok(Runtime { handle, threads, rounds })
+        let supervisor = supervisor::start(handle.clone(), threads.scrubber.clone());
+        Ok(Runtime { supervisor, handle, threads })
     }
 
     /// Handle of the member for the crates that serve clients.
     #[must_use]
     pub fn member(&self) -> MemberHandle {
         self.handle.clone()
-    }
-
-    /// Tells whether this member is receiving or installing a snapshot, or has finished one after `since`.
-    #[must_use]
-    pub fn receives_snapshot(&self, since: Instant) -> bool {
-        self.handle.shared.arrivals.lock().any_since(since)
     }
 
     /// Handler for requests on the peer port.
@@ -165,9 +157,9 @@ impl Runtime {
         }
     }
 
-    /// Resolves when this member has found damage that its next start can repair. Stop it then.
+    /// Resolves when this member leaves for a repair, which happens at its next start. Stop it then.
     pub async fn damaged(&self) {
-        self.handle.shared.damage.until_stop().await;
+        let _ = self.handle.shared.supervision.repair.subscribe().wait_for(Option::is_some).await;
     }
 
     /// Waits until the other members are known to accept the entries of this release. Call this before the first proposal.
@@ -178,15 +170,18 @@ impl Runtime {
         Box::pin(self.handle.peers.await_compatible())
     }
 
-    /// Compares a database that has no checksums of its own with those of the peers. Call this before clients are served. It
-    /// never resolves if the member is [damaged](Self::damaged).
-    pub fn verify(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    /// Publishes this member's name and client URLs through the log. Then waits until its supervisor lets it serve clients.
+    pub fn become_ready(&self, attributes: Attributes) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
-            scrubber::verify_at_start(&self.handle).await;
-            if self.handle.shared.damage.stops() {
-                std::future::pending::<()>().await;
-            }
-            tokio::spawn(scrubber::keep_comparing(Arc::downgrade(&self.handle)));
+            publication::publish(&self.handle, attributes).await;
+            let supervision = &self.handle.shared.supervision;
+            supervision.with(Supervisor::handle_published);
+            supervision.wake();
+            let _ = supervision
+                .conditions
+                .subscribe()
+                .wait_for(|condition| condition.phase == Phase::Serving)
+                .await;
         })
     }
 
@@ -203,39 +198,9 @@ impl Runtime {
         self.handle.shared.halt();
     }
 
-    /// Checks the cluster version and the storage version once, then starts a background task that checks
-    /// them periodically.
-    ///
-    /// # Errors
-    /// The cluster version could not be set. The background task tries again.
-    pub async fn keep_versions(&self) -> Result<(), RpcError> {
-        let checked = versions::check(&self.handle).await;
-        tokio::spawn(versions::check_periodically(Arc::downgrade(&self.handle)));
-        checked
-    }
-
-    /// Starts a background task that ends a downgrade once all members run the target version. It checks
-    /// every `period`; zero disables it.
-    pub fn keep_ending_downgrades(&self, period: Duration) {
-        if !period.is_zero() {
-            tokio::spawn(versions::keep_ending_downgrades(Arc::downgrade(&self.handle), period));
-        }
-    }
-
     /// Starts a background task that adapts the time slices of all threads of the process to the load.
     pub fn keep_adapting_time_slices(&self) {
         tokio::spawn(time_slices::keep_adapting(Arc::downgrade(&self.handle)));
-    }
-
-    /// Starts the periodic corruption checks that `checks` enables.
-    pub fn keep_comparing(&self, checks: CorruptionChecks) {
-        let handle = || Arc::downgrade(&self.handle);
-        if let Some(period) = checks.period {
-            tokio::spawn(corruption::keep_comparing(handle(), period));
-        }
-        if let Some(period) = checks.compaction_period {
-            tokio::spawn(corruption::keep_comparing_compactions(handle(), period));
-        }
     }
 
     /// Ends all watch streams, and the calls that wait for a lock or an election. Other requests continue.
@@ -249,7 +214,7 @@ impl Runtime {
     /// # Errors
     /// The error that has halted the member.
     pub fn stop(self) -> Result<(), Fatal> {
-        drop(self.rounds);
+        drop(self.supervisor);
         self.threads.stop();
         self.handle.shared.failure.borrow().clone().map_or(Ok(()), Err)
     }

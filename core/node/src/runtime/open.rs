@@ -15,14 +15,14 @@ use stanchion_replica::version::Version;
 
 use super::config::{RuntimeConfig, millis};
 use super::start_error::StartError;
-use super::{checkpoints, disk_space, repair};
-use crate::shared::{Damage, own_version};
+use super::{checkpoints, disk_space, repair, supervisor};
+use crate::shared::{SharedJournal, Supervision, own_version};
 
 /// An open data directory.
 pub(super) struct Opened {
     pub(super) booted: Booted,
     pub(super) files: DatabaseFiles,
-    pub(super) damage: Arc<Damage>,
+    pub(super) supervision: Arc<Supervision>,
 }
 
 /// Recovers or repairs the log and the store, or creates them. Logs the findings of the recovery.
@@ -33,7 +33,8 @@ pub(super) async fn open(
 ) -> Result<Opened, StartError> {
     let layout = Layout::new(&config.data_dir, config.wal_dir.as_deref());
     layout.move_outer_files(&*disk)?;
-    let damage = Damage::new(Journal::open(disk.clone(), &layout), metrics.clone());
+    let supervision =
+        Supervision::new(SharedJournal::new(Journal::open(disk.clone(), &layout), metrics.clone()));
     let apply_config = apply::Config {
         quota_bytes: config.quota_bytes,
         max_learners: config.max_learners,
@@ -48,16 +49,16 @@ pub(super) async fn open(
         checkpoint: Some(layout.checkpoint.clone()),
         ..StoreOptions::default()
     })
-    .with_checksums(damage.handler());
+    .with_checksums(supervision.handler());
     let wal_options =
         stanchion_wal::Options::default().sync(!config.unsafe_no_fsync).zero_fill(config.wal_zero_fill);
     let mut booted = if config.force_new_cluster {
         // No peer is left for a repair.
         let booted =
             boot_alone(disk.clone(), &layout, apply_config, &store_options, wal_options, &config.bootstrap)?;
-        damage.journal(|journal| journal.close(Part::Database, Remedy::None))?;
+        supervision.journal.change(|journal| journal.close(Part::Database, Remedy::None))?;
         // An earlier start may have refused the same log as too short.
-        damage.journal(Journal::withdraw_log_damage)?;
+        supervision.journal.change(Journal::withdraw_log_damage)?;
         booted
     } else {
         let start = Start {
@@ -69,7 +70,7 @@ pub(super) async fn open(
             bootstrap: config.bootstrap.clone(),
             repairs_per_day: config.repairs_per_day,
         };
-        repair::open_repaired(&start, config, &damage).await?
+        repair::open_repaired(&start, config, &supervision).await?
     };
     if config.unsafe_no_fsync {
         // This run does not renew the end, which may belong to a former log. The file is usually missing.
@@ -112,10 +113,10 @@ pub(super) async fn open(
         let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
-    damage.follow(booted.applier.cluster(), booted.identity.member_id);
+    supervisor::create(&supervision, booted.identity, config, &layout);
     store_options.options.restore_threads = restore_threads();
     let files = DatabaseFiles { disk, layout, options: store_options, snapshots: booted.snapshots.clone() };
-    Ok(Opened { booted, files, damage })
+    Ok(Opened { booted, files, supervision })
 }
 
 /// Number of threads that read a received database. Half of the processors stay free, because the member

@@ -14,7 +14,7 @@ use super::config::RuntimeConfig;
 use super::raft_thread::RaftPipeline;
 use super::replies::error_of;
 use crate::inboxes::ToRaft;
-use crate::shared::Shared;
+use crate::shared::{Shared, UNTRUSTED};
 
 /// Client of the raft thread. Its futures own their data, so that they can outlive the call.
 #[derive(Clone)]
@@ -46,22 +46,24 @@ impl Proposer {
 
     /// Waits until this member has applied all entries that were committed before the call.
     pub(super) fn barrier(&self) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {
-        let confirmed = (!self.shared.reads_are_free.load(Ordering::SeqCst)).then(|| {
+        let waits =
+            !self.shared.reads_are_free.load(Ordering::SeqCst) && !self.shared.supervision.is_stalled();
+        let confirmed = waits.then(|| {
             let (sender, receiver) = oneshot::channel();
             self.raft.inbox().push_with_others(ToRaft::Read(sender));
             receiver
         });
         let (wait, shared) = (self.config.request_timeout, self.shared.clone());
         async move {
-            let Some(confirmed) = confirmed else { return Ok(()) };
-            match timeout(wait, confirmed).await {
-                Ok(Ok(outcome)) => outcome,
-                Ok(Err(_)) => Err(refusal::STOPPED),
-                Err(_) => {
+            if let Some(confirmed) = confirmed {
+                let Ok(outcome) = timeout(wait, confirmed).await else {
                     shared.metrics.server.read_indexes_failed.inc();
-                    Err(refusal::TIMEOUT)
-                }
+                    return Err(refusal::TIMEOUT);
+                };
+                outcome.unwrap_or(Err(refusal::STOPPED))?;
             }
+            // Raft counts a snapshot as applied although a stalled member does not install it.
+            if shared.supervision.is_stalled() { Err(UNTRUSTED) } else { Ok(()) }
         }
     }
 

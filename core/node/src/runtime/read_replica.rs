@@ -22,12 +22,13 @@ use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::{Applier, Effect, TokenChange};
 use stanchion_replica::boot;
+use stanchion_replica::repair::Journal;
 use stanchion_sync::RwLock;
 use stanchion_tokens::TokenProvider;
 
 use super::watch::{WatchHub, catch_up_loop};
 use super::{maintenance, reads};
-use crate::shared::{Access, Shared, StoreCell, View};
+use crate::shared::{Access, Shared, SharedJournal, StoreCell, Supervision, View};
 use crate::unix_ms;
 
 /// A state that has not followed its source for this time is out of date.
@@ -82,7 +83,7 @@ impl ReadReplica {
             config.identity,
             applier,
             access,
-            crate::shared::Damage::new(Default::default(), metrics.clone()),
+            Supervision::new(SharedJournal::new(Journal::default(), metrics.clone())),
             metrics,
             config.warning_apply_duration,
             config.audit,
@@ -193,7 +194,7 @@ impl State for ReadReplica {
     }
 
     fn space(&self) -> Space {
-        Space { allocated: self.shared.store.now().size(), quota: None, disk_is_full: false }
+        Space { allocated: self.shared.store.now().size(), quota: None }
     }
 
     fn refresh(&self, metrics: &Metrics) {

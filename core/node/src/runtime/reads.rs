@@ -13,7 +13,7 @@ use stanchion_replica::apply::{Deferral, DeferredTxn, ReadFailure, Reply, fails,
 
 use super::deferred;
 use super::replies::{encode, error_of};
-use crate::shared::{Access, Shared, StoreCell, Trace};
+use crate::shared::{Shared, StoreCell, Trace, UNTRUSTED};
 use stanchion_member::flows::ROW_COST;
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Answer, Caller, Encoded, Identity};
@@ -40,7 +40,7 @@ pub(super) fn range(
     let mut trace = Trace::since("range", Instant::now());
     Box::pin(async move {
         let may_read = |identity: &Identity| identity.check_read(&request.key, &request.range_end);
-        let (identity, began) = begin_read(barrier, &shared.access, &caller, &mut trace, may_read).await?;
+        let (identity, began) = begin_read(barrier, &shared, &caller, &mut trace, may_read).await?;
         if let Some(loading) = shared.cold.loading(|plan| plan.range(&request)) {
             loading.await;
         }
@@ -111,7 +111,7 @@ pub(super) async fn keep_trimming_cache(store: Weak<StoreCell>) {
 pub(super) fn read_failed(shared: &Shared, failure: ReadFailure) -> RpcError {
     match failure {
         ReadFailure::Refused(refusal) => error_of(refusal),
-        ReadFailure::Store(error) => shared.damage.refusal(&error),
+        ReadFailure::Store(error) => shared.refusal_of(&error),
     }
 }
 
@@ -160,7 +160,7 @@ async fn run_txn(
 ) -> Result<(Encoded<pb::TxnResponse>, bool), RpcError> {
     let mut trace = Trace::since("transaction", Instant::now());
     let may_read = |identity: &Identity| check_read_txn(identity, request);
-    let (identity, began) = begin_read(barrier, &shared.access, caller, &mut trace, may_read).await?;
+    let (identity, began) = begin_read(barrier, shared, caller, &mut trace, may_read).await?;
     if let Some(loading) = shared.cold.loading(|plan| plan.txn(request)) {
         loading.await;
     }
@@ -191,7 +191,7 @@ async fn run_txn(
 /// time at which the read itself begins.
 async fn begin_read(
     barrier: Option<impl Future<Output = Result<(), RpcError>>>,
-    access: &Access,
+    shared: &Shared,
     caller: &Caller,
     trace: &mut Trace,
     may_read: impl FnOnce(&Identity) -> Result<(), RpcError>,
@@ -201,9 +201,12 @@ async fn begin_read(
         // etcd's name of the step.
         trace.step("agreement among raft nodes before linearized reading");
     }
+    if shared.supervision.refuses_keys() {
+        return Err(UNTRUSTED);
+    }
     let began = Instant::now();
     // The server may read everything, so a change of users must not fail its reads.
-    let identity = if *caller == Caller::Server { None } else { access.identify(caller)? };
+    let identity = if *caller == Caller::Server { None } else { shared.access.identify(caller)? };
     identity.as_ref().map_or(Ok(()), may_read)?;
     Ok((identity, began))
 }

@@ -67,7 +67,7 @@ impl Reconfiguration {
         learner: bool,
     ) -> Answer<(pb::Member, Vec<pb::Member>)> {
         // No sound database could be sent to the new member.
-        if self.shared.damage.is_tolerated() {
+        if self.shared.supervision.has_damaged_database() {
             return refused(refusal::DAMAGED);
         }
         if let Err(refusal) = self.may_add(learner) {

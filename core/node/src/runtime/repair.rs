@@ -1,85 +1,91 @@
-//! The repair of a damaged member before its start: asks the peers for their state, and fetches a database.
+//! The repair of a damaged member before its start: probes the peers, and fetches a database.
 //!
-//! `stanchion_replica::repair` takes the decisions.
+//! [`DonorSearch`] takes the decisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use http::StatusCode;
-use stanchion_peer::{AskError, Asker, MemberInfo};
+use stanchion_peer::{AskError, Asker};
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout};
-use stanchion_replica::membership::{Cluster, Member};
-use stanchion_replica::repair::{Now, Opened, Patient, PeerState, Plan, RepairError, Start, plan};
+use stanchion_replica::repair::{Now, Opened, Patient, RepairError, Start};
+use stanchion_replica::supervisor::{DonorSearch, FetchFailure, Plan};
+use stanchion_sync::Mutex;
 
 use super::config::RuntimeConfig;
 use super::disk_space;
 use super::start_error::StartError;
-use crate::shared::Damage;
+use crate::peers::search_round;
+use crate::shared::Supervision;
 use crate::unix_ms;
-
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
-/// Interval at which an unchanged reason to wait is logged.
-const REPEAT: Duration = Duration::from_secs(30);
 
 /// Opens the member, after a repair if it needs one. Waits while its peers have no majority.
 pub(super) async fn open_repaired(
     start: &Start,
     config: &RuntimeConfig,
-    damage: &Arc<Damage>,
+    supervision: &Arc<Supervision>,
 ) -> Result<Booted, StartError> {
     loop {
-        let patient = match damage.journal(|journal| start.open(journal, now(&start.layout)))? {
+        let patient = match supervision.journal.change(|journal| start.open(journal, now(&start.layout)))? {
             Opened::Sound(booted) => return Ok(*booted),
             Opened::Damaged(patient) => patient,
         };
-        let mut urls: BTreeSet<String> = patient.peer_urls().iter().cloned().collect();
-        if let Bootstrap::New(cluster) = &start.bootstrap {
-            let others = cluster.members.iter().filter(|(name, _)| *name != cluster.name);
-            urls.extend(others.flat_map(|(_, urls)| urls.clone()));
-        }
-        if let Some(steward) = &config.steward
-            && let Some(Ok(list)) = steward.list.as_ref().map(|list| list.borrow().clone())
-        {
-            urls.extend(list.urls_without(&steward.settings.peer_urls));
-        }
+        let hints = hints(&patient, config);
         let repair = Repair {
             asker: Asker::with_dialler(config.request_timeout, config.peers.dialler.clone()),
             identity: patient.identity(),
             layout: &start.layout,
-            damage,
-            urls,
-            unable: BTreeSet::new(),
-            failed: None,
+            supervision,
+            patient: Arc::new(Mutex::new(patient)),
         };
-        repair.run(patient).await?;
+        repair.run(&hints, config.peers.election).await?;
     }
+}
+
+/// Waits until a member that needs a new id may set its files aside. `others` returns the peer URLs of the other members, as
+/// far as they are known.
+pub async fn await_new_id(asker: &Asker, election_timeout: Duration, others: impl Fn() -> BTreeSet<String>) {
+    let (mut search, clock) = (DonorSearch::new(None, election_timeout), Instant::now());
+    while search_round(&mut search, asker, &others(), clock).await != Plan::NewId {
+        tokio::time::sleep(DonorSearch::PAUSE).await;
+    }
+}
+
+/// The URLs at which other members have been, according to the files and the settings.
+fn hints(patient: &Patient, config: &RuntimeConfig) -> BTreeSet<String> {
+    let mut urls: BTreeSet<String> = patient.peer_urls().iter().cloned().collect();
+    if let Bootstrap::New(cluster) = &config.bootstrap {
+        let others = cluster.members.iter().filter(|(name, _)| *name != cluster.name);
+        urls.extend(others.flat_map(|(_, urls)| urls.clone()));
+    }
+    if let Some(steward) = &config.steward
+        && let Some(Ok(list)) = steward.list.as_ref().map(|list| list.borrow().clone())
+    {
+        urls.extend(list.urls_without(&steward.settings.peer_urls));
+    }
+    urls
 }
 
 fn now(layout: &Layout) -> Now {
     Now { seconds: unix_ms() / 1000, free: disk_space::free(&layout.snap).unwrap_or(u64::MAX) }
 }
 
-/// The search of a damaged member for a database.
+/// The replacement of a damaged database.
 struct Repair<'a> {
     asker: Asker,
     identity: Identity,
     layout: &'a Layout,
-    damage: &'a Arc<Damage>,
-    /// URLs at which members have been.
-    urls: BTreeSet<String>,
-    /// Members with a release that cannot send a database.
-    unable: BTreeSet<u64>,
-    /// The donor of the last failed attempt.
-    failed: Option<u64>,
+    supervision: &'a Arc<Supervision>,
+    /// Shared with the thread that installs the database.
+    patient: Arc<Mutex<Box<Patient>>>,
 }
 
-/// Reason why an attempt has failed.
+/// Reason why a fetch has failed.
 enum Failure {
     /// Another attempt may succeed.
-    Wait(String),
+    Retry(FetchFailure, String),
     Stop(StartError),
 }
 
@@ -90,112 +96,47 @@ impl From<BootError> for Failure {
 }
 
 impl Repair<'_> {
-    async fn run(mut self, patient: Box<Patient>) -> Result<(), StartError> {
-        let patient = Arc::new(stanchion_sync::Mutex::new(patient));
-        let mut logged = (String::new(), Instant::now());
+    async fn run(self, hints: &BTreeSet<String>, election_timeout: Duration) -> Result<(), StartError> {
+        let (mut search, clock) = (DonorSearch::new(Some(self.identity), election_timeout), Instant::now());
         loop {
-            match self.attempt(&patient).await {
-                Ok(()) => return Ok(()),
-                Err(Failure::Stop(error)) => return Err(error),
-                Err(Failure::Wait(reason)) if reason != logged.0 || logged.1.elapsed() >= REPEAT => {
-                    tracing::warn!(reason, "the repair of the database waits");
-                    logged = (reason, Instant::now());
-                }
-                Err(Failure::Wait(_)) => {}
+            match search_round(&mut search, &self.asker, hints, clock).await {
+                Plan::Wait(_) => {}
+                Plan::NewId => return Err(RepairError::NoDonor.into()),
+                Plan::Removed => return Err(StartError::Removed),
+                Plan::Fetch { donor, url } => match self.fetch(donor, &url).await {
+                    Ok(()) => return Ok(()),
+                    Err(Failure::Stop(error)) => return Err(error),
+                    Err(Failure::Retry(failure, reason)) => {
+                        search.handle_failure(clock.elapsed(), donor, failure, &format!("{url}: {reason}"));
+                    }
+                },
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(DonorSearch::PAUSE).await;
         }
-    }
-
-    async fn attempt(&mut self, patient: &SharedPatient) -> Result<(), Failure> {
-        let (donor, url) = self.choose_donor().await?;
-        self.fetch(donor, &url, patient).await
-    }
-
-    /// Returns the id and the URL of the member that should send its database.
-    async fn choose_donor(&mut self) -> Result<(u64, String), Failure> {
-        let own = self.identity.member_id;
-        let answers = join_all(self.urls.iter().map(|url| self.members_at(url))).await;
-        let Some(members) = answers.into_iter().flatten().next() else {
-            let urls: Vec<&str> = self.urls.iter().map(String::as_str).collect();
-            return Err(Failure::Wait(format!("no member with a quorum answers at {}", urls.join(", "))));
-        };
-        let (own_entry, others): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.id == own);
-        if own_entry.is_empty() {
-            return Err(Failure::Stop(StartError::Removed));
-        }
-        self.urls = others.iter().flat_map(|member| member.peer_urls.clone()).collect();
-        let states = join_all(others.iter().map(|member| self.state_of(member))).await;
-        let states: BTreeMap<u64, (PeerState, String)> = states.into_iter().flatten().collect();
-        let mut sound: BTreeMap<u64, PeerState> = states.iter().map(|(id, found)| (*id, found.0)).collect();
-        let member =
-            |info: &MemberInfo| Member { id: info.id, is_learner: info.is_learner, ..Member::default() };
-        let cluster = Cluster::new(members.iter().map(member), []);
-        let first_choice = plan(&cluster, own, &sound);
-        if let Some(state) = self.failed.and_then(|id| sound.get_mut(&id)) {
-            *state = PeerState::Etcd;
-        }
-        match (plan(&cluster, own, &sound), first_choice) {
-            (Plan::Fetch(donor), _) | (_, Plan::Fetch(donor)) => Ok((donor, states[&donor].1.clone())),
-            (_, Plan::NewId) => Err(Failure::Stop(RepairError::NoDonor.into())),
-            (_, Plan::Wait(silent)) => {
-                let silent = others.iter().filter(|member| silent.contains(&member.id));
-                let names: Vec<&str> = silent.map(|member| member.name.as_str()).collect();
-                Err(Failure::Wait(format!("no majority is sound; missing: {}", names.join(", "))))
-            }
-        }
-    }
-
-    /// The current members according to `url`, if the member there belongs to this cluster and has a quorum.
-    async fn members_at(&self, url: &str) -> Option<Vec<MemberInfo>> {
-        // Also etcd answers this after a linearizable read.
-        self.asker.downgrade_enabled(url).await.ok()?;
-        let (cluster_id, members) = self.asker.members(url).await.ok()?;
-        (cluster_id == self.identity.cluster_id).then_some(members)
-    }
-
-    /// The state of a sound member, with the URL at which it has answered.
-    async fn state_of(&self, member: &MemberInfo) -> Option<(u64, (PeerState, String))> {
-        for url in &member.peer_urls {
-            if self.members_at(url).await.is_none() {
-                continue;
-            }
-            let state = match self.asker.report(url).await.map(|report| report.status) {
-                _ if self.unable.contains(&member.id) => PeerState::Etcd,
-                Ok(Some(status)) if status.leader == member.id => PeerState::Leads,
-                Ok(_) => PeerState::Follows,
-                Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => PeerState::Etcd,
-                Err(_) => continue,
-            };
-            return Some((member.id, (state, url.clone())));
-        }
-        None
     }
 
     /// Receives and installs the database of `donor`. Its pacer decides the rate.
-    async fn fetch(&mut self, donor: u64, url: &str, patient: &SharedPatient) -> Result<(), Failure> {
-        let failed = |error: &dyn std::fmt::Display| Failure::Wait(format!("{url}: {error}"));
+    async fn fetch(&self, donor: u64, url: &str) -> Result<(), Failure> {
+        let failed = |error: &dyn Display| Failure::Retry(FetchFailure::Other, error.to_string());
         let Identity { cluster_id, member_id } = self.identity;
-        let former = self.failed.replace(donor);
         let mut download = self.asker.database(url, cluster_id, member_id).await.map_err(|error| {
-            match error {
-                AskError::Refused { status: StatusCode::NOT_FOUND, .. } => drop(self.unable.insert(donor)),
-                // Damaged members take turns at one donor.
-                AskError::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. } => self.failed = former,
-                _ => {}
-            }
-            failed(&error)
+            let failure = match error {
+                AskError::Refused { status: StatusCode::NOT_FOUND, .. } => FetchFailure::Unsupported,
+                AskError::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. } => FetchFailure::Busy,
+                _ => FetchFailure::Other,
+            };
+            Failure::Retry(failure, error.to_string())
         })?;
         let size = download.size();
         tracing::info!(peer = %format_args!("{donor:x}"), size, "fetching the database of a peer");
-        let mut receiver = patient.lock().receive(size, now(self.layout))?;
+        let mut receiver = self.patient.lock().receive(size, now(self.layout))?;
         while let Some(piece) = download.next().await.map_err(|error| failed(&error))? {
             receiver.write(&piece).map_err(BootError::from)?;
         }
-        let (patient, damage) = (patient.clone(), self.damage.clone());
+        let (patient, supervision) = (self.patient.clone(), self.supervision.clone());
         let installed = tokio::task::spawn_blocking(move || {
             receiver.finish(size).map_err(BootError::from)?;
-            damage.journal(|journal| patient.lock().install(journal))
+            supervision.journal.change(|journal| patient.lock().install(journal))
         });
         match installed.await.map_err(|error| Failure::Stop(StartError::Thread(error.into())))? {
             Ok(()) => Ok(()),
@@ -204,6 +145,3 @@ impl Repair<'_> {
         }
     }
 }
-
-/// A thread that may block installs the database.
-type SharedPatient = Arc<stanchion_sync::Mutex<Box<Patient>>>;

@@ -1,4 +1,4 @@
-//! State of a member: for its status, for the console of this and of other members, and as gauges.
+//! State of a member: for its supervisor, for its status, for the console of this and of other members, and as gauges.
 //!
 //! Gauges are set when metrics are read, so that the threads that change the state pay nothing.
 
@@ -10,8 +10,11 @@ use prometheus::core::Collector as _;
 use prometheus::proto::Metric;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
-use stanchion_member::{Answer, refusal};
+use stanchion_member::Answer;
+use stanchion_member::condition::{self, Condition, Disk};
 use stanchion_observe::metrics::Metrics;
+use stanchion_replica::supervisor::{Database, Local};
+use stanchion_replica::version::Version;
 
 use super::config::RuntimeConfig;
 use super::disk_space::DiskSpace;
@@ -32,29 +35,38 @@ pub(super) struct Reports {
 }
 
 impl Reports {
+    /// The state that the supervisor observes.
+    pub(super) fn local(&self) -> Local {
+        let (view, (store, generation)) =
+            (self.shared.view.read().clone(), self.shared.store.with_generation());
+        let (leadership, connected) = (*self.shared.leadership.read(), self.shared.connected());
+        let list = self.config.steward.as_ref().and_then(|steward| steward.list.as_ref());
+        Local {
+            leadership,
+            connected,
+            disk: match () {
+                () if self.shared.disk_is_full.load(Ordering::Relaxed) => Disk::Unwritable,
+                () if self.disk.is_full() => Disk::Full,
+                () => Disk::Usable,
+            },
+            database: Database::of(&store, generation),
+            cluster_version: view.cluster_version.as_deref().and_then(Version::parse),
+            downgrade: Version::parse(&view.downgrade.target_version).filter(|_| view.downgrade.enabled),
+            cluster: view.cluster,
+            alarms: view.alarms,
+            list: list.map(|list| list.borrow().clone()),
+        }
+    }
+
+    /// The condition at this moment.
+    pub(super) fn condition(&self) -> Condition {
+        let local = self.local();
+        self.shared.supervision.with(|supervisor| supervisor.condition(&local))
+    }
+
     pub(super) fn status(&self) -> pb::StatusResponse {
         let (standing, raft, versions) =
             (self.shared.standing(), self.shared.raft_status(), self.shared.versions());
-        let mut errors: Vec<String> = Vec::new();
-        if standing.leader == 0 {
-            errors.push(refusal::NO_LEADER.message.into_owned());
-        }
-        if self.shared.disk_is_full.load(Ordering::Relaxed) {
-            errors.push(refusal::DISK_FULL.message.into_owned());
-        } else if self.disk.is_full() {
-            errors.push(refusal::DISK_RESERVE.message.into_owned());
-        }
-        if self.shared.damage.is_tolerated() {
-            errors.push(refusal::DAMAGED.message.into_owned());
-        }
-        for alarm in self.shared.alarms() {
-            let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-            // The format is protobuf's text format, which omits zero values.
-            errors.push(match alarm.member_id {
-                0 => format!("alarm:{kind}"),
-                id => format!("memberID:{id} alarm:{kind}"),
-            });
-        }
         pb::StatusResponse {
             header: None,
             version: versions.server,
@@ -63,7 +75,7 @@ impl Reports {
             raft_index: raft.commit,
             raft_term: raft.term,
             raft_applied_index: raft.applied,
-            errors,
+            errors: condition::to_errors(&self.condition()),
             db_size_in_use: self.shared.store.now().size_in_use().cast_signed(),
             is_learner: standing.is_learner,
             storage_version: versions.storage.unwrap_or_default(),
@@ -109,10 +121,12 @@ impl Reports {
     /// Sets all gauges to the current values.
     pub(super) fn set_gauges(&self, metrics: &Metrics) {
         let (standing, raft) = (self.shared.standing(), self.shared.raft_status());
-        let server = &metrics.server;
-        server.has_leader.set(i64::from(standing.leader != 0));
+        let (server, condition) = (&metrics.server, self.condition());
+        server.condition.reset();
+        condition.causes().for_each(|cause| server.condition.with_label_values(&[cause]).set(1));
+        server.has_leader.set(i64::from(!condition.lacks_leader));
         server.is_leader.set(i64::from(standing.leader == standing.member_id));
-        server.is_learner.set(i64::from(standing.is_learner));
+        server.is_learner.set(i64::from(condition.is_learner));
         server.proposals_committed.set(raft.commit.cast_signed());
         server.proposals_applied.set(raft.applied.cast_signed());
         server.proposals_pending.set(self.shared.waiters.len() as i64);
@@ -145,8 +159,7 @@ impl Reports {
         }
         metrics.debugging.alarms.reset();
         for alarm in &view.alarms {
-            let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-            let labels = [format!("{:x}", alarm.member_id), kind.to_owned()];
+            let labels = [format!("{:x}", alarm.member_id), condition::alarm_name(alarm).to_owned()];
             metrics.debugging.alarms.with_label_values(&labels).set(1);
         }
     }

@@ -3,9 +3,10 @@
 mod access;
 mod arrivals;
 mod cold;
-mod damage;
 mod halt;
+mod journal;
 mod request_metrics;
+mod supervision;
 mod traced_writes;
 mod waiters;
 mod write_buffer;
@@ -36,10 +37,11 @@ use crate::unix_ms;
 pub(crate) use access::Access;
 use arrivals::Arrivals;
 pub(crate) use cold::{ColdReads, Plan};
-pub(crate) use damage::{Damage, damaged};
 pub use halt::Fatal;
+pub(crate) use journal::SharedJournal;
 use request_metrics::RequestMetrics;
 pub(crate) use request_metrics::{ApplyMetrics, Trace};
+pub(crate) use supervision::{Supervision, UNTRUSTED, damaged};
 pub(crate) use traced_writes::{Step, TracedWrites};
 use waiters::Waiters;
 use write_buffer::WriteBuffer;
@@ -54,20 +56,28 @@ const APPLY_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// For a consistent view, call [`now`](Self::now) once, after any waiting. A reference obtained earlier may
 /// point to a replaced store.
 #[derive(Debug)]
-pub(crate) struct StoreCell(RwLock<Arc<Store>>);
+pub(crate) struct StoreCell(RwLock<(Arc<Store>, u64)>);
 
 impl StoreCell {
     pub(crate) fn new(store: Arc<Store>) -> Arc<StoreCell> {
-        Arc::new(StoreCell(RwLock::new(store)))
+        Arc::new(StoreCell(RwLock::new((store, 0))))
     }
 
     pub(crate) fn now(&self) -> Arc<Store> {
+        self.0.read().0.clone()
+    }
+
+    /// The store, and the number of replacements before it.
+    pub(crate) fn with_generation(&self) -> (Arc<Store>, u64) {
         self.0.read().clone()
     }
 
     /// Replaces the store. Open read transactions on the old one stay valid.
     pub(crate) fn replace(&self, store: Arc<Store>) {
-        let old = std::mem::replace(&mut *self.0.write(), store);
+        let mut current = self.0.write();
+        let old = std::mem::replace(&mut current.0, store);
+        current.1 += 1;
+        drop(current);
         // This may be the last reference. Dropping it outside the lock keeps the release of a large index
         // from blocking readers.
         drop(old);
@@ -108,7 +118,8 @@ pub(crate) struct Shared {
     pub(crate) view: RwLock<View>,
     /// The database cannot be written, because the disk is full. Only reads are served.
     pub(crate) disk_is_full: AtomicBool,
-    pub(crate) damage: Arc<Damage>,
+    is_defragmenting: AtomicBool,
+    pub(crate) supervision: Arc<Supervision>,
     /// End of the scrubber's last complete pass, or the time of the start.
     pub(crate) scrubbed: Mutex<Instant>,
     /// Users, permissions and tokens.
@@ -122,8 +133,6 @@ pub(crate) struct Shared {
     /// Time at which the last transfer of a snapshot to this member began.
     pub(crate) snapshot_began: Mutex<Option<Instant>>,
     pub(crate) arrivals: Mutex<Arrivals>,
-    /// Releases of the other members, as far as known.
-    pub(crate) member_versions: Mutex<BTreeMap<u64, Version>>,
     /// Members with an active connection, and the time at which it was established.
     pub(crate) connected_since: Mutex<BTreeMap<u64, Instant>>,
     /// The number of members in `connected_since`.
@@ -171,7 +180,7 @@ impl Shared {
         identity: Identity,
         applier: &Applier,
         access: Access,
-        damage: Arc<Damage>,
+        supervision: Arc<Supervision>,
         metrics: Arc<Metrics>,
         slow: Duration,
         audit: Option<AuditLog>,
@@ -197,7 +206,8 @@ impl Shared {
             vote: AtomicU64::new(0),
             view: RwLock::new(View::of(applier)),
             access,
-            damage,
+            is_defragmenting: AtomicBool::new(false),
+            supervision,
             scrubbed: Mutex::new(Instant::now()),
             waiters: Waiters::new(),
             write_buffer: WriteBuffer::unlimited(),
@@ -206,7 +216,6 @@ impl Shared {
             traced_writes: Arc::default(),
             snapshot_began: Mutex::default(),
             arrivals: Mutex::default(),
-            member_versions: Mutex::default(),
             connected_since: Mutex::default(),
             active_peers: tokio::sync::watch::Sender::default(),
             elected: Mutex::default(),
@@ -264,6 +273,15 @@ impl Shared {
         self.applied.load(Ordering::Relaxed) + self.metrics.mvcc.ranges.get()
     }
 
+    pub(crate) fn is_defragmenting(&self) -> bool {
+        self.is_defragmenting.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_defragmenting(&self, is_running: bool) {
+        self.is_defragmenting.store(is_running, Ordering::Relaxed);
+        self.metrics.backend.defrag_inflight.set(is_running.into());
+    }
+
     pub(crate) fn alarms(&self) -> Vec<pb::AlarmMember> {
         self.view.read().alarms.clone()
     }
@@ -316,6 +334,11 @@ impl Shared {
         }
     }
 
+    /// The other members to which raft has a connection.
+    pub(crate) fn connected(&self) -> Vec<u64> {
+        self.connected_since.lock().keys().copied().collect()
+    }
+
     /// Number of voters, including this member, that have been connected for at least `long`.
     pub(crate) fn steady_voters(&self, long: Duration) -> usize {
         let connected = self.connected_since.lock();
@@ -325,22 +348,6 @@ impl Shared {
         self.view.read().cluster.voters().filter(|voter| steady(voter.id)).count()
     }
 
-    /// Sorted names of the voters without a connection to this member. A member that has never started has no name,
-    /// so its peer URLs stand for it.
-    pub(crate) fn missing_voters(&self) -> Vec<String> {
-        let connected = self.connected_since.lock();
-        let is_missing = |id: &u64| *id != self.identity.member_id && !connected.contains_key(id);
-        let view = self.view.read();
-        let missing = view.cluster.voters().filter(|voter| is_missing(&voter.id));
-        let name = |voter: &Member| match voter.name.as_str() {
-            "" => voter.peer_urls.join(","),
-            name => name.to_owned(),
-        };
-        let mut names: Vec<String> = missing.map(name).collect();
-        names.sort_unstable();
-        names
-    }
-
     /// Whether this member and the connected ones are a majority of the voters.
     pub(crate) fn reaches_quorum(&self) -> bool {
         self.has_reached_quorum_since(Instant::now())
@@ -348,7 +355,8 @@ impl Shared {
 
     /// Whether this member and those that have been connected since `began` are a majority of the voters.
     pub(crate) fn has_reached_quorum_since(&self, began: Instant) -> bool {
-        self.steady_voters(began.elapsed()) > self.view.read().cluster.voters().count() / 2
+        let steady = self.steady_voters(began.elapsed());
+        self.view.read().cluster.is_majority(steady)
     }
 
     /// Selects the error for a proposal that was sent at `began` and not applied before its timeout.
@@ -360,7 +368,7 @@ impl Shared {
         let heard = if leader == own {
             let view = self.view.read();
             let reached = view.cluster.voters().filter(|voter| steady(voter.id)).count();
-            reached > view.cluster.voters().count() / 2
+            view.cluster.is_majority(reached)
         } else {
             steady(leader)
         };

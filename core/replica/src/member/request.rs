@@ -1,8 +1,11 @@
-//! Requests that a member proposes without a client: alarms, expired leases and their checkpoints.
+//! Requests that a member proposes without a client: alarms, compactions, versions, expired leases and their checkpoints.
 
 use bytes::Bytes;
 use stanchion_api::etcdserverpb as pb;
+use stanchion_api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use stanchion_api::raft_request::RequestKind;
+
+use crate::version::Version;
 
 /// A request of the member itself. The caller adds a header with a new id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,21 @@ impl OwnRequest {
     pub fn disarm(alarm: i32, member_id: u64) -> OwnRequest {
         let action = pb::alarm_request::AlarmAction::Deactivate as i32;
         OwnRequest::new(RequestKind::Alarm, &pb::AlarmRequest { action, member_id, alarm })
+    }
+
+    /// Compacts the history up to a revision.
+    pub(crate) fn compact(revision: i64) -> OwnRequest {
+        OwnRequest::new(RequestKind::Compaction, &pb::CompactionRequest { revision, physical: false })
+    }
+
+    /// Sets the version of the cluster.
+    pub(crate) fn set_cluster_version(version: Version) -> OwnRequest {
+        OwnRequest::new(RequestKind::ClusterVersionSet, &ClusterVersionSetRequest { ver: version.full() })
+    }
+
+    /// Ends the downgrade of the cluster.
+    pub(crate) fn end_downgrade() -> OwnRequest {
+        OwnRequest::new(RequestKind::DowngradeInfoSet, &DowngradeInfoSetRequest::default())
     }
 
     /// Revokes an expired lease.

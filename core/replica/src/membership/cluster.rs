@@ -77,6 +77,17 @@ impl Change {
         ConfChange { id: request_id, context, ..ConfChange::new(kind, id) }
     }
 
+    /// Name of the call of the API that makes such a change.
+    #[must_use]
+    pub fn call(&self) -> &'static str {
+        match self {
+            Change::Add(_) => "MemberAdd",
+            Change::Promote(_) => "MemberPromote",
+            Change::Update { .. } => "MemberUpdate",
+            Change::Remove(_) => "MemberRemove",
+        }
+    }
+
     /// Id of the member.
     #[must_use]
     pub fn id(&self) -> u64 {
@@ -152,6 +163,12 @@ impl Cluster {
     /// Voters in ascending order of ids.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members().filter(|member| !member.is_learner)
+    }
+
+    /// Whether this number of voters is a majority.
+    #[must_use]
+    pub fn is_majority(&self, voters: usize) -> bool {
+        voters > self.voters().count() / 2
     }
 
     /// Checks whether a change is valid.

@@ -212,7 +212,7 @@ fn is_damaged(
 }
 
 /// The name of a member, or its id if it has not started.
-pub(super) fn called(member: &Member) -> String {
+pub(crate) fn called(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 

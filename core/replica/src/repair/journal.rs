@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
-use stanchion_disk::{Disk, OpenOptions};
+use stanchion_disk::Disk;
 use stanchion_wal::Entry;
 
 use crate::boot::{BootError, Layout};
+use crate::small_file;
+use crate::supervisor::Finding;
 
 /// Number of the file's format.
 const FORMAT: u32 = 1;
@@ -22,6 +24,9 @@ const WHAT_MAX: usize = 500;
 /// Size of a file in bytes beyond which it is invalid.
 const FILE_MAX: u64 = 16 << 20;
 const DAY_SECONDS: u64 = 24 * 60 * 60;
+
+/// The word in logs and metrics for an event without a [`Remedy`].
+pub const PENDING: &str = "pending";
 
 /// A part of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,7 +69,7 @@ pub enum Remedy {
     NewId,
     /// The file was written again from the member's state.
     Rewritten,
-    /// No majority can repair the member.
+    /// The member goes on with the damage, because no majority can repair it now.
     None,
 }
 
@@ -181,6 +186,25 @@ impl Journal {
         self.save()
     }
 
+    /// Adds a finding of a running member. It replaces the last event if the member has only tolerated that one.
+    pub fn record_finding(
+        &mut self,
+        seconds: u64,
+        finding: &Finding,
+        is_pending: bool,
+    ) -> Result<(), BootError> {
+        let remedy = (!is_pending).then_some(Remedy::None);
+        let event = Event { remedy, ..Event::new(seconds, finding.part(), &finding.what) };
+        self.contents.events.pop_if(|last| last.part == event.part && last.remedy == Some(Remedy::None));
+        self.record(event)
+    }
+
+    /// Whether the last finding has had no repair.
+    #[must_use]
+    pub fn has_tolerated_damage(&self) -> bool {
+        self.events().last().is_some_and(|last| last.remedy == Some(Remedy::None))
+    }
+
     /// Ends the pending repair of a part.
     pub fn close(&mut self, part: Part, remedy: Remedy) -> Result<(), BootError> {
         let is_pending = |event: &&mut Event| event.part == part && event.remedy.is_none();
@@ -229,19 +253,10 @@ impl Journal {
     }
 
     fn save(&self) -> Result<(), BootError> {
-        let Some((disk, Layout { repairs: path, member, .. })) = &self.files else { return Ok(()) };
-        let temp = path.with_extension("tmp");
-        let write = || {
-            let json = serde_json::to_string(&self.contents)?;
-            let file = disk.open(&temp, OpenOptions::create().truncate())?;
-            file.write_all_at(format!("{json}\n{}\n", checksum(&json)).as_bytes(), 0)?;
-            file.sync_data()?;
-            disk.rename(&temp, path)?;
-            disk.sync_dir(member)
-        };
-        write().map_err(|source| {
-            let _ = disk.remove_file(&temp);
-            BootError::Io { path: path.clone(), source }
-        })
+        let Some((disk, Layout { repairs: path, .. })) = &self.files else { return Ok(()) };
+        let json = serde_json::to_string(&self.contents).expect("a journal has a JSON form");
+        let text = format!("{json}\n{}\n", checksum(&json));
+        small_file::write(&**disk, path, text.as_bytes())
+            .map_err(|source| BootError::Io { path: path.clone(), source })
     }
 }

@@ -1,6 +1,7 @@
 //! Repair of a member's damaged files.
 //!
-//! A running member that finds damage records it in the [`Journal`] and stops. Every repair happens at the next start, in
+//! A running member that finds damage records it in the [`Journal`]. Its [supervisor](crate::supervisor) decides when it
+//! stops. Every repair happens at the next start, in
 //! [`Start::open`], before the member takes part in its cluster.
 //!
 //! | damage | condition | repair |
@@ -13,7 +14,6 @@
 //!
 //! The running member writes a damaged checkpoint or snapshot file again.
 
-mod decide;
 mod fetch;
 mod journal;
 mod log_end;
@@ -27,14 +27,14 @@ use stanchion_mvcc::{Store, StoreSettings};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark, Wal, newest_snapshot};
 
-pub use decide::{PeerState, Plan, Verdict, is_comparable, judge, peers_can_repair, plan};
 pub use fetch::Patient;
-pub use journal::{Event, Journal, Part, Remedy};
+pub use journal::{Event, Journal, PENDING, Part, Remedy};
 pub use log_end::{LogEnd, read_log_end};
 pub use rebuild::Rebuild;
 
 use crate::apply::Config;
 use crate::boot::{BootError, Booted, Bootstrap, Layout, boot};
+use crate::membership::Cluster;
 use crate::snapshot::of_image;
 
 /// Free space in bytes that damaged files leave, if they are kept.
@@ -303,6 +303,12 @@ impl Start {
         set_database_aside(&*self.disk, &self.layout, now.free >= SPACE_LEFT)?;
         Ok(journal.close(Part::Database, Remedy::Replayed)?)
     }
+}
+
+/// Whether the voters other than `own` are a majority. Otherwise the cluster stops with this member, and cannot repair it.
+#[must_use]
+pub fn peers_can_repair(cluster: &Cluster, own: u64) -> bool {
+    cluster.is_majority(cluster.voters().filter(|voter| voter.id != own).count())
 }
 
 /// Removes the database. If `keep` is set, it replaces the last damaged one as `db.broken`.

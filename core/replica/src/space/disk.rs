@@ -41,12 +41,6 @@ impl Room {
     }
 }
 
-/// Whether the voters that run and have room can commit writes without the others.
-#[must_use]
-pub fn majority_has_room(with_room: usize, voters: usize) -> bool {
-    with_room > voters / 2
-}
-
 /// A change of this member's alarm `NOSPACE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlarmStep {

@@ -2,6 +2,7 @@
 
 pub mod disk;
 pub mod quota;
+pub(crate) mod retention;
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use ring::digest::{Context, SHA256};
 use serde_json::Value;
 use stanchion_client::grpc::Method;
 use stanchion_client::proto::{SnapshotRequest, SnapshotResponse, StatusRequest};
-use stanchion_member::refusal::DISK_FULL;
+use stanchion_member::condition::{self, Disk};
 
 use crate::client::arguments::bad_arguments;
 use crate::client::complain;
@@ -117,8 +117,8 @@ fn info(logger: &str, caller: &str, message: &str, fields: &[(&str, Value)]) {
 /// Warns if the member at `endpoint` cannot write its database, which then lacks writes.
 async fn warn_if_incomplete(session: &Session, endpoint: &str) {
     let Ok(client) = session.client.at(endpoint) else { return };
-    let errors = client.call(&StatusRequest {}).await.map(|status| status.errors).unwrap_or_default();
-    if errors.iter().any(|error| *error == DISK_FULL.message) {
+    let status = client.call(&StatusRequest {}).await;
+    if status.is_ok_and(|status| condition::of_status(&status).disk == Disk::Unwritable) {
         complain(
             "the member's disk is full, so the snapshot lacks its last writes; a copy of its data directory has them",
         );

@@ -206,7 +206,7 @@ impl Report {
             );
         }
         if let Some(damage) = self.damage.iter().find(|damage| !damage.is_repaired) {
-            return format!("AT RISK: the database of {} is damaged; {failed}", damage.member);
+            return format!("AT RISK: the {} of {} is damaged; {failed}", damage.part, damage.member);
         }
         match self.may_fail {
             0 if self.voters == 1 => {

@@ -153,7 +153,7 @@ impl State for Proxy {
         Versions { server: ETCD_VERSION.to_owned(), cluster: None, storage: None, downgrade }
     }
     fn space(&self) -> Space {
-        Space { allocated: 0, quota: None, disk_is_full: false }
+        Space { allocated: 0, quota: None }
     }
     fn refresh(&self, _: &Metrics) {}
     fn alarms(&self) -> Vec<pb::AlarmMember> {

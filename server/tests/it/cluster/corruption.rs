@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::repairs::{ctl, repaired};
 use super::*;
+use crate::system::process::http;
 
 /// Starts a cluster, writes keys and stops the member that is to be corrupted. A regular stop commits
 /// everything, so no log entry can overwrite the corrupted value.
@@ -57,10 +58,23 @@ async fn alarmed(members: &[Member], victim: u64) {
     assert_eq!(named, [victim]);
 }
 
-async fn nothing_is_written_any_more(members: &[Member]) {
-    for member in members {
+/// Waits until a member refuses reads, so that its clients choose another one. It may not show a changed value before.
+async fn refuses_keys(member: &Member) {
+    let request = pb::RangeRequest { key: "k3".into(), serializable: true, ..Default::default() };
+    eventually("the refusal", async || match member.kv().range(request.clone()).await {
+        Ok(found) => panic!("{found:?}"),
+        Err(refused) => {
+            (refused.code() == Code::Unavailable && refused.message().contains("is damaged")).then_some(())
+        }
+    })
+    .await;
+}
+
+async fn nothing_is_written_any_more(members: &[Member], victim: usize) {
+    refuses_keys(&members[victim]).await;
+    for (at, member) in members.iter().enumerate() {
         // After this linearizable read, the member has applied all committed entries, including the alarm.
-        assert!(get(member, "k3").await.is_some(), "reads go on");
+        assert!(at == victim || get(member, "k3").await.is_some(), "reads go on");
         let request = pb::PutRequest { key: "k".into(), ..Default::default() };
         let refused = answered(async || member.kv().put(request.clone()).await).await.unwrap_err();
         assert_eq!(
@@ -92,11 +106,30 @@ async fn the_periodic_check_reveals_a_changed_follower() {
     corrupt(&members[victim]);
     members[victim].start();
     alarmed(&members, id_of(&members[victim]).await).await;
-    nothing_is_written_any_more(&members).await;
+    nothing_is_written_any_more(&members, victim).await;
 
     let other = &members[(victim + 1) % 3];
     repaired(other, "alarm", "stanchion ctl member remove", &[]).await;
     put(other, "k", "").await;
+}
+
+/// The member used to drop its verdict if the flag was set, and served the changed values until the leader's next check.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, victim) = written(dir.path(), &[("corrupt-check-time", "1h")]).await;
+    corrupt(&members[victim]);
+    members[victim].start();
+    refuses_keys(&members[victim]).await;
+    members[victim].until_said("the majority of the members has other data").await;
+    let (member, sound) = (&members[victim], &members[(victim + 1) % 3]);
+    let page = |path| http(member.client.trim_start_matches("http://"), "GET", path, "");
+    assert_eq!(["/livez", "/readyz", "/health"].map(|path| page(path).0), [200, 503, 503]);
+    let metrics = String::from_utf8(page("/metrics").2).unwrap();
+    assert!(metrics.contains("stanchion_member_condition{cause=\"diverged\"} 1"), "{metrics}");
+    let status = ctl(sound, "status").1;
+    assert!(status.starts_with("AT RISK") && status.contains("refuses all keys"), "{status}");
+    put(sound, "k", "the others go on").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -152,5 +185,5 @@ async fn hashes_of_compactions_reveal_a_changed_member() {
         }
     }
     alarmed(&members, id_of(&members[victim]).await).await;
-    nothing_is_written_any_more(&members).await;
+    nothing_is_written_any_more(&members, victim).await;
 }

@@ -130,7 +130,9 @@ async fn a_restore_ends_the_repair_that_waits() {
     let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
     members[1].stop().await;
     members[2].kill();
-    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    members[0].kill();
+    std::fs::write(file(&members[0], "member/snap/db"), vec![7; 1 << 16]).unwrap();
+    members[0].start();
     members[0].until_said("the repair of the database waits").await;
     members[0].kill();
 
@@ -154,13 +156,31 @@ async fn a_restore_ends_the_repair_that_waits() {
     assert!(!members[0].said("dropped log entries"));
 }
 
+/// The member used to leave as soon as it found the damage, which ended the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repair_waits_for_a_sound_majority() {
+async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
     members[1].stop().await;
     flip(&file(&members[0], "member/snap/db"), BALANCE).await;
     members[0].until_said("the repair of the database waits").await;
+    put(&members[2], "other", "with a damaged voter").await;
+    assert_eq!(get(&members[0], "other").await.as_deref(), Some("with a damaged voter"));
+    let read = pb::RangeRequest { key: "account".into(), ..Default::default() };
+    let refused = members[0].kv().range(read).await.unwrap_err();
+    assert!(
+        refused.code() == Code::Unavailable && refused.message().contains("key \"account\""),
+        "{refused}"
+    );
+
+    // The member cannot apply this entry. It still stores it and the later ones.
+    let same =
+        pb::PutRequest { key: "account".into(), value: BALANCE.into(), prev_kv: true, ..Default::default() };
+    answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
+    members[0].until_said("a committed entry cannot be applied").await;
+    put(&members[2], "other", "with a stalled voter").await;
+    assert!(!members[0].said("starts again"));
+
     members[1].start();
     members[0].until_said("repaired damage").await;
     has_balance(&members[0]).await;

@@ -1,45 +1,46 @@
 //! Damage to the files of one member at a time, and its detection and repair. Only runs with `--damage` have checksums.
 //!
-//! The checks: only a damaged member reports damage, a repair needs a majority, and no repair loses a vote or a committed
+//! The checks: only a damaged member reports damage, a member leaves only if the others are a majority, and no repair loses a vote or a committed
 //! entry. All other checks apply too, so damage must cause no wrong answer.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use stanchion_disk::{Disk, SimDisk};
 use stanchion_mvcc::{CheckpointExtent, DamageHandler};
 use stanchion_replica::boot::Booted;
-use stanchion_replica::corruption::PeerHash;
 use stanchion_replica::repair::{
-    Event as Finding, Journal, Now, Opened, Part, Patient, PeerState, Plan, Remedy, RepairError, Start,
-    Verdict, is_comparable, judge, plan, read_log_end,
+    Journal, Now, Opened, Part, Patient, Remedy, RepairError, Start, peers_can_repair, read_log_end,
 };
 use stanchion_replica::snapshot::of_image;
+use stanchion_replica::supervisor::{Damage, DonorSearch, Finding, Outcome, Plan};
 use stanchion_wal::{HardState, Options, Prepare, Wal, newest_snapshot};
 
+use super::divergence::Divergence;
 use super::node::{Node, Trouble, layout, or_stop};
-use super::queue::{Event, Work};
-use super::{State, World};
+use super::queue::Event;
+use super::{Slot, State, World, url};
 use crate::random::Random;
 use crate::scenario::Fault;
 use crate::trace::What;
 
 /// Time of the first damage in microseconds. The cluster is founded by then.
 pub(super) const FIRST_DAMAGE_US: u64 = 3_000_000;
-/// Longest pause between two passes of the scrubber, in microseconds.
-const SCRUB_US: u64 = 4_000_000;
+/// Longest maintenance of a member, in microseconds.
+const MAINTENANCE_US: u64 = 8_000_000;
 /// Length of a piece of data. All its copies get the same flipped bit.
 const PATTERN: usize = 10;
 
-/// The damage that the store of one process has reported.
-pub(super) type Report = Arc<OnceLock<String>>;
+/// The first damage that the store of one process has reported.
+pub(super) type Reports = Arc<OnceLock<String>>;
 
 /// The known state of the files of a slot.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     /// The database or its checksums have been damaged since their last repair.
-    has_bad_database: bool,
+    pub(super) has_bad_database: bool,
     /// The log has been damaged since its last repair.
     has_bad_log: bool,
     /// The copy of the log's end has been damaged since the start.
@@ -48,12 +49,22 @@ pub(super) struct Health {
     is_doubtful: bool,
     /// A committed entry that has been durable in the log.
     kept: u64,
+    /// Time of the last step of the member.
+    last_step: u64,
+    /// Time at which the running process has recorded its first finding.
+    found_at: Option<u64>,
+    /// The database has a wrong value that no checksum reveals.
+    pub(super) divergence: Option<Divergence>,
+    /// It has ever had one.
+    pub(super) has_diverged: bool,
+    /// The member starts with `--corrupt-check-time`.
+    pub(super) has_corrupt_check: bool,
     /// Former contents of the files, for lost writes.
     former: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 /// Opens a member like a server. `report` receives later damage.
-pub(super) fn open(start: &mut Start, report: &Report) -> Result<Booted, Trouble> {
+pub(super) fn open(start: &mut Start, report: &Reports) -> Result<Booted, Trouble> {
     let report = report.clone();
     start.options.checksums = Some(DamageHandler::new(move |error| _ = report.set(error.to_string())));
     match start.open(&mut Journal::open(start.disk.clone(), &start.layout), NOW) {
@@ -87,6 +98,9 @@ impl World {
         if !is_founded || !self.may_lose(slot) || self.slots[slot].disk.is_crashed() {
             return;
         }
+        if self.scenario.wrong_value {
+            return self.change_value(slot, &mut random);
+        }
         let Some(path) = self.choose_file(slot, &mut random) else { return };
         let place = &mut self.slots[slot];
         let Ok(before) = place.disk.read(&path) else { return };
@@ -106,6 +120,19 @@ impl World {
             self.trace.add(self.now, Some(slot), What::Killed);
             self.report_end(slot);
             self.take_down(slot);
+        } else if any != slot && random.chance(0.2) {
+            self.begin_maintenance(any, &mut random);
+        }
+    }
+
+    /// Stops a member for longer than the scrubber of another one needs to find its damage.
+    fn begin_maintenance(&mut self, slot: usize, random: &mut Random) {
+        if self.slots.iter().all(|place| place.state != State::Down) && self.slots[slot].node.is_some() {
+            self.trace.add(self.now, Some(slot), What::Killed);
+            self.report_end(slot);
+            let place = &mut self.slots[slot];
+            (place.node, place.state, place.disk_troubled) = (None, State::Down, place.disk_failing);
+            self.queue.plan(self.now + random.below(MAINTENANCE_US), Event::Start(slot));
         }
     }
 
@@ -148,61 +175,71 @@ impl World {
             .ok_or_else(|| format!("member {:x} calls its sound {part} damaged: {what}", place.id))
     }
 
-    /// Records damage that a running member has found, and restarts the member.
-    pub(super) fn stop_for_repair(&mut self, slot: usize, part: Part, what: &str) -> Result<(), String> {
-        self.expect_damage(slot, part, what)?;
+    /// Checks a finding of a running member, and writes it to the journal.
+    pub(super) fn record(
+        &mut self,
+        slot: usize,
+        finding: &Finding,
+        is_pending: bool,
+    ) -> Result<Outcome, String> {
+        self.expect_damage(slot, finding.part(), &finding.what)?;
         self.trace.add(self.now, Some(slot), What::Repair("found damage"));
-        if let Err(error) = journal(&self.slots[slot].disk).record(Finding::new(0, part, what)) {
-            return self.stopped(slot, &error.to_string(), false);
+        self.slots[slot].health.found_at.get_or_insert(self.now);
+        Ok(journal(&self.slots[slot].disk).record_finding(NOW.seconds, finding, is_pending).into())
+    }
+
+    /// Checks that a majority of the other voters has run since the finding of a member that leaves for its repair.
+    pub(super) fn check_departure(&self, slot: usize, node: &Node) -> Result<(), String> {
+        let found_at = self.slots[slot].health.found_at.ok_or("a member leaves without a finding")?;
+        let newest = self
+            .most_advanced()
+            .filter(|other| other.applier().applied().index > node.applier().applied().index);
+        let cluster = newest.unwrap_or(node).applier().cluster();
+        let has_run = |place: &Slot| place.node.is_some() || place.health.last_step >= found_at;
+        let others = cluster
+            .voters()
+            .filter(|voter| voter.id != node.id)
+            .filter_map(|voter| self.by_id.get(&voter.id));
+        let running = others.filter(|other| has_run(&self.slots[**other])).count();
+        match cluster.is_majority(running) || !peers_can_repair(cluster, node.id) {
+            true => Ok(()),
+            false => {
+                Err(format!("member {:x} leaves for a repair, and the cluster loses its quorum", node.id))
+            }
         }
-        self.report_end(slot);
-        self.take_down(slot);
-        Ok(())
     }
 
     /// Handles a start that needs the database of a peer or, without a patient, a new id.
     pub(super) fn repair(&mut self, slot: usize, patient: Option<Box<Patient>>) -> Result<(), String> {
         let pending = journal(&self.slots[slot].disk).pending().cloned();
         pending.map_or(Ok(()), |found| self.expect_damage(slot, found.part, &found.what))?;
-        let id = self.slots[slot].id;
-        let reached = |other: &usize| !self.is_cut(slot, *other) && !self.is_cut(*other, slot);
-        let sound = (0..self.slots.len()).filter(reached).filter_map(|other| {
-            let node =
-                self.slots[other].node.as_ref().filter(|node| node.consensus.leadership().leader != 0)?;
-            Some((
-                node.id,
-                if node.machine.leads().is_some() { PeerState::Leads } else { PeerState::Follows },
-            ))
-        });
-        let sound: BTreeMap<u64, PeerState> = sound.collect();
-        let cluster = self.most_advanced().map(|node| node.applier().cluster().clone()).unwrap_or_default();
-        match (patient, plan(&cluster, id, &sound)) {
-            (Some(patient), Plan::Fetch(donor)) => {
-                if cluster.voters().filter(|voter| sound.contains_key(&voter.id)).count()
-                    <= cluster.voters().count() / 2
-                {
-                    return Err(format!("member {id:x} is repaired without a sound majority"));
-                }
-                self.fetch(slot, patient, self.by_id[&donor])
-            }
-            (Some(_), _) => {
-                self.slots[slot].state = State::Down;
-                self.queue.plan(self.now + 500_000, Event::Start(slot));
-                Ok(())
-            }
-            (None, _) => {
-                self.trace.add(self.now, Some(slot), What::Damaged);
-                self.slots[slot].state = State::Lost;
-                Ok(())
-            }
+        let Some(patient) = patient else {
+            self.trace.add(self.now, Some(slot), What::Damaged);
+            self.slots[slot].state = State::Lost;
+            return Ok(());
+        };
+        let mut search = DonorSearch::new(Some(patient.identity()), Duration::ZERO);
+        let urls = search.begin_round(&(0..self.slots.len() as u64).map(url).collect());
+        let answers = urls.into_iter().map(|url| (url.clone(), self.probe(slot, &url))).collect();
+        let Plan::Fetch { donor, .. } = search.end_round(Duration::ZERO, answers) else {
+            self.slots[slot].state = State::Down;
+            self.queue.plan(self.now + 500_000, Event::Start(slot));
+            return Ok(());
+        };
+        let cluster = self.most_advanced().expect("the donor runs").applier().cluster();
+        if !cluster.is_majority(
+            cluster.voters().filter(|voter| self.nodes().any(|node| node.id == voter.id)).count(),
+        ) {
+            return Err(format!("member {:x} is repaired without a sound majority", self.slots[slot].id));
         }
+        self.fetch(slot, patient, self.by_id[&donor])
     }
 
     fn fetch(&mut self, slot: usize, mut patient: Box<Patient>, donor: usize) -> Result<(), String> {
         let mut database = None;
         self.with_node(donor, None, |world, node| {
             node.consensus.keep_entries_for(world.slots[slot].id, 30);
-            database = Some(node.database()?);
+            database = node.database()?;
             Ok(())
         })?;
         let (disk, (snapshot, bytes)) = (self.slots[slot].disk.clone(), database.unwrap_or_default());
@@ -223,7 +260,8 @@ impl World {
         match installed {
             Ok(()) => {
                 self.trace.add(self.now, Some(slot), What::Repair("fetched a database"));
-                self.slots[slot].health.has_bad_database = false;
+                let health = &mut self.slots[slot].health;
+                (health.has_bad_database, health.divergence) = (false, None);
                 let (after, applied) = (hard_state(&disk), snapshot.metadata.index);
                 // etcd cannot start with a database that is ahead of its log.
                 if let Some(after) = after.filter(|after| after.commit < applied) {
@@ -242,75 +280,61 @@ impl World {
         Ok(())
     }
 
-    /// Checks a member that has started, and starts its scrubber.
+    /// Checks a member that has started.
     pub(super) fn check_started(&mut self, slot: usize, node: &Node) -> Result<(), Trouble> {
         let place = &mut self.slots[slot];
         let (last, kept) = (node.consensus.status().last_index, place.health.kept);
         if last < kept && place.health.has_bad_log {
             return Err(format!("member {:x} runs with a log up to {last}, but had {kept}", node.id).into());
         }
-        place.health.has_bad_end = false;
+        (place.health.has_bad_end, place.health.found_at) = (false, None);
         let events = journal(&place.disk).events().to_vec();
         if let Some(last) = events.last().filter(|last| last.remedy == Some(Remedy::DroppedEntries)) {
             self.expect_damage(slot, Part::Log, &last.what)?;
         }
-        self.plan_scrub(slot, node);
         Ok(())
     }
 
-    /// Notes how far the durable log is committed.
-    pub(super) fn note_kept(&mut self, slot: usize, node: &Node) {
-        let kept = &mut self.slots[slot].health.kept;
-        *kept = node.durable_index.min(node.commit_index).max(*kept);
+    /// Notes that the member runs, and how far its durable log is committed.
+    pub(super) fn note_running(&mut self, slot: usize, node: &Node) {
+        let health = &mut self.slots[slot].health;
+        (health.last_step, health.kept) =
+            (self.now, node.durable_index.min(node.commit_index).max(health.kept));
     }
 
-    fn plan_scrub(&mut self, slot: usize, node: &Node) {
-        let pause = Random::of(self.scenario.seed, "scrub", self.steps).below(SCRUB_US);
-        self.plan(slot, node, self.now + pause, Work::Scrub);
-    }
-
-    /// Checks all files of a member, and compares its hash with those of the others.
-    pub(super) fn scrub(&mut self, slot: usize, node: &mut Node) -> Result<(), Trouble> {
-        self.plan_scrub(slot, node);
+    /// Checks all files of a member.
+    pub(super) fn scrub(&mut self, slot: usize, node: &mut Node) -> Result<Outcome, Trouble> {
         let (store, files) = (node.applier().store().clone(), node.files.clone());
         store.verify_checkpoint(&mut || true);
         if store.checkpoint_damage().is_some() {
-            or_stop!(store.checkpoint(CheckpointExtent::Usual, &mut || true), "checkpoint");
+            node.survive(
+                store.checkpoint(CheckpointExtent::Usual, &mut || true),
+                Damage::Rows,
+                "checkpoint",
+            )?;
         }
-        if !or_stop!(files.snapshots.load_newest(), "reading a snapshot").1.is_empty() {
-            let snapshot = or_stop!(store.commit().and_then(|_| of_image(&store.read())), "commit");
+        if !or_stop!(files.snapshots.load_newest(), "reading a snapshot").1.is_empty()
+            && let Some(snapshot) =
+                node.survive(store.commit().and_then(|_| of_image(&store.read())), Damage::Rows, "commit")?
+        {
             or_stop!(node.log.renew_snapshot(&snapshot), "log");
         }
         if let Some(end) = read_log_end(&*files.disk, &files.layout) {
             match end.check(files.disk.clone(), &files.layout.wal, &mut || true) {
-                Err(error) if error.is_damage() => {
-                    or_stop!(store.commit(), "commit");
-                    return Ok(self.stop_for_repair(slot, Part::Log, &error.to_string())?);
-                }
+                Err(error) if error.is_damage() => node.report(Damage::Log, error),
                 checked => _ = or_stop!(checked, "reading the log"),
             }
         }
-        or_stop!(store.read().verify(&mut || true), "reading the database");
-        self.slots[slot].health.is_doubtful = false;
-        let own = or_stop!(store.hash_kv(0), "hashing");
-        let peers = self.nodes().filter_map(|peer| {
-            let hash = peer.applier().store().hash_kv(own.revision).ok()?;
-            let (current_revision, compact_revision) =
-                (peer.applier().store().revision(), hash.compact_revision);
-            Some(PeerHash { member_id: peer.id, current_revision, hash: hash.hash, compact_revision })
-        });
-        match judge(node.applier().cluster(), node.id, own, &peers.collect::<Vec<_>>()) {
-            Verdict::Confirmed(_) if !store.is_verified() => or_stop!(store.mark_verified(), "commit"),
-            Verdict::Damaged | Verdict::Disputed if is_comparable(&store, own) => {
-                return Err(format!("member {:x} has other data than its peers", node.id).into());
-            }
-            _ => {}
-        }
-        Ok(())
+        node.survive(store.read().verify(&mut || true), Damage::Rows, "reading the database")?;
+        self.slots[slot].health.is_doubtful &= node.supervisor.damage().is_some();
+        Ok(Outcome::Done)
     }
 
     /// Names a member that may still have damaged files.
     pub(super) fn unsound(&self) -> Option<String> {
+        if let Some((node, damage)) = self.nodes().find_map(|node| Some((node, node.supervisor.damage()?))) {
+            return Some(format!("member {:x} waits for its repair: {}", node.id, damage.name()));
+        }
         let doubtful = self.slots.iter().find(|place| place.health.is_doubtful && !self.is_gone(place.id))?;
         Some(format!("the scrubber of member {:x} has not passed", doubtful.id))
     }
@@ -359,7 +383,7 @@ fn spoil(bytes: &[u8], former: &[u8], random: &mut Random) -> (&'static str, Vec
 }
 
 /// Changes a file from `before` to `after`, in memory and on the medium.
-fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) {
+pub(super) fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) {
     for (offset, (old, new)) in (0..).zip(before.iter().zip(after)).filter(|(_, (old, new))| old != new) {
         for bit in (0..8).filter(|bit| (old ^ new) >> bit & 1 == 1) {
             disk.flip_bit(path, offset, bit).expect("the file has just been read");

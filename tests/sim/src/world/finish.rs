@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 
 use stanchion_mvcc::schema;
+use stanchion_replica::supervisor::Damage;
 
 use super::node::{Node, Trouble, or_stop};
 use super::queue::Event;
 use super::watchers::Watcher;
 use super::{INSPECT_US, Outcome, State, World};
+use crate::scenario::Fault;
 use crate::trace::What;
 
 /// Time limit for convergence after the last fault, in microseconds.
@@ -57,6 +59,7 @@ impl World {
                 node.clock.change(now, 1000, 0);
             }
             self.disk_well(slot);
+            self.end_corrupt_check(slot);
         }
     }
 
@@ -69,7 +72,9 @@ impl World {
             if self.slots[slot].paused_until <= self.now && self.work_random.chance(0.5) {
                 self.examine(slot, false)?;
             }
-            self.look_at_versions(slot)?;
+            if self.scenario.has(Fault::Upgrade) && self.slots[slot].paused_until <= self.now {
+                self.with_node(slot, None, |world, node| world.supervise(slot, node))?;
+            }
         }
         self.consider_end()
     }
@@ -80,7 +85,10 @@ impl World {
     /// quarter, and for the `last` inspection.
     fn examine(&mut self, slot: usize, last: bool) -> Result<(), String> {
         self.with_node(slot, None, |world, node| {
-            world.ledger.check_state(node.id, node.applier())?;
+            world.check_state(node)?;
+            if node.take_reports() || world.slots[slot].health.divergence.is_some() {
+                return Ok(());
+            }
             let (entries, (start, hashed)) = (world.ledger.last_index(), world.slots[slot].hashed);
             if !last && start == node.start && entries < hashed + HASH_EVERY + hashed / 4 {
                 return Ok(());
@@ -94,7 +102,8 @@ impl World {
             if node.applier().store().key_count() == 0 {
                 return Ok(());
             }
-            let hash = or_stop!(node.applier().store().hash_kv(0), "hashing");
+            let hash = node.applier().store().hash_kv(0);
+            let Some(hash) = node.survive(hash, Damage::Rows, "hashing")? else { return Ok(()) };
             Ok(world.ledger.check_hash(node.id, hash)?)
         })
     }

@@ -347,7 +347,7 @@ impl World {
         self.propose_change(leader, change)
     }
 
-    pub(super) fn propose_change(&mut self, slot: usize, mut change: ConfChange) -> Result<(), String> {
+    fn propose_change(&mut self, slot: usize, mut change: ConfChange) -> Result<(), String> {
         change.id = self.number();
         self.with_node(slot, None, |world, node| -> Result<(), Trouble> {
             node.consensus.propose_change(change);

@@ -11,9 +11,10 @@ use stanchion_auth::Error;
 use stanchion_mvcc::{KeyRange, RangeOptions};
 use stanchion_replica::apply::{ApplyError, Effect, NO_SPACE, Reply};
 use stanchion_replica::member::OwnRequest;
+use stanchion_replica::supervisor::Damage;
 
 use super::leases::{Renew, limited_by};
-use super::node::{Node, Trouble, or_stop};
+use super::node::{Node, Trouble};
 use super::queue::Event;
 use super::{Slot, State, World};
 use crate::check::clients::Floor;
@@ -349,10 +350,11 @@ impl World {
     pub(super) fn arrive(&mut self, op: u64) -> Result<(), String> {
         let Some(Op { slot, ask, by, .. }) = self.ops.get(&op) else { return Ok(()) };
         let (slot, ask, by) = (*slot, ask.clone(), *by);
-        if self.slots[slot].node.is_none() {
+        if self.slots[slot].node.as_ref().is_none_or(|node| node.refuses_keys()) {
             return self.refused(op);
         }
         self.with_node(slot, None, |world, node| {
+            world.check_serving(slot, node)?;
             match ask {
                 Ask::Write(kind, request) => {
                     world.propose(node, wrap(&world.header(node, op, by), kind, &request));
@@ -473,6 +475,7 @@ impl World {
     /// Executes a read or a renewal after its barrier.
     pub(super) fn answer_confirmed(&mut self, slot: usize, node: &mut Node, op: u64) -> Result<(), Trouble> {
         match self.ops.get(&op).map(|op| op.ask.clone()) {
+            _ if node.refuses_keys() => Ok(self.refused(op)?),
             Some(Ask::Read(key, end, _)) => self.answer_read(slot, node, op, &key, &end, true),
             Some(Ask::Renew(renew)) => Ok(self.finish_renewal(node, op, renew)?),
             _ => Ok(()),
@@ -482,7 +485,7 @@ impl World {
     fn answer_read(
         &mut self,
         slot: usize,
-        node: &Node,
+        node: &mut Node,
         op: u64,
         key: &[u8],
         end: &[u8],
@@ -497,8 +500,12 @@ impl World {
         }
         let image = node.applier().store().read();
         let range = KeyRange::from_request(key, end);
-        let rows = or_stop!(image.range(range, &RangeOptions::default()), "reading").rows;
-        let pairs: Result<Vec<KeyValue>, _> = rows.iter().map(KeyValue::decode).collect();
+        let Some(found) =
+            node.survive(image.range(range, &RangeOptions::default()), Damage::Rows, "reading")?
+        else {
+            return Ok(self.refused(op)?);
+        };
+        let pairs: Result<Vec<KeyValue>, _> = found.rows.iter().map(KeyValue::decode).collect();
         let pairs = pairs.map_err(|e| Trouble::Broken(format!("#{op} shows a damaged pair: {e}")))?;
         let revision = image.revision();
         let Some(asked) = self.ops.remove(&op) else { return Ok(()) };

@@ -275,7 +275,7 @@ impl World {
                     status.hard_state, status.last_index
                 )
             });
-            let waits = life.process.as_ref().map_or(&[][..], Process::waits);
+            let waits = life.process.as_ref().map_or(&[][..], |process| &process.waits);
             format!("\n  m{n} {:x}: {:?}, list of {size}, {raft}, waits {waits:?}", place.id, place.state)
         };
         self.machines.all.iter().enumerate().map(describe).collect::<Vec<_>>().concat()
@@ -296,7 +296,7 @@ impl World {
         }
         let leading = &self.machines.all[self.machine_of(leader)?];
         // The only remaining wait is the pause after a failed transfer.
-        let is_misplaced = leading.priority < highest && leading.life.process.as_ref()?.waits().is_empty();
+        let is_misplaced = leading.priority < highest && leading.life.process.as_ref()?.waits.is_empty();
         is_misplaced.then(|| format!("the leader has the priority {}, not {highest}", leading.priority))
     }
 }

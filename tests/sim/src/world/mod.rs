@@ -9,12 +9,13 @@
 //! - `load`: clients; `electors`: election candidates; `users`: clients with permissions; `watchers`:
 //!   watching clients.
 //! - `leases`: renewals and expiry.
-//! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its decisions.
-//! - `damage`: damaged files and their repair, in a run with `--damage`.
-//! - `versions`: releases and upgrades.
+//! - `supervisor`: executes the decisions of the members' supervisors.
+//! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for cards.
+//! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: a wrong value without checksums.
 //! - `finish`: inspections and the end of a run.
 
 mod damage;
+mod divergence;
 mod electors;
 mod evidence;
 mod finish;
@@ -27,15 +28,14 @@ mod node;
 mod queue;
 mod rounds;
 mod steps;
+mod supervisor;
 mod users;
-mod versions;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stanchion_disk::SimDisk;
 use stanchion_replica::boot::{Bootstrap, Identity, NewCluster};
-use stanchion_replica::repair::Part;
 
 use crate::check::{Clients, Elections, Holders, Ledger, Promises, UNREADABLE};
 use crate::random::{Random, mix};
@@ -405,13 +405,12 @@ impl World {
             self.slots[slot].node = Some(node);
             return Ok(());
         }
-        let result = act(self, &mut node);
-        let is_wrong = matches!(&result, Err(Trouble::Broken(what)) if !what.contains(UNREADABLE));
-        if let Some(what) =
-            node.damage.get().cloned().filter(|_| !is_wrong && self.slots[slot].state == State::Up)
-        {
-            drop(node);
-            return self.stop_for_repair(slot, Part::Database, &what);
+        let mut result = act(self, &mut node);
+        if result.is_ok() && self.scenario.damage_us.is_some() && self.slots[slot].state == State::Up {
+            node.take_reports();
+            if node.has_findings {
+                result = self.supervise(slot, &mut node);
+            }
         }
         match result {
             // `act` may have stopped the member.
@@ -487,6 +486,7 @@ impl World {
             start,
             seed: mix(self.scenario.seed ^ mix(start)),
             clock: Clock::new(self.now, place.rate),
+            supervisor: self.supervisor_config(slot),
         };
         let node = match Node::start(&with) {
             Ok(node) => node,
@@ -511,9 +511,39 @@ impl World {
             if world.scenario.damage_us.is_some() {
                 world.check_started(slot, node)?;
             }
-            world.ledger.check_state(node.id, node.applier())?;
+            world.check_state(node)?;
+            if world.supervises_often() {
+                world.supervise(slot, node)?;
+            }
             world.hand_out(slot, node)
         })
+    }
+
+    /// Selects the release for a member start: its last one or the next newer. After the last fault, all
+    /// members run the newest.
+    fn upgrade(&mut self, slot: usize) {
+        if !self.scenario.has(Fault::Upgrade) {
+            return;
+        }
+        let mut random = Random::of(self.scenario.seed, "release", self.starts);
+        let place = &mut self.slots[slot];
+        place.release = match random.below(3) {
+            _ if self.finish.is_some() => NEWEST_MINOR,
+            0 => NEWEST_MINOR.min(place.release + 1),
+            _ => place.release,
+        };
+        place.holds_version = random.chance(0.2);
+    }
+
+    /// Compares the state of a member with the committed history, as far as its damage lets it be read.
+    fn check_state(&mut self, node: &mut Node) -> Result<(), String> {
+        if node.is_stalled() {
+            return Ok(());
+        }
+        match self.ledger.check_state(node.id, node.applier()) {
+            Err(what) if what.contains(UNREADABLE) && node.take_reports() => Ok(()),
+            checked => checked,
+        }
     }
 
     /// Schedules the periodic work of a member: ticks, commits and lease expiry.

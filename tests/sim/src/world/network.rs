@@ -106,12 +106,11 @@ impl World {
             .by_id
             .get(&to)
             .is_some_and(|&other| self.slots[other].state == State::Up && !self.is_cut(slot, other));
-        if !reachable {
+        let Some((snapshot, bytes)) = (if reachable { node.database()? } else { None }) else {
             let at = self.now + 50_000;
             self.plan(slot, node, at, Work::SnapshotSent(to, false));
             return Ok(());
-        }
-        let (snapshot, bytes) = node.database()?;
+        };
         let index = snapshot.metadata.index;
         self.trace.add(self.now, Some(slot), What::SnapshotSent(to, index));
         message.snapshot = Some(Box::new(snapshot));

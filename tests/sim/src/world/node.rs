@@ -3,7 +3,8 @@
 //! This module contains the state of one process and the operations that need no access to the world.
 //! Scheduling, network and checks are elsewhere.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,9 @@ use stanchion_replica::consensus::{
     AppendWork, ApplyWork, Confirmation, Consensus, ConsensusConfig, Report, Truncation, TruncationPolicy,
 };
 use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachine};
-use stanchion_replica::repair::{LogEnd, Patient, Start};
+use stanchion_replica::repair::{Journal, LogEnd, Patient, Start};
 use stanchion_replica::snapshot::of_image;
+use stanchion_replica::supervisor::{self, Damage, Duty, Finding, Memory, Supervisor};
 use stanchion_wal::{Options, Prepare};
 use stanchion_watch::{CaughtUp, Hub};
 
@@ -110,7 +112,14 @@ pub(crate) struct Node {
     pub(crate) machine: StateMachine,
     pub(crate) log: LogWriter,
     pub(crate) files: DatabaseFiles,
-    pub(crate) damage: damage::Report,
+    pub(crate) supervisor: Supervisor,
+    reports: damage::Reports,
+    /// The supervisor has findings that no tick has seen.
+    pub(crate) has_findings: bool,
+    /// The barriers of the supervisor that wait, by the number of their read.
+    pub(crate) barriers: BTreeMap<u64, Duty>,
+    /// Number of databases that this process has installed.
+    pub(crate) installed: u64,
     /// Index of the last entry that this process has made durable.
     pub(crate) durable_index: u64,
     pub(crate) hub: Hub,
@@ -151,6 +160,7 @@ pub(crate) struct StartWith<'a> {
     pub(crate) start: u64,
     pub(crate) seed: u64,
     pub(crate) clock: Clock,
+    pub(crate) supervisor: supervisor::Config,
 }
 
 impl Node {
@@ -175,7 +185,7 @@ impl Node {
         let options =
             StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() })
                 .with_checkpoint_sizes(CheckpointSizes::SMALL);
-        let damage = damage::Report::default();
+        let reports = damage::Reports::default();
         let (booted, options, end) = if scenario.damage_us.is_none() {
             (
                 or_stop!(boot(disk.clone(), &layout, config, &options, wal, with.bootstrap), "start"),
@@ -192,7 +202,7 @@ impl Node {
                 bootstrap: with.bootstrap.clone(),
                 repairs_per_day: usize::MAX,
             };
-            let booted = damage::open(&mut start, &damage)?;
+            let booted = damage::open(&mut start, &reports)?;
             let end = or_stop!(LogEnd::open(&*disk, &layout, &booted.wal), "start");
             (booted, start.options, Some(end))
         };
@@ -220,6 +230,13 @@ impl Node {
         or_stop!(consensus.start(), "raft");
         let retention = Retention { segments: 1, snapshots: 2 };
         let changes = booted.start.entries.iter().map(Entry::from).filter(Entry::is_conf_change);
+        let had_damage =
+            scenario.damage_us.is_some() && Journal::open(disk.clone(), &layout).has_tolerated_damage();
+        let memory = Memory { had_damage, ..Memory::default() };
+        let mut supervisor =
+            Supervisor::new(Duration::ZERO, booted.identity, with.supervisor.clone(), memory);
+        // Simulated members have no client URLs to publish.
+        supervisor.handle_published();
         Ok(Node {
             id,
             start: with.start,
@@ -230,7 +247,11 @@ impl Node {
             hub: Hub::new(booted.applier.store().revision(), STREAM_CAPACITY),
             machine: StateMachine::new(booted.applier, id, election_ms(&scenario)),
             log: LogWriter::new(disk.clone(), booted.wal, booted.snapshots.clone(), retention).with_end(end),
-            damage,
+            supervisor,
+            reports,
+            has_findings: true,
+            barriers: BTreeMap::new(),
+            installed: 0,
             durable_index: 0,
             files: DatabaseFiles { disk, layout, options, snapshots: booted.snapshots },
             clock: with.clock,
@@ -255,6 +276,50 @@ impl Node {
         self.machine.applier()
     }
 
+    /// The time of the member's clock at the real time `now`.
+    pub(crate) fn time(&self, now: u64) -> Duration {
+        Duration::from_micros(self.clock.at(now))
+    }
+
+    /// Reports damage to the supervisor.
+    pub(crate) fn report(&mut self, damage: Damage, what: impl Display) {
+        self.has_findings |= self.supervisor.handle_damage(Finding::new(damage, what));
+    }
+
+    /// Passes on the damage that the store has reported. Returns whether the database is known to be damaged.
+    pub(crate) fn take_reports(&mut self) -> bool {
+        if let Some(what) = self.reports.get().cloned() {
+            self.report(Damage::Rows, what);
+        }
+        self.supervisor.damage().is_some_and(Damage::is_in_database)
+    }
+
+    /// Unwraps the result of a use of the database. If that is damaged, an error means `damage`, and gives `None`. Otherwise it
+    /// stops the member.
+    pub(crate) fn survive<T>(
+        &mut self,
+        result: Result<T, impl Display>,
+        damage: Damage,
+        step: &str,
+    ) -> Result<Option<T>, Trouble> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if self.take_reports() => {
+                self.report(damage, error);
+                Ok(None)
+            }
+            Err(error) => Err(Trouble::Stopped(format!("{step}: {error}"))),
+        }
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.supervisor.damage() == Some(Damage::Stalled)
+    }
+
+    pub(crate) fn refuses_keys(&self) -> bool {
+        self.supervisor.damage().is_some_and(Damage::affects_all_keys)
+    }
+
     /// Updates [`changes`](Self::changes) for a write to the log.
     pub(crate) fn note_changes(&mut self, write: &AppendWork) {
         if write.snapshot().is_some() {
@@ -266,21 +331,26 @@ impl Node {
             .extend(write.entries().iter().filter(|entry| entry.is_conf_change()).map(|entry| entry.index));
     }
 
-    /// Commits all applied entries and returns the snapshot metadata with the bytes of the database.
-    pub(crate) fn database(&self) -> Result<(Snapshot, Vec<u8>), Trouble> {
-        let ahead = mutant::active(Mutant::SnapshotAheadOfFile);
-        if !ahead {
-            or_stop!(self.applier().store().commit(), "commit");
-        }
-        let image = self.applier().store().read();
+    /// Commits all applied entries and returns the snapshot metadata with the bytes of the database, unless that is damaged.
+    pub(crate) fn database(&mut self) -> Result<Option<(Snapshot, Vec<u8>)>, Trouble> {
+        let (ahead, store) = (mutant::active(Mutant::SnapshotAheadOfFile), self.applier().store().clone());
         let mut bytes = Vec::new();
-        or_stop!(image.write_file_to(&mut bytes), "reading the database");
-        let mut snapshot = or_stop!(of_image(&image), "reading the database");
+        let mut copy = || {
+            if !ahead {
+                store.commit()?;
+            }
+            let image = store.read();
+            image.write_file_to(&mut bytes)?;
+            of_image(&image)
+        };
+        let Some(mut snapshot) = self.survive(copy(), Damage::Rows, "copying the database")? else {
+            return Ok(None);
+        };
         if ahead {
             let applied = self.applier().applied();
             (snapshot.metadata.index, snapshot.metadata.term) = (applied.index, applied.term);
         }
-        Ok((snapshot, bytes))
+        Ok(Some((snapshot, bytes)))
     }
 
     /// Stores a received database next to the current one. Raft then receives the message that announces it.
@@ -298,7 +368,9 @@ impl Node {
         if mutant::active(Mutant::InstallForgotten) {
             return Ok(());
         }
-        or_stop!(self.machine.install(now_ms, &self.files, index), "installing a database");
+        let installed = self.machine.install(now_ms, &self.files, index);
+        self.survive(installed, Damage::Stalled, "installing a database")?;
+        self.installed += 1;
         if !mutant::active(Mutant::WatchNotRestored) {
             self.hub.restore(self.applier().store().revision());
         }

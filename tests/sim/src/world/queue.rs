@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use stanchion_raft::Message;
 use stanchion_replica::member::OwnRequest;
+use stanchion_replica::supervisor::{Duty, Outcome, PeerReport};
 
 use super::rounds::Phase;
 
@@ -87,8 +88,15 @@ pub(crate) enum Work {
     CatchUp,
     /// That scan ends.
     CaughtUp,
-    /// The scrubber checks all files.
-    Scrub,
+    /// A barrier of the supervisor is confirmed, or its time is up.
+    Barrier {
+        read: u64,
+        is_confirmed: bool,
+    },
+    /// A job of the supervisor ends.
+    Ended(Duty, Outcome),
+    /// The answer to a probe of this URL arrives.
+    Probed(String, Option<Box<PeerReport>>),
     /// The transfer of a database to this member ended; the flag tells whether it was delivered.
     SnapshotSent(u64, bool),
 }

@@ -2,36 +2,33 @@
 //!
 //! Each answer of a round is taken at a time of its own, and faults can happen between any two phases.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stanchion_replica::boot::{BootError, Bootstrap, Identity};
-use stanchion_replica::membership::Change;
+use stanchion_replica::boot::{BootError, Bootstrap};
 use stanchion_replica::membership::auto::{
-    Answer, Card, NEWCOMER_PAUSE, Newcomer, Next, STEWARD_PAUSE, Step, Steward, View, Wait,
-    unfinished_founding, void_ticket,
+    Answer, Card, NEWCOMER_PAUSE, Newcomer, Next, Wait, unfinished_founding, void_ticket,
 };
+use stanchion_replica::membership::{Change, Cluster};
+use stanchion_replica::supervisor::{self, Duty};
 
 use super::machines::{Machine, NO_BOOTSTRAP, list};
-use super::node::{LEAST_TTL, Node, layout};
+use super::node::{LEAST_TTL, Node, Trouble, layout};
 use super::queue::Event;
 use super::{Outcome, State, World, url};
 use crate::check::Ledger;
 use crate::scenario::Fault;
 use crate::trace::What;
 
-/// Time limit of a barrier and of a request for a card, in microseconds.
+/// Time limit of a request for a card, in microseconds.
 const LIMIT_US: u64 = 1_000_000;
-/// Added to the number of a round, it gives the number of its barrier. No operation of a client has such a number.
-const BARRIER: u64 = 1 << 62;
 
 /// Part of a round.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// A member begins its barrier.
+    /// A process without a log sends its requests for cards. The supervisor begins the rounds of a member.
     Begin,
-    /// The requests for cards leave. The flag says whether the barrier has succeeded.
-    Ask(bool),
     /// The request to this URL arrives.
     Arrive(String),
     /// All answers have returned, or the time is up.
@@ -39,31 +36,19 @@ pub(crate) enum Phase {
 }
 
 /// The process of a machine, as far as `--auto-join` concerns it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Process {
-    role: Role,
-    card: Card,
+    /// Its decisions while it has no log.
+    newcomer: Option<Newcomer>,
+    card: Option<Card>,
+    pub(super) waits: Vec<Wait>,
     /// Number of the round. Events of other rounds are ignored.
     round: u64,
-    has_asked: bool,
     /// Size of the list in this round.
     size: usize,
+    /// The membership that a member has had at the beginning of this round.
+    cluster: Cluster,
     answers: Vec<(String, Answer)>,
-}
-
-#[derive(Debug)]
-enum Role {
-    Newcomer(Newcomer, Vec<Wait>),
-    Steward(Steward, View),
-}
-
-impl Process {
-    pub(super) fn waits(&self) -> &[Wait] {
-        match &self.role {
-            Role::Newcomer(_, waits) => waits,
-            Role::Steward(steward, _) => steward.waits(),
-        }
-    }
 }
 
 impl World {
@@ -84,7 +69,9 @@ impl World {
             let list = list(self.machines.all[n].size);
             self.machines.all[n].life.claims = newcomer.ids(&list);
             self.slots[slot].state = State::Up;
-            self.run_process(n, newcomer.card(&list), Role::Newcomer(newcomer, Vec::new()));
+            let (card, newcomer) = (Some(newcomer.card(&list)), Some(newcomer));
+            self.machines.all[n].life.process = Some(Process { newcomer, card, ..Process::default() });
+            self.plan_newcomer(n, Duration::ZERO);
             Ok(false)
         };
         prepare().or_else(|error| self.stopped(slot, &error.to_string(), true).map(|()| false))
@@ -101,139 +88,124 @@ impl World {
         }
         self.slots[slot].id = node.id;
         self.machines.all[n].life.has_run = true;
-        let (steward, view) = (Steward::new(self.settings_of(n)), self.view(slot, node, false));
-        let card = steward.card(&view, Some(&list(self.machines.all[n].size)));
-        self.run_process(n, card, Role::Steward(steward, view));
+        self.machines.all[n].life.process = Some(Process::default());
         Ok(true)
     }
 
-    fn run_process(&mut self, n: usize, card: Card, role: Role) {
-        let process = Process { role, card, round: 0, has_asked: false, size: 0, answers: Vec::new() };
-        self.machines.all[n].life.process = Some(process);
-        self.next_round(n, Duration::ZERO);
-    }
-
-    fn next_round(&mut self, n: usize, pause: Duration) {
+    /// Gives the process of machine `n` a new round. Returns its number.
+    fn next_round(&mut self, n: usize) -> u64 {
         self.machines.rounds += 1;
-        let (round, machine) = (self.machines.rounds, &mut self.machines.all[n]);
-        let Some(process) = &mut machine.life.process else { return };
-        (process.round, process.has_asked) = (round, false);
-        self.queue.plan(self.now + pause.as_micros() as u64, Event::Round(machine.slot, round, Phase::Begin));
-    }
-
-    fn view(&self, slot: usize, node: &Node, is_current: bool) -> View {
-        let is_connected =
-            |other: &usize| *other != slot && self.slots[*other].node.is_some() && !self.is_cut(*other, slot);
-        View {
-            identity: Identity { member_id: node.id, cluster_id: self.cluster_id },
-            cluster: node.applier().cluster().clone(),
-            leadership: node.consensus.leadership(),
-            is_current,
-            connected: (0..self.slots.len()).filter(is_connected).map(|other| self.slots[other].id).collect(),
+        if let Some(process) = &mut self.machines.all[n].life.process {
+            process.round = self.machines.rounds;
         }
+        self.machines.rounds
     }
 
-    /// Takes a confirmed read. Returns whether it is the barrier of a round.
-    pub(super) fn passes_barrier(&mut self, slot: usize, read: u64) -> bool {
-        let Some(round) = read.checked_sub(BARRIER) else { return false };
-        self.queue.plan(self.now, Event::Round(slot, round, Phase::Ask(true)));
-        true
+    fn plan_newcomer(&mut self, n: usize, pause: Duration) {
+        let begin = Event::Round(self.machines.all[n].slot, self.next_round(n), Phase::Begin);
+        self.queue.plan(self.now + pause.as_micros() as u64, begin);
+    }
+
+    fn process_of(&mut self, slot: usize) -> Option<&mut Process> {
+        let n = self.machine_of(slot)?;
+        self.machines.all[n].life.process.as_mut()
+    }
+
+    /// Takes the card and the waits of a member.
+    pub(super) fn show(&mut self, slot: usize, card: Card, waits: Vec<Wait>) {
+        let process = self.process_of(slot).expect("a member with a card has a machine");
+        (process.card, process.waits) = (Some(card), waits);
+    }
+
+    /// Sends the requests for cards that the supervisor of a member has ordered.
+    pub(super) fn ask_for_member(&mut self, slot: usize, node: &Node, urls: BTreeSet<String>) {
+        let n = self.machine_of(slot).expect("a member with a card has a machine");
+        self.next_round(n);
+        self.process_of(slot).expect("it runs").cluster = node.applier().cluster().clone();
+        self.ask_cards(n, urls);
     }
 
     /// Runs one phase of a round.
     pub(super) fn round(&mut self, slot: usize, round: u64, phase: Phase) -> Result<Option<Outcome>, String> {
-        let Some(n) = self.machine_of(slot).filter(|_| self.slots[slot].state == State::Up) else {
-            return Ok(None);
-        };
-        let is_due = |process: &mut Process| process.round == round;
-        let Some(mut process) = self.machines.all[n].life.process.take_if(is_due) else { return Ok(None) };
-        match (phase, &process.role) {
-            (Phase::Decide, _) => return self.decide(n, process),
-            (Phase::Begin, Role::Steward(..)) => {
-                self.queue.plan(self.now + LIMIT_US, Event::Round(slot, round, Phase::Ask(false)));
-                self.with_node(slot, None, |world, node| {
-                    node.consensus.read(BARRIER + round);
-                    world.hand_out(slot, node)
-                })?;
+        let is_due =
+            self.slots[slot].state == State::Up && self.process_of(slot).is_some_and(|it| it.round == round);
+        let Some(n) = self.machine_of(slot).filter(|_| is_due) else { return Ok(None) };
+        match phase {
+            Phase::Begin => {
+                let list = list(self.machines.all[n].size);
+                let urls =
+                    self.process_of(slot).and_then(|process| Some(process.newcomer.as_ref()?.urls(&list)));
+                self.ask_cards(n, urls.expect("only a process without a log begins so"));
             }
-            (Phase::Begin, Role::Newcomer(..)) => self.ask_cards(n, &mut process, false),
-            (Phase::Ask(_), _) if process.has_asked => {}
-            (Phase::Ask(is_current), _) => self.ask_cards(n, &mut process, is_current),
-            (Phase::Arrive(url), _) => process.answers.push((url.clone(), self.answer_at(slot, &url))),
+            Phase::Arrive(url) => {
+                let answer = self.answer_at(slot, &url);
+                self.process_of(slot).expect("its round is due").answers.push((url, answer));
+            }
+            Phase::Decide => return self.decide(n),
         }
-        self.machines.all[n].life.process = Some(process);
         Ok(None)
     }
 
-    fn ask_cards(&mut self, n: usize, process: &mut Process, is_current: bool) {
+    fn ask_cards(&mut self, n: usize, urls: BTreeSet<String>) {
         let Machine { slot, size, .. } = self.machines.all[n];
-        (process.has_asked, process.size) = (true, size);
-        let urls = match (&mut process.role, &self.slots[slot].node) {
-            (Role::Newcomer(newcomer, _), _) => newcomer.urls(&list(size)),
-            (Role::Steward(steward, view), Some(node)) => {
-                *view = self.view(slot, node, is_current);
-                steward.urls(view, Some(&list(size)))
-            }
-            (Role::Steward(..), None) => return,
-        };
-        self.machines.all[n].life.current_rounds += u64::from(is_current);
-        let mut longest = 0;
+        let process = self.process_of(slot).expect("it runs");
+        process.size = size;
+        let (round, mut longest) = (process.round, 0);
         for url in urls {
             let (there, back) = (self.delay(), self.delay());
             let is_lost = self.faulty(Fault::Loss) && self.network_random.chance(self.scenario.loss);
             let takes = if is_lost { LIMIT_US } else { LIMIT_US.min(there + back) };
             if takes < LIMIT_US {
-                self.queue.plan(self.now + there, Event::Round(slot, process.round, Phase::Arrive(url)));
+                self.queue.plan(self.now + there, Event::Round(slot, round, Phase::Arrive(url)));
             }
             longest = longest.max(takes);
         }
-        self.queue.plan(self.now + longest, Event::Round(slot, process.round, Phase::Decide));
+        self.queue.plan(self.now + longest, Event::Round(slot, round, Phase::Decide));
     }
 
     fn answer_at(&self, asking: usize, at: &str) -> Answer {
-        let machine = self.machines.all.iter().enumerate().find(|(n, _)| url(*n as u64) == at);
-        let answer = machine.and_then(|(_, Machine { slot, life, .. })| {
+        let machine = self.slot_at(at).and_then(|slot| self.machine_of(slot)).map(|n| &self.machines.all[n]);
+        let answer = machine.and_then(|Machine { slot, life, .. }| {
             let place = &self.slots[*slot];
             let is_cut = self.is_cut(asking, *slot) || self.is_cut(*slot, asking);
             if place.state != State::Up || place.paused_until > self.now || is_cut {
                 return None;
             }
-            let card = Answer::Card(Box::new(life.process.as_ref()?.card.clone()));
+            let card = Answer::Card(Box::new(life.process.as_ref()?.card.clone()?));
             Some(if place.node.is_some() && self.is_like_etcd(*slot) { Answer::Plain } else { card })
         });
         answer.unwrap_or_else(|| Answer::Silent("no connection".to_owned()))
     }
 
-    fn decide(&mut self, n: usize, mut process: Process) -> Result<Option<Outcome>, String> {
-        let (slot, size) = (self.machines.all[n].slot, process.size);
-        let (list, answers) = (list(size), std::mem::take(&mut process.answers).into_iter().collect());
-        let mut pause = NEWCOMER_PAUSE;
-        match &mut process.role {
-            Role::Newcomer(newcomer, waits) => {
-                let next = newcomer.decide(&list, &answers, self.caller_of(n));
-                process.card = newcomer.card(&list);
-                self.machines.all[n].life.claims = newcomer.ids(&list);
-                match next {
-                    Ok(Next::Wait(new)) => *waits = new,
-                    Ok(Next::Found(founding)) => return self.admit(n, size, Bootstrap::New(founding)),
-                    Ok(Next::Join { identity, .. }) => return self.admit(n, size, Bootstrap::Join(identity)),
-                    Err(error) => return self.stopped(slot, &error.to_string(), true).map(|()| None),
-                }
+    fn decide(&mut self, n: usize) -> Result<Option<Outcome>, String> {
+        let (slot, caller) = (self.machines.all[n].slot, self.caller_of(n));
+        let life = &mut self.machines.all[n].life;
+        let process = life.process.as_mut().expect("its round is due");
+        let (size, answers) = (process.size, std::mem::take(&mut process.answers).into_iter().collect());
+        let Some(newcomer) = &mut process.newcomer else {
+            self.with_node(slot, None, |world, node| {
+                world.end_job(slot, node, Duty::Membership, supervisor::Outcome::Cards(answers))
+            })?;
+            return Ok(None);
+        };
+        let list = list(size);
+        let next = newcomer.decide(&list, &answers, caller);
+        (process.card, life.claims) = (Some(newcomer.card(&list)), newcomer.ids(&list));
+        let bootstrap = match next {
+            Ok(Next::Wait(waits)) => {
+                process.waits = waits;
+                self.plan_newcomer(n, NEWCOMER_PAUSE);
+                return Ok(None);
             }
-            Role::Steward(steward, view) => {
-                let now = self.slots[slot].node.as_ref().map_or(0, |node| node.clock.at(self.now));
-                let step = steward.decide(Duration::from_micros(now), view, Some(&list), &answers);
-                process.card = steward.card(view, Some(&list));
-                pause = STEWARD_PAUSE;
-                if let Some(step) = step.filter(|_| !self.is_like_etcd(slot)) {
-                    self.take_step(slot, size, view, step)?;
-                    pause = Duration::from_micros(self.work_random.below(100_000));
-                }
-            }
+            Ok(Next::Found(founding)) => Ok(Bootstrap::New(founding)),
+            Ok(Next::Join { identity, .. }) => Ok(Bootstrap::Join(identity)),
+            Err(error) => Err(error),
+        };
+        life.process = None;
+        match bootstrap {
+            Ok(bootstrap) => self.admit(n, size, bootstrap),
+            Err(error) => self.stopped(slot, &error.to_string(), true).map(|()| None),
         }
-        self.machines.all[n].life.process = Some(process);
-        self.next_round(n, pause);
-        Ok(None)
     }
 
     /// Returns a running member that reaches the peer port of a machine, because it knows a member at this URL.
@@ -276,30 +248,27 @@ impl World {
         self.start(slot).map(|()| None)
     }
 
-    fn take_step(&mut self, slot: usize, size: usize, view: &View, step: Step) -> Result<(), String> {
-        match step {
-            Step::Leave => {
-                self.trace.add(self.now, Some(slot), What::Removed);
-                (self.slots[slot].state, self.slots[slot].node) = (State::Removed, None);
-                Ok(())
-            }
-            Step::Transfer { to, reason } => {
-                self.trace.add(self.now, Some(slot), What::Decided(reason, to));
-                self.with_node(slot, None, |world, node| {
-                    world.transfer(node, to)?;
-                    world.hand_out(slot, node)
-                })
-            }
-            Step::Change { change, reason, .. } => {
-                self.trace.add(self.now, Some(slot), What::Decided(reason, change.id()));
-                self.check_change(size, view, &change)?;
-                self.propose_change(slot, change.to_raft(0))
-            }
+    /// Checks and proposes a change that the supervisor of a member has decided.
+    pub(super) fn change_members(
+        &mut self,
+        slot: usize,
+        node: &mut Node,
+        change: &Change,
+        reason: &'static str,
+    ) -> Result<(), Trouble> {
+        if self.is_like_etcd(slot) {
+            return Ok(());
         }
+        self.trace.add(self.now, Some(slot), What::Decided(reason, change.id()));
+        let process = self.process_of(slot).expect("it runs");
+        let (size, cluster) = (process.size, process.cluster.clone());
+        self.check_change(size, &cluster, change)?;
+        node.consensus.propose_change(change.to_raft(self.number()));
+        self.hand_out(slot, node)
     }
 
     /// Checks a change against the true state of the machines. `size` is that of the list which has caused it.
-    fn check_change(&self, size: usize, view: &View, change: &Change) -> Result<(), String> {
+    fn check_change(&self, size: usize, cluster: &Cluster, change: &Change) -> Result<(), String> {
         let (all, id) = (&self.machines.all, change.id());
         let is_alive = |machine: &Machine| match machine.life.has_run {
             true => self.slots[machine.slot].id == id && !self.is_gone(id),
@@ -307,8 +276,8 @@ impl World {
         };
         let Some(n) = all.iter().position(is_alive) else { return Ok(()) };
         let has_had_list = |machine: &&Machine| machine.sizes.contains(&size);
-        let voters = view.cluster.voters().count();
-        let votes = view.cluster.voters().any(|voter| voter.id == id);
+        let voters = cluster.voters().count();
+        let votes = cluster.voters().any(|voter| voter.id == id);
         let wrong = match change {
             Change::Remove(_) if n < size => "removed, although it is listed and has its disk",
             Change::Remove(_) if votes && all.iter().take(size).filter(has_had_list).count() < size => {

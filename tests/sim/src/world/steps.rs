@@ -10,6 +10,7 @@ use stanchion_mvcc::{Applied, CheckpointExtent};
 use stanchion_raft::{ConfChangeType, Entry, Role};
 use stanchion_replica::apply::{Effect, Reply};
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Leadership, Truncation};
+use stanchion_replica::supervisor::Damage;
 
 use super::node::{Node, Trouble, election_ms, or_stop};
 use super::queue::Work;
@@ -32,18 +33,23 @@ impl World {
                     let at = self.now + node.clock.lasts(TICK_US);
                     self.plan(slot, node, at, Work::Tick);
                 }
-                Ok(())
+                if self.supervises_often() { self.supervise(slot, node) } else { Ok(()) }
             }
             Work::Write => self.write(slot, node),
             Work::Sync => self.sync(slot, node),
             Work::Apply => self.apply_next(slot, node),
             Work::Notify => self.notify(slot, node),
-            Work::Scrub => self.scrub(slot, node),
+            Work::Barrier { read, is_confirmed } => self.end_barrier(slot, node, read, is_confirmed),
+            Work::Ended(duty, outcome) => self.end_job(slot, node, duty, outcome),
+            Work::Probed(url, report) => self.end_probe(slot, node, &url, report.map(|report| *report)),
+            Work::Commit | Work::Truncate | Work::Leases if node.is_stalled() => Ok(()),
             Work::Commit => self.commit(slot, node),
             Work::Truncate => {
                 let Some(keep_from) = node.truncate_before.take() else { return Ok(()) };
                 let prepared = Truncation::prepare(keep_from, node.applier().store());
-                let (mut truncation, _) = or_stop!(prepared, "commit");
+                let Some((mut truncation, _)) = node.survive(prepared, Damage::Stalled, "commit")? else {
+                    return Ok(());
+                };
                 if mutant::active(Mutant::ReleaseWithoutCommit) {
                     truncation.snapshot.metadata.index += 1;
                 }
@@ -100,7 +106,7 @@ impl World {
             )));
         }
         node.commit_index = committed;
-        self.note_kept(slot, node);
+        self.note_running(slot, node);
         for message in outputs.messages {
             self.send(slot, node, message);
         }
@@ -113,7 +119,7 @@ impl World {
             self.wake_writer(slot, node);
         }
         for op in outputs.confirmed {
-            if !self.passes_barrier(slot, op) {
+            if !self.passes_barrier(slot, node, op) {
                 self.answer_confirmed(slot, node, op)?;
             }
         }
@@ -262,11 +268,14 @@ impl World {
             self.apply(slot, node, work)?;
             self.notify(slot, node)?;
         }
+        if node.is_stalled() {
+            return Ok(());
+        }
         let was_primary = node.applier().lessor().is_primary();
         node.install(node.clock.millis(self.now), index)?;
         self.notice_primary(node, was_primary)?;
         self.trace.add(self.now, Some(slot), What::Installed(index));
-        self.ledger.check_state(node.id, node.applier())?;
+        self.check_state(node)?;
         self.wake_catch_up(slot, node);
         Ok(())
     }
@@ -282,6 +291,9 @@ impl World {
 
     /// Applies a batch and publishes its events.
     fn apply(&mut self, slot: usize, node: &mut Node, work: ApplyWork) -> Result<(), Trouble> {
+        if node.is_stalled() {
+            return Ok(());
+        }
         self.agree(node, &work)?;
         let now_ms = node.clock.millis(self.now);
         let was_primary = node.applier().lessor().is_primary();
@@ -292,8 +304,9 @@ impl World {
                 checked = ledger.applied(member, entry, effect);
             }
         });
-        let done = or_stop!(applied, "apply");
+        let done = node.survive(applied, Damage::Stalled, "apply")?;
         checked?;
+        let Some(done) = done else { return Ok(()) };
         self.notice_primary(node, was_primary)?;
         for request in &done.requests {
             self.propose_own(node, request);
@@ -395,25 +408,30 @@ impl World {
         {
             store.set_applied(Applied { index: next.index, term: next.term });
         }
-        if or_stop!(store.commit(), "commit").is_some() {
+        let Some(committed) = node.survive(store.commit(), Damage::Stalled, "commit")? else { return Ok(()) };
+        if committed.is_some() {
             self.trace.add(self.now, Some(slot), What::Committed);
         }
         if node.checkpoint_random.chance(0.1) {
             let extents = [CheckpointExtent::Changes, CheckpointExtent::Usual, CheckpointExtent::Whole];
             let extent = *node.checkpoint_random.pick(&extents);
             // A server continues without checkpoints. Here, an error means that the power is off.
-            or_stop!(store.checkpoint(extent, &mut || true), "checkpoint");
+            node.survive(store.checkpoint(extent, &mut || true), Damage::Rows, "checkpoint")?;
         }
         if node.checkpoint_random.chance(0.1) {
-            let random = &mut node.checkpoint_random;
-            or_stop!(store.finish_opening(&mut || random.chance(0.7)), "the rest of the start");
+            let finished = store.finish_opening(&mut || node.checkpoint_random.chance(0.7));
+            node.survive(finished, Damage::Stalled, "the rest of the start")?;
         }
         if store.is_compacting() {
             // Small steps allow crashes between them. After the last fault, all pending compactions must
             // finish.
-            or_stop!(store.compaction_step(self.scenario.compaction_rows), "compaction");
-            while self.finish.is_some() && store.is_compacting() {
-                or_stop!(store.compaction_step(10_000), "compaction");
+            let mut step = node.survive(
+                store.compaction_step(self.scenario.compaction_rows),
+                Damage::Rows,
+                "compaction",
+            )?;
+            while step.is_some() && self.finish.is_some() && store.is_compacting() {
+                step = node.survive(store.compaction_step(10_000), Damage::Rows, "compaction")?;
             }
         } else if self.faulty(Fault::Shrink) && self.work_random.chance(0.1) {
             if mutant::active(Mutant::ShrinkForgetsIndex) && applied.index > 1 {
@@ -422,7 +440,7 @@ impl World {
                 or_stop!(store.commit(), "commit");
                 store.set_applied(applied);
             }
-            or_stop!(store.shrink_step(SHRINK_PAGES), "shrinking");
+            node.survive(store.shrink_step(SHRINK_PAGES), Damage::Stalled, "shrinking")?;
         }
         let at = self.now + self.scenario.commit_us / 2 + self.work_random.below(self.scenario.commit_us);
         self.plan(slot, node, at, Work::Commit);

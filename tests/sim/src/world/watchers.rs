@@ -145,6 +145,7 @@ impl World {
             self.slots[slot].node.as_ref().is_some_and(|node| node.start == self.watchers[n].start)
         });
         let connected = connected.filter(|slot| self.finish.is_none() || self.addressed().contains(slot));
+        let connected = connected.filter(|slot| self.serves_history(*slot));
         let Some(slot) = connected else { return self.connect(n) };
         self.with_node(slot, None, |world, node| {
             // Take only a few responses at a time, so that some watchers fall behind.
@@ -174,9 +175,15 @@ impl World {
         })
     }
 
+    /// Whether a member runs and accepts watchers. One with a wrong old value gets none, because it may serve it unchecked.
+    fn serves_history(&self, slot: usize) -> bool {
+        let place = &self.slots[slot];
+        place.health.divergence.is_none() && place.node.as_ref().is_some_and(|node| !node.refuses_keys())
+    }
+
     fn connect(&mut self, n: usize) -> Result<(), String> {
         let mut up = self.addressed();
-        up.retain(|&slot| self.slots[slot].node.is_some());
+        up.retain(|&slot| self.serves_history(slot));
         if up.is_empty() {
             return Ok(());
         }

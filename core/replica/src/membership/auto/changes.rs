@@ -13,8 +13,9 @@
 use super::card::Empty;
 use super::list::Listed;
 use super::steward::Round;
-use super::{Card, List, Step, Wait, mutant};
+use super::{Card, List, Step, Wait};
 use crate::corruption::Compared;
+use crate::is_mutant;
 use crate::membership::replacement::{Evidence, Plan, Replacement, called, overlap};
 use crate::membership::{Change, Member};
 
@@ -94,9 +95,9 @@ impl<'a> Changes<'a> {
             ));
         }
         match (member, card) {
-            (Some(member), None) if mutant!(SilenceRemoves) => Ok(Some(Change::Remove(member.id))),
+            (Some(member), None) if is_mutant!(SilenceRemoves) => Ok(Some(Change::Remove(member.id))),
             (Some(member), _) if !member.is_learner => self.check_entry(listed, member, card).map(|()| None),
-            (Some(member), Some(card)) if self.round.is_steady(member.id) || mutant!(PromotedAtOnce) => {
+            (Some(member), Some(card)) if self.round.is_steady(member.id) || is_mutant!(PromotedAtOnce) => {
                 self.check_support(card).map(|()| Some(Change::Promote(member.id)))
             }
             (Some(_), Some(_)) => Err("it is a learner, and votes when it has caught up".to_owned()),
@@ -218,7 +219,7 @@ impl<'a> Changes<'a> {
             };
             match self.round.card(voter.id) {
                 None => return Err(format!("{name} runs with --auto-join")),
-                Some(_) if !self.has_list(voter) && !mutant!(OneListRemoves) => {
+                Some(_) if !self.has_list(voter) && !is_mutant!(OneListRemoves) => {
                     return Err(format!("{name} has the same list"));
                 }
                 Some((_, running))
@@ -228,7 +229,7 @@ impl<'a> Changes<'a> {
             }
         }
         let agreeing = cluster.voters().filter(|voter| self.has_list(voter)).count();
-        if agreeing <= cluster.voters().count() / 2 && !mutant!(OneListRemoves) {
+        if agreeing <= cluster.voters().count() / 2 && !is_mutant!(OneListRemoves) {
             return Err("a majority of the voters has the same list".to_owned());
         }
         Ok(())

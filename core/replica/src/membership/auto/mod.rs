@@ -42,12 +42,16 @@ pub use ticket::{set_aside, unfinished_founding, void_ticket};
 
 /// Pause between two rounds of a process without a log.
 pub const NEWCOMER_PAUSE: Duration = Duration::from_millis(200);
-/// Pause between two rounds of a member, unless the first one has taken a step.
-pub const STEWARD_PAUSE: Duration = Duration::from_millis(500);
 /// Time for which a member must be current before a step relies on it.
 const STEADY: Duration = Duration::from_secs(3);
 /// Number of its own rounds in which it must be current, too.
 const STEADY_ROUNDS: u32 = 3;
+
+/// Time limit of a request for a card, and of the barrier of a round.
+#[must_use]
+pub fn round_limit(election_timeout: Duration) -> Duration {
+    election_timeout.max(Duration::from_secs(1))
+}
 
 /// Settings of a process that do not change while it runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,15 +96,3 @@ impl fmt::Display for Wait {
         write!(f, "{}: {}", self.member, self.reason)
     }
 }
-
-/// Whether a deliberate bug is enabled. Without the feature `mutants` it is the constant `false`.
-macro_rules! mutant {
-    ($name:ident) => {{
-        #[cfg(feature = "mutants")]
-        let is_active = crate::mutant::active(crate::mutant::Mutant::$name);
-        #[cfg(not(feature = "mutants"))]
-        let is_active = false;
-        is_active
-    }};
-}
-use mutant;

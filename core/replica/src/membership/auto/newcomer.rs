@@ -13,8 +13,9 @@ use stanchion_disk::Disk;
 use super::card::{Empty, Running, State};
 use super::list::Listed;
 use super::ticket::{Ticket, remains, set_aside};
-use super::{Answers, Card, List, Settings, Wait, mutant};
+use super::{Answers, Card, List, Settings, Wait};
 use crate::boot::{BootError, Identity, Layout, NewCluster};
+use crate::is_mutant;
 use crate::membership::replacement::{called, overlap};
 use crate::membership::{Member, bootstrap_member_id};
 
@@ -63,7 +64,7 @@ impl Newcomer {
         settings: Settings,
         random: u64,
     ) -> Result<Newcomer, BootError> {
-        let kept = Ticket::read(&*disk, &layout)?.filter(|_| !mutant!(TicketForgotten));
+        let kept = Ticket::read(&*disk, &layout)?.filter(|_| !is_mutant!(TicketForgotten));
         let ticket = kept.unwrap_or(Ticket { number: random, foundings: Vec::new() });
         // A killed process may have left the file without a sync.
         ticket.save(&*disk, &layout)?;
@@ -141,7 +142,7 @@ impl Newcomer {
             Wait::new(&card.name, reason)
         };
         let waits: Vec<Wait> = undecided.map(wait).collect();
-        let all_agree = waits.is_empty() || mutant!(FoundedWithoutAgreement);
+        let all_agree = waits.is_empty() || is_mutant!(FoundedWithoutAgreement);
         Ok(if all_agree { Next::Found(founding) } else { Next::Wait(waits) })
     }
 
@@ -193,7 +194,7 @@ impl Newcomer {
         for listed in list.members() {
             match founder(listed) {
                 Ok(founder) => founders.push(founder),
-                Err(_) if mutant!(SilenceMeansEmpty) => {}
+                Err(_) if is_mutant!(SilenceMeansEmpty) => {}
                 Err(cause) if answers.is_plain(&listed.peer_urls) => {
                     let reason = format!("{cause}; only a voter with this flag can add a member");
                     waits.push(Wait::new(listed.called(), reason));
@@ -264,7 +265,7 @@ impl Newcomer {
             return Ok(Next::Wait(vec![Wait::new(&own.name, "its id was removed before it started")]));
         }
         let is_own = |member: &&Member| {
-            member.id == id || mutant!(FormerIdTaken) && overlap(&member.peer_urls, &own.peer_urls)
+            member.id == id || is_mutant!(FormerIdTaken) && overlap(&member.peer_urls, &own.peer_urls)
         };
         for (_, Running { cluster_id, members, .. }) in answers.running() {
             if let Some(member_id) = members.iter().find(is_own).map(|member| member.id) {

@@ -8,11 +8,12 @@ use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use stanchion_disk::{Disk, OpenOptions};
+use stanchion_disk::Disk;
 use stanchion_snap::DIR_MODE;
 
-use super::mutant;
 use crate::boot::{BootError, Layout, NewCluster, move_log};
+use crate::is_mutant;
+use crate::small_file::{self, parent};
 
 /// Maximum size of the file in bytes.
 const SIZE_MAX: u64 = 1 << 20;
@@ -38,14 +39,10 @@ impl Ticket {
 
     /// Replaces the file atomically and durably.
     pub(super) fn save(&self, disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
-        let (path, draft) = (&layout.ticket, layout.ticket.with_extension("tmp"));
+        let path = &layout.ticket;
         let saved = || {
             disk.create_dir_all(parent(path), DIR_MODE)?;
-            let file = disk.open(&draft, OpenOptions::create().truncate().mode(0o600))?;
-            file.write_all_at(&serde_json::to_vec(self)?, 0)?;
-            file.sync_all()?;
-            disk.rename(&draft, path)?;
-            disk.sync_dir(parent(path))
+            small_file::write(disk, path, &serde_json::to_vec(self)?)
         };
         saved().map_err(at(path))
     }
@@ -65,7 +62,7 @@ pub fn unfinished_founding(disk: &dyn Disk, layout: &Layout) -> Result<Option<Ne
 /// Errors of the file system.
 pub fn void_ticket(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
     let path = &layout.ticket;
-    if disk.exists(path).map_err(at(path))? && !mutant!(TicketKept) {
+    if disk.exists(path).map_err(at(path))? && !is_mutant!(TicketKept) {
         // An interrupted start may have created these directories without a sync.
         for dir in [parent(&layout.wal), parent(&layout.snap), parent(path), parent(parent(path))] {
             match disk.sync_dir(dir) {
@@ -133,10 +130,6 @@ pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
 
 fn has_files(disk: &dyn Disk, dir: &Path) -> Result<bool, BootError> {
     Ok(disk.exists(dir).map_err(at(dir))? && !disk.list(dir).map_err(at(dir))?.is_empty())
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> BootError {

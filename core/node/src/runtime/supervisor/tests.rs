@@ -7,20 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-use stanchion_api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+use stanchion_api::membershippb::{Attributes, ClusterVersionSetRequest, DowngradeInfoSetRequest};
+use stanchion_api::raft_request::RequestKind;
 use stanchion_disk::{Disk, File, LockKind, Map, Metadata, OpenOptions, RealDisk};
-use stanchion_mvcc::{Store, StoreOptions};
+use stanchion_member::{Caller, Reads as _, State as _, Writes as _};
+use stanchion_mvcc::{Store, StoreOptions, schema};
 use stanchion_replica::boot::{Bootstrap, Layout, NewCluster, boot};
 use stanchion_replica::consensus::TruncationPolicy;
 use stanchion_replica::member::Retention;
 use stanchion_replica::older::members_at;
+use stanchion_replica::space::AutoCompaction;
 use stanchion_snap::Snapshotter;
 use stanchion_sync::Mutex;
 use stanchion_wal::{EntryRef, HardState, SnapshotMark, valid_snapshots};
 
-use super::*;
 use crate::peers::PeersConfig;
 use crate::runtime::{CorruptionChecks, Runtime, RuntimeConfig};
+use crate::shared::own_version;
 use stanchion_observe::metrics::Metrics;
 
 /// State of the directory at one moment.
@@ -155,6 +158,10 @@ fn founders() -> NewCluster {
     NewCluster { token: "tests".into(), members: vec![("a".into(), vec![PEER.into()])], name: "a".into() }
 }
 
+fn attributes() -> Attributes {
+    Attributes { name: "a".into(), client_urls: vec!["http://127.0.0.1:2".into()] }
+}
+
 /// Request of the v2 store, as release 3.5 writes it into the log.
 #[derive(Clone, PartialEq, prost::Message)]
 struct V2Request {
@@ -229,6 +236,9 @@ pub(in crate::runtime) fn config(dir: &Path) -> RuntimeConfig {
         strict_reconfig_check: true,
         warning_apply_duration: limit,
         hold_cluster_version: false,
+        downgrade_check: Some(Duration::from_millis(1)),
+        auto_compaction: AutoCompaction::Off,
+        auto_free_space: false,
         scrub_interval: None,
         repairs_per_day: 0,
         corruption: CorruptionChecks { initial: false, period: None, compaction_period: None },
@@ -262,18 +272,10 @@ async fn the_log_is_truncated_before_the_storage_version_changes() {
     };
     let metrics = Arc::new(Metrics::new(false).unwrap());
     let runtime = Runtime::start_on(Arc::new(witness.clone()), config(dir.path()), &metrics).await.unwrap();
-    // Once its attributes are applied, the member is the leader and has applied the log of release 3.5.
-    let attributes = Attributes { name: "a".into(), client_urls: vec!["http://127.0.0.1:2".into()] };
-    let member_id = runtime.handle.shared.identity.member_id;
-    let request = ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attributes) };
-    let request = request.encode_to_vec();
-    runtime
-        .handle
-        .propose(Caller::default(), RequestKind::ClusterMemberAttrSet, request.into())
-        .await
-        .unwrap();
+    // After the barrier, the member is the leader and has applied the log of release 3.5.
+    runtime.handle.read_barrier().await.unwrap();
     assert_eq!(runtime.handle.versions().cluster.as_deref(), Some("3.5.0"), "the log of 3.5 says so");
-    check(&runtime.handle).await.unwrap();
+    runtime.become_ready(attributes()).await;
     runtime.stop().unwrap();
 
     let images: Vec<Image> = witness.images.lock().iter().map(|image| image.clone().unwrap()).collect();
@@ -311,7 +313,7 @@ async fn a_downgrade_ends_when_the_next_check_finds_all_members_at_its_target() 
     propose(RequestKind::DowngradeInfoSet, downgrade.encode_to_vec()).await;
     let is_enabled = || handle.shared.view.read().downgrade.enabled;
     assert!(is_enabled(), "only a check ends it");
-    runtime.keep_ending_downgrades(Duration::from_millis(1));
+    runtime.become_ready(attributes()).await;
     let ended = async {
         while is_enabled() {
             tokio::task::yield_now().await;

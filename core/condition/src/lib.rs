@@ -1,0 +1,125 @@
+//! The condition of a member.
+//!
+//! The supervisor in `replica` decides it. The probes, gRPC health, the status, the metrics and `Embedded::ready` show it, and
+//! `member` converts it to and from a status. Neither of these crates depends on the other one, so the type has its own.
+
+use stanchion_api::etcdserverpb::{AlarmMember, AlarmType};
+
+/// The condition of a member at one moment. The default is that of a sound voter that serves clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Condition {
+    /// The part of its life that the member is in.
+    pub phase: Phase,
+    /// It knows no leader.
+    pub lacks_leader: bool,
+    /// It has no vote.
+    pub is_learner: bool,
+    /// The state of its disk.
+    pub disk: Disk,
+    /// The worst damage that it has found in its files since its start.
+    pub damage: Option<Damage>,
+    /// The active alarms of all members.
+    pub alarms: Vec<AlarmMember>,
+}
+
+/// A part of a member's life.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// It takes part in its cluster, and serves no clients yet.
+    Starting,
+    /// It serves clients.
+    #[default]
+    Serving,
+    /// It has decided to stop.
+    Leaving,
+}
+
+/// The state of a member's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Disk {
+    /// It has room.
+    #[default]
+    Usable,
+    /// The next segment of the log does not fit. The member has released its reserve.
+    Full,
+    /// A write of the database has failed for lack of space. The member serves only reads.
+    Unwritable,
+}
+
+/// Damage to the files of a running member, from the mildest to the worst. The member votes and stores the log with each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Damage {
+    /// A file of the log is damaged. The member serves all requests.
+    Log,
+    /// Rows of the database are damaged. The member refuses the requests that need them.
+    Rows,
+    /// The majority of the voters has other data. The member refuses all requests for keys.
+    Diverged,
+    /// The member cannot apply or commit entries. It refuses all requests for keys, and all proposals.
+    Stalled,
+}
+
+impl Damage {
+    /// Whether the damage is in the database.
+    #[must_use]
+    pub fn is_in_database(self) -> bool {
+        self != Damage::Log
+    }
+
+    /// Whether it makes all keys of the member untrustworthy.
+    #[must_use]
+    pub fn affects_all_keys(self) -> bool {
+        self >= Damage::Diverged
+    }
+
+    /// The name in metrics and in JSON.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Damage::Log => "damaged-log",
+            Damage::Rows => "damaged-rows",
+            Damage::Diverged => "diverged",
+            Damage::Stalled => "stalled",
+        }
+    }
+}
+
+impl Condition {
+    /// Whether the member has found damage in its database.
+    #[must_use]
+    pub fn has_damaged_database(&self) -> bool {
+        self.damage.is_some_and(Damage::is_in_database)
+    }
+
+    /// Whether the member refuses all requests for keys, so that clients need another one.
+    #[must_use]
+    pub fn refuses_keys(&self) -> bool {
+        self.damage.is_some_and(Damage::affects_all_keys)
+    }
+
+    /// Whether the member's disk has no room.
+    #[must_use]
+    pub fn has_full_disk(&self) -> bool {
+        self.disk != Disk::Usable
+    }
+
+    /// Whether any member has an alarm of this kind.
+    #[must_use]
+    pub fn has_alarm(&self, kind: AlarmType) -> bool {
+        self.alarms.iter().any(|alarm| alarm.alarm() == kind)
+    }
+
+    /// The names of all differences from the default, for metrics and JSON.
+    pub fn causes(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let flags = [
+            (self.phase == Phase::Starting, "starting"),
+            (self.phase == Phase::Leaving, "leaving"),
+            (self.lacks_leader, "no-leader"),
+            (self.is_learner, "learner"),
+            (self.has_full_disk(), "full-disk"),
+            (!self.alarms.is_empty(), "alarm"),
+        ];
+        let names = flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name));
+        names.chain(self.damage.map(Damage::name))
+    }
+}

@@ -1,0 +1,58 @@
+//! Probes of other members for the supervisor.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use stanchion_api::etcdserverpb::StatusResponse;
+use stanchion_member::condition;
+use stanchion_peer::{AskError, Asker, MemberInfo};
+use stanchion_replica::membership::{Cluster, Member};
+use stanchion_replica::supervisor::{DonorSearch, PeerReport, PeerStatus, Plan};
+
+/// Asks the process at `url` for its report. Returns `None` if it does not answer.
+pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
+    let membership = async {
+        // Also etcd answers this after a linearizable read.
+        let is_current = asker.downgrade_enabled(url).await.is_ok();
+        (is_current, asker.members(url).await)
+    };
+    let ((is_current, members), report) = tokio::join!(membership, asker.report(url));
+    let (cluster_id, members) = members.ok()?;
+    let status = match report {
+        Ok(report) => Some(peer_status(&report.status?)?),
+        Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => None,
+        Err(_) => return None,
+    };
+    Some(PeerReport {
+        is_current,
+        cluster_id,
+        members: Cluster::new(members.into_iter().map(member), []),
+        status,
+    })
+}
+
+/// Runs one round of `search`, whose time is that since `clock`.
+pub(crate) async fn search_round(
+    search: &mut DonorSearch,
+    asker: &Asker,
+    hints: &BTreeSet<String>,
+    clock: Instant,
+) -> Plan {
+    let ask = async |url: String| {
+        let report = probe(asker, &url).await;
+        (url, report)
+    };
+    let answers = join_all(search.begin_round(hints).into_iter().map(ask)).await;
+    search.end_round(clock.elapsed(), answers)
+}
+
+fn peer_status(status: &StatusResponse) -> Option<PeerStatus> {
+    let member_id = status.header?.member_id;
+    Some(PeerStatus { member_id, leads: status.leader == member_id, condition: condition::of_status(status) })
+}
+
+fn member(MemberInfo { id, peer_urls, is_learner, name, client_urls }: MemberInfo) -> Member {
+    Member { id, name, peer_urls, client_urls, is_learner }
+}

@@ -1,0 +1,126 @@
+//! Executes the jobs of the supervisor.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stanchion_member::refusal::{self, RpcError};
+use stanchion_member::{Administration as _, Caller, State as _, Writes as _, audit};
+use stanchion_mvcc::schema;
+use stanchion_replica::member::OwnRequest;
+use stanchion_replica::membership::Change;
+use stanchion_replica::supervisor::{Finding, Job, Outcome};
+use stanchion_replica::version::Version;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::Scrubber;
+use crate::inboxes::{ToCommitter, ToRaft};
+use crate::peers::{ask_cards, ask_hashes, others};
+use crate::runtime::handle::Handle;
+use crate::shared::Shared;
+use crate::unix_ms;
+
+pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job) -> Outcome {
+    let (shared, asker) = (member.shared.clone(), member.peers.asker());
+    match job {
+        Job::Barrier(limit) => within(limit, member.proposer.barrier()).await.into(),
+        Job::Propose(OwnRequest { kind, body, .. }) => match member.propose(Caller::Server, kind, body).await
+        {
+            Err(refusal) if refusal == refusal::COMPACTED => Outcome::Done,
+            proposed => proposed.into(),
+        },
+        Job::ChangeMembers { change, name, reason, limit } => {
+            change_members(member, &change, &name, reason, limit).await.into()
+        }
+        Job::Record { finding, is_pending } => on_disk(move || record(&shared, &finding, is_pending)).await,
+        Job::Scrub => on_disk(move || scrubber.pass()).await,
+        Job::Hash => on_disk(move || Outcome::of_hashing(&shared.store.now())).await,
+        Job::AskHashes { revision, limit } => {
+            let others = others(&shared.view.read().cluster, shared.identity.member_id);
+            Outcome::Hashes(
+                ask_hashes(&asker.within(limit), others, shared.identity.cluster_id, revision).await,
+            )
+        }
+        Job::MarkVerified(generation) => {
+            let member = member.clone();
+            on_disk(move || mark_verified(&member, generation)).await
+        }
+        Job::Defragment => member.defragment().await.into(),
+        Job::AskCards(urls, limit) => Outcome::Cards(ask_cards(&asker.within(limit), urls).await),
+        Job::AskReleases => Outcome::Releases(member.peers.ask_releases().await),
+        Job::ReadStorageVersion => Outcome::of_storage_version(&shared.store.now()),
+        Job::SetStorageVersion(version) => set_storage_version(member, version).await.into(),
+    }
+}
+
+async fn within<T>(limit: Duration, wait: impl Future<Output = Result<T, RpcError>>) -> Result<T, RpcError> {
+    timeout(limit, wait).await.unwrap_or(Err(refusal::TIMEOUT))
+}
+
+/// Runs a job on a thread that may wait for the disk.
+async fn on_disk(job: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
+    tokio::task::spawn_blocking(job).await.unwrap_or_else(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(cancelled) => Outcome::Failed(cancelled.to_string()),
+    })
+}
+
+/// Writes a finding to the journal, with the URLs at which a repair finds the other members.
+fn record(shared: &Shared, finding: &Finding, is_pending: bool) -> Outcome {
+    let others = others(&shared.view.read().cluster, shared.identity.member_id);
+    shared.supervision.journal.change(|journal| {
+        journal.set_peers(others.into_iter().flat_map(|(_, urls)| urls).collect());
+        journal.record_finding(unix_ms() / 1000, finding, is_pending).into()
+    })
+}
+
+fn mark_verified(member: &Handle, generation: u64) -> Outcome {
+    let (store, current) = member.shared.store.with_generation();
+    let marked = if current == generation { store.mark_verified() } else { Ok(()) };
+    let Err(error) = marked else { return Outcome::Done };
+    let outcome = Outcome::Failed(error.to_string());
+    member.to_committer.push(ToCommitter::Failed(error));
+    outcome
+}
+
+/// Proposes a change, and records it in the audit log.
+async fn change_members(
+    member: &Handle,
+    change: &Change,
+    name: &str,
+    reason: &'static str,
+    limit: Duration,
+) -> Result<(), RpcError> {
+    let propose = async || {
+        let id = member.shared.next_id();
+        within(limit, member.proposer.submit(id, ToRaft::ProposeChange(change.to_raft(id)))).await.map(drop)
+    };
+    let Some(audit) = &member.shared.audit else { return propose().await };
+    let (call, peer_urls) = match change {
+        Change::Add(added) => ("/etcdserverpb.Cluster/MemberAdd", &added.peer_urls[..]),
+        Change::Update { peer_urls, .. } => ("/etcdserverpb.Cluster/MemberUpdate", &peer_urls[..]),
+        Change::Promote(_) => ("/etcdserverpb.Cluster/MemberPromote", &[][..]),
+        Change::Remove(_) => ("/etcdserverpb.Cluster/MemberRemove", &[][..]),
+    };
+    let facts = audit::automatic_change(call, change.id(), name, peer_urls, reason);
+    let begun = audit.begin(&facts, member.config.request_timeout).await;
+    let pending = begun.map_err(|_| RpcError::unknown("the audit log is full"))?;
+    let outcome = propose().await;
+    let code = outcome.as_ref().map_or_else(|refusal| refusal.code as i32, |()| 0);
+    pending.into_iter().for_each(|it| audit.end(it, code, member.standing().revision));
+    outcome
+}
+
+async fn set_storage_version(member: &Handle, version: Option<Version>) -> Result<(), RpcError> {
+    // The snapshot record comes first, so that the next release need not read log entries in another release's format. In
+    // the opposite order, a crash could leave a storage version whose release cannot read the log.
+    let (done, truncated) = oneshot::channel();
+    member.proposer.send(ToRaft::Truncate(done));
+    truncated.await.map_err(|_| refusal::STOPPED)?;
+    let store = member.shared.store.now();
+    let mut txn = store.write();
+    schema::put_storage_version(&mut txn, version.map(Version::full).as_deref());
+    let _ = txn.end();
+    member.to_committer.notice_changes(&store);
+    Ok(())
+}

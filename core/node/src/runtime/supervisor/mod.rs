@@ -1,0 +1,165 @@
+//! The task that drives the supervisor of `stanchion_replica`. It passes observations on and executes actions. It decides
+//! nothing.
+
+mod jobs;
+mod scrubber;
+#[cfg(test)]
+pub(super) mod tests;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use stanchion_member::refusal;
+use stanchion_replica::boot::{Identity, Layout};
+use stanchion_replica::supervisor::{
+    Action, Condition, Config, Duty, Exit, Local, Memory, Outcome, PeerReport, Supervisor,
+};
+use tokio::task::JoinSet;
+
+use super::config::RuntimeConfig;
+use super::fatal::caught;
+use super::handle::Handle;
+use crate::inboxes::ToRaft;
+use crate::peers::{Waits, probe};
+use crate::shared::{Fatal, Supervision, own_version};
+pub(super) use scrubber::Scrubber;
+
+/// Creates the supervisor of a member that has opened its files.
+pub(super) fn create(supervision: &Supervision, identity: Identity, config: &RuntimeConfig, layout: &Layout) {
+    let memory = Memory {
+        had_damage: supervision.journal.change(|journal| journal.has_tolerated_damage()),
+        has_disk_alarm: layout.disk_full.exists(),
+    };
+    let config = Config {
+        election_timeout: config.peers.election,
+        request_timeout: config.request_timeout,
+        scrub_interval: config.scrub_interval,
+        store_check: config.corruption.period,
+        compaction_check: config.corruption.compaction_period,
+        version_check: Some(Config::VERSION_CHECK),
+        downgrade_check: config.downgrade_check,
+        release: own_version(),
+        holds_version: config.hold_cluster_version,
+        retention: config.auto_compaction,
+        freed_quota: config.quota_bytes.filter(|_| config.auto_free_space),
+        max_request_bytes: config.max_request_bytes as u64,
+        membership: config.steward.as_ref().map(|steward| steward.settings.clone()),
+    };
+    supervision.begin(Supervisor::new(supervision.now(), identity, config, memory));
+}
+
+/// Runs the first tick, and starts the task. Dropping the result ends the task and its jobs.
+pub(super) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>) -> JoinSet<()> {
+    let waits = Waits::new(member.shared.metrics.clone());
+    let mut driver = Driver { member, scrubber, waits, running: JoinSet::new() };
+    // The peer port needs the card before it opens.
+    driver.turn(None);
+    let mut task = JoinSet::new();
+    task.spawn(driver.run());
+    task
+}
+
+/// The end of a job or of a probe.
+enum Ended {
+    Job(Duty, Outcome),
+    Probe(String, Option<PeerReport>),
+}
+
+struct Driver {
+    member: Arc<Handle>,
+    scrubber: Arc<Scrubber>,
+    waits: Waits,
+    running: JoinSet<Ended>,
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let shared = self.member.shared.clone();
+        let (mut leadership, mut connections) =
+            (shared.leader_changes.subscribe(), shared.active_peers.subscribe());
+        let mut ended = None;
+        while !shared.is_halted() {
+            let turn = caught(|| {
+                self.turn(ended.take());
+                Ok(shared.supervision.with(|supervisor| supervisor.deadline()))
+            });
+            let pause = match turn {
+                Ok(deadline) => deadline.map(|deadline| deadline.saturating_sub(shared.supervision.now())),
+                Err(fatal) => return shared.fail(fatal),
+            };
+            tokio::select! {
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+                () = shared.supervision.woken() => {}
+                _ = leadership.changed() => {}
+                _ = connections.changed() => {}
+                Some(joined) = self.running.join_next() => match joined {
+                    Ok(result) => ended = Some(result),
+                    Err(error) if error.is_cancelled() => return,
+                    Err(panic) => return shared.fail(Fatal::new("a thread has panicked", panic)),
+                },
+            }
+        }
+    }
+
+    /// Passes the member's state and a result to the supervisor, executes its actions, and publishes the condition.
+    fn turn(&mut self, ended: Option<Ended>) {
+        let (supervision, local) = (self.member.shared.supervision.clone(), self.member.reports.local());
+        let now = supervision.now();
+        let (actions, condition) = supervision.with(|supervisor| {
+            observe(supervisor, now, &local, ended);
+            (
+                std::iter::from_fn(|| supervisor.poll_action()).collect::<Vec<_>>(),
+                supervisor.condition(&local),
+            )
+        });
+        actions.into_iter().for_each(|action| self.execute(action));
+        if *supervision.conditions.borrow() != condition {
+            self.end_waits(&condition);
+            supervision.conditions.send_replace(condition);
+        }
+    }
+
+    fn execute(&mut self, action: Action) {
+        let (member, shared) = (self.member.clone(), &self.member.shared);
+        match action {
+            Action::Run(duty, job) => {
+                let scrubber = self.scrubber.clone();
+                self.running.spawn(async move { Ended::Job(duty, jobs::run(&member, scrubber, job).await) });
+            }
+            Action::Probe(url) => {
+                let asker = member.peers.asker().within(member.config.request_timeout);
+                self.running.spawn(async move {
+                    let report = probe(&asker, &url).await;
+                    Ended::Probe(url, report)
+                });
+            }
+            Action::TransferLeader(to) => member.proposer.send(ToRaft::TransferLeader(to)),
+            Action::Show(card, waits) => {
+                *shared.card.lock() = Some(card.to_json().into());
+                self.waits.show(&waits);
+            }
+            Action::RememberDiskAlarm(is_raised) => member.disk.remember_alarm(is_raised),
+            Action::Exit(Exit::Repair(part)) => _ = shared.supervision.repair.send_replace(Some(part)),
+            Action::Exit(Exit::Removed) => _ = shared.removed.send_replace(true),
+            Action::Exit(Exit::Failed(what)) => shared.fail(Fatal::new("the database is damaged", what)),
+        }
+    }
+
+    /// Ends the watches and the proposals that can get no result in this condition. Their clients continue elsewhere.
+    fn end_waits(&self, condition: &Condition) {
+        if condition.refuses_keys() {
+            self.member.watch.end_streams();
+        }
+        if self.member.shared.supervision.is_stalled() {
+            self.member.shared.waiters.fail_before(Instant::now(), &refusal::TIMEOUT);
+        }
+    }
+}
+
+fn observe(supervisor: &mut Supervisor, now: Duration, local: &Local, ended: Option<Ended>) {
+    match ended {
+        None => supervisor.handle_tick(now, local),
+        Some(Ended::Job(duty, outcome)) => supervisor.handle_outcome(now, local, duty, outcome),
+        Some(Ended::Probe(url, report)) => supervisor.handle_report(now, local, &url, report),
+    }
+}

@@ -1,0 +1,77 @@
+//! Settings of the supervisor, and its knowledge from before the start.
+
+use std::time::Duration;
+
+use crate::membership::auto::Settings;
+use crate::space::AutoCompaction;
+use crate::version::Version;
+
+/// Settings of the supervisor. An interval of `None` turns its duty off.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The election timeout.
+    pub election_timeout: Duration,
+    /// Time limit of a request.
+    pub request_timeout: Duration,
+    /// Time between two passes of the scrubber.
+    pub scrub_interval: Option<Duration>,
+    /// Interval at which the leader compares the hashes of whole stores.
+    pub store_check: Option<Duration>,
+    /// Interval at which the leader compares the hashes that were taken at compactions.
+    pub compaction_check: Option<Duration>,
+    /// Interval at which the cluster version and the storage version are checked.
+    pub version_check: Option<Duration>,
+    /// Interval at which the leader checks whether a downgrade is complete.
+    pub downgrade_check: Option<Duration>,
+    /// The release of this member.
+    pub release: Version,
+    /// Neither the cluster version nor the storage version rises.
+    pub holds_version: bool,
+    /// The history that automatic compactions keep.
+    pub retention: AutoCompaction,
+    /// The quota in bytes that `--auto-free-space` keeps the database below.
+    pub freed_quota: Option<u64>,
+    /// Maximum size of a request in bytes.
+    pub max_request_bytes: u64,
+    /// Settings of `--auto-join` and `--leader-priority`.
+    pub membership: Option<Settings>,
+}
+
+impl Config {
+    /// etcd's interval between two checks of the versions.
+    pub const VERSION_CHECK: Duration = Duration::from_secs(4);
+
+    /// Returns settings with etcd's timeouts, and with all optional duties off.
+    #[must_use]
+    pub fn new(release: Version) -> Config {
+        Config {
+            election_timeout: Duration::from_secs(1),
+            request_timeout: Duration::from_secs(7),
+            scrub_interval: None,
+            store_check: None,
+            compaction_check: None,
+            version_check: None,
+            downgrade_check: None,
+            release,
+            holds_version: false,
+            retention: AutoCompaction::Off,
+            freed_quota: None,
+            max_request_bytes: 0,
+            membership: None,
+        }
+    }
+
+    /// Whether the operator has chosen the alarm `CORRUPT` as the response to different data. The member then keeps its data.
+    pub(super) fn alarms_on_divergence(&self) -> bool {
+        self.store_check.is_some() || self.compaction_check.is_some()
+    }
+}
+
+/// Facts that the member's files keep across a start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Memory {
+    /// The last finding in the journal has had no repair.
+    pub had_damage: bool,
+    /// The last value of [`Action::RememberDiskAlarm`](super::Action::RememberDiskAlarm).
+    pub has_disk_alarm: bool,
+}

@@ -1,0 +1,150 @@
+//! The decisions of a member that cannot start without its peers: it needs the database of a donor, or a new id.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use stanchion_condition::Condition;
+
+use super::peers::{Absence, PeerReport, Peers};
+use crate::boot::Identity;
+use crate::is_mutant;
+use crate::membership::replacement::called;
+use crate::repair::Part;
+
+/// Interval at which an unchanged reason to wait is logged.
+const REMINDER: Duration = Duration::from_secs(30);
+
+/// The next step of a member without a usable database or log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// Wait for this reason, and probe again after [`DonorSearch::PAUSE`].
+    Wait(String),
+    /// Fetch the database of a member.
+    Fetch {
+        /// Its id.
+        donor: u64,
+        /// The URL at which it has answered.
+        url: String,
+    },
+    /// Set the files aside and take a new id, because no member can replace them.
+    NewId,
+    /// Stop, because the cluster has removed this member.
+    Removed,
+}
+
+/// The reason why a fetch has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchFailure {
+    /// The donor sends its database to another member. Damaged members take turns at one donor.
+    Busy,
+    /// The release of the donor cannot send a database.
+    Unsupported,
+    /// Any other reason. Another donor is tried next.
+    Other,
+}
+
+/// The search of a stopped member for a majority and a donor. The driver probes [`begin_round`](Self::begin_round)'s URLs, and
+/// passes all answers to [`end_round`](Self::end_round).
+#[derive(Debug)]
+pub struct DonorSearch {
+    /// `None` if the log is lost, so that no database can help.
+    identity: Option<Identity>,
+    peers: Peers,
+    /// Members with a release that cannot send a database.
+    unable: BTreeSet<u64>,
+    /// The donor of the last failed fetch.
+    failed: Option<u64>,
+    waits: WaitLog,
+}
+
+impl DonorSearch {
+    /// Pause between two rounds.
+    pub const PAUSE: Duration = Duration::from_millis(200);
+
+    /// Creates the search of the member `identity`. Without one, it only waits until the member may take a new id.
+    #[must_use]
+    pub fn new(identity: Option<Identity>, election_timeout: Duration) -> DonorSearch {
+        let peers = Peers::new(identity, election_timeout);
+        DonorSearch { identity, peers, unable: BTreeSet::new(), failed: None, waits: WaitLog::default() }
+    }
+
+    /// Returns the URLs to probe. `hints` are those at which members have been; the members that answer know better.
+    pub fn begin_round(&mut self, hints: &BTreeSet<String>) -> BTreeSet<String> {
+        let urls = self.peers.members().map_or_else(|| hints.clone(), |cluster| self.peers.urls(cluster));
+        self.peers.forget();
+        for url in &urls {
+            assert!(self.peers.begin_probe(url), "the last round has not ended");
+        }
+        urls
+    }
+
+    /// Takes the answers at all URLs of the round, and returns the next step.
+    pub fn end_round(&mut self, now: Duration, answers: Vec<(String, Option<PeerReport>)>) -> Plan {
+        answers.into_iter().for_each(|(url, report)| self.peers.record(now, &url, report));
+        let plan = self.plan(now);
+        if let Plan::Wait(reason) = &plan {
+            self.waits.note(now, if self.identity.is_some() { Part::Database } else { Part::Log }, reason);
+        }
+        plan
+    }
+
+    /// Notes that the fetch from `donor` has failed. `reason` is for the operator.
+    pub fn handle_failure(&mut self, now: Duration, donor: u64, failure: FetchFailure, reason: &str) {
+        match failure {
+            FetchFailure::Busy => {}
+            FetchFailure::Unsupported => _ = self.unable.insert(donor),
+            FetchFailure::Other => self.failed = Some(donor),
+        }
+        self.waits.note(now, Part::Database, reason);
+    }
+
+    fn plan(&self, now: Duration) -> Plan {
+        if let (Some(own), Some(cluster)) = (self.identity, self.peers.members())
+            && cluster.member(own.member_id).is_none()
+        {
+            return Plan::Removed;
+        }
+        match self.peers.may_leave(now, Absence::Ongoing) {
+            Err(reason) if !is_mutant!(RepairWithoutMajority) => Plan::Wait(reason),
+            _ if self.identity.is_none() => Plan::NewId,
+            _ => {
+                let rank = |id| (!self.unable.contains(&id)).then_some(u8::from(self.failed == Some(id)));
+                choose_donor(&self.peers, now, rank)
+            }
+        }
+    }
+}
+
+/// Chooses a current voter with a sound database. `rank` orders them, lowest first, and excludes those without a rank.
+///
+/// All damaged members choose the same donor, which sends one database at a time. The leader is preferred, because it can keep
+/// the entries that the member needs afterwards. etcd sends a database only to a member with a short log.
+pub(super) fn choose_donor(peers: &Peers, now: Duration, rank: impl Fn(u64) -> Option<u8>) -> Plan {
+    let sound =
+        || peers.current_voters(now).filter(|(.., report)| !report.says(Condition::has_damaged_database));
+    let donors = sound().filter_map(|(voter, url, report)| {
+        Some((rank(voter.id)?, !report.status.as_ref()?.leads, voter.id, url))
+    });
+    if let Some((.., donor, url)) = donors.min() {
+        return Plan::Fetch { donor, url: url.to_owned() };
+    }
+    let others = peers.members().into_iter().flat_map(|cluster| peers.others(cluster));
+    let missing = others.filter(|other| !other.is_learner && sound().all(|(voter, ..)| voter.id != other.id));
+    match missing.map(called).collect::<Vec<_>>() {
+        names if names.is_empty() && sound().next().is_some() => Plan::NewId,
+        names => Plan::Wait(format!("no member can send its database; missing: {}", names.join(", "))),
+    }
+}
+
+/// Logs why a repair waits: each new reason, and the same one after [`REMINDER`].
+#[derive(Debug, Default)]
+pub(super) struct WaitLog(Option<(Duration, String)>);
+
+impl WaitLog {
+    pub(super) fn note(&mut self, now: Duration, part: Part, reason: &str) {
+        if self.0.as_ref().is_none_or(|(time, last)| last != reason || now >= *time + REMINDER) {
+            tracing::warn!(reason, "the repair of the {part} waits");
+            self.0 = Some((now, reason.to_owned()));
+        }
+    }
+}

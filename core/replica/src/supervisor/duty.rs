@@ -1,0 +1,129 @@
+//! The form of a duty, and the state that all duties share.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use stanchion_raft::Role;
+
+use super::damage::Findings;
+use super::peers::Peers;
+use super::{Action, Config, Exit, Finding, Job, Local, Outcome};
+use crate::boot::Identity;
+
+/// The work of one duty: a sequence of jobs that its timer starts.
+pub(super) trait Task {
+    /// Begins the work, because the timer has expired or because something has changed.
+    fn begin(&mut self, cx: &mut Context<'_>) -> Next;
+
+    /// Continues the work with the outcome of the last job.
+    fn resume(&mut self, _: &mut Context<'_>, outcome: Outcome) -> Next {
+        unreachable!("a duty without jobs gets {outcome:?}")
+    }
+}
+
+/// The event for which a duty waits next.
+#[derive(Debug)]
+pub(super) enum Next {
+    /// The outcome of this job.
+    Run(Job),
+    /// The end of this pause.
+    Sleep(Duration),
+    /// Any change. The duty begins again at each tick.
+    Idle,
+}
+
+impl Next {
+    /// Sleeps for the configured interval of a duty that runs.
+    pub(super) fn after(interval: Option<Duration>) -> Next {
+        Next::Sleep(interval.expect("a duty without an interval is off"))
+    }
+}
+
+/// The progress of a member's start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The files are open, and raft runs.
+    Opened,
+    /// The cluster knows the member's name and client URLs.
+    Joined,
+    /// The database has checksums of its own, or the member has tried to compare it with the peers.
+    Compared,
+    /// The member may serve clients.
+    Serving,
+}
+
+/// The state that several duties use.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) identity: Identity,
+    pub(super) stage: Stage,
+    pub(super) is_published: bool,
+    pub(super) peers: Peers,
+    pub(super) findings: Findings,
+    /// Number of complete passes of the scrubber.
+    pub(super) scrubs: u64,
+    /// The decision to stop. No duty runs after it.
+    pub(super) exit: Option<Exit>,
+}
+
+impl State {
+    pub(super) fn new(identity: Identity, peers: Peers) -> State {
+        let findings = Findings::default();
+        State { identity, stage: Stage::Opened, is_published: false, peers, findings, scrubs: 0, exit: None }
+    }
+
+    /// Adds a finding. Returns whether it is new.
+    pub(super) fn add_finding(&mut self, finding: Finding) -> bool {
+        if self.findings.worst().is_none() {
+            // A peer that has answered before has not seen this damage, and may be leaving for its own.
+            self.peers.forget();
+        }
+        self.findings.add(finding)
+    }
+}
+
+/// Everything that a duty sees during one step.
+pub(super) struct Context<'a> {
+    pub(super) now: Duration,
+    pub(super) local: &'a Local,
+    pub(super) config: &'a Config,
+    pub(super) state: &'a mut State,
+    pub(super) actions: &'a mut VecDeque<Action>,
+}
+
+impl Context<'_> {
+    /// The id of this member.
+    pub(super) fn id(&self) -> u64 {
+        self.state.identity.member_id
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.local.leadership.role == Role::Leader
+    }
+
+    pub(super) fn is_only_voter(&self) -> bool {
+        self.local.cluster.voters().map(|voter| voter.id).eq([self.id()])
+    }
+
+    pub(super) fn act(&mut self, action: Action) {
+        self.actions.push_back(action);
+    }
+
+    /// Waits for a read barrier, at most for the request timeout.
+    pub(super) fn barrier(&self) -> Next {
+        Next::Run(Job::Barrier(self.config.request_timeout))
+    }
+
+    pub(super) fn transfer_leader(&mut self, to: u64, reason: &str) {
+        tracing::info!(transferee = %format_args!("{to:x}"), reason, "leadership transfer starting");
+        self.act(Action::TransferLeader(to));
+    }
+
+    /// Ends all duties, and stops the member.
+    pub(super) fn exit(&mut self, exit: Exit) -> Next {
+        let former = self.state.exit.replace(exit.clone());
+        assert_eq!(former, None, "a member that has left decides {exit:?}");
+        self.act(Action::Exit(exit));
+        Next::Idle
+    }
+}

@@ -1,0 +1,224 @@
+//! The inputs and outputs of the supervisor.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use stanchion_api::etcdserverpb::AlarmMember;
+use stanchion_condition::Disk;
+use stanchion_mvcc::{KeyRange, KvHash, RangeOptions, Store};
+
+use super::{Duty, Finding};
+use crate::consensus::Leadership;
+use crate::corruption::PeerHash;
+use crate::member::OwnRequest;
+use crate::membership::auto::{Answers, Card, List, Wait};
+use crate::membership::{Change, Cluster};
+use crate::repair::Part;
+use crate::version::Version;
+
+/// The member's own state at the time of a call.
+#[derive(Clone, Debug, Default)]
+pub struct Local {
+    /// The applied membership.
+    pub cluster: Cluster,
+    /// The leader and its term.
+    pub leadership: Leadership,
+    /// The other members to which raft has a connection.
+    pub connected: Vec<u64>,
+    /// The applied alarms.
+    pub alarms: Vec<AlarmMember>,
+    /// The state of the disk.
+    pub disk: Disk,
+    /// The state of the database.
+    pub database: Database,
+    /// The applied cluster version.
+    pub cluster_version: Option<Version>,
+    /// The target of a downgrade that is in progress.
+    pub downgrade: Option<Version>,
+    /// The list of `--auto-join`, or the reason why it is unknown. `None` without the flag.
+    pub list: Option<Result<List, String>>,
+}
+
+impl Local {
+    pub(super) fn is_learner(&self, id: u64) -> bool {
+        self.cluster.member(id).is_some_and(|member| member.is_learner)
+    }
+
+    pub(super) fn has_alarm(&self, member_id: u64, alarm: i32) -> bool {
+        self.alarms.contains(&AlarmMember { member_id, alarm })
+    }
+}
+
+/// The state of a member's database.
+#[derive(Clone, Debug, Default)]
+pub struct Database {
+    /// Number of snapshots of a leader that have replaced the database since the start.
+    pub generation: u64,
+    /// The current revision.
+    pub revision: i64,
+    /// Size of the file in bytes.
+    pub size: u64,
+    /// Bytes of the file that are not free.
+    pub in_use: u64,
+    /// See [`Store::is_verified`].
+    pub is_verified: bool,
+    /// See [`Store::compaction_hashes`].
+    pub compaction_hashes: Vec<KvHash>,
+}
+
+impl Database {
+    /// Describes `store` without reading its file.
+    #[must_use]
+    pub fn of(store: &Store, generation: u64) -> Database {
+        Database {
+            generation,
+            revision: store.revision(),
+            size: store.size(),
+            in_use: store.size_in_use(),
+            is_verified: store.is_verified(),
+            compaction_hashes: store.compaction_hashes(),
+        }
+    }
+}
+
+/// An order for the driver.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Run the job, and pass its outcome to [`handle_outcome`](super::Supervisor::handle_outcome).
+    Run(Duty, Job),
+    /// Ask the process at this peer URL for a [`PeerReport`](super::PeerReport), within the request timeout. Pass the answer to
+    /// [`handle_report`](super::Supervisor::handle_report).
+    Probe(String),
+    /// Ask raft to transfer the leadership to this member.
+    TransferLeader(u64),
+    /// Show the card on the peer port, and the waits to the operator.
+    Show(Box<Card>, Vec<Wait>),
+    /// Store whether the disk is the cause of this member's alarm `NOSPACE`.
+    RememberDiskAlarm(bool),
+    /// Stop the member.
+    Exit(Exit),
+}
+
+/// The reason why a member stops by itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// Its next start repairs this part. If both are damaged, it is the log.
+    Repair(Part),
+    /// Its cluster has removed it.
+    Removed,
+    /// It is the only voter, and this damage keeps it from applying entries.
+    Failed(String),
+}
+
+/// Work that takes time. Each job ends with [`Outcome::Failed`], or with the outcome that is named here, or else with
+/// [`Outcome::Done`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Job {
+    /// Wait until all entries that are committed now are applied, at most for this time.
+    Barrier(Duration),
+    /// Propose the request, and wait until it is applied. A compaction also succeeds if another one has come first.
+    Propose(OwnRequest),
+    /// Propose a change of the membership, and wait until it is applied.
+    ChangeMembers {
+        /// The change.
+        change: Change,
+        /// Name of the member that it concerns, for the audit log.
+        name: String,
+        /// The reason, for the audit log.
+        reason: &'static str,
+        /// Time limit. Raft drops a change without a notice while another one is pending.
+        limit: Duration,
+    },
+    /// Write a finding to the journal.
+    Record {
+        /// The finding.
+        finding: Finding,
+        /// The next start must repair the damage before the member takes part in its cluster.
+        is_pending: bool,
+    },
+    /// Read and check all files. It fails if the pass is interrupted.
+    Scrub,
+    /// Hash the own store: [`Outcome::of_hashing`].
+    Hash,
+    /// Ask all other members for their hashes: [`Outcome::Hashes`].
+    AskHashes {
+        /// The revision; 0 = the current one of each member.
+        revision: i64,
+        /// Time limit.
+        limit: Duration,
+    },
+    /// Call [`Store::mark_verified`], if the database still has this generation.
+    MarkVerified(u64),
+    /// Defragment the own database.
+    Defragment,
+    /// Ask for the cards at these URLs, at most for this time: [`Outcome::Cards`].
+    AskCards(BTreeSet<String>, Duration),
+    /// Ask all other members for their releases: [`Outcome::Releases`].
+    AskReleases,
+    /// Read the storage version: [`Outcome::StorageVersion`].
+    ReadStorageVersion,
+    /// Write a snapshot record to the log, and then this storage version to the database.
+    SetStorageVersion(Option<Version>),
+}
+
+/// The result of a [`Job`].
+#[derive(Debug)]
+pub enum Outcome {
+    /// The job has succeeded.
+    Done,
+    /// The job has failed for this reason.
+    Failed(String),
+    /// The hash of the own store at its current revision.
+    Hash {
+        /// The hash.
+        hash: KvHash,
+        /// Whether the store has keys at that revision. Without keys, a hash also covers the rows that a compaction has not
+        /// removed yet, as in etcd. A difference then proves nothing.
+        has_keys: bool,
+    },
+    /// The hashes of the members that have answered.
+    Hashes(Vec<PeerHash>),
+    /// The answers to the requests for cards.
+    Cards(Answers),
+    /// The releases of the members that have answered.
+    Releases(BTreeMap<u64, Version>),
+    /// The storage version in the database.
+    StorageVersion {
+        /// The version. Files of etcd 3.5 have none.
+        stored: Option<Version>,
+        /// Whether the database has the index and the term of an applied entry.
+        has_applied: bool,
+    },
+}
+
+impl Outcome {
+    /// Runs [`Job::Hash`]. It reads the whole store.
+    #[must_use]
+    pub fn of_hashing(store: &Store) -> Outcome {
+        let hash = match store.hash_kv(0) {
+            Ok(hash) => hash,
+            Err(error) => return Outcome::Failed(error.to_string()),
+        };
+        let options = RangeOptions { revision: hash.revision, count_only: true, ..RangeOptions::default() };
+        let has_keys = store.read().range(KeyRange::ALL, &options).is_ok_and(|result| result.count > 0);
+        Outcome::Hash { hash, has_keys }
+    }
+
+    /// Runs [`Job::ReadStorageVersion`].
+    #[must_use]
+    pub fn of_storage_version(store: &Store) -> Outcome {
+        match stanchion_mvcc::schema::storage_version(&store.read()) {
+            Ok(stored) => Outcome::StorageVersion {
+                stored: stored.as_deref().and_then(Version::parse),
+                has_applied: store.applied() != stanchion_mvcc::Applied::default(),
+            },
+            Err(error) => Outcome::Failed(error.to_string()),
+        }
+    }
+}
+
+impl<T, E: std::fmt::Display> From<Result<T, E>> for Outcome {
+    fn from(result: Result<T, E>) -> Outcome {
+        result.map_or_else(|error| Outcome::Failed(error.to_string()), |_| Outcome::Done)
+    }
+}

@@ -1,0 +1,134 @@
+//! The rounds of `--auto-join` and `--leader-priority`: a read barrier, the cards of the other processes, and one step.
+//!
+//! [`Steward`] has the rules.
+
+use std::time::Duration;
+
+use stanchion_condition::Disk;
+
+use super::duty::{Context, Next, Task};
+use super::{Action, Exit, Job, Outcome};
+use crate::apply::CORRUPT;
+use crate::membership::Change;
+use crate::membership::auto::{Answers, List, Settings, Step, Steward, View, Wait, round_limit};
+
+/// Pause between two rounds, unless the first one has taken a step.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Pause after a step. The next one follows soon, and a refused one is not repeated at once.
+const STEP_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct Rounds {
+    name: String,
+    steward: Steward,
+    running: Running,
+    has_begun: bool,
+}
+
+/// The job that runs.
+#[derive(Debug, Default)]
+enum Running {
+    #[default]
+    Barrier,
+    /// The request for cards, with the own state and the list from before it.
+    Asking(Box<View>, Listing),
+    Changing {
+        change: Change,
+        name: String,
+        reason: &'static str,
+    },
+}
+
+impl Task for Rounds {
+    fn begin(&mut self, cx: &mut Context<'_>) -> Next {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            // Without a card, the others would take this member for one without the flags.
+            self.show(cx, &view(cx, false), &Ok(list(cx).unwrap_or_default()));
+        }
+        Next::Run(Job::Barrier(round_limit(cx.config.election_timeout)))
+    }
+
+    fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
+        match (std::mem::take(&mut self.running), outcome) {
+            (Running::Barrier, outcome) => {
+                let (view, list) = (view(cx, matches!(outcome, Outcome::Done)), list(cx));
+                let urls = self.steward.urls(&view, known(&list));
+                self.running = Running::Asking(Box::new(view), list);
+                Next::Run(Job::AskCards(urls, round_limit(cx.config.election_timeout)))
+            }
+            (Running::Asking(view, list), Outcome::Cards(answers)) => self.decide(cx, &view, &list, &answers),
+            (Running::Changing { change, name, reason }, outcome) => {
+                log_change(&change, &name, reason, &outcome);
+                Next::Sleep(STEP_PAUSE)
+            }
+            (running, outcome) => unreachable!("{running:?} ends with {outcome:?}"),
+        }
+    }
+}
+
+impl Rounds {
+    pub(super) fn new(settings: Settings) -> Rounds {
+        let name = settings.name.clone();
+        Rounds { name, steward: Steward::new(settings), running: Running::Barrier, has_begun: false }
+    }
+
+    fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
+        let step = self.steward.decide(cx.now, view, known(list), answers);
+        self.show(cx, view, list);
+        match step {
+            None => Next::Sleep(PAUSE),
+            // A member that has applied its removal stops by itself, when the others know it too.
+            Some(Step::Leave) if cx.local.cluster.is_removed(cx.id()) => Next::Sleep(PAUSE),
+            Some(Step::Leave) => cx.exit(Exit::Removed),
+            Some(Step::Transfer { to, reason }) => {
+                cx.transfer_leader(to, reason);
+                Next::Sleep(STEP_PAUSE)
+            }
+            Some(Step::Change { change, name, reason }) => {
+                self.running = Running::Changing { change: change.clone(), name: name.clone(), reason };
+                let limit = 2 * round_limit(cx.config.election_timeout);
+                Next::Run(Job::ChangeMembers { change, name, reason, limit })
+            }
+        }
+    }
+
+    fn show(&self, cx: &mut Context<'_>, view: &View, list: &Listing) {
+        let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
+        let waits = [self.steward.waits(), unknown.as_slice()].concat();
+        cx.act(Action::Show(Box::new(self.steward.card(view, known(list))), waits));
+    }
+}
+
+/// The list of members, if `--auto-join` is on, or the reason why it is unknown.
+type Listing = Result<Option<List>, String>;
+
+fn list(cx: &Context<'_>) -> Listing {
+    cx.local.list.clone().transpose()
+}
+
+fn known(list: &Listing) -> Option<&List> {
+    list.as_ref().ok()?.as_ref()
+}
+
+fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
+    let local = cx.local;
+    let is_sound = !local.has_alarm(cx.id(), CORRUPT) && !cx.state.findings.has_damaged_database();
+    View {
+        identity: cx.state.identity,
+        cluster: local.cluster.clone(),
+        leadership: local.leadership,
+        is_current: has_passed_barrier && is_sound && local.disk == Disk::Usable,
+        connected: local.connected.clone(),
+    }
+}
+
+/// Logs the outcome of a change. The next round repeats a lost one.
+fn log_change(change: &Change, member: &str, reason: &str, outcome: &Outcome) {
+    let (step, id) = (change.call(), format!("{:x}", change.id()));
+    match outcome {
+        Outcome::Failed(error) => {
+            tracing::warn!(step, member, id, error, "--auto-join may have to repeat a change");
+        }
+        _ => tracing::info!(step, member, id, reason, "--auto-join has changed the members"),
+    }
+}

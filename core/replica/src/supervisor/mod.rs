@@ -1,0 +1,221 @@
+#![doc = include_str!("README.md")]
+
+mod comparison;
+mod config;
+mod damage;
+mod donor;
+mod duty;
+mod interface;
+mod leader_checks;
+mod membership;
+mod peers;
+mod quorum;
+mod space;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod versions;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+pub use stanchion_condition::{Condition, Damage, Disk, Phase};
+
+pub use config::{Config, Memory};
+pub use damage::Finding;
+pub use donor::{DonorSearch, FetchFailure, Plan};
+pub use interface::{Action, Database, Exit, Job, Local, Outcome};
+pub use peers::{PeerReport, PeerStatus};
+pub use timers::Duty;
+
+use crate::boot::Identity;
+use duty::{Context, Next, Stage, State, Task};
+use peers::Peers;
+use timers::Timers;
+
+/// Decides the upkeep of a running member. See the [module](self).
+///
+/// The `handle_*` methods take observations, with the time since any fixed moment. After each of them, the driver takes all
+/// actions from [`poll_action`](Self::poll_action), and then waits at most until [`deadline`](Self::deadline).
+#[derive(Debug)]
+pub struct Supervisor {
+    config: Config,
+    timers: Timers,
+    state: State,
+    tasks: Tasks,
+    actions: VecDeque<Action>,
+}
+
+/// The private state of each duty.
+#[derive(Debug)]
+struct Tasks {
+    survey: survey::Survey,
+    repair: damage::Repair,
+    scrub: damage::Scrub,
+    disk_alarm: space::DiskAlarmTask,
+    membership: membership::Rounds,
+    quorum: quorum::QuorumLog,
+    comparison: comparison::Comparison,
+    versions: versions::Versions,
+    downgrade: versions::Downgrade,
+    store_check: leader_checks::StoreCheck,
+    compaction_check: leader_checks::CompactionCheck,
+    compaction: space::Compaction,
+    quota: space::Quota,
+}
+
+impl Tasks {
+    fn of(&mut self, duty: Duty) -> &mut dyn Task {
+        match duty {
+            Duty::Survey => &mut self.survey,
+            Duty::Repair => &mut self.repair,
+            Duty::Scrub => &mut self.scrub,
+            Duty::DiskAlarm => &mut self.disk_alarm,
+            Duty::Membership => &mut self.membership,
+            Duty::Quorum => &mut self.quorum,
+            Duty::Comparison => &mut self.comparison,
+            Duty::Versions => &mut self.versions,
+            Duty::Downgrade => &mut self.downgrade,
+            Duty::StoreCheck => &mut self.store_check,
+            Duty::CompactionCheck => &mut self.compaction_check,
+            Duty::Compaction => &mut self.compaction,
+            Duty::Quota => &mut self.quota,
+        }
+    }
+}
+
+impl Supervisor {
+    /// Creates the supervisor of a member that has opened its files. Its first deadline is `now`.
+    #[must_use]
+    pub fn new(now: Duration, identity: Identity, config: Config, memory: Memory) -> Supervisor {
+        let tasks = Tasks {
+            survey: survey::Survey,
+            repair: damage::Repair::default(),
+            scrub: damage::Scrub,
+            disk_alarm: space::DiskAlarmTask::new(memory.has_disk_alarm),
+            membership: membership::Rounds::new(config.membership.clone().unwrap_or_default()),
+            quorum: quorum::QuorumLog::default(),
+            comparison: comparison::Comparison::default(),
+            versions: versions::Versions::default(),
+            downgrade: versions::Downgrade,
+            store_check: leader_checks::StoreCheck::default(),
+            compaction_check: leader_checks::CompactionCheck::default(),
+            compaction: space::Compaction::new(config.retention),
+            quota: space::Quota::new(&config),
+        };
+        let state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
+        let mut timers = Timers::default();
+        timers.start(now, Stage::Opened, &config);
+        if memory.had_damage {
+            timers.advance(Duty::Scrub, now);
+        }
+        Supervisor { config, timers, state, tasks, actions: VecDeque::new() }
+    }
+
+    /// Runs the duties that are due. Call it at the deadline, and when the leadership, the connections, the members, the
+    /// alarms, the disk or the database of `local` have changed.
+    pub fn handle_tick(&mut self, now: Duration, local: &Local) {
+        if self.tasks.versions.is_outdated(local) {
+            self.timers.advance(Duty::Versions, now);
+        }
+        for duty in Duty::ALL {
+            self.enter_next_stages(now, local);
+            if self.state.exit.is_none() && self.timers.is_due(duty, now) {
+                self.step(now, local, duty, None);
+            }
+        }
+    }
+
+    /// Takes the outcome of the job that [`Action::Run`] has given out for `duty`.
+    pub fn handle_outcome(&mut self, now: Duration, local: &Local, duty: Duty, outcome: Outcome) {
+        assert!(self.timers.is_running(duty), "{duty:?} has no job, but gets {outcome:?}");
+        if self.state.exit.is_none() {
+            self.step(now, local, duty, Some(outcome));
+            self.handle_tick(now, local);
+        }
+    }
+
+    /// Takes the answer to [`Action::Probe`]; `None` if the process at `url` has not answered in time.
+    pub fn handle_report(&mut self, now: Duration, local: &Local, url: &str, report: Option<PeerReport>) {
+        self.state.peers.record(now, url, report);
+        self.timers.advance(Duty::DiskAlarm, now);
+        self.handle_tick(now, local);
+    }
+
+    /// Takes damage that the member has found. It is part of the [`condition`](Self::condition) at once. Returns whether it
+    /// is new; the next tick then acts on it.
+    pub fn handle_damage(&mut self, finding: Finding) -> bool {
+        self.state.add_finding(finding)
+    }
+
+    /// Notes that the member has published its name and client URLs through the log. The next tick continues the start.
+    pub fn handle_published(&mut self) {
+        self.state.is_published = true;
+    }
+
+    /// Returns the next action for the driver.
+    pub fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    /// The time of the next tick, if a timer runs.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Duration> {
+        self.timers.deadline().filter(|_| self.state.exit.is_none())
+    }
+
+    /// The worst damage that the member has found.
+    #[must_use]
+    pub fn damage(&self) -> Option<Damage> {
+        self.state.findings.worst()
+    }
+
+    /// The condition of the member.
+    #[must_use]
+    pub fn condition(&self, local: &Local) -> Condition {
+        Condition {
+            phase: match self.state.stage {
+                _ if self.state.exit.is_some() => Phase::Leaving,
+                Stage::Serving => Phase::Serving,
+                Stage::Opened | Stage::Joined | Stage::Compared => Phase::Starting,
+            },
+            lacks_leader: local.leadership.leader == 0,
+            is_learner: local.is_learner(self.state.identity.member_id),
+            disk: local.disk,
+            damage: self.damage(),
+            alarms: local.alarms.clone(),
+        }
+    }
+
+    /// Begins the work of a duty, or continues it with the outcome of its job.
+    fn step(&mut self, now: Duration, local: &Local, duty: Duty, outcome: Option<Outcome>) {
+        let Supervisor { config, state, actions, .. } = self;
+        let context = &mut Context { now, local, config, state, actions };
+        let next = match outcome {
+            None => self.tasks.of(duty).begin(context),
+            Some(outcome) => self.tasks.of(duty).resume(context, outcome),
+        };
+        self.timers.set(duty, now, &next);
+        if let Next::Run(job) = next {
+            self.actions.push_back(Action::Run(duty, job));
+        }
+    }
+
+    /// Continues the start as far as its conditions hold, and starts the timers of each new stage.
+    fn enter_next_stages(&mut self, now: Duration, local: &Local) {
+        // With `--auto-join`, a learner soon votes. Until then, it would refuse the calls of its clients.
+        let awaits_vote = local.list.is_some() && local.is_learner(self.state.identity.member_id);
+        loop {
+            self.state.stage = match self.state.stage {
+                Stage::Opened if self.state.is_published && !awaits_vote => Stage::Joined,
+                Stage::Joined if self.tasks.comparison.allows_start() => Stage::Compared,
+                Stage::Compared if self.tasks.versions.has_run() || self.config.version_check.is_none() => {
+                    Stage::Serving
+                }
+                _ => return,
+            };
+            self.timers.start(now, self.state.stage, &self.config);
+        }
+    }
+}

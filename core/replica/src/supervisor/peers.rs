@@ -1,0 +1,163 @@
+//! The view of the peers: who answers, who is current, and what each has reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use stanchion_condition::Condition;
+
+use crate::boot::Identity;
+use crate::membership::auto::round_limit;
+use crate::membership::replacement::called;
+use crate::membership::{Cluster, Member};
+
+/// The answer of a process to a probe. It needs only routes that etcd has, too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerReport {
+    /// Whether it has passed a read barrier for this probe. It then has a quorum, and all committed entries.
+    pub is_current: bool,
+    /// The id of its cluster.
+    pub cluster_id: u64,
+    /// Its members, after the barrier.
+    pub members: Cluster,
+    /// Its status. `None` if it runs etcd.
+    pub status: Option<PeerStatus>,
+}
+
+/// The status that a peer reports about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// Its id.
+    pub member_id: u64,
+    /// Whether it is the leader.
+    pub leads: bool,
+    /// Its condition.
+    pub condition: Condition,
+}
+
+impl PeerReport {
+    /// Whether the peer says that its condition has this property. etcd says nothing.
+    pub(super) fn says(&self, property: impl Fn(&Condition) -> bool) -> bool {
+        self.status.as_ref().is_some_and(|status| property(&status.condition))
+    }
+}
+
+/// The situation of a member that asks whether it may leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Absence {
+    /// It still votes. A peer with damage or a full disk may fail next, and does not count.
+    Planned,
+    /// It is out of service already, and is about to set its files aside. Each current peer counts.
+    Ongoing,
+}
+
+/// The last answers of the peers, by URL.
+#[derive(Debug)]
+pub(super) struct Peers {
+    /// The ids of this member. A member with a damaged log may not know them.
+    identity: Option<Identity>,
+    /// Time for which an answer shows that a peer is current. It covers the difference between a near and a distant peer.
+    validity: Duration,
+    /// The time and the content of each answer. A process of another cluster counts as silent.
+    answers: BTreeMap<String, (Duration, Option<PeerReport>)>,
+    /// The probes under way, and whether their answers count.
+    probes: BTreeMap<String, bool>,
+}
+
+impl Peers {
+    pub(super) fn new(identity: Option<Identity>, election_timeout: Duration) -> Peers {
+        let validity = 2 * round_limit(election_timeout);
+        Peers { identity, validity, answers: BTreeMap::new(), probes: BTreeMap::new() }
+    }
+
+    /// Notes a probe of `url`. Returns false if one is under way.
+    pub(super) fn begin_probe(&mut self, url: &str) -> bool {
+        !self.probes.contains_key(url) && self.probes.insert(url.to_owned(), true).is_none()
+    }
+
+    /// Takes the answer to a probe.
+    pub(super) fn record(&mut self, now: Duration, url: &str, report: Option<PeerReport>) {
+        let counts = self.probes.remove(url).unwrap_or_else(|| panic!("{url} answers without a probe"));
+        let is_ours = |it: &PeerReport| self.identity.is_none_or(|own| own.cluster_id == it.cluster_id);
+        if counts {
+            self.answers.insert(url.to_owned(), (now, report.filter(is_ours)));
+        }
+    }
+
+    /// Drops all answers, also those that are under way.
+    pub(super) fn forget(&mut self) {
+        self.answers.clear();
+        self.probes.values_mut().for_each(|counts| *counts = false);
+    }
+
+    /// The members according to the last peer that was current. A member that cannot apply entries has no other source.
+    pub(super) fn members(&self) -> Option<&Cluster> {
+        let reports = self.answers.values().filter_map(|(time, report)| Some((time, report.as_ref()?)));
+        let newest = reports.filter(|(_, report)| report.is_current).max_by_key(|(time, _)| **time);
+        newest.map(|(_, report)| &report.members)
+    }
+
+    /// The members of `cluster` without this one.
+    pub(super) fn others<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Member> + use<'a> {
+        let own = self.identity.map(|identity| identity.member_id);
+        cluster.members().filter(move |member| Some(member.id) != own)
+    }
+
+    /// The peer URLs of the members of `cluster` without this one.
+    pub(super) fn urls(&self, cluster: &Cluster) -> BTreeSet<String> {
+        self.others(cluster).flat_map(|member| member.peer_urls.clone()).collect()
+    }
+
+    /// Whether a probe of the member has ended, with or without an answer.
+    pub(super) fn has_probed(&self, member: &Member) -> bool {
+        member.peer_urls.iter().any(|url| self.answers.contains_key(url))
+    }
+
+    /// The last report of a member, with its URL and its time. An outdated URL may lead to another member.
+    fn answer<'a>(&'a self, member: &'a Member) -> Option<(&'a str, Duration, &'a PeerReport)> {
+        let answers = member.peer_urls.iter().filter_map(|url| {
+            let (time, report) = self.answers.get(url)?;
+            Some((url.as_str(), *time, report.as_ref()?))
+        });
+        let own =
+            answers.filter(|(.., it)| it.status.as_ref().is_none_or(|status| status.member_id == member.id));
+        own.max_by_key(|(_, time, _)| *time)
+    }
+
+    /// The last report of a member, unless it has been silent since.
+    pub(super) fn report<'a>(&'a self, member: &'a Member) -> Option<&'a PeerReport> {
+        self.answer(member).map(|(.., report)| report)
+    }
+
+    /// The other voters that are current now, each with the URL at which it has answered, and its report.
+    pub(super) fn current_voters(&self, now: Duration) -> impl Iterator<Item = (&Member, &str, &PeerReport)> {
+        let others = self.members().into_iter().flat_map(|cluster| self.others(cluster));
+        others.filter(|member| !member.is_learner).filter_map(move |voter| {
+            let (url, time, report) = self.answer(voter)?;
+            (report.is_current && now <= time + self.validity).then_some((voter, url, report))
+        })
+    }
+
+    /// Whether this member may leave service now: a majority of the voters serves without it.
+    ///
+    /// # Errors
+    /// The reason to wait, for the operator.
+    pub(super) fn may_leave(&self, now: Duration, absence: Absence) -> Result<(), String> {
+        let Some(cluster) = self.members() else {
+            let urls: Vec<&str> = self.answers.keys().map(String::as_str).collect();
+            return Err(format!("no member with a quorum answers at {}", urls.join(", ")));
+        };
+        let is_at_risk = |condition: &Condition| condition.damage.is_some() || condition.has_full_disk();
+        let able =
+            self.current_voters(now).filter(|(.., it)| absence == Absence::Ongoing || !it.says(is_at_risk));
+        let able: Vec<u64> = able.map(|(voter, ..)| voter.id).collect();
+        if cluster.is_majority(able.len()) {
+            return Ok(());
+        }
+        let missing = self.others(cluster).filter(|member| !member.is_learner && !able.contains(&member.id));
+        let names: Vec<String> = missing.map(called).collect();
+        Err(match names.is_empty() {
+            true => "the other voters are no majority".to_owned(),
+            false => format!("no majority is sound; missing: {}", names.join(", ")),
+        })
+    }
+}

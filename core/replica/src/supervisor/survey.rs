@@ -1,0 +1,33 @@
+//! Probes the peers while a decision depends on them. A sound member with room sends no probes.
+
+use std::time::Duration;
+
+use stanchion_condition::Disk;
+
+use super::duty::{Context, Next, Task};
+use super::{Action, damage};
+use crate::apply::NO_SPACE;
+
+/// Pause between two probes of a peer that answers at once.
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) struct Survey;
+
+impl Task for Survey {
+    fn begin(&mut self, cx: &mut Context<'_>) -> Next {
+        let ends_alarms = cx.config.freed_quota.is_some()
+            && cx.leads()
+            && cx.local.alarms.iter().any(|alarm| alarm.alarm == NO_SPACE);
+        let is_needed = damage::wants_repair(cx) || cx.local.disk != Disk::Usable || ends_alarms;
+        let peers = &mut cx.state.peers;
+        if !is_needed {
+            peers.forget();
+            return Next::Idle;
+        }
+        let mut urls = peers.urls(peers.members().unwrap_or(&cx.local.cluster));
+        urls.retain(|url| peers.begin_probe(url));
+        cx.actions.extend(urls.into_iter().map(Action::Probe));
+        Next::Sleep(PAUSE)
+    }
+}

@@ -1,0 +1,332 @@
+use std::collections::BTreeSet;
+
+use stanchion_api::etcdserverpb::AlarmMember;
+use stanchion_mvcc::KvHash;
+use stanchion_raft::Role;
+
+use super::*;
+use crate::apply::NO_SPACE;
+use crate::consensus::Leadership;
+use crate::corruption::PeerHash;
+use crate::member::OwnRequest;
+use crate::membership::{Cluster, Member};
+use crate::repair::{Part, peers_can_repair};
+use crate::version::Version;
+
+const OWN: Identity = Identity { member_id: 1, cluster_id: 9 };
+const SECOND: Duration = Duration::from_secs(1);
+
+fn url(id: u64) -> String {
+    format!("http://m{id}")
+}
+
+/// Members with ids from 1 on, voters first.
+fn cluster(voters: u64, learners: u64) -> Cluster {
+    let member = |id| Member {
+        id,
+        name: format!("m{id}"),
+        peer_urls: vec![url(id)],
+        is_learner: id > voters,
+        ..Member::default()
+    };
+    Cluster::new((1..=voters + learners).map(member), [])
+}
+
+/// The answer of a peer to a probe.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Peer {
+    Leads,
+    Follows,
+    Etcd,
+    Damaged,
+    FullDisk,
+    Lags,
+    Foreign,
+    Silent,
+}
+
+impl Peer {
+    fn report(self, member_id: u64, members: &Cluster) -> Option<PeerReport> {
+        let condition = Condition {
+            damage: (self == Peer::Damaged).then_some(Damage::Rows),
+            disk: if self == Peer::FullDisk { Disk::Full } else { Disk::Usable },
+            ..Condition::default()
+        };
+        (self != Peer::Silent).then(|| PeerReport {
+            is_current: self != Peer::Lags,
+            cluster_id: OWN.cluster_id + u64::from(self == Peer::Foreign),
+            members: members.clone(),
+            status: (self != Peer::Etcd).then_some(PeerStatus {
+                member_id,
+                leads: self == Peer::Leads,
+                condition,
+            }),
+        })
+    }
+}
+
+/// Member 1, which follows member 2, and the actions of its supervisor.
+struct Driver {
+    supervisor: Supervisor,
+    now: Duration,
+    local: Local,
+    probes: BTreeSet<String>,
+    actions: Vec<Action>,
+}
+
+impl Driver {
+    fn opened(voters: u64, adjust: impl FnOnce(&mut Config)) -> Driver {
+        let mut config = Config::new(Version::parse("3.7.0").unwrap());
+        adjust(&mut config);
+        let local = Local {
+            cluster: cluster(voters, 0),
+            leadership: Leadership { leader: 2, role: Role::Follower, term: 1 },
+            connected: (2..=voters).collect(),
+            ..Local::default()
+        };
+        let supervisor = Supervisor::new(Duration::ZERO, OWN, config, Memory::default());
+        Driver { supervisor, now: Duration::ZERO, local, probes: BTreeSet::new(), actions: Vec::new() }
+    }
+
+    fn serving(voters: u64) -> Driver {
+        let mut driver = Driver::opened(voters, |_| ());
+        driver.local.database.is_verified = true;
+        driver.supervisor.handle_published();
+        driver.wait(Duration::ZERO);
+        assert_eq!((driver.condition(), driver.take()), (Condition::default(), vec![]));
+        driver
+    }
+
+    fn condition(&self) -> Condition {
+        self.supervisor.condition(&self.local)
+    }
+
+    fn wait(&mut self, time: Duration) {
+        self.now += time;
+        self.supervisor.handle_tick(self.now, &self.local);
+        while let Some(action) = self.supervisor.poll_action() {
+            match action {
+                Action::Probe(url) => assert!(self.probes.insert(url)),
+                action => self.actions.push(action),
+            }
+        }
+    }
+
+    /// The actions since the last call, without the probes.
+    fn take(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Ends the only job, and returns it.
+    fn finish(&mut self, outcome: Outcome) -> Job {
+        let Ok([Action::Run(duty, job)]) = <[Action; 1]>::try_from(self.take()) else {
+            panic!("not one job")
+        };
+        self.supervisor.handle_outcome(self.now, &self.local, duty, outcome);
+        self.wait(Duration::ZERO);
+        job
+    }
+
+    /// Reports damage, and returns whether its record makes the next start repair it.
+    fn find(&mut self, damage: Damage) -> bool {
+        assert!(self.supervisor.handle_damage(Finding::new(damage, "page 7")));
+        self.wait(Duration::ZERO);
+        matches!(self.finish(Outcome::Done), Job::Record { is_pending: true, .. })
+    }
+
+    /// Answers the probes of the members from 2 on.
+    fn answer(&mut self, peers: &[Peer]) {
+        for (id, peer) in (2..).zip(peers) {
+            assert!(self.probes.remove(&url(id)), "member {id} is not probed");
+            self.supervisor.handle_report(
+                self.now,
+                &self.local,
+                &url(id),
+                peer.report(id, &self.local.cluster),
+            );
+        }
+        self.wait(Duration::ZERO);
+    }
+
+    fn assert_leaves_for_its_database(&mut self) {
+        assert!(matches!(self.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
+        assert_eq!(self.take(), [Action::Exit(Exit::Repair(Part::Database))]);
+        assert_eq!((self.condition().phase, self.supervisor.deadline()), (Phase::Leaving, None));
+    }
+
+    /// Runs a comparison in which the own hash is 7.
+    fn compare(&mut self, hashes: &[u32]) {
+        let hash = KvHash { hash: 7, compact_revision: 3, revision: 9 };
+        let peer =
+            |(member_id, &hash)| PeerHash { member_id, current_revision: 9, hash, compact_revision: 3 };
+        assert!(matches!(self.finish(Outcome::Done), Job::Barrier(_)));
+        assert_eq!(self.finish(Outcome::Hash { hash, has_keys: true }), Job::Hash);
+        let job = self.finish(Outcome::Hashes((2..).zip(hashes).map(peer).collect()));
+        assert!(matches!(job, Job::AskHashes { revision: 9, .. }));
+    }
+}
+
+#[test]
+fn a_sound_member_has_no_timer_and_sends_no_probes() {
+    let driver = Driver::serving(3);
+    assert_eq!((driver.supervisor.deadline(), driver.probes.len()), (None, 0));
+}
+
+#[test]
+fn a_damaged_member_stays_until_a_sound_majority_can_serve_without_it() {
+    let mut driver = Driver::serving(3);
+    assert!(!driver.find(Damage::Rows));
+    for third in [Peer::Silent, Peer::Lags, Peer::Damaged, Peer::FullDisk, Peer::Foreign] {
+        driver.answer(&[Peer::Leads, third]);
+        assert_eq!((driver.take(), driver.condition().phase), (vec![], Phase::Serving), "{third:?}");
+        driver.wait(SECOND);
+    }
+    driver.answer(&[Peer::Leads, Peer::Etcd]);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn an_old_answer_does_not_let_a_member_leave() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Silent]);
+    driver.wait(60 * SECOND);
+    driver.supervisor.handle_report(
+        driver.now,
+        &driver.local,
+        &url(3),
+        Peer::Follows.report(3, &cluster(3, 0)),
+    );
+    assert_eq!(driver.supervisor.poll_action(), None);
+}
+
+#[test]
+fn a_probe_from_before_the_finding_does_not_let_a_member_leave() {
+    let mut driver = Driver::serving(3);
+    driver.local.disk = Disk::Full;
+    driver.wait(Duration::ZERO);
+    // The barrier of the duty for the disk stays pending.
+    driver.take();
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    assert_eq!(driver.take(), []);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
+    let mut driver = Driver::serving(3);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1 };
+    driver.find(Damage::Stalled);
+    driver.answer(&[Peer::Damaged, Peer::Follows]);
+    assert_eq!(driver.take(), [Action::TransferLeader(3)]);
+}
+
+#[test]
+fn a_cluster_without_a_spare_voter_repairs_only_a_log() {
+    let mut driver = Driver::serving(2);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads]);
+    assert_eq!(driver.take(), []);
+    assert!(driver.find(Damage::Log));
+    assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
+
+    let repairable = [(1, 0, 1), (2, 0, 1), (3, 0, 1), (1, 1, 1), (1, 1, 2)];
+    let found = repairable.map(|(voters, learners, own)| peers_can_repair(&cluster(voters, learners), own));
+    assert_eq!(found, [false, false, true, false, true]);
+}
+
+#[test]
+fn the_only_voter_stops_when_it_cannot_apply_entries() {
+    let mut driver = Driver::serving(1);
+    driver.find(Damage::Rows);
+    assert_eq!(driver.take(), []);
+    driver.find(Damage::Stalled);
+    assert_eq!(driver.take(), [Action::Exit(Exit::Failed("page 7".to_owned()))]);
+    assert!(!driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 8")));
+}
+
+#[test]
+fn a_database_without_checksums_is_compared_before_the_member_serves() {
+    let mut driver = Driver::opened(3, |_| ());
+    driver.wait(SECOND);
+    assert_eq!(driver.take(), []);
+    driver.supervisor.handle_published();
+    driver.wait(Duration::ZERO);
+    driver.compare(&[7, 8]);
+    assert_eq!(driver.condition().phase, Phase::Starting);
+    driver.local.database.is_verified = true;
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    assert_eq!(driver.condition(), Condition::default());
+}
+
+#[test]
+fn an_outvoted_member_replaces_its_data_before_it_serves() {
+    let mut driver = Driver::opened(3, |_| ());
+    driver.supervisor.handle_published();
+    driver.wait(Duration::ZERO);
+    driver.compare(&[8, 8]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
+    assert_eq!(driver.condition().phase, Phase::Starting);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn with_the_periodic_check_an_outvoted_member_keeps_its_data_and_refuses_keys() {
+    let mut driver = Driver::opened(3, |config| config.store_check = Some(3600 * SECOND));
+    driver.supervisor.handle_published();
+    driver.wait(Duration::ZERO);
+    driver.compare(&[8, 8]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
+    driver.wait(60 * SECOND);
+    assert_eq!(driver.condition(), Condition { damage: Some(Damage::Diverged), ..Condition::default() });
+    assert_eq!((driver.take(), driver.probes.len()), (vec![], 0));
+}
+
+#[test]
+fn a_full_disk_has_an_alarm_only_while_no_majority_has_room() {
+    let mut driver = Driver::serving(3);
+    driver.local.disk = Disk::Full;
+    driver.wait(Duration::ZERO);
+    driver.answer(&[Peer::Leads, Peer::FullDisk]);
+    driver.finish(Outcome::Done);
+    assert_eq!(driver.actions.remove(0), Action::RememberDiskAlarm(true));
+    driver.local.alarms.push(AlarmMember { member_id: 1, alarm: NO_SPACE });
+    assert_eq!(driver.finish(Outcome::Done), Job::Propose(OwnRequest::raise(NO_SPACE, 1)));
+
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Etcd]);
+    driver.finish(Outcome::Done);
+    assert_eq!(driver.finish(Outcome::Done), Job::Propose(OwnRequest::disarm(NO_SPACE, 1)));
+}
+
+#[test]
+fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
+    use Peer::{Damaged, Etcd, Follows, Leads, Silent};
+    let fetch = |donor| Plan::Fetch { donor, url: url(donor) };
+    let wait = |reason: &str| Plan::Wait(reason.to_owned());
+    for (voters, learners, peers, expected) in [
+        (3, 0, &[Follows, Leads][..], fetch(3)),
+        (3, 0, &[Follows, Etcd], fetch(2)),
+        (3, 0, &[Damaged, Follows], fetch(3)),
+        (3, 0, &[Etcd, Etcd], Plan::NewId),
+        (3, 0, &[Silent, Leads], wait("no majority is sound; missing: m2")),
+        (3, 1, &[Silent, Leads, Follows], wait("no majority is sound; missing: m2")),
+        (5, 0, &[Silent, Etcd, Follows, Follows], fetch(4)),
+        (5, 0, &[Silent, Etcd, Etcd, Etcd], wait("no member can send its database; missing: m2")),
+        (2, 0, &[Leads], wait("the other voters are no majority")),
+    ] {
+        let members = cluster(voters, learners);
+        let mut search = DonorSearch::new(Some(OWN), SECOND);
+        search.begin_round(&(2..=voters + learners).map(url).collect());
+        let answers = (2..).zip(peers).map(|(id, peer)| (url(id), peer.report(id, &members)));
+        assert_eq!(
+            search.end_round(Duration::ZERO, answers.collect()),
+            expected,
+            "{voters} voters, {peers:?}"
+        );
+    }
+}
