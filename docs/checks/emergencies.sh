@@ -34,6 +34,7 @@ systemctl stop stanchion "--name c "
 mkdir larger
 
 #@ Members with different data
+etcdctl endpoint health --cluster
 # Another value in the database of the follower b. The migration invalidates its checksums.
 systemctl stop stanchion "--name b "
 stanchion util migrate --data-dir b --target-version 3.6 --force

@@ -1,6 +1,7 @@
 # Steps of docs/operations.md that the reader does not type.
 
 #@ Replace a member
+id_of() { etcdctl member list | awk -F ', ' -v "url=http://10.0.0.$1:2380" '$4 == url { print $1 }'; }
 found a b c
 etcdctl put greeting hello
 # The new member starts when the command has added it.
@@ -19,6 +20,13 @@ until grep 'the log c/member/wal is missing.*remove this member' stanchion.log; 
 lose c
 lose d
 rm -r d
+ID=$(id_of 3)
+
+#@ Add a member as a learner, 3
+ID=$(id_of 4)
 
 #@ Transfer leadership
-etcdctl move-leader $(etcdctl member list | awk -F ', ' '$3 == "a" { print $1 }')
+export ETCDCTL_ENDPOINTS=http://10.0.0.1:2379,http://10.0.0.2:2379,http://10.0.0.4:2379
+etcdctl endpoint health
+etcdctl move-leader "$(id_of 1)"
+ID=$(id_of 2)
