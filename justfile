@@ -42,6 +42,10 @@ bench *filter:
 report *arguments:
     bench/report "$@"
 
+# Build the manual and the API documentation as a site in target/site/.
+site *arguments:
+    docs/site "$@"
+
 # Make the picture of the console in docs/console.png. It takes five minutes.
 screenshot:
     cargo build --release
