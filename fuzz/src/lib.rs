@@ -36,7 +36,7 @@ mod raft_message;
 #[cfg(feature = "raft")]
 mod raft_step;
 #[cfg(feature = "replica")]
-mod replica_card;
+mod replica_descriptor;
 #[cfg(feature = "snap")]
 mod snap_load;
 #[cfg(feature = "tls")]
@@ -91,7 +91,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     #[cfg(feature = "raft")]
     ("raft_step", raft_step::run),
     #[cfg(feature = "replica")]
-    ("replica_card", replica_card::run),
+    ("replica_descriptor", replica_descriptor::run),
     #[cfg(feature = "snap")]
     ("snap_load", snap_load::run),
     #[cfg(feature = "tls")]

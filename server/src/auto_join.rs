@@ -23,7 +23,7 @@ use crate::front::{Awaited, serve_waiting};
 use crate::listeners::Bound;
 use crate::metrics::Metrics;
 use crate::peers::{Admission, MemberList, round_limit};
-use crate::runtime::StewardConfig;
+use crate::runtime::ReconcilerConfig;
 use crate::tls::Tls;
 
 /// Pause between two reads of `--initial-cluster-file`.
@@ -142,9 +142,10 @@ async fn follow<F: Future<Output = Result<List, String>>>(
 }
 
 /// Returns the settings of the member's rounds, or `None` without both flags.
-pub(crate) fn steward(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Option<StewardConfig> {
+pub(crate) fn reconciler(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Option<ReconcilerConfig> {
     let list = auto_join.map(|auto_join| auto_join.list.clone());
-    (list.is_some() || config.leader_priority > 0).then(|| StewardConfig { settings: settings(config), list })
+    (list.is_some() || config.leader_priority > 0)
+        .then(|| ReconcilerConfig { settings: settings(config), list })
 }
 
 /// If `is_on`, answers probes on `listeners` as a process without a vote. It never ends.

@@ -152,7 +152,7 @@ async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> 
         RuntimeConfig {
             audit,
             observer,
-            steward: auto_join::steward(config, auto_join.as_ref()),
+            reconciler: auto_join::reconciler(config, auto_join.as_ref()),
             ..runtime_config(config, &tls, bootstrap, initial_peers, token_provider)?
         },
         &metrics,
@@ -498,7 +498,7 @@ fn runtime_config(
         simple_token_ttl: config.auth_token_ttl,
         audit: None,
         observer: None,
-        steward: None,
+        reconciler: None,
         peers: PeersConfig {
             advertised: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
             initial_peers,

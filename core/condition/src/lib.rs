@@ -37,7 +37,7 @@ pub enum Phase {
 /// The state of a member's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Disk {
-    /// It has room.
+    /// It has space.
     #[default]
     Usable,
     /// The next segment of the log does not fit. The member has released its reserve.
@@ -97,7 +97,7 @@ impl Condition {
         self.damage.is_some_and(Damage::affects_all_keys)
     }
 
-    /// Whether the member's disk has no room.
+    /// Whether the member's disk has no space.
     #[must_use]
     pub fn has_full_disk(&self) -> bool {
         self.disk != Disk::Usable

@@ -21,7 +21,7 @@
 //! - `transfer.rs` transfers leadership before the leader stops or is removed, so that writes need not wait for an
 //!   election.
 //! - `supervisor/` drives the supervisor of `replica`, which decides about damage, comparisons, space, versions and
-//!   `--auto-join`. `peers/cards.rs` runs the rounds of a process without a log.
+//!   `--auto-join`. `peers/descriptors.rs` runs the rounds of a process without a log.
 //! - `disk_space.rs` releases a reserve before a commit can fail on a full disk.
 //! - `watch.rs` holds the hub behind one lock and limits the memory for undelivered events.
 //! - Messages that wait for the raft thread are limited to 16,384 and 256 MiB. Further ones are dropped, as by a network.

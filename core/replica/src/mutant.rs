@@ -45,10 +45,10 @@ stanchion_mutants::mutants! {
     FoundedWithoutAgreement,
     /// An empty process takes the id of the member that had its URL.
     FormerIdTaken,
-    /// The ticket stays next to the log, and gives the same id after the loss of the log.
-    TicketKept,
-    /// Each start of an empty process draws a new ticket.
-    TicketForgotten,
+    /// The nonce stays next to the log, and gives the same id after the loss of the log.
+    NonceKept,
+    /// Each start of an empty process draws a new nonce.
+    NonceForgotten,
     /// A listed member that does not answer is removed.
     SilenceRemoves,
     /// One shorter list removes a member.

@@ -68,18 +68,18 @@ impl LineageFile {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, lineage: Lineage) -> io::Result<()> {
-        let (word, Descent { family, line }) = match lineage {
+        let (word, Descent { root, timeline }) = match lineage {
             Lineage::Member(descent) => ("member", descent),
             Lineage::Restored(descent) => ("restored", descent),
             Lineage::Foreign(descent) => ("foreign", descent),
         };
-        small_file::write(&*self.disk, &self.path(), format!("{word} {family} {line}\n").as_bytes())
+        small_file::write(&*self.disk, &self.path(), format!("{word} {root} {timeline}\n").as_bytes())
     }
 }
 
 fn parse(text: &str) -> Option<Lineage> {
-    let [word, family, line] = text.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-    let descent = Descent { family: family.parse().ok()?, line: line.parse().ok()? };
+    let [word, root, timeline] = text.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+    let descent = Descent { root: root.parse().ok()?, timeline: timeline.parse().ok()? };
     match word {
         "member" => Some(Lineage::Member(descent)),
         "restored" => Some(Lineage::Restored(descent)),

@@ -9,20 +9,20 @@ use crate::name::{History, Position, position};
 /// Folder of all notes.
 pub const NOTES: &str = "notes/";
 
-/// The relatives of a history.
+/// The ancestors of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Descent {
     /// The first history of the data. Restores keep it.
-    pub family: History,
-    /// The first history of the log. Within a line, a revision names one state of the keys.
-    pub line: History,
+    pub root: History,
+    /// The first history of the log. Within a timeline, a revision names one state of the keys.
+    pub timeline: History,
 }
 
 impl Descent {
     /// Descent of a history without ancestors.
     #[must_use]
     pub fn of_first(history: History) -> Descent {
-        Descent { family: history, line: history }
+        Descent { root: history, timeline: history }
     }
 }
 
@@ -90,9 +90,9 @@ impl Note {
         format!("{NOTES}{history}/")
     }
 
-    /// Whether the note is a sign of life.
+    /// Whether the note is a heartbeat.
     #[must_use]
-    pub fn is_sign(&self) -> bool {
+    pub fn is_heartbeat(&self) -> bool {
         matches!(self.kind, Kind::Alive | Kind::Stopped)
     }
 
@@ -105,9 +105,9 @@ impl Note {
             ["stopped"] => Kind::Stopped,
             ["hash"] => Kind::Hash,
             ["untimed", from_ms] => Kind::Untimed(from_ms.parse().ok()?),
-            ["origin", cause, family, line] => Kind::Origin(
+            ["origin", cause, root, timeline] => Kind::Origin(
                 Cause::ALL.into_iter().find(|known| known.word() == cause)?,
-                Descent { family: family.parse().ok()?, line: line.parse().ok()? },
+                Descent { root: root.parse().ok()?, timeline: timeline.parse().ok()? },
             ),
             _ => return None,
         };
@@ -119,8 +119,8 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Note::folder(self.history))?;
         match self.kind {
-            Kind::Origin(cause, Descent { family, line }) => {
-                write!(f, "origin_{}_{family}_{line}", cause.word())
+            Kind::Origin(cause, Descent { root, timeline }) => {
+                write!(f, "origin_{}_{root}_{timeline}", cause.word())
             }
             Kind::Alive => f.write_str("alive"),
             Kind::Stopped => f.write_str("stopped"),

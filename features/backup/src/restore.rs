@@ -72,7 +72,7 @@ pub fn revisions_to_skip(revision: i64, highest: i64) -> i64 {
     (needed / SKIPPED_REVISIONS + 1).saturating_mul(SKIPPED_REVISIONS)
 }
 
-/// A text that is equal for the restored databases at `path` only if their members would serve the same data. `line` is that of
+/// A text that is equal for the restored databases at `path` only if their members would serve the same data. `timeline` is that of
 /// the state's history, and `skipped` the number of revisions that the member skips.
 ///
 /// # Errors
@@ -80,15 +80,15 @@ pub fn revisions_to_skip(revision: i64, highest: i64) -> i64 {
 pub fn fingerprint(
     disk: &Arc<dyn Disk>,
     path: &Path,
-    line: History,
+    timeline: History,
     revision: i64,
     skipped: i64,
 ) -> Result<String, Error> {
     let records = RecordEditor::open(disk.clone(), path, None)?;
-    // Line and revision determine the keys. Skipped revisions compact all others.
+    // Timeline and revision determine the keys. Skipped revisions compact all others.
     let compacted = if skipped == 0 { schema::scheduled_compaction(&records)? } else { None };
     let mut hash = Context::new(&SHA256);
-    hash.update(format!("{line} {revision} {skipped} {}", compacted.unwrap_or(0)).as_bytes());
+    hash.update(format!("{timeline} {revision} {skipped} {}", compacted.unwrap_or(0)).as_bytes());
     for table in [Table::Alarm, Table::Auth, Table::AuthRoles, Table::AuthUsers, Table::Lease] {
         for (key, value) in records.records(table)? {
             hash.update(format!(" {} {} {} ", table.name(), key.len(), value.len()).as_bytes());

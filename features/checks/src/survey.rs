@@ -8,7 +8,7 @@ use stanchion_client::proto::{Member, MemberListRequest, StatusRequest, StatusRe
 use stanchion_client::{Client, Error};
 use stanchion_member::condition::{self, Condition};
 use stanchion_replica::membership;
-use stanchion_replica::space::disk::Room;
+use stanchion_replica::space::disk::FreeSpace;
 use tokio::task::JoinSet;
 
 use crate::flows::{self, Flows};
@@ -83,11 +83,11 @@ impl Answer {
     }
 
     /// Returns the state of the member's disk, as far as it is known.
-    pub fn room(&self) -> Room {
+    pub fn space(&self) -> FreeSpace {
         match self.disk_free() {
-            _ if self.condition().has_full_disk() => Room::Full,
-            Some(free) => Room::Enough.after(free, self.status.db_size.unsigned_abs()),
-            None => Room::Enough,
+            _ if self.condition().has_full_disk() => FreeSpace::Full,
+            Some(free) => FreeSpace::Enough.after(free, self.status.db_size.unsigned_abs()),
+            None => FreeSpace::Enough,
         }
     }
 
@@ -174,7 +174,7 @@ impl Seen {
 
     /// Tells whether the member reports a full disk.
     pub fn has_full_disk(&self) -> bool {
-        self.answer.as_ref().is_ok_and(|answer| answer.room() == Room::Full)
+        self.answer.as_ref().is_ok_and(|answer| answer.space() == FreeSpace::Full)
     }
 
     /// Returns the metrics, if they could be read.

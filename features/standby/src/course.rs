@@ -9,8 +9,8 @@ use crate::follower::Error;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Own {
     pub(crate) history: History,
-    /// The family of the history, if the archive records it.
-    pub(crate) family: Option<History>,
+    /// The root of the history, if the archive records it.
+    pub(crate) root: Option<History>,
     pub(crate) at: Position,
     /// `Some` if the store is unusable; `true` if the error came from its own disk, so that every base can help.
     pub(crate) stuck: Option<bool>,
@@ -54,11 +54,11 @@ pub(crate) fn decide(archive: &Archive, own: Option<Own>) -> Result<Course, Erro
 /// Whether the history `head`, which ends at `end`, continues the standby's data.
 fn descends(archive: &Archive, head: History, end: Position, own: Own) -> bool {
     let is_later = head > own.history || end.time_ms > own.at.time_ms;
-    if archive.descent(head).family == own.family.unwrap_or(own.history) {
+    if archive.descent(head).root == own.root.unwrap_or(own.history) {
         return is_later;
     }
     // Format 1 records no ancestors. Gaps and restores keep or raise the revision, and an empty start lowers it.
-    let is_unknown = !archive.knows_ancestors(head) || own.family.is_none();
+    let is_unknown = !archive.knows_ancestors(head) || own.root.is_none();
     let first = archive.bases(head).next();
     is_later && is_unknown && first.is_some_and(|first| first.at.revision >= own.at.revision)
 }

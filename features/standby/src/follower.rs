@@ -251,7 +251,7 @@ impl Follower {
     }
 
     /// Time up to which the state has all writes of the cluster, in milliseconds since 1970. Only the cluster's own writes and
-    /// signs of life advance it.
+    /// heartbeats advance it.
     #[must_use]
     pub fn current_until_ms(&self) -> u64 {
         let Some(state) = &self.state else { return 0 };
@@ -319,7 +319,7 @@ impl Follower {
         let current_ms = self.current_until_ms();
         let Some(state) = self.state.as_mut().filter(|state| state.stuck.is_none()) else { return Ok(()) };
         let (target, history) = (self.objects.target(), state.history);
-        // A sign of life follows the segments before it, so the later listing has them.
+        // A heartbeat follows the segments before it, so the later listing has them.
         let mut names = target.list(&Note::folder(history), "")?;
         names.extend(target.list(&Segment::folder(history), &Segment::after(history, state.after))?);
         let mut tail = Archive::new(names.iter().map(String::as_str));
@@ -356,7 +356,7 @@ impl Follower {
         exclude(&self.failed, &mut archive);
         let own = self.state.as_ref().map(|state| Own {
             history: state.history,
-            family: state.descent.map(|descent| descent.family),
+            root: state.descent.map(|descent| descent.root),
             at: state.replay.at(),
             stuck: state.stuck.as_ref().map(|stuck| stuck.is_local),
         });

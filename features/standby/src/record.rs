@@ -56,21 +56,21 @@ struct HistoryForm {
 /// A [`Descent`] in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relatives {
-    #[serde(with = "HistoryForm")]
-    family: History,
-    #[serde(with = "HistoryForm")]
-    line: History,
+    #[serde(with = "HistoryForm", rename = "family")]
+    root: History,
+    #[serde(with = "HistoryForm", rename = "line")]
+    timeline: History,
 }
 
 impl From<Descent> for Relatives {
-    fn from(Descent { family, line }: Descent) -> Relatives {
-        Relatives { family, line }
+    fn from(Descent { root, timeline }: Descent) -> Relatives {
+        Relatives { root, timeline }
     }
 }
 
 impl From<Relatives> for Descent {
-    fn from(Relatives { family, line }: Relatives) -> Descent {
-        Descent { family, line }
+    fn from(Relatives { root, timeline }: Relatives) -> Descent {
+        Descent { root, timeline }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::Front;
 use crate::calls::routes::{Route, ServedBy};
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
-use crate::flows::{Party, Permit};
+use crate::flows::{Permit, Requester};
 use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 
@@ -34,7 +34,7 @@ pub struct CommonName(pub Arc<str>);
 pub(crate) struct CallInfo<'a> {
     pub(crate) metadata: &'a HeaderMap,
     pub(crate) caller: Caller,
-    pub(crate) party: Party,
+    pub(crate) requester: Requester,
     pub(crate) seen: Option<&'a SeenRevision>,
     /// Memory of a large request.
     pub(crate) memory: Option<Box<Permit>>,
@@ -62,7 +62,7 @@ impl CallInfo<'_> {
 pub(crate) struct Call {
     pub(crate) caller: Caller,
     pub(crate) needs_leader: bool,
-    pub(crate) party: Party,
+    pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
 }
 
@@ -100,7 +100,7 @@ impl Front {
         origin: Origin,
         seen: Option<&'a SeenRevision>,
     ) -> CallInfo<'a> {
-        CallInfo { metadata, party: self.party(origin, &caller, b""), caller, seen, memory: None }
+        CallInfo { metadata, requester: self.requester(origin, &caller, b""), caller, seen, memory: None }
     }
 
     /// Returns the common name of the client's certificate if it identifies callers.
@@ -121,7 +121,7 @@ impl Front {
         kind: &'static str,
     ) -> Result<Call, RpcError> {
         let needs_leader = call_info.needs_leader();
-        let CallInfo { metadata, caller, party, seen, .. } = call_info;
+        let CallInfo { metadata, caller, requester, seen, .. } = call_info;
         let standing = self.backend.standing();
         if standing.is_learner && route.served_by == ServedBy::Voter {
             return Err(LEARNER);
@@ -140,7 +140,7 @@ impl Front {
             return Err(NO_LEADER);
         }
         self.permit(route.need, &caller).await?;
-        Ok(Call { caller, needs_leader, party, seen: seen.cloned() })
+        Ok(Call { caller, needs_leader, requester, seen: seen.cloned() })
     }
 
     /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves

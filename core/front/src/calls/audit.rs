@@ -33,7 +33,7 @@ impl Front {
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {
             return self.admit(call_info, route, kind).await;
         };
-        let (caller, origin) = (call_info.caller.clone(), call_info.party.origin.clone());
+        let (caller, origin) = (call_info.caller.clone(), call_info.requester.origin.clone());
         let admitted = self.admit(call_info, route, kind).await;
         *line = self.begin_line(audit, facts(route.path, request), &caller, &origin).await?;
         admitted

@@ -27,7 +27,7 @@ use crate::calls::routes::{Handler, Method, by_path};
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
 use crate::connection::transfers::RECHECK;
-use crate::flows::{LARGE, Party, micros};
+use crate::flows::{LARGE, Requester, micros};
 use crate::{Front, calls};
 
 /// The connection of a request that is not admitted yet.
@@ -76,8 +76,8 @@ impl Entrance {
     /// # Errors
     /// [`BodyError`].
     pub async fn receive(&self, body: Body, limit: usize) -> Result<Bytes, BodyError> {
-        let party = self.party(&self.certified, b"");
-        Ok(Upload::new(&self.front, &party).whole(body, limit).await?.0)
+        let requester = self.requester(&self.certified, b"");
+        Ok(Upload::new(&self.front, &requester).whole(body, limit).await?.0)
     }
 
     /// Waits for the client's turn, and returns whether a password matches a stored hash.
@@ -85,11 +85,11 @@ impl Entrance {
     /// # Errors
     /// The client's queue is full.
     pub async fn verify_password(&self, password: String, stored: Bytes) -> Result<bool, RpcError> {
-        self.front.verify_in_turn(&self.party(&self.certified, b""), password, stored).await
+        self.front.verify_in_turn(&self.requester(&self.certified, b""), password, stored).await
     }
 
-    fn party(&self, caller: &Caller, key: &[u8]) -> Party {
-        self.front.party(self.origin.clone(), caller, key)
+    fn requester(&self, caller: &Caller, key: &[u8]) -> Requester {
+        self.front.requester(self.origin.clone(), caller, key)
     }
 
     /// Admits a request. `caller` is an error if the service has found its credentials invalid. `facts` describes the
@@ -138,7 +138,7 @@ pub struct Pass {
     /// Revision of its write, or 0.
     revision: i64,
     /// Its sender, start and traffic, after [`count`](Self::count).
-    counted: Option<(Party, Instant, Usage)>,
+    counted: Option<(Requester, Instant, Usage)>,
 }
 
 /// The parts of a `TxnResponse` that tell whether a write took effect.
@@ -166,14 +166,14 @@ impl Pass {
     /// The client is far above its rate.
     pub async fn count(&mut self, key: &[u8], bytes: usize, deletes: bool) -> Result<(), RpcError> {
         let usage = Usage { requests: 1, received_bytes: bytes as u64, ..Usage::default() };
-        let party = self.entrance.party(&self.caller, key);
-        let (party, ..) = self.counted.insert((party, Instant::now(), usage));
+        let requester = self.entrance.requester(&self.caller, key);
+        let (requester, ..) = self.counted.insert((requester, Instant::now(), usage));
         let flows = &self.entrance.front.flows;
-        if !deletes && let Some(delay) = flows.delay(party, bytes)? {
+        if !deletes && let Some(delay) = flows.delay(requester, bytes)? {
             delay.wait().await;
         }
         if !deletes {
-            flows.charge(party, bytes as u64);
+            flows.charge(requester, bytes as u64);
         }
         Ok(())
     }
@@ -188,32 +188,32 @@ impl Pass {
         range: Option<&pb::RangeRequest>,
         read: impl Future<Output = Result<Bytes, RpcError>>,
     ) -> Result<Bytes, RpcError> {
-        let (front, party) = (&self.entrance.front, self.party());
+        let (front, requester) = (&self.entrance.front, self.requester());
         let (store, transfers) = (front.backend.reader()?, &front.flows.transfers);
         let work = range.map_or(0, |range| store.work(range));
         let _processor = loop {
             if work < LARGE {
                 break None;
             }
-            let processor = front.flows.take_to_respond(&party, work).await;
+            let processor = front.flows.take_to_respond(&requester, work).await;
             if !transfers.is_used_up() {
                 break Some(processor);
             }
             drop(processor);
             tokio::time::sleep(RECHECK).await;
         };
-        let body = transfers.until_part_sent(&party.origin, read.await?);
-        front.flows.charge(&party, body.len() as u64);
+        let body = transfers.until_part_sent(&requester.origin, read.await?);
+        front.flows.charge(&requester, body.len() as u64);
         if let Some((.., usage)) = &mut self.counted {
             usage.sent_bytes += body.len() as u64;
         }
         Ok(body)
     }
 
-    fn party(&self) -> Party {
+    fn requester(&self) -> Requester {
         self.counted
             .as_ref()
-            .map_or_else(|| self.entrance.party(&self.caller, b""), |(party, ..)| party.clone())
+            .map_or_else(|| self.entrance.requester(&self.caller, b""), |(requester, ..)| requester.clone())
     }
 
     /// Makes a unary call for the client, with the checks and the audit record of the gRPC method at `path`. These records
@@ -260,8 +260,8 @@ impl Pass {
         })?;
         front.check_quota(quota::txn_cost(txn)).await?;
         let proposer = identity.map_or(Caller::Anonymous, |identity| Caller::Checked(identity.revision));
-        let (party, request) = (self.party(), txn.encode_to_vec().into());
-        let applied = front.write_in_turn::<Outcome>(&party, proposer, (RequestKind::Txn, request), 0);
+        let (requester, request) = (self.requester(), txn.encode_to_vec().into());
+        let applied = front.write_in_turn::<Outcome>(&requester, proposer, (RequestKind::Txn, request), 0);
         let Outcome { header, succeeded } = applied.await?.decode()?;
         let revision = succeeded.then(|| header.unwrap_or_default().revision);
         self.revision = revision.unwrap_or(0);
@@ -288,11 +288,11 @@ impl Pass {
 
 impl Drop for Pass {
     fn drop(&mut self) {
-        if let Some((party, began, usage)) = &self.counted {
+        if let Some((requester, began, usage)) = &self.counted {
             self.entrance
                 .front
                 .flows
-                .count(&party.flow, &Usage { micros: micros(began.elapsed()), ..*usage });
+                .count(&requester.flow, &Usage { micros: micros(began.elapsed()), ..*usage });
         }
         self.entrance.front.end_line(self.line.take(), self.code, self.revision);
     }

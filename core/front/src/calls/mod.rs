@@ -34,7 +34,7 @@ use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::routes::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
-use crate::flows::{Party, Permit, Prefix, micros};
+use crate::flows::{Permit, Prefix, Requester, micros};
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
@@ -49,7 +49,7 @@ struct Counted {
     method: Arc<Method>,
     path: &'static str,
     began: Instant,
-    party: Party,
+    requester: Requester,
     subject: Subject,
     /// Traffic that the table of flows lacks.
     usage: Usage,
@@ -67,7 +67,7 @@ struct Counted {
 
 impl Counted {
     fn begin(front: &Arc<Front>, route: Route, call_info: &mut CallInfo<'_>, subject: Subject) -> Counted {
-        Arc::make_mut(&mut call_info.party).flow.prefix = Prefix::of(&subject.key);
+        Arc::make_mut(&mut call_info.requester).flow.prefix = Prefix::of(&subject.key);
         let method = front.metrics.grpc.method(route.path);
         method.started.inc();
         Counted {
@@ -75,7 +75,7 @@ impl Counted {
             method,
             path: route.path,
             began: Instant::now(),
-            party: call_info.party.clone(),
+            requester: call_info.requester.clone(),
             subject,
             usage: Usage { requests: 1, ..Usage::default() },
             is_unary: false,
@@ -118,7 +118,8 @@ impl Counted {
     /// Waits for the client's rate. A delayed request gives up its `memory`, so that other clients do not wait with it.
     async fn await_rate(&self, memory: &mut Option<Box<Permit>>) -> Result<(), RpcError> {
         if self.subject.is_rated
-            && let Some(delay) = self.front.flows.delay(&self.party, self.usage.received_bytes as usize)?
+            && let Some(delay) =
+                self.front.flows.delay(&self.requester, self.usage.received_bytes as usize)?
         {
             *memory = None;
             delay.wait().await;
@@ -129,9 +130,9 @@ impl Counted {
     /// Adds the traffic since the last call to the table of flows, and to the client's rate if it has an answer.
     fn count(&mut self, now: Instant) {
         let usage = std::mem::take(&mut self.usage);
-        self.front.flows.count_ended(now, &self.party.flow, &usage);
+        self.front.flows.count_ended(now, &self.requester.flow, &usage);
         if self.subject.is_rated && usage.sent_bytes > 0 {
-            self.front.flows.charge(&self.party, usage.received_bytes + usage.sent_bytes);
+            self.front.flows.charge(&self.requester, usage.received_bytes + usage.sent_bytes);
         }
     }
 
@@ -139,8 +140,8 @@ impl Counted {
         tracing::warn!(
             method = self.path,
             ?took,
-            client = &*self.party.flow.client,
-            remote = self.party.origin.address(),
+            client = &*self.requester.flow.client,
+            remote = self.requester.origin.address(),
             key = logged(&self.subject.key),
             range_end = logged(&self.subject.range_end),
             request_size = self.usage.received_bytes,
@@ -197,7 +198,7 @@ pub(crate) async fn unary(
     let is_for_keys = || route.path.starts_with("/etcdserverpb.KV/");
     let mut memory = call_info.memory.take().filter(|_| is_for_keys());
     if memory.is_some() {
-        Arc::make_mut(&mut call_info.party).is_admitted = true;
+        Arc::make_mut(&mut call_info.requester).is_admitted = true;
     }
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.is_unary = true;
@@ -206,7 +207,7 @@ pub(crate) async fn unary(
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
             if let Some(upstream) = front.upstream_of(route) {
-                let (transfers, origin) = (&front.flows.transfers, &counted.party.origin);
+                let (transfers, origin) = (&front.flows.transfers, &counted.requester.origin);
                 if memory.is_none() && is_for_keys() && counted.subject.is_rated {
                     Box::pin(transfers.await_own(origin)).await;
                 }
@@ -307,7 +308,7 @@ pub(crate) async fn both_stream<Req: 'static>(
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },
         front: front.clone(),
-        party: counted.party.clone(),
+        requester: counted.requester.clone(),
         requests,
     };
     let opened = match front.admit_recorded(call_info, route, "stream", &(), &mut counted.line).await {
@@ -354,7 +355,7 @@ struct Received<Req> {
     front: Arc<Front>,
     method: Arc<Method>,
     api: &'static str,
-    party: Party,
+    requester: Requester,
     requests: Inbound<Req>,
 }
 
@@ -367,7 +368,7 @@ impl<Req> Stream for Received<Req> {
             Poll::Ready(Some(Ok(request))) => {
                 let usage =
                     Usage { requests: 1, received_bytes: request.bytes.len() as u64, ..Usage::default() };
-                self.front.flows.count(&self.party.flow, &usage);
+                self.front.flows.count(&self.requester.flow, &usage);
                 self.method.received.inc();
                 self.front.metrics.network.client_received_bytes.inc_by(request.bytes.len() as u64);
             }

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::Front;
 use crate::connection::transfers::{RECHECK, keeping};
-use crate::flows::{Party, Permit, READ_BYTES_MAX};
+use crate::flows::{Permit, READ_BYTES_MAX, Requester};
 
 /// Work for a byte of a piece, which is looked up, copied and sent, relative to a byte of a range.
 const PIECE_WORK: usize = 4;
@@ -33,7 +33,7 @@ impl Front {
     /// Returns the parts of `frame` with the ranges of `rows` between them.
     pub(crate) fn pieces(
         self: &Arc<Self>,
-        party: Party,
+        requester: Requester,
         frame: Vec<Bytes>,
         rows: Box<dyn RowSource>,
         convert: Convert,
@@ -41,7 +41,7 @@ impl Front {
         let ((sender, pieces), taken) = (mpsc::unbounded_channel(), Arc::new(Notify::new()));
         let charge = self.flows.transfers.charge(rows.memory() + frame.iter().map(Bytes::len).sum::<usize>());
         let response =
-            Response { front: self.clone(), party, rows, convert, taken: taken.clone(), ahead: None };
+            Response { front: self.clone(), requester, rows, convert, taken: taken.clone(), ahead: None };
         self.event_loops.workers().spawn(async move {
             let sent = tokio::select! {
                 sent = response.send(frame, &sender) => sent,
@@ -59,7 +59,7 @@ impl Front {
 
 struct Response {
     front: Arc<Front>,
-    party: Party,
+    requester: Requester,
     rows: Box<dyn RowSource>,
     convert: Convert,
     /// Signals that the connection has taken a piece.
@@ -90,7 +90,7 @@ impl Response {
                 let part = memory.split(piece.len().min(memory.num_permits()));
                 keeping(piece, part)
             }
-            None => self.front.flows.transfers.until_part_sent(&self.party.origin, piece),
+            None => self.front.flows.transfers.until_part_sent(&self.requester.origin, piece),
         };
         // Fails if the client has gone, which also ends the task.
         let _ = sender.send(Ok(piece));
@@ -101,24 +101,24 @@ impl Response {
     /// # Errors
     /// The compacted rows do not fit into memory, and the connection has taken no piece within the request timeout.
     async fn next_turn(&mut self) -> Result<(usize, Permit), RpcError> {
-        let Response { front, party, rows, taken, ahead, .. } = self;
+        let Response { front, requester, rows, taken, ahead, .. } = self;
         if ahead.is_none() && refreshing(&mut **rows, taken.notified()).await.is_none() {
             let unread = rows.sizes().iter().sum();
             *ahead = front.flows.overdraw(unread);
             if ahead.is_none() && timeout(front.limits.request_timeout, taken.notified()).await.is_err() {
                 tracing::warn!(
-                    client = &*party.flow.client,
+                    client = &*requester.flow.client,
                     unread,
                     "ended a paused range whose rows are compacted"
                 );
                 return Err(COMPACTED);
             }
         }
-        let bytes = front.flows.transfers.piece_bytes(&party.origin).min(PIECE_BYTES_MAX);
+        let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);
         let processor =
-            match refreshing(&mut **rows, front.flows.take_to_respond(party, bytes * PIECE_WORK)).await {
+            match refreshing(&mut **rows, front.flows.take_to_respond(requester, bytes * PIECE_WORK)).await {
                 Some(processor) => processor,
-                None => front.flows.take_processor(party, bytes * PIECE_WORK).await,
+                None => front.flows.take_processor(requester, bytes * PIECE_WORK).await,
             };
         Ok((bytes, processor))
     }

@@ -17,20 +17,22 @@ use tokio::runtime::Handle;
 use crate::Front;
 use crate::calls::reserved::each_write;
 use crate::connection::origin::Origin;
-use crate::flows::{Claim, Flow, LARGE, Lane, Party, Prefix, READ_BYTES_MAX, Sender, WriteTurn};
+use crate::flows::{
+    Claim, Flow, LARGE, Prefix, READ_BYTES_MAX, Requester, RequesterParts, Resource, WriteTurn,
+};
 
 impl Front {
     /// Returns the sender of a request for `key`.
-    pub(crate) fn party(&self, origin: Origin, caller: &Caller, key: &[u8]) -> Party {
+    pub(crate) fn requester(&self, origin: Origin, caller: &Caller, key: &[u8]) -> Requester {
         let flow = Flow { client: origin.client(caller, &*self.backend), prefix: Prefix::of(key) };
-        Arc::new(Sender { flow, origin, is_admitted: false })
+        Arc::new(RequesterParts { flow, origin, is_admitted: false })
     }
 
     /// Runs `read`, which needs `work`, when there is a processor for it. A short read begins at once. `bytes` is the size of
     /// the request.
     pub(crate) async fn read_in_turn<T>(
         &self,
-        party: &Party,
+        requester: &Requester,
         bytes: usize,
         work: usize,
         read: impl Future<Output = Result<T, RpcError>>,
@@ -38,7 +40,7 @@ impl Front {
         if work < LARGE {
             return read.await;
         }
-        let _processor = self.flows.take(Lane::Reads, party, work.min(READ_BYTES_MAX), bytes).await?;
+        let _processor = self.flows.take(Resource::Reads, requester, work.min(READ_BYTES_MAX), bytes).await?;
         let response = read.await;
         // Reads on an event loop end without a wait. The turn lasts until the other connections have run.
         tokio::task::yield_now().await;
@@ -46,14 +48,14 @@ impl Front {
     }
 
     /// Counts a large response towards the budget until it is sent.
-    pub(crate) fn until_sent<M>(&self, party: &Party, response: Encoded<M>) -> Encoded<M> {
-        self.flows.transfers.until_sent(&party.origin, response)
+    pub(crate) fn until_sent<M>(&self, requester: &Requester, response: Encoded<M>) -> Encoded<M> {
+        self.flows.transfers.until_sent(&requester.origin, response)
     }
 
     /// Proposes a request whose ranges need `work`. Changes of keys and new leases wait for their turn.
     pub(crate) async fn write_in_turn<M>(
         self: &Arc<Self>,
-        party: &Party,
+        requester: &Requester,
         caller: Caller,
         (kind, request): (RequestKind, Bytes),
         work: usize,
@@ -64,15 +66,15 @@ impl Front {
         }
         let claims = match kind {
             RequestKind::Put | RequestKind::Txn if self.flows.has_sizes() => {
-                Box::pin(self.claim(party, &caller, kind, &request)).await?
+                Box::pin(self.claim(requester, &caller, kind, &request)).await?
             }
             _ => Vec::new(),
         };
-        let turn = self.flows.begin_write(party, request.len(), work).await?;
+        let turn = self.flows.begin_write(requester, request.len(), work).await?;
         let result = member.write(caller, kind, request);
         let response = Proposal { front: self, held: Some((result, turn, claims)) }.await?;
-        let response = self.until_sent(party, response.retyped());
-        if let Some(events_sent) = self.fan_out.end_of(&party.flow.prefix) {
+        let response = self.until_sent(requester, response.retyped());
+        if let Some(events_sent) = self.fan_out.end_of(&requester.flow.prefix) {
             events_sent.await;
         }
         Ok(response)
@@ -99,7 +101,7 @@ impl Front {
     /// Takes space for a put or a transaction in the prefixes of the limits file.
     async fn claim(
         &self,
-        party: &Party,
+        requester: &Requester,
         caller: &Caller,
         kind: RequestKind,
         request: &Bytes,
@@ -109,7 +111,7 @@ impl Front {
             _ => pb::TxnRequest::decode(request.clone()).map(Op::RequestTxn),
         };
         let write = write.map_err(RpcError::unknown)?;
-        self.flows.claim(party, &write, self.backend.reader()?).await.or_else(|refusal| {
+        self.flows.claim(requester, &write, self.backend.reader()?).await.or_else(|refusal| {
             // A user without the permission must not learn anything about the prefix.
             if let Some(user) = self.backend.identify(caller)? {
                 each_write(&write, &|key, range_end| user.check_write(key, range_end))?;
@@ -121,18 +123,22 @@ impl Front {
     /// Whether a password matches a stored hash.
     pub(crate) async fn verify_in_turn(
         &self,
-        party: &Party,
+        requester: &Requester,
         password: String,
         stored: Bytes,
     ) -> Result<bool, RpcError> {
-        let _thread = self.flows.take(Lane::Passwords, party, 1, password.len()).await?;
-        self.flows.count(&party.flow, &Usage { logins: 1, ..Usage::default() });
+        let _thread = self.flows.take(Resource::Passwords, requester, 1, password.len()).await?;
+        self.flows.count(&requester.flow, &Usage { logins: 1, ..Usage::default() });
         self.passwords.verify(password, stored).await
     }
 
     /// Hashes a new password.
-    pub(crate) async fn hash_in_turn(&self, party: &Party, password: String) -> Result<String, RpcError> {
-        let _thread = self.flows.take(Lane::Passwords, party, 1, password.len()).await?;
+    pub(crate) async fn hash_in_turn(
+        &self,
+        requester: &Requester,
+        password: String,
+    ) -> Result<String, RpcError> {
+        let _thread = self.flows.take(Resource::Passwords, requester, 1, password.len()).await?;
         self.passwords.hash(password).await
     }
 }

@@ -16,7 +16,7 @@ use tonic::body::Body;
 
 use crate::Front;
 use crate::connection::connection_limits::STREAM_WINDOW;
-use crate::flows::{LARGE, Lane, Party, Permit};
+use crate::flows::{LARGE, Permit, Requester, Resource};
 
 /// Time without data after which a request gives its turn back. It exceeds the round trip of any link.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// A message that arrives. Sizes are in bytes.
 pub(crate) struct Upload<'a> {
     front: &'a Front,
-    party: &'a Party,
+    requester: &'a Requester,
     turn: Option<Permit>,
 }
 
@@ -40,8 +40,8 @@ pub enum BodyError {
 }
 
 impl<'a> Upload<'a> {
-    pub(crate) fn new(front: &'a Front, party: &'a Party) -> Upload<'a> {
-        Upload { front, party, turn: None }
+    pub(crate) fn new(front: &'a Front, requester: &'a Requester) -> Upload<'a> {
+        Upload { front, requester, turn: None }
     }
 
     /// Waits for the next `frame` of a message that has `received` bytes so far, and `size` if that is known.
@@ -56,14 +56,15 @@ impl<'a> Upload<'a> {
         }
         // Boxed, so that the futures of small calls stay small.
         Box::pin(async move {
-            let Upload { front, party, turn } = self;
+            let Upload { front, requester, turn } = self;
             let (transfers, size) =
                 (&front.flows.transfers, size.unwrap_or(front.limits.max_message_bytes()));
             if turn.is_none() && transfers.is_half_used() {
                 let buffered = size.min(received + STREAM_WINDOW as usize).max(received);
-                *turn = Some(front.flows.take(Lane::Memory, party, size.max(received), buffered).await?);
+                *turn =
+                    Some(front.flows.take(Resource::Memory, requester, size.max(received), buffered).await?);
             }
-            let (mut frame, _holding) = (pin!(frame), transfers.holding(&party.origin, received));
+            let (mut frame, _holding) = (pin!(frame), transfers.holding(&requester.origin, received));
             if let Some(turn) = turn {
                 turn.resize(size.max(received));
                 if let Ok(frame) = timeout(SILENCE, frame.as_mut()).await {
@@ -87,7 +88,7 @@ impl<'a> Upload<'a> {
             }
             None => {
                 let _charge = self.front.flows.transfers.charge(size);
-                self.front.flows.take(Lane::Memory, self.party, size, 0).await?
+                self.front.flows.take(Resource::Memory, self.requester, size, 0).await?
             }
         };
         Ok(Some(Box::new(turn)))

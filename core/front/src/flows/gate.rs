@@ -6,7 +6,7 @@ use stanchion_sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::flow::Flow;
-use super::scheduler::{Grant, Scheduler, Sizes, Ticket};
+use super::scheduler::{Grant, Position, Scheduler, Sizes};
 
 type Waker = oneshot::Sender<Permit>;
 
@@ -27,7 +27,7 @@ pub(crate) struct Permit {
 pub(crate) struct Waiting<'a> {
     gate: &'a Arc<Gate>,
     /// `None` after the turn.
-    ticket: Option<Ticket>,
+    position: Option<Position>,
     turn: oneshot::Receiver<Permit>,
 }
 
@@ -45,8 +45,8 @@ impl Gate {
     /// Takes a place in the queue.
     pub(crate) fn enqueue(self: &Arc<Self>, flow: &Flow, amount: usize) -> Waiting<'_> {
         let (waker, turn) = oneshot::channel();
-        let ticket = self.change(|scheduler| scheduler.enqueue(flow, amount, waker));
-        Waiting { gate: self, ticket: Some(ticket), turn }
+        let position = self.change(|scheduler| scheduler.enqueue(flow, amount, waker));
+        Waiting { gate: self, position: Some(position), turn }
     }
 
     /// Changes the size of the main part.
@@ -95,15 +95,15 @@ impl Waiting<'_> {
     /// Waits for the turn.
     pub(crate) async fn turn(mut self) -> Permit {
         let permit = (&mut self.turn).await.expect("the scheduler keeps the sender until the turn");
-        self.ticket = None;
+        self.position = None;
         permit
     }
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if let Some(ticket) = &self.ticket {
-            self.gate.change(|scheduler| scheduler.cancel(ticket));
+        if let Some(position) = &self.position {
+            self.gate.change(|scheduler| scheduler.cancel(position));
         }
     }
 }

@@ -19,7 +19,7 @@ use stanchion_sync::Mutex;
 use super::rates::{Rate, Rates};
 use super::rules::{Mode, Rules};
 use super::sizes::{Claim, Size, pair_bytes};
-use super::{CALL_BYTES, Flows, Party, WAIT_MAX, micros};
+use super::{CALL_BYTES, Flows, Requester, WAIT_MAX, micros};
 use crate::Front;
 
 /// Time between two reads of the file.
@@ -137,7 +137,7 @@ async fn refresh(sizes: &[(Arc<Size>, u64)], store: &dyn Reader) -> Result<(), S
 /// A request that waits for its client's rate. Dropping it before the end gives the rate back.
 pub(crate) struct Delay<'a> {
     flows: &'a Flows,
-    party: &'a Party,
+    requester: &'a Requester,
     limits: Arc<InForce>,
     rate: Rate,
     bytes: usize,
@@ -155,14 +155,16 @@ impl Delay<'_> {
 
 impl Drop for Delay<'_> {
     fn drop(&mut self) {
-        let (now, client) = (self.flows.now(), &self.party.flow.client);
+        let (now, client) = (self.flows.now(), &self.requester.flow.client);
         let mut rates = self.limits.rates.lock();
         *rates.delayed_bytes(now, client) -= self.bytes;
         if !self.time.is_zero() {
             rates.refund(client, self.rate);
         }
-        self.flows
-            .count(&self.party.flow, &Usage { waited_micros: micros(now - self.began), ..Usage::default() });
+        self.flows.count(
+            &self.requester.flow,
+            &Usage { waited_micros: micros(now - self.began), ..Usage::default() },
+        );
     }
 }
 
@@ -180,44 +182,48 @@ impl Flows {
     }
 
     /// Counts a request of `bytes` towards its client's rate. Returns its delay, if it has one.
-    pub(crate) fn delay<'a>(&'a self, party: &'a Party, bytes: usize) -> Result<Option<Delay<'a>>, RpcError> {
+    pub(crate) fn delay<'a>(
+        &'a self,
+        requester: &'a Requester,
+        bytes: usize,
+    ) -> Result<Option<Delay<'a>>, RpcError> {
         let Some(limits) = self.limits() else { return Ok(None) };
-        let (now, client, bytes) = (self.now(), &party.flow.client, bytes + CALL_BYTES);
+        let (now, client, bytes) = (self.now(), &requester.flow.client, bytes + CALL_BYTES);
         let Some(rate) = limits.rules.rate(client) else { return Ok(None) };
         let mut rates = limits.rates.lock();
         let time = rates.begin(now, client, rate);
         if time.is_zero() {
             return Ok(None);
         }
-        self.note_limited(party, "rate");
+        self.note_limited(requester, "rate");
         if limits.rules.mode == Mode::Count {
             rates.refund(client, rate);
             return Ok(None);
         }
         if time > WAIT_MAX || *rates.delayed_bytes(now, client) > self.budget.waiting() / 4 {
             rates.refund(client, rate);
-            return Err(self.refuse(party, "rate", TOO_MANY_REQUESTS));
+            return Err(self.refuse(requester, "rate", TOO_MANY_REQUESTS));
         }
         *rates.delayed_bytes(now, client) += bytes;
         drop(rates);
-        Ok(Some(Delay { flows: self, party, limits, rate, bytes, began: now, time }))
+        Ok(Some(Delay { flows: self, requester, limits, rate, bytes, began: now, time }))
     }
 
     /// Counts the bytes of a request and its response towards its client's rate.
-    pub(crate) fn charge(&self, party: &Party, bytes: u64) {
+    pub(crate) fn charge(&self, requester: &Requester, bytes: u64) {
         if let Some(limits) = self.limits()
-            && let Some(rate) = limits.rules.rate(&party.flow.client)
+            && let Some(rate) = limits.rules.rate(&requester.flow.client)
         {
             // A client that is not delayed would collect a debt without end.
             let delay_max = if limits.rules.mode == Mode::Count { RELOAD_INTERVAL } else { Duration::MAX };
-            limits.rates.lock().add_bytes(self.now(), &party.flow.client, rate, bytes, delay_max);
+            limits.rates.lock().add_bytes(self.now(), &requester.flow.client, rate, bytes, delay_max);
         }
     }
 
     /// Takes space for the puts of `write` in all prefixes that have a limit.
     pub(crate) async fn claim(
         &self,
-        party: &Party,
+        requester: &Requester,
         write: &Request,
         store: &dyn Reader,
     ) -> Result<Vec<Claim>, RpcError> {
@@ -240,12 +246,12 @@ impl Flows {
                 claim = size.claim(growth.cast_unsigned(), if growth == 0 { u64::MAX } else { *limit }).await;
             }
             if claim.is_none() {
-                self.note_limited(party, "size");
+                self.note_limited(requester, "size");
                 if limits.rules.mode == Mode::Enforce {
                     let message =
                         format!("{}: {:?} may have {limit} bytes", PREFIX_FULL.message, size.prefix);
                     return Err(self.refuse(
-                        party,
+                        requester,
                         "size",
                         RpcError { message: message.into(), ..PREFIX_FULL },
                     ));
@@ -256,9 +262,9 @@ impl Flows {
         Ok(claims)
     }
 
-    fn note_limited(&self, party: &Party, limit: &str) {
+    fn note_limited(&self, requester: &Requester, limit: &str) {
         self.metrics.clients.limited.with_label_values(&[limit]).inc();
-        self.count(&party.flow, &Usage { limited: 1, ..Usage::default() });
+        self.count(&requester.flow, &Usage { limited: 1, ..Usage::default() });
     }
 }
 

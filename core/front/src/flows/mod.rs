@@ -57,7 +57,7 @@ const TABLES: usize = 8;
 
 /// A resource with a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum Resource {
     /// Bytes of large requests.
     Memory,
     /// Bytes of writes between proposal and result.
@@ -68,8 +68,8 @@ pub(crate) enum Lane {
     Passwords,
 }
 
-impl Lane {
-    const ALL: [Lane; 4] = [Lane::Memory, Lane::Writes, Lane::Reads, Lane::Passwords];
+impl Resource {
+    const ALL: [Resource; 4] = [Resource::Memory, Resource::Writes, Resource::Reads, Resource::Passwords];
 
     fn name(self) -> &'static str {
         ["memory", "writes", "reads", "passwords"][self as usize]
@@ -78,22 +78,22 @@ impl Lane {
     fn sizes(self, budget: Budget) -> Sizes {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let (main, reserve) = match self {
-            Lane::Memory => (budget.requests() / 4 * 3, budget.requests() / 4),
-            Lane::Writes => (WINDOW_MIN, WINDOW_MIN / 4),
+            Resource::Memory => (budget.requests() / 4 * 3, budget.requests() / 4),
+            Resource::Writes => (WINDOW_MIN, WINDOW_MIN / 4),
             // The other processors remain for connections and raft.
-            Lane::Reads => (READ_BYTES_MAX * processors.div_ceil(2), READ_BYTES_MAX),
-            Lane::Passwords => (passwords::threads(), 0),
+            Resource::Reads => (READ_BYTES_MAX * processors.div_ceil(2), READ_BYTES_MAX),
+            Resource::Passwords => (passwords::threads(), 0),
         };
         Sizes { main, reserve }
     }
 }
 
 /// The sender of a request. It is shared, because each copy would enlarge the future of every call.
-pub(crate) type Party = Arc<Sender>;
+pub(crate) type Requester = Arc<RequesterParts>;
 
-/// The parts of a [`Party`].
+/// The parts of a [`Requester`].
 #[derive(Clone, Debug)]
-pub(crate) struct Sender {
+pub(crate) struct RequesterParts {
     pub(crate) flow: Flow,
     pub(crate) origin: Origin,
     /// Whether the request has its memory. No later queue refuses it.
@@ -133,7 +133,7 @@ pub(crate) struct Flows {
     budget: Budget,
     metrics: Arc<Metrics>,
     tables: [Mutex<Table>; TABLES],
-    gates: [Arc<Gate>; Lane::ALL.len()],
+    gates: [Arc<Gate>; Resource::ALL.len()],
     /// Memory of the calls in all queues, in bytes.
     waiting: Mutex<Shares>,
     window: Mutex<Window>,
@@ -153,7 +153,7 @@ impl Flows {
             budget,
             metrics,
             tables: Default::default(),
-            gates: Lane::ALL.map(|lane| Gate::new(lane.sizes(budget))),
+            gates: Resource::ALL.map(|resource| Gate::new(resource.sizes(budget))),
             waiting: Mutex::default(),
             window: Mutex::new(Window::new(budget.requests())),
             transfers: Transfers::new(budget.transfers()),
@@ -168,8 +168,8 @@ impl Flows {
         self.began.elapsed()
     }
 
-    fn gate(&self, lane: Lane) -> &Arc<Gate> {
-        &self.gates[lane as usize]
+    fn gate(&self, resource: Resource) -> &Arc<Gate> {
+        &self.gates[resource as usize]
     }
 
     /// Takes an amount of a resource in the turn of the flow. The request occupies `bytes` while it waits.
@@ -178,49 +178,49 @@ impl Flows {
     /// The waiting calls of this client use up their memory, or the wait is too long.
     pub(crate) async fn take(
         &self,
-        lane: Lane,
-        party: &Party,
+        resource: Resource,
+        requester: &Requester,
         amount: usize,
         bytes: usize,
     ) -> Result<Permit, RpcError> {
-        if let Some(permit) = self.gate(lane).try_take(&party.flow, amount) {
+        if let Some(permit) = self.gate(resource).try_take(&requester.flow, amount) {
             return Ok(permit);
         }
         // Boxed, because most calls do not wait, and their futures should stay small.
         Box::pin(async move {
             let (bytes, most) =
-                (if party.is_admitted { 0 } else { bytes + CALL_BYTES }, self.budget.waiting());
+                (if requester.is_admitted { 0 } else { bytes + CALL_BYTES }, self.budget.waiting());
             if bytes > 0
-                && !self.waiting.lock().try_add(&party.flow, bytes, [most, most / 16 * 15, most / 8 * 7])
+                && !self.waiting.lock().try_add(&requester.flow, bytes, [most, most / 16 * 15, most / 8 * 7])
             {
-                return Err(self.refuse(party, lane.name(), TOO_MANY_REQUESTS));
+                return Err(self.refuse(requester, resource.name(), TOO_MANY_REQUESTS));
             }
-            timeout(WAIT_MAX, self.wait(lane, party, amount, bytes)).await.map_err(|_| TIMEOUT)
+            timeout(WAIT_MAX, self.wait(resource, requester, amount, bytes)).await.map_err(|_| TIMEOUT)
         })
         .await
     }
 
     /// Takes a processor for the `work` of a call that is admitted.
-    pub(crate) async fn take_processor(&self, party: &Party, work: usize) -> Permit {
+    pub(crate) async fn take_processor(&self, requester: &Requester, work: usize) -> Permit {
         let amount = work.clamp(1, READ_BYTES_MAX);
-        match self.gate(Lane::Reads).try_take(&party.flow, amount) {
+        match self.gate(Resource::Reads).try_take(&requester.flow, amount) {
             Some(permit) => permit,
-            None => self.wait(Lane::Reads, party, amount, 0).await,
+            None => self.wait(Resource::Reads, requester, amount, 0).await,
         }
     }
 
     /// Takes a processor for the `work` of a large response, as soon as its connection does not use up the memory.
-    pub(crate) async fn take_to_respond(&self, party: &Party, work: usize) -> Permit {
+    pub(crate) async fn take_to_respond(&self, requester: &Requester, work: usize) -> Permit {
         let mut first_in_line = None;
         loop {
-            if self.transfers.is_used_up_by(&party.origin) {
+            if self.transfers.is_used_up_by(&requester.origin) {
                 if first_in_line.is_none() {
-                    first_in_line = Some(party.origin.account().queue.lock().await);
+                    first_in_line = Some(requester.origin.account().queue.lock().await);
                 }
-                self.transfers.await_own(&party.origin).await;
+                self.transfers.await_own(&requester.origin).await;
             }
-            let permit = self.take_processor(party, work).await;
-            if !self.transfers.is_used_up_by(&party.origin) {
+            let permit = self.take_processor(requester, work).await;
+            if !self.transfers.is_used_up_by(&requester.origin) {
                 return permit;
             }
         }
@@ -231,23 +231,23 @@ impl Flows {
         self.overdraft.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
-    async fn wait(&self, lane: Lane, party: &Party, amount: usize, bytes: usize) -> Permit {
-        let _queued = Queued { flows: self, flow: &party.flow, bytes, began: Instant::now() };
-        self.metrics.clients.delayed.with_label_values(&[lane.name()]).inc();
-        self.gate(lane).enqueue(&party.flow, amount).turn().await
+    async fn wait(&self, resource: Resource, requester: &Requester, amount: usize, bytes: usize) -> Permit {
+        let _queued = Queued { flows: self, flow: &requester.flow, bytes, began: Instant::now() };
+        self.metrics.clients.delayed.with_label_values(&[resource.name()]).inc();
+        self.gate(resource).enqueue(&requester.flow, amount).turn().await
     }
 
     /// Takes a place in the window for a write of `bytes`, whose ranges need `work`.
     pub(crate) async fn begin_write(
         &self,
-        party: &Party,
+        requester: &Requester,
         bytes: usize,
         work: usize,
     ) -> Result<WriteTurn, RpcError> {
         let amount = bytes + WRITE_BYTES + work.min(WINDOW_MIN);
-        let (permit, has_waited) = match self.gate(Lane::Writes).try_take(&party.flow, amount) {
+        let (permit, has_waited) = match self.gate(Resource::Writes).try_take(&requester.flow, amount) {
             Some(permit) => (permit, false),
-            None => (self.take(Lane::Writes, party, amount, bytes).await?, true),
+            None => (self.take(Resource::Writes, requester, amount, bytes).await?, true),
         };
         let window = self.window.lock().size;
         let sample = Sample { window, began_alone: permit.is_first(), has_waited, delay: None };
@@ -261,15 +261,15 @@ impl Flows {
         let before = window.open_bytes();
         window.measure(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), sample);
         if window.open_bytes() != before {
-            self.gate(Lane::Writes).resize(window.open_bytes());
+            self.gate(Resource::Writes).resize(window.open_bytes());
         }
         turn.permit
     }
 
     /// Counts a refusal, and returns `error`.
-    pub(crate) fn refuse(&self, party: &Party, reason: &str, error: RpcError) -> RpcError {
+    pub(crate) fn refuse(&self, requester: &Requester, reason: &str, error: RpcError) -> RpcError {
         self.metrics.clients.refused.with_label_values(&[reason]).inc();
-        self.count(&party.flow, &Usage { refused: 1, ..Usage::default() });
+        self.count(&requester.flow, &Usage { refused: 1, ..Usage::default() });
         error
     }
 
@@ -317,10 +317,10 @@ impl Flows {
     pub(crate) fn set_gauges(&self) {
         let gauge = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
         let families = &self.metrics.clients;
-        for lane in Lane::ALL {
-            families.waiting.with_label_values(&[lane.name()]).set(gauge(self.gate(lane).state().1));
+        for resource in Resource::ALL {
+            families.waiting.with_label_values(&[resource.name()]).set(gauge(self.gate(resource).state().1));
         }
-        families.message_bytes.set(gauge(self.gate(Lane::Memory).state().0 + self.transfers.used()));
+        families.message_bytes.set(gauge(self.gate(Resource::Memory).state().0 + self.transfers.used()));
         families.budget_bytes.set(gauge(self.budget.0));
     }
 }

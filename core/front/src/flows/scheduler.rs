@@ -38,7 +38,7 @@ type Place = (u128, u64);
 
 /// Identifies a waiting request.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct Position {
     client: Client,
     place: Place,
 }
@@ -112,7 +112,7 @@ impl<W> Scheduler<W> {
     }
 
     /// Adds a request to the queue.
-    pub(crate) fn enqueue(&mut self, flow: &Flow, amount: usize, waker: W) -> Ticket {
+    pub(crate) fn enqueue(&mut self, flow: &Flow, amount: usize, waker: W) -> Position {
         self.last_number += 1;
         let number = self.last_number;
         let place = self.edit(&flow.client, |queue| {
@@ -122,12 +122,12 @@ impl<W> Scheduler<W> {
             queue.requests.insert(place, Request { prefix: flow.prefix, amount, waker });
             place
         });
-        Ticket { client: flow.client.clone(), place }
+        Position { client: flow.client.clone(), place }
     }
 
     /// Removes a request if it still waits. Its flow gets the turn back.
-    pub(crate) fn cancel(&mut self, ticket: &Ticket) {
-        self.remove(&ticket.client, ticket.place, |queue, request| {
+    pub(crate) fn cancel(&mut self, position: &Position) {
+        self.remove(&position.client, position.place, |queue, request| {
             if let Some((last, _)) = queue.prefixes.get_mut(&request.prefix) {
                 *last = last.saturating_sub(request.amount as u128);
             }

@@ -18,7 +18,7 @@ use tonic::codec::CompressionEncoding;
 
 use crate::Front;
 use crate::calls::upload::Upload;
-use crate::flows::{LARGE, Party, Permit};
+use crate::flows::{LARGE, Permit, Requester};
 use crate::grpc::messages::{Messages, failed};
 use crate::grpc::prefixed::{PREFIX_LEN, Prefixed, prefix};
 use crate::grpc::status;
@@ -184,7 +184,11 @@ pub(crate) fn answer(message: Encoded<()>) -> Response<Answer> {
 }
 
 /// Creates a response with one message that is sent in pieces.
-pub(crate) fn answer_in_pieces(front: &Arc<Front>, party: Party, message: Deferred) -> Response<Answer> {
+pub(crate) fn answer_in_pieces(
+    front: &Arc<Front>,
+    requester: Requester,
+    message: Deferred,
+) -> Response<Answer> {
     let mut frame = message.frame();
     let len = frame.iter().map(Bytes::len).chain(message.rows.sizes()).sum();
     if i32::try_from(len).is_err() {
@@ -192,7 +196,7 @@ pub(crate) fn answer_in_pieces(front: &Arc<Front>, party: Party, message: Deferr
         return refused(&Status::resource_exhausted(text));
     }
     frame[0] = [&prefix(len)[..], &frame[0]].concat().into();
-    let pieces = front.pieces(party, frame, message.rows, |pairs, _| Ok(pairs));
+    let pieces = front.pieces(requester, frame, message.rows, |pairs, _| Ok(pairs));
     // The library takes no frame after the first trailers.
     let frames =
         pieces.map(|piece| piece.map_or_else(|error| Frame::trailers(failed(&error.into())), Frame::data));

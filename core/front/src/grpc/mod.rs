@@ -79,7 +79,7 @@ async fn unary(
     let (head, body) = request.into_parts();
     let answer = async {
         let mut call_info = front.call_info(&head.headers, &client);
-        let upload = Upload::new(&front, &call_info.party);
+        let upload = Upload::new(&front, &call_info.requester);
         let received = message::receive(body, &head.headers, limit, Some(upload)).await?;
         call_info.memory = received.memory;
         let request = (handler.decode)(received.message)?;
@@ -87,7 +87,7 @@ async fn unary(
     };
     match answer.await.map(Encoded::into_deferred) {
         Ok(Ok(deferred)) => {
-            message::answer_in_pieces(&front, front.call_info(&head.headers, &client).party, *deferred)
+            message::answer_in_pieces(&front, front.call_info(&head.headers, &client).requester, *deferred)
         }
         Ok(Err(whole)) => message::answer(whole),
         Err(status) => refused(&status),
@@ -105,7 +105,7 @@ async fn server_stream(
     let (head, body) = request.into_parts();
     let answers = async {
         let call_info = front.call_info(&head.headers, &client);
-        let upload = Some(Upload::new(&front, &call_info.party));
+        let upload = Some(Upload::new(&front, &call_info.requester));
         let request = (handler.decode)(message::receive(body, &head.headers, limit, upload).await?.message)?;
         calls::server_stream(front, route, call_info, request).await
     };

@@ -23,7 +23,7 @@ use crate::calls::request::Serve;
 use crate::calls::routes::{Handler, Json, Method, OneRequest, Route, by_json_path};
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
-use crate::flows::{LARGE, Party, Permit};
+use crate::flows::{LARGE, Permit, Requester};
 use crate::grpc::parse_timeout;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::{Front, Inbound, Outbound, Raw, calls};
@@ -88,24 +88,24 @@ async fn answer(
     call_info.memory = memory;
     let request = (json.read)(&text, front.limits.max_message_bytes())?;
     drop(text);
-    let party = call_info.party.clone();
+    let requester = call_info.requester.clone();
     let answer = calls::unary(front.clone(), route, call_info, deadline, request).await?;
     let answer = match answer.into_deferred() {
-        Ok(deferred) => return in_pieces(&front, party, *deferred),
+        Ok(deferred) => return in_pieces(&front, requester, *deferred),
         Err(whole) => whole,
     };
     let _processor = match answer.encoded_len() {
         ..LARGE => None,
-        bytes => Some(front.flows.take_processor(&party, bytes * JSON_WORK).await),
+        bytes => Some(front.flows.take_processor(&requester, bytes * JSON_WORK).await),
     };
-    let text = front.flows.transfers.until_part_sent(&party.origin, (json.write)(answer)?.into());
+    let text = front.flows.transfers.until_part_sent(&requester.origin, (json.write)(answer)?.into());
     Ok(Body::new(http_body_util::Full::new(text)))
 }
 
 /// Creates the body of a deferred response. Each of its deferred ranges has one empty pair in the place of its rows.
 fn in_pieces(
     front: &Arc<Front>,
-    party: Party,
+    requester: Requester,
     Deferred { response, rows }: Deferred,
 ) -> Result<Body, Status> {
     let text = match &response {
@@ -117,7 +117,7 @@ fn in_pieces(
     // No string of these messages can contain a bracket.
     let text = text.map_err(|error| Status::internal(error.to_string()))?.replace("[{}]", "[\0]");
     let frame = text.split('\0').map(|part| Bytes::copy_from_slice(part.as_bytes())).collect();
-    let pieces = front.pieces(party, frame, rows, |pairs, is_first| {
+    let pieces = front.pieces(requester, frame, rows, |pairs, is_first| {
         let mut text = Vec::with_capacity(pairs.len() / 2 * 3);
         for pair in pb::RangeResponse::decode(pairs).map_err(RpcError::unknown)?.kvs {
             if !is_first || !text.is_empty() {
@@ -162,8 +162,8 @@ pub(crate) async fn both_stream<Req: FromJson>(
     let inbound = Box::pin(ReceiverStream::new(inbound));
     let metadata = metadata(&parts.headers);
     let call_info = call_info(&front, &metadata, &parts.extensions);
-    let origin = call_info.party.origin.clone();
-    tokio::spawn(read_all(front.clone(), call_info.party.clone(), body, requests));
+    let origin = call_info.requester.origin.clone();
+    tokio::spawn(read_all(front.clone(), call_info.requester.clone(), body, requests));
     let opened = calls::both_stream(front.clone(), route, call_info, inbound, serve).await;
     stream(&front, origin, opened, write).await
 }
@@ -230,7 +230,8 @@ async fn receive(
     body: Body,
 ) -> Result<(Bytes, Option<Box<Permit>>), Status> {
     let limit = front.limits.max_message_bytes();
-    Upload::new(front, &call_info.party).whole(body, limit * JSON_ROOM).await.map_err(|error| match error {
+    Upload::new(front, &call_info.requester).whole(body, limit * JSON_ROOM).await.map_err(|error| match error
+    {
         BodyError::TooLarge(size) => too_large(size, limit),
         BodyError::Cut(status) => *status,
         BodyError::Refused(refusal) => refusal.into(),
@@ -240,12 +241,12 @@ async fn receive(
 /// Reads the messages of a body as they arrive and sends them to `requests`.
 async fn read_all<Req: FromJson>(
     front: Arc<Front>,
-    party: Party,
+    requester: Requester,
     mut body: Body,
     requests: mpsc::Sender<Result<Raw<Req>, Status>>,
 ) {
     let (limit, mut text) = (front.limits.max_message_bytes(), BytesMut::new());
-    let mut upload = Upload::new(&front, &party);
+    let mut upload = Upload::new(&front, &requester);
     loop {
         let frame = match upload.next(text.len(), None, body.frame()).await {
             Ok(frame) => frame.transpose().map_err(|status| Status::cancelled(status.to_string())),
@@ -264,7 +265,7 @@ async fn read_all<Req: FromJson>(
         let (before, messages) = (text.len(), complete(&mut text, ended, limit));
         if before >= LARGE && text.len() < LARGE {
             // Frees the buffer of a large message, and its turn.
-            (text, upload) = (BytesMut::from(&text[..]), Upload::new(&front, &party));
+            (text, upload) = (BytesMut::from(&text[..]), Upload::new(&front, &requester));
         }
         for message in messages {
             let failed = message.is_err();

@@ -60,7 +60,7 @@ pub(crate) async fn authenticate(
         let verified = match auth.user(&name) {
             Some(user) if user.no_password == Some(true) => Err(NO_PASSWORD_USER),
             Some(user)
-                if front.verify_in_turn(&call.party, password.clone(), user.password.clone()).await? =>
+                if front.verify_in_turn(&call.requester, password.clone(), user.password.clone()).await? =>
             {
                 Ok(())
             }
@@ -92,7 +92,7 @@ pub(crate) async fn user_add(
     message.hashed_password = if no_password {
         String::new()
     } else {
-        STANDARD.encode(front.hash_in_turn(&call.party, password).await?)
+        STANDARD.encode(front.hash_in_turn(&call.requester, password).await?)
     };
     front.propose(call, RequestKind::AuthUserAdd, message.encode_to_vec().into()).await
 }
@@ -107,7 +107,7 @@ pub(crate) async fn user_change_password(
     let mut message = request.message;
     let password = std::mem::take(&mut message.password);
     if !password.is_empty() {
-        message.hashed_password = STANDARD.encode(front.hash_in_turn(&call.party, password).await?);
+        message.hashed_password = STANDARD.encode(front.hash_in_turn(&call.requester, password).await?);
     }
     front.propose(call, RequestKind::AuthUserChangePassword, message.encode_to_vec().into()).await
 }

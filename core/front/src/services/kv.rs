@@ -70,10 +70,10 @@ pub(crate) async fn txn(
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
     if let Some(answer) = front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
-        return Ok(front.until_sent(&call.party, answer));
+        return Ok(front.until_sent(&call.requester, answer));
     }
     let work = work(front.backend.reader()?, &request.message);
-    front.write_in_turn(&call.party, call.caller, (RequestKind::Txn, request.bytes), work).await
+    front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await
 }
 
 pub(crate) async fn compact(
@@ -144,7 +144,7 @@ async fn send_chunks(
             request.revision = header.revision;
         }
         let transfers = &front.flows.transfers;
-        transfers.await_own(&call.party.origin).await;
+        transfers.await_own(&call.requester.origin).await;
         size = next_size(size, encoded, front.limits.max_request_bytes.min(transfers.response_bytes()));
     }
 }
@@ -152,7 +152,7 @@ async fn send_chunks(
 fn stream_response(front: &Front, call: &Call, chunk: pb::RangeResponse) -> Encoded<pb::RangeStreamResponse> {
     let rows = chunk.kvs.len();
     let response = Encoded::from(pb::RangeStreamResponse { range_response: Some(chunk) });
-    front.until_sent(&call.party, response.with_rows(rows))
+    front.until_sent(&call.requester, response.with_rows(rows))
 }
 
 /// Estimates the work for the ranges of a transaction, in the branch that has more. Single keys do not count.
@@ -217,7 +217,7 @@ impl Front {
                     .read_on_worker(call, bytes, work, |store, caller| store.range(caller, request))
                     .await;
             }
-            self.read_in_turn(&call.party, bytes, work, self.read_here(store, call, request)).await
+            self.read_in_turn(&call.requester, bytes, work, self.read_here(store, call, request)).await
         })
         .await
     }
@@ -230,7 +230,10 @@ impl Front {
         request: pb::RangeRequest,
     ) -> Result<Encoded<pb::RangeResponse>, RpcError> {
         let response = store.range(call.caller.clone(), request).await?;
-        Ok(self.until_sent(&call.party, self.flows.transfers.whole_if_quiet(&call.party.origin, response)?))
+        Ok(self.until_sent(
+            &call.requester,
+            self.flows.transfers.whole_if_quiet(&call.requester.origin, response)?,
+        ))
     }
 
     /// Runs a read-only transaction on a worker.
@@ -273,8 +276,9 @@ impl Front {
         let (front, call, mut task) = (self.clone(), call.clone(), JoinSet::new());
         let reading = async move {
             let store = front.backend.reader()?;
-            let read = async { Ok(front.until_sent(&call.party, read(store, call.caller.clone()).await?)) };
-            front.read_in_turn(&call.party, bytes, work, read).await
+            let read =
+                async { Ok(front.until_sent(&call.requester, read(store, call.caller.clone()).await?)) };
+            front.read_in_turn(&call.requester, bytes, work, read).await
         };
         task.spawn_on(reading, self.event_loops.workers());
         task.join_next().await.and_then(Result::ok).unwrap_or(Err(STOPPED))
@@ -288,7 +292,7 @@ impl Front {
         request: Bytes,
     ) -> Result<Encoded<M>, RpcError> {
         self.reserved.check(kind, &request)?;
-        self.write_in_turn(&call.party, call.caller, (kind, request), 0).await
+        self.write_in_turn(&call.requester, call.caller, (kind, request), 0).await
     }
 
     /// Checks the database quota. A request that would exceed it raises this member's `NOSPACE` alarm and is

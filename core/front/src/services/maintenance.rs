@@ -64,7 +64,7 @@ pub(crate) async fn status(
     // The names of clients and prefixes are not public.
     if front.require_root(&call.caller).is_err() {
         let mut flows = report.flows;
-        flows.retain(|flow| flow.client == *call.party.flow.client);
+        flows.retain(|flow| flow.client == *call.requester.flow.client);
         report = FlowReport { millis: report.millis, flows, is_partial: true, ..FlowReport::default() };
     }
     Ok(status.followed_by(FlowsResponse { report: Some(report) }.encode_to_vec().into()))

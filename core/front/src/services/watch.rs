@@ -25,7 +25,7 @@ use crate::calls::admission::Call;
 use crate::calls::spans::WatcherSpans;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
-use crate::flows::{Flows, LARGE, Party, Prefix};
+use crate::flows::{Flows, LARGE, Prefix, Requester};
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
@@ -73,7 +73,7 @@ struct Session {
     front: Arc<Front>,
     caller: Caller,
     /// Its prefix is that of the last events.
-    party: Party,
+    requester: Requester,
     /// The next response, which a task holds back for its turn. The turn ends even if the connection no longer polls the stream.
     building: Option<oneshot::Receiver<Cut>>,
     control: Box<dyn WatchControl>,
@@ -159,7 +159,7 @@ impl Session {
         Ok(Session {
             front,
             caller: call.caller.clone(),
-            party: call.party.clone(),
+            requester: call.requester.clone(),
             building: None,
             control,
             deliveries,
@@ -179,14 +179,14 @@ impl Session {
     /// Builds the next response of `parts`, or starts a task for a large or a joined one.
     fn build(&mut self, parts: Parts) -> Option<Cut> {
         let events = &parts.events[parts.next.clone()];
-        Arc::make_mut(&mut self.party).flow.prefix =
+        Arc::make_mut(&mut self.requester).flow.prefix =
             Prefix::of(events.first().and_then(|event| key_of(event)).unwrap_or_default());
         let (flows, bytes) = (&self.front.flows, parts.bytes());
-        let has_memory = || bytes < COUNTED || !flows.transfers.is_used_up_by(&self.party.origin);
+        let has_memory = || bytes < COUNTED || !flows.transfers.is_used_up_by(&self.requester.origin);
         if parts.is_joined && has_memory() {
             let (busy, (sender, cut)) =
-                (self.front.fan_out.begin(self.party.flow.prefix), oneshot::channel());
-            let response = parts.cut_counted(flows, &self.party);
+                (self.front.fan_out.begin(self.requester.flow.prefix), oneshot::channel());
+            let response = parts.cut_counted(flows, &self.requester);
             tokio::spawn(async move {
                 yield_now().await;
                 let _ = sender.send(response);
@@ -198,16 +198,17 @@ impl Session {
             return None;
         }
         if bytes < LARGE && has_memory() {
-            return Some(parts.cut_counted(flows, &self.party));
+            return Some(parts.cut_counted(flows, &self.requester));
         }
-        let (flows, party, (mut sender, cut)) = (flows.clone(), self.party.clone(), oneshot::channel());
+        let (flows, requester, (mut sender, cut)) =
+            (flows.clone(), self.requester.clone(), oneshot::channel());
         self.building = Some(cut);
         tokio::spawn(async move {
             let _processor = tokio::select! {
-                processor = flows.take_to_respond(&party, bytes * EVENT_WORK) => processor,
+                processor = flows.take_to_respond(&requester, bytes * EVENT_WORK) => processor,
                 () = sender.closed() => return,
             };
-            let cut = parts.cut_counted(&flows, &party);
+            let cut = parts.cut_counted(&flows, &requester);
             // The turn lasts until the other connections have run, which limits the responses between their requests.
             yield_now().await;
             let _ = sender.send(cut);
@@ -306,7 +307,7 @@ impl Session {
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
         }
-        match self.front.begin_watcher(&self.caller, &self.party.origin, &create) {
+        match self.front.begin_watcher(&self.caller, &self.requester.origin, &create) {
             Ok(line) => {
                 let code = self.create_unrecorded(create);
                 if let Some((audit, line)) = line {
@@ -515,14 +516,14 @@ impl Parts {
     }
 
     /// Cuts off the next response, and counts its traffic and its memory.
-    fn cut_counted(self, flows: &Flows, party: &Party) -> Cut {
+    fn cut_counted(self, flows: &Flows, requester: &Requester) -> Cut {
         let events = self.next.len() as u64;
         let (response, rest) = self.cut();
         flows.count(
-            &party.flow,
+            &requester.flow,
             &Usage { events, sent_bytes: response.encoded_len() as u64, ..Usage::default() },
         );
-        (flows.transfers.until_sent(&party.origin, response), rest)
+        (flows.transfers.until_sent(&requester.origin, response), rest)
     }
 
     /// Cuts off the next response.

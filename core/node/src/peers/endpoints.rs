@@ -145,7 +145,7 @@ impl Endpoints for Questions {
     }
 
     fn card(&self) -> Option<Bytes> {
-        self.shared.card.lock().clone()
+        self.shared.descriptor.lock().clone()
     }
 
     fn hash_kv(&self, revision: i64) -> Answer<HashKv, HashError> {

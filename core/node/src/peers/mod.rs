@@ -4,8 +4,8 @@
 //! transport, bounds incoming messages, serves the peer port and sends requests to the leader. It does not
 //! interpret raft messages or membership changes.
 
-mod cards;
 mod compatibility;
+mod descriptors;
 mod donation;
 mod endpoints;
 mod inbox;
@@ -20,8 +20,8 @@ mod renewals;
 mod snapshots;
 
 pub use crate::inboxes::PeerMessage;
-pub use cards::{Admission, AdmissionError, MemberList};
-pub(crate) use cards::{Waits, ask_cards};
+pub use descriptors::{Admission, AdmissionError, MemberList};
+pub(crate) use descriptors::{Waits, ask_descriptors};
 pub(crate) use endpoints::Questions;
 pub use join_error::{JoinError, Joinable};
 pub use joining::{Joined, check_new, join};

@@ -93,7 +93,7 @@ pub struct RuntimeConfig {
     /// Follows the applied log.
     pub observer: Option<Arc<dyn AppliedObserver>>,
     /// Settings of `--auto-join` and `--leader-priority`; `None` without both.
-    pub steward: Option<StewardConfig>,
+    pub reconciler: Option<ReconcilerConfig>,
     /// Configuration of the peer layer.
     pub peers: PeersConfig,
 }
@@ -111,7 +111,7 @@ pub(super) fn millis(duration: Duration) -> u64 {
 
 /// Settings of `--auto-join` and `--leader-priority`.
 #[derive(Clone, Debug)]
-pub struct StewardConfig {
+pub struct ReconcilerConfig {
     /// Name, URLs and priority of the member.
     pub settings: Settings,
     /// The list of members. `None` without `--auto-join`.

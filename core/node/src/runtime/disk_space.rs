@@ -12,13 +12,13 @@ use stanchion_disk::{Disk, File, OpenOptions, RealDisk};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::small_file;
-use stanchion_replica::space::disk::{RESERVE, ROOM_FROM, Room};
+use stanchion_replica::space::disk::{FreeSpace, RESERVE, USABLE_FROM};
 use stanchion_sync::Mutex;
 use stanchion_wal::{SEGMENT_SIZE, SegmentName};
 
 use crate::shared::Supervision;
 
-/// The room on the file systems of the log and the database.
+/// The space on the file systems of the log and the database.
 pub(super) struct DiskSpace {
     layout: Layout,
     metrics: Arc<Metrics>,
@@ -29,7 +29,7 @@ pub(super) struct DiskSpace {
 
 #[derive(Default)]
 struct State {
-    room: Room,
+    space: FreeSpace,
     /// The result of the allocation since the disk was last full. A failed one is not repeated.
     reserve: Option<io::Result<Arc<dyn File>>>,
 }
@@ -55,25 +55,29 @@ impl DiskSpace {
             return;
         };
         self.metrics.server.disk_free.set(i64::try_from(free).unwrap_or(i64::MAX));
-        let room = state.room.after(free, database);
-        if room == Room::Full {
+        let space = state.space.after(free, database);
+        if space == FreeSpace::Full {
             state.reserve = None;
-        } else if state.reserve.is_none() && free >= ROOM_FROM {
+        } else if state.reserve.is_none() && free >= USABLE_FROM {
             let reserve = self.reserve();
             state.reserve =
                 Some(reserve.inspect_err(|error| tracing::warn!(%error, "failed to reserve disk space")));
         }
-        self.is_full.store(room == Room::Full, Ordering::Relaxed);
-        let before = std::mem::replace(&mut state.room, room);
-        if before != room {
+        self.is_full.store(space == FreeSpace::Full, Ordering::Relaxed);
+        let before = std::mem::replace(&mut state.space, space);
+        if before != space {
             self.supervision.wake();
         }
-        match (before, room) {
-            (Room::Enough | Room::Low, Room::Full) => {
+        match (before, space) {
+            (FreeSpace::Enough | FreeSpace::Low, FreeSpace::Full) => {
                 tracing::error!(%dir, free, "the disk is full: free some space")
             }
-            (Room::Enough, Room::Low) => tracing::warn!(%dir, free, "the disk has little space left"),
-            (Room::Full, Room::Enough | Room::Low) => tracing::info!(%dir, free, "the disk has space again"),
+            (FreeSpace::Enough, FreeSpace::Low) => {
+                tracing::warn!(%dir, free, "the disk has little space left")
+            }
+            (FreeSpace::Full, FreeSpace::Enough | FreeSpace::Low) => {
+                tracing::info!(%dir, free, "the disk has space again")
+            }
             _ => {}
         }
     }

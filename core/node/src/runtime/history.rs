@@ -60,7 +60,7 @@ impl HistoryMemory {
     }
 
     /// Blocks until there is memory for a scan.
-    pub(super) fn await_room(&mut self) {
+    pub(super) fn await_memory(&mut self) {
         while !self.brake.allows(Instant::now(), self.used.load(Ordering::Relaxed)) {
             std::thread::sleep(PAUSE);
         }

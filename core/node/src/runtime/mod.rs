@@ -65,7 +65,7 @@ use tokio::task::JoinSet;
 use crate::peers::{JoinError, Questions};
 pub use crate::shared::Fatal;
 use assembly::{Threads, assemble};
-pub use config::{AppliedObserver, CorruptionChecks, RuntimeConfig, StewardConfig};
+pub use config::{AppliedObserver, CorruptionChecks, ReconcilerConfig, RuntimeConfig};
 use handle::Handle;
 pub(crate) use leases::LeaseRequests;
 pub(crate) use maintenance::open_image;

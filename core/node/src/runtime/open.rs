@@ -9,7 +9,7 @@ use stanchion_replica::apply;
 use stanchion_replica::boot::{Booted, Layout, boot_alone};
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
-use stanchion_replica::membership::auto::void_ticket;
+use stanchion_replica::membership::auto::delete_nonce;
 use stanchion_replica::repair::{Journal, Part, Remedy, Start};
 use stanchion_replica::version::Version;
 
@@ -76,8 +76,8 @@ pub(super) async fn open(
         // This run does not renew the end, which may belong to a former log. The file is usually missing.
         let _ = disk.remove_file(&layout.log_end);
     }
-    if config.steward.as_ref().is_some_and(|steward| steward.list.is_some()) {
-        void_ticket(&*disk, &layout)?;
+    if config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()) {
+        delete_nonce(&*disk, &layout)?;
     }
     if let Some(repair) = booted.recovery.as_ref().and_then(|recovery| recovery.repair.as_ref()) {
         tracing::warn!(?repair, "the log's torn end was cut off");

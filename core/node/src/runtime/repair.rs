@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use http::StatusCode;
 use stanchion_peer::{AskError, Asker};
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout};
-use stanchion_replica::repair::{Now, Opened, Patient, RepairError, Start};
+use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
 use stanchion_replica::supervisor::{DonorSearch, FetchFailure, Plan};
 use stanchion_sync::Mutex;
 
@@ -28,17 +28,17 @@ pub(super) async fn open_repaired(
     supervision: &Arc<Supervision>,
 ) -> Result<Booted, StartError> {
     loop {
-        let patient = match supervision.journal.change(|journal| start.open(journal, now(&start.layout)))? {
+        let recipient = match supervision.journal.change(|journal| start.open(journal, now(&start.layout)))? {
             Opened::Sound(booted) => return Ok(*booted),
-            Opened::Damaged(patient) => patient,
+            Opened::Damaged(recipient) => recipient,
         };
-        let hints = hints(&patient, config);
+        let hints = hints(&recipient, config);
         let repair = Repair {
             asker: Asker::with_dialler(config.request_timeout, config.peers.dialler.clone()),
-            identity: patient.identity(),
+            identity: recipient.identity(),
             layout: &start.layout,
             supervision,
-            patient: Arc::new(Mutex::new(patient)),
+            recipient: Arc::new(Mutex::new(recipient)),
         };
         repair.run(&hints, config.peers.election).await?;
     }
@@ -54,16 +54,16 @@ pub async fn await_new_id(asker: &Asker, election_timeout: Duration, others: imp
 }
 
 /// The URLs at which other members have been, according to the files and the settings.
-fn hints(patient: &Patient, config: &RuntimeConfig) -> BTreeSet<String> {
-    let mut urls: BTreeSet<String> = patient.peer_urls().iter().cloned().collect();
+fn hints(recipient: &Recipient, config: &RuntimeConfig) -> BTreeSet<String> {
+    let mut urls: BTreeSet<String> = recipient.peer_urls().iter().cloned().collect();
     if let Bootstrap::New(cluster) = &config.bootstrap {
         let others = cluster.members.iter().filter(|(name, _)| *name != cluster.name);
         urls.extend(others.flat_map(|(_, urls)| urls.clone()));
     }
-    if let Some(steward) = &config.steward
-        && let Some(Ok(list)) = steward.list.as_ref().map(|list| list.borrow().clone())
+    if let Some(reconciler) = &config.reconciler
+        && let Some(Ok(list)) = reconciler.list.as_ref().map(|list| list.borrow().clone())
     {
-        urls.extend(list.urls_without(&steward.settings.peer_urls));
+        urls.extend(list.urls_without(&reconciler.settings.peer_urls));
     }
     urls
 }
@@ -79,7 +79,7 @@ struct Repair<'a> {
     layout: &'a Layout,
     supervision: &'a Arc<Supervision>,
     /// Shared with the thread that installs the database.
-    patient: Arc<Mutex<Box<Patient>>>,
+    recipient: Arc<Mutex<Box<Recipient>>>,
 }
 
 /// Reason why a fetch has failed.
@@ -129,14 +129,14 @@ impl Repair<'_> {
         })?;
         let size = download.size();
         tracing::info!(peer = %format_args!("{donor:x}"), size, "fetching the database of a peer");
-        let mut receiver = self.patient.lock().receive(size, now(self.layout))?;
+        let mut receiver = self.recipient.lock().receive(size, now(self.layout))?;
         while let Some(piece) = download.next().await.map_err(|error| failed(&error))? {
             receiver.write(&piece).map_err(BootError::from)?;
         }
-        let (patient, supervision) = (self.patient.clone(), self.supervision.clone());
+        let (recipient, supervision) = (self.recipient.clone(), self.supervision.clone());
         let installed = tokio::task::spawn_blocking(move || {
             receiver.finish(size).map_err(BootError::from)?;
-            supervision.journal.change(|journal| patient.lock().install(journal))
+            supervision.journal.change(|journal| recipient.lock().install(journal))
         });
         match installed.await.map_err(|error| Failure::Stop(StartError::Thread(error.into())))? {
             Ok(()) => Ok(()),

@@ -40,7 +40,7 @@ impl Reports {
         let (view, (store, generation)) =
             (self.shared.view.read().clone(), self.shared.store.with_generation());
         let (leadership, connected) = (*self.shared.leadership.read(), self.shared.connected());
-        let list = self.config.steward.as_ref().and_then(|steward| steward.list.as_ref());
+        let list = self.config.reconciler.as_ref().and_then(|reconciler| reconciler.list.as_ref());
         Local {
             leadership,
             connected,

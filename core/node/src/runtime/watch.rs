@@ -310,7 +310,7 @@ pub(super) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
     Box::new(move || {
         let mut memory = HistoryMemory::new(watch.budget);
         loop {
-            memory.await_room();
+            memory.await_memory();
             let job = {
                 let mut state = watch.state.lock();
                 loop {

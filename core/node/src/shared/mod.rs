@@ -139,8 +139,8 @@ pub(crate) struct Shared {
     pub(crate) active_peers: tokio::sync::watch::Sender<usize>,
     /// Time at which this member last became leader.
     pub(crate) elected: Mutex<Option<Instant>>,
-    /// The card for the peer port. `None` without `--auto-join` and `--leader-priority`.
-    pub(crate) card: Mutex<Option<bytes::Bytes>>,
+    /// The descriptor for the peer port. `None` without `--auto-join` and `--leader-priority`.
+    pub(crate) descriptor: Mutex<Option<bytes::Bytes>>,
     /// Becomes true when this member is removed from its cluster.
     pub(crate) removed: tokio::sync::watch::Sender<bool>,
     is_halted: AtomicBool,
@@ -219,7 +219,7 @@ impl Shared {
             connected_since: Mutex::default(),
             active_peers: tokio::sync::watch::Sender::default(),
             elected: Mutex::default(),
-            card: Mutex::default(),
+            descriptor: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
             is_halted: AtomicBool::new(false),
             failure: tokio::sync::watch::Sender::new(None),

@@ -59,7 +59,7 @@ pub struct AuditLog(Arc<Shared>);
 struct Shared {
     settings: Settings,
     queue: Sender<Input>,
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
     lost: IntCounter,
 }
 
@@ -81,7 +81,7 @@ pub struct Flush {
 #[derive(Debug)]
 pub struct Pending {
     line: String,
-    room: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 /// Error: the queue stayed full for the maximum waiting time of a call.
@@ -100,8 +100,8 @@ impl AuditLog {
             write_lines(&mut target, &inbox);
             drop(running);
         })?;
-        let room = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
-        let shared = Shared { settings, queue: queue.clone(), room, lost };
+        let capacity = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
+        let shared = Shared { settings, queue: queue.clone(), capacity, lost };
         Ok((AuditLog(Arc::new(shared)), Flush { queue, ended }))
     }
 
@@ -118,11 +118,11 @@ impl AuditLog {
     pub async fn begin(&self, facts: &Facts, limit: Duration) -> Result<Option<Pending>, Full> {
         let line = facts.to_line();
         if !self.0.settings.blocks {
-            return Ok(self.take_room(line));
+            return Ok(self.take_permit(line));
         }
-        let room = self.0.room.clone().acquire_many_owned(room_of(&line));
-        match tokio::time::timeout(limit, room).await {
-            Ok(Ok(room)) => Ok(Some(Pending { line, room })),
+        let permit = self.0.capacity.clone().acquire_many_owned(permits_of(&line));
+        match tokio::time::timeout(limit, permit).await {
+            Ok(Ok(permit)) => Ok(Some(Pending { line, permit })),
             Ok(Err(_)) | Err(_) => Err(Full),
         }
     }
@@ -134,26 +134,26 @@ impl AuditLog {
     pub fn try_begin(&self, facts: &Facts) -> Result<Option<Pending>, Full> {
         let line = facts.to_line();
         if !self.0.settings.blocks {
-            return Ok(self.take_room(line));
+            return Ok(self.take_permit(line));
         }
-        let room = self.0.room.clone().try_acquire_many_owned(room_of(&line));
-        room.map(|room| Some(Pending { line, room })).map_err(|_| Full)
+        let permit = self.0.capacity.clone().try_acquire_many_owned(permits_of(&line));
+        permit.map(|permit| Some(Pending { line, permit })).map_err(|_| Full)
     }
 
-    fn take_room(&self, line: String) -> Option<Pending> {
-        let room = self.0.room.clone().try_acquire_many_owned(room_of(&line));
-        if room.is_err() {
+    fn take_permit(&self, line: String) -> Option<Pending> {
+        let permit = self.0.capacity.clone().try_acquire_many_owned(permits_of(&line));
+        if permit.is_err() {
             self.0.lost.inc();
         }
-        room.ok().map(|room| Pending { line, room })
+        permit.ok().map(|permit| Pending { line, permit })
     }
 
     /// Completes and queues the line of a call. `code` is its numeric gRPC status, and `revision` the store's
     /// current revision.
     pub fn end(&self, pending: Pending, code: i32, revision: i64) {
-        let Pending { mut line, room } = pending;
+        let Pending { mut line, permit } = pending;
         line::end(&mut line, Some(code_name(code)), revision);
-        self.queue(Input::Line(line, Some(room)));
+        self.queue(Input::Line(line, Some(permit)));
     }
 
     /// Queues a line for an action of the member itself. It needs no reservation, because such lines are
@@ -172,29 +172,29 @@ impl AuditLog {
     }
 }
 
-fn room_of(line: &str) -> u32 {
+fn permits_of(line: &str) -> u32 {
     u32::try_from(line.len() + END_BYTES).unwrap_or(u32::MAX).min(QUEUE_BYTES)
 }
 
 /// Writes queued lines in batches until the log is closed. Their queue space is released after the write.
 fn write_lines(target: &mut Target, inbox: &Receiver<Input>) {
-    let (mut text, mut rooms) = (String::new(), Vec::new());
+    let (mut text, mut permits) = (String::new(), Vec::new());
     while let Ok(first) = inbox.recv() {
         let mut ended = false;
         for input in std::iter::once(first).chain(inbox.try_iter()) {
-            let Input::Line(line, room) = input else {
+            let Input::Line(line, permit) = input else {
                 ended = true;
                 break;
             };
             text.push_str(&line);
-            rooms.push(room);
+            permits.push(permit);
             if text.len() >= BATCH_BYTES {
                 break;
             }
         }
         target.write(text.as_bytes());
         text.clear();
-        rooms.clear();
+        permits.clear();
         if ended {
             return;
         }

@@ -23,7 +23,7 @@ const RECEIVED: u64 = 0;
 
 /// A member with a sound log and a damaged database. It holds the lock of the log.
 #[derive(Debug)]
-pub struct Patient {
+pub struct Recipient {
     start: Start,
     identity: Identity,
     wal: Wal,
@@ -35,8 +35,8 @@ pub struct Patient {
     peer_urls: Vec<String>,
 }
 
-impl Patient {
-    pub(super) fn open(start: &Start, journal: &Journal) -> Result<Patient, BootError> {
+impl Recipient {
+    pub(super) fn open(start: &Start, journal: &Journal) -> Result<Recipient, BootError> {
         let Start { disk, layout, .. } = start;
         let mark = newest_snapshot(disk, &layout.wal)?;
         let mut log = Wal::open_at(disk.clone(), &layout.wal, mark.id(), start.wal_options)?;
@@ -49,7 +49,7 @@ impl Patient {
         let cluster = members_of_log(&snapshots, &mark, &entries, recovery.hard_state.commit);
         let others = cluster.members().filter(|member| member.id != identity.member_id);
         let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
-        Ok(Patient { start: start.clone(), identity, wal, snapshots, base: mark.index, cluster, peer_urls })
+        Ok(Recipient { start: start.clone(), identity, wal, snapshots, base: mark.index, cluster, peer_urls })
     }
 
     /// Whether the cluster can repair this member. A new member may not know its cluster yet.
@@ -70,7 +70,7 @@ impl Patient {
         &self.peer_urls
     }
 
-    /// Begins to receive a database of `size` bytes. Removes the damaged one if the disk lacks room for both, so call this only
+    /// Begins to receive a database of `size` bytes. Removes the damaged one if the disk lacks space for both, so call this only
     /// after a donor has confirmed its majority.
     ///
     /// # Errors

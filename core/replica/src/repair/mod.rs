@@ -27,7 +27,7 @@ use stanchion_mvcc::{Store, StoreSettings};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark, Wal, newest_snapshot};
 
-pub use fetch::Patient;
+pub use fetch::Recipient;
 pub use journal::{Event, Journal, PENDING, Part, Remedy};
 pub use log_end::{LogEnd, read_log_end};
 pub use rebuild::Rebuild;
@@ -131,8 +131,8 @@ pub struct Now {
 pub enum Opened {
     /// The member can run.
     Sound(Box<Booted>),
-    /// The member needs the database of a peer. Open it again after [`Patient::install`].
-    Damaged(Box<Patient>),
+    /// The member needs the database of a peer. Open it again after [`Recipient::install`].
+    Damaged(Box<Recipient>),
 }
 
 impl Start {
@@ -179,19 +179,19 @@ impl Start {
                 self.salvage_log(what, now)?;
                 journal.close(Part::Log, Remedy::DroppedEntries)?;
             } else {
-                let patient = match Patient::open(self, journal) {
-                    Ok(patient) => patient,
+                let recipient = match Recipient::open(self, journal) {
+                    Ok(recipient) => recipient,
                     Err(error) if error.damaged_part() == Some(Part::Log) => {
                         self.record(journal, error, now)?;
                         continue;
                     }
                     Err(error) => return Err(error.into()),
                 };
-                if patient.has_peers() {
+                if recipient.has_peers() {
                     self.allow(journal, &what, now)?;
-                    return Ok(Opened::Damaged(Box::new(patient)));
+                    return Ok(Opened::Damaged(Box::new(recipient)));
                 }
-                drop(patient);
+                drop(recipient);
                 self.repair_alone(journal, what, now)?;
             }
             repaired.push(part);

@@ -1,23 +1,23 @@
 //! Decides when a disk counts as full, and when the cluster refuses writes for this reason.
 //!
 //! A member with a full disk stops at its next failed write. The cluster continues if a majority of the voters has
-//! room. Otherwise the member raises the alarm `NOSPACE` before, so that deletes and compactions still work.
+//! space. Otherwise the member raises the alarm `NOSPACE` before, so that deletes and compactions still work.
 
 use stanchion_wal::SEGMENT_SIZE;
 
-/// Bytes that a member allocates while it has room, and releases when its disk is full. They remain for deletes and
+/// Bytes that a member allocates while it has space, and releases when its disk is full. They remain for deletes and
 /// compactions, even if another program has taken the last free byte.
 pub const RESERVE: u64 = 16_000_000;
 /// Free bytes below which the next segment of the log does not fit.
 const FULL_BELOW: u64 = SEGMENT_SIZE;
-/// Free bytes at which a full disk has room again. The allocation of the reserve must not fill it.
-pub const ROOM_FROM: u64 = FULL_BELOW + RESERVE + RESERVE / 2;
+/// Free bytes at which a full disk has space again. The allocation of the reserve must not fill it.
+pub const USABLE_FROM: u64 = FULL_BELOW + RESERVE + RESERVE / 2;
 /// Free bytes below which the log alone can fill the disk: five kept segments, and the next one.
 const LOW_BELOW: u64 = 6 * SEGMENT_SIZE;
 
 /// Classification of the free space on a member's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Room {
+pub enum FreeSpace {
     /// No action is needed.
     #[default]
     Enough,
@@ -27,16 +27,16 @@ pub enum Room {
     Full,
 }
 
-impl Room {
+impl FreeSpace {
     /// Returns the state after a measurement of `free` bytes, for a database of `database` bytes.
     #[must_use]
-    pub fn after(self, free: u64, database: u64) -> Room {
-        if free < FULL_BELOW || self == Room::Full && free < ROOM_FROM {
-            Room::Full
+    pub fn after(self, free: u64, database: u64) -> FreeSpace {
+        if free < FULL_BELOW || self == FreeSpace::Full && free < USABLE_FROM {
+            FreeSpace::Full
         } else if free < LOW_BELOW.max(database) {
-            Room::Low
+            FreeSpace::Low
         } else {
-            Room::Enough
+            FreeSpace::Enough
         }
     }
 }
@@ -58,7 +58,7 @@ pub struct DiskAlarm {
 }
 
 impl DiskAlarm {
-    /// Returns the next step. `is_needed`: this voter's disk is full, and no majority has room. `is_active`: the log
+    /// Returns the next step. `is_needed`: this voter's disk is full, and no majority has space. `is_active`: the log
     /// has this member's alarm.
     pub fn step(&mut self, is_needed: bool, is_active: bool) -> Option<AlarmStep> {
         self.is_raised = is_needed || self.is_raised && is_active;
@@ -78,21 +78,21 @@ mod tests {
 
     #[test]
     fn a_disk_is_low_before_it_is_full_and_recovers_with_a_margin() {
-        let mut room = Room::default();
+        let mut space = FreeSpace::default();
         for (free, database, expected) in [
-            (1000, 1, Room::Enough),
-            (1000, 2000, Room::Low),
-            (383, 1, Room::Low),
-            (64, 1, Room::Low),
-            (63, 1, Room::Full),
+            (1000, 1, FreeSpace::Enough),
+            (1000, 2000, FreeSpace::Low),
+            (383, 1, FreeSpace::Low),
+            (64, 1, FreeSpace::Low),
+            (63, 1, FreeSpace::Full),
             // The reserve is released.
-            (79, 1, Room::Full),
-            (88, 1, Room::Low),
+            (79, 1, FreeSpace::Full),
+            (88, 1, FreeSpace::Low),
             // It is allocated again.
-            (72, 1, Room::Low),
+            (72, 1, FreeSpace::Low),
         ] {
-            room = room.after(free * MB, database * MB);
-            assert_eq!(room, expected, "{free} MB");
+            space = space.after(free * MB, database * MB);
+            assert_eq!(space, expected, "{free} MB");
         }
     }
 

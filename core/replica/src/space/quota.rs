@@ -85,7 +85,7 @@ impl FreeSpace {
         let is_urgent = !at.alarmed.is_empty();
         let has_alarm = at.alarmed.contains(&at.member_id);
         let limit = if is_urgent { self.crowded } else { self.nearly_full };
-        // Recent history is kept if a defragmentation alone makes room for long.
+        // Recent history is kept if a defragmentation alone frees enough for long.
         let revision =
             if is_urgent && at.in_use > self.sparse { at.unprotected_revision } else { at.old_revision };
         // A follower may have a larger file or a smaller quota than the leader.
@@ -96,14 +96,14 @@ impl FreeSpace {
         {
             return Some(Step::Compact(revision));
         }
-        let room = if at.size > self.nearly_full { self.nearly_full } else { limit };
-        if at.size > limit && at.in_use <= room && self.defragmentations.begin(now, is_urgent) {
+        let target = if at.size > self.nearly_full { self.nearly_full } else { limit };
+        if at.size > limit && at.in_use <= target && self.defragmentations.begin(now, is_urgent) {
             return Some(Step::Defragment);
         }
         if at.size > self.nearly_full {
             return (has_alarm && self.stuck.lasts(now, at.in_use)).then_some(Step::ReportStuck);
         }
-        // An absent member that returns without room raises its alarm again.
+        // An absent member that returns without space raises its alarm again.
         let ended =
             if has_alarm { Some(at.member_id) } else { at.absent.first().copied().filter(|_| at.leads) };
         ended.filter(|_| !at.disk_is_full && self.disarmings.begin(now, true)).map(Step::Disarm)
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_room_ends_the_alarms_of_absent_members() {
+    fn a_leader_with_space_ends_the_alarms_of_absent_members() {
         let at = Situation { alarmed: vec![2, 3], absent: vec![3], ..alarmed(10, 10) };
         assert_eq!(steps(1, &at), [Disarm(3)]);
         assert_eq!(steps(1, &Situation { absent: vec![], ..at.clone() }), []);

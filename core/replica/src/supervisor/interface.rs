@@ -11,7 +11,7 @@ use super::{Duty, Finding};
 use crate::consensus::Leadership;
 use crate::corruption::PeerHash;
 use crate::member::OwnRequest;
-use crate::membership::auto::{Answers, Card, List, Wait};
+use crate::membership::auto::{Answers, Descriptor, List, Wait};
 use crate::membership::{Change, Cluster};
 use crate::repair::Part;
 use crate::version::Version;
@@ -91,8 +91,8 @@ pub enum Action {
     Probe(String),
     /// Ask raft to transfer the leadership to this member.
     TransferLeader(u64),
-    /// Show the card on the peer port, and the waits to the operator.
-    Show(Box<Card>, Vec<Wait>),
+    /// Show the descriptor on the peer port, and the waits to the operator.
+    Show(Box<Descriptor>, Vec<Wait>),
     /// Store whether the disk is the cause of this member's alarm `NOSPACE`.
     RememberDiskAlarm(bool),
     /// Stop the member.
@@ -151,8 +151,8 @@ pub enum Job {
     MarkVerified(u64),
     /// Defragment the own database.
     Defragment,
-    /// Ask for the cards at these URLs, at most for this time: [`Outcome::Cards`].
-    AskCards(BTreeSet<String>, Duration),
+    /// Ask for the descriptors at these URLs, at most for this time: [`Outcome::Descriptors`].
+    AskDescriptors(BTreeSet<String>, Duration),
     /// Ask all other members for their releases: [`Outcome::Releases`].
     AskReleases,
     /// Read the storage version: [`Outcome::StorageVersion`].
@@ -178,8 +178,8 @@ pub enum Outcome {
     },
     /// The hashes of the members that have answered.
     Hashes(Vec<PeerHash>),
-    /// The answers to the requests for cards.
-    Cards(Answers),
+    /// The answers to the requests for descriptors.
+    Descriptors(Answers),
     /// The releases of the members that have answered.
     Releases(BTreeMap<u64, Version>),
     /// The storage version in the database.

@@ -1,6 +1,6 @@
-//! The rounds of `--auto-join` and `--leader-priority`: a read barrier, the cards of the other processes, and one step.
+//! The rounds of `--auto-join` and `--leader-priority`: a read barrier, the descriptors of the other processes, and one step.
 //!
-//! [`Steward`] has the rules.
+//! [`Reconciler`] has the rules.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::duty::{Context, Next, Task};
 use super::{Action, Exit, Job, Outcome};
 use crate::apply::CORRUPT;
 use crate::membership::Change;
-use crate::membership::auto::{Answers, List, Settings, Step, Steward, View, Wait, round_limit};
+use crate::membership::auto::{Answers, List, Reconciler, Settings, Step, View, Wait, round_limit};
 
 /// Pause between two rounds, unless the first one has taken a step.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ const STEP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Rounds {
     name: String,
-    steward: Steward,
+    reconciler: Reconciler,
     running: Running,
     has_begun: bool,
 }
@@ -30,7 +30,7 @@ pub(super) struct Rounds {
 enum Running {
     #[default]
     Barrier,
-    /// The request for cards, with the own state and the list from before it.
+    /// The request for descriptors, with the own state and the list from before it.
     Asking(Box<View>, Listing),
     Changing {
         change: Change,
@@ -42,7 +42,7 @@ enum Running {
 impl Task for Rounds {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if !std::mem::replace(&mut self.has_begun, true) {
-            // Without a card, the others would take this member for one without the flags.
+            // Without a descriptor, the others would take this member for one without the flags.
             self.show(cx, &view(cx, false), &Ok(list(cx).unwrap_or_default()));
         }
         Next::Run(Job::Barrier(round_limit(cx.config.election_timeout)))
@@ -52,11 +52,13 @@ impl Task for Rounds {
         match (std::mem::take(&mut self.running), outcome) {
             (Running::Barrier, outcome) => {
                 let (view, list) = (view(cx, matches!(outcome, Outcome::Done)), list(cx));
-                let urls = self.steward.urls(&view, known(&list));
+                let urls = self.reconciler.urls(&view, known(&list));
                 self.running = Running::Asking(Box::new(view), list);
-                Next::Run(Job::AskCards(urls, round_limit(cx.config.election_timeout)))
+                Next::Run(Job::AskDescriptors(urls, round_limit(cx.config.election_timeout)))
             }
-            (Running::Asking(view, list), Outcome::Cards(answers)) => self.decide(cx, &view, &list, &answers),
+            (Running::Asking(view, list), Outcome::Descriptors(answers)) => {
+                self.decide(cx, &view, &list, &answers)
+            }
             (Running::Changing { change, name, reason }, outcome) => {
                 log_change(&change, &name, reason, &outcome);
                 Next::Sleep(STEP_PAUSE)
@@ -69,11 +71,11 @@ impl Task for Rounds {
 impl Rounds {
     pub(super) fn new(settings: Settings) -> Rounds {
         let name = settings.name.clone();
-        Rounds { name, steward: Steward::new(settings), running: Running::Barrier, has_begun: false }
+        Rounds { name, reconciler: Reconciler::new(settings), running: Running::Barrier, has_begun: false }
     }
 
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
-        let step = self.steward.decide(cx.now, view, known(list), answers);
+        let step = self.reconciler.decide(cx.now, view, known(list), answers);
         self.show(cx, view, list);
         match step {
             None => Next::Sleep(PAUSE),
@@ -94,8 +96,8 @@ impl Rounds {
 
     fn show(&self, cx: &mut Context<'_>, view: &View, list: &Listing) {
         let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
-        let waits = [self.steward.waits(), unknown.as_slice()].concat();
-        cx.act(Action::Show(Box::new(self.steward.card(view, known(list))), waits));
+        let waits = [self.reconciler.waits(), unknown.as_slice()].concat();
+        cx.act(Action::Show(Box::new(self.reconciler.descriptor(view, known(list))), waits));
     }
 }
 

@@ -50,7 +50,7 @@ impl DiskAlarmTask {
 
     fn decide(&mut self, cx: &mut Context<'_>) -> Option<OwnRequest> {
         let own = cx.id();
-        let is_needed = cx.local.disk != Disk::Usable && !cx.local.is_learner(own) && !others_have_room(cx)?;
+        let is_needed = cx.local.disk != Disk::Usable && !cx.local.is_learner(own) && !others_have_space(cx)?;
         let was_raised = self.alarm.is_raised;
         let step = self.alarm.step(is_needed, cx.local.has_alarm(own, NO_SPACE));
         if self.alarm.is_raised != was_raised {
@@ -58,11 +58,11 @@ impl DiskAlarmTask {
         }
         Some(match step? {
             AlarmStep::Raise => {
-                tracing::error!("the disk is full, and no majority has room; raising the alarm NOSPACE");
+                tracing::error!("the disk is full, and no majority has space; raising the alarm NOSPACE");
                 OwnRequest::raise(NO_SPACE, own)
             }
             AlarmStep::Disarm => {
-                tracing::info!("a majority has room on its disks again; disarming the alarm NOSPACE");
+                tracing::info!("a majority has space on its disks again; disarming the alarm NOSPACE");
                 OwnRequest::disarm(NO_SPACE, own)
             }
         })
@@ -70,13 +70,13 @@ impl DiskAlarmTask {
 }
 
 /// Whether the other voters can commit writes without this one; `None` while that depends on a first answer. A connected
-/// voter has room unless it says otherwise, because etcd does not report its disk.
-fn others_have_room(cx: &Context<'_>) -> Option<bool> {
+/// voter has space unless it says otherwise, because etcd does not report its disk.
+fn others_have_space(cx: &Context<'_>) -> Option<bool> {
     let (cluster, peers) = (&cx.local.cluster, &cx.state.peers);
     let connected = cluster.voters().filter(|voter| cx.local.connected.contains(&voter.id));
-    let with_room =
+    let with_space =
         connected.filter(|voter| !peers.report(voter).is_some_and(|it| it.says(Condition::has_full_disk)));
-    let (known, unknown): (Vec<_>, Vec<_>) = with_room.partition(|voter| peers.has_probed(voter));
+    let (known, unknown): (Vec<_>, Vec<_>) = with_space.partition(|voter| peers.has_probed(voter));
     let suffice = cluster.is_majority(known.len());
     (suffice == cluster.is_majority(known.len() + unknown.len())).then_some(suffice)
 }

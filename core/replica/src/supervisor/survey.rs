@@ -1,4 +1,4 @@
-//! Probes the peers while a decision depends on them. A sound member with room sends no probes.
+//! Probes the peers while a decision depends on them. A sound member with space sends no probes.
 
 use std::time::Duration;
 

@@ -287,7 +287,7 @@ fn with_the_periodic_check_an_outvoted_member_keeps_its_data_and_refuses_keys() 
 }
 
 #[test]
-fn a_full_disk_has_an_alarm_only_while_no_majority_has_room() {
+fn a_full_disk_has_an_alarm_only_while_no_majority_has_space() {
     let mut driver = Driver::serving(3);
     driver.local.disk = Disk::Full;
     driver.wait(Duration::ZERO);

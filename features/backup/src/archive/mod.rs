@@ -21,7 +21,7 @@ pub use surplus::Pruning;
 use crate::name::{Base, DAMAGED, History, Name, Position, Segment};
 use crate::note::{Cause, Descent, Kind, Note};
 
-/// Time without a write or a sign of life after which a cluster counts as ended, in milliseconds.
+/// Time without a write or a heartbeat after which a cluster counts as ended, in milliseconds.
 pub const QUIET_MS: u64 = 8000;
 
 #[derive(Debug, Default)]
@@ -133,7 +133,7 @@ impl Archive {
     /// Whether `other` has data of the cluster that writes `own`, or of one of its ancestors.
     #[must_use]
     pub fn is_related(&self, own: History, other: History) -> bool {
-        self.descent(other).family == self.descent(own).family
+        self.descent(other).root == self.descent(own).root
             || !self.knows_ancestors(other) && other.cluster_id == own.cluster_id
     }
 
@@ -216,9 +216,9 @@ impl Contents {
     }
 
     fn positions(&self) -> impl Iterator<Item = Position> {
-        let signs = self.notes.iter().filter(|note| note.is_sign()).map(|note| note.at);
+        let heartbeats = self.notes.iter().filter(|note| note.is_heartbeat()).map(|note| note.at);
         let bases = self.bases.iter().map(|base| base.at);
-        self.segments.iter().map(|segment| segment.last).chain(bases).chain(signs)
+        self.segments.iter().map(|segment| segment.last).chain(bases).chain(heartbeats)
     }
 
     fn end(&self) -> Option<Position> {

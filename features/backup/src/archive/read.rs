@@ -20,7 +20,7 @@ impl Archive {
     /// The target cannot be listed.
     pub fn read(objects: &Objects) -> Result<Archive, TargetError> {
         let target = objects.target();
-        // A sign of life follows the segments before it, so the later listing of segments has them.
+        // A heartbeat follows the segments before it, so the later listing of segments has them.
         let mut archive = Archive::list(target, &[BASES, DAMAGED, NOTES])?;
         // The bases divide the segments into ranges, which are listed at the same time.
         let bases: Vec<Base> = archive.histories.keys().flat_map(|history| archive.bases(*history)).collect();

@@ -161,9 +161,9 @@ impl Archive {
             period.to.revision = period.to.revision.max(at.revision);
             period.to.time_ms = period.to.time_ms.max(at.time_ms);
         }
-        for sign in self.notes(history).filter(|note| note.is_sign()) {
-            if let Some(period) = periods.iter_mut().find(|period| period.to.index == sign.at.index) {
-                period.to.time_ms = period.to.time_ms.max(sign.at.time_ms);
+        for heartbeat in self.notes(history).filter(|note| note.is_heartbeat()) {
+            if let Some(period) = periods.iter_mut().find(|period| period.to.index == heartbeat.at.index) {
+                period.to.time_ms = period.to.time_ms.max(heartbeat.at.time_ms);
             }
         }
         periods
@@ -224,8 +224,8 @@ impl Archive {
             let is_whole = |plan: &Plan| self.end(owner).is_some_and(|end| plan.end().index >= end.index);
             return plan.filter(is_whole).ok_or_else(|| self.gap(owner, point));
         }
-        // Histories of one line have the same states.
-        histories.retain(|history| self.descent(*history).line == self.descent(owner).line);
+        // Histories of one timeline have the same states.
+        histories.retain(|history| self.descent(*history).timeline == self.descent(owner).timeline);
         let mut periods =
             histories.into_iter().flat_map(|history| self.periods_of(history).into_iter().rev());
         let period = periods.find(|period| point.is_from(period.from) && point.is_until(period.to));

@@ -83,11 +83,11 @@ impl Archive {
         pruning
     }
 
-    /// The signs of life and hashes of a history that later ones have replaced.
+    /// The heartbeats and hashes of a history that later ones have replaced.
     pub(crate) fn replaced_notes(&self, history: History) -> impl Iterator<Item = Note> {
-        let signs = self.notes(history).rev().filter(Note::is_sign).skip(1);
+        let heartbeats = self.notes(history).rev().filter(Note::is_heartbeat).skip(1);
         // A reader may just have listed the last but one.
-        signs.chain(self.notes(history).rev().filter(|note| note.kind == Kind::Hash).skip(2))
+        heartbeats.chain(self.notes(history).rev().filter(|note| note.kind == Kind::Hash).skip(2))
     }
 
     /// Objects that have a report of damage, but no longer exist.

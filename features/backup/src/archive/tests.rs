@@ -84,7 +84,7 @@ fn in_format_1_the_history_with_the_last_write_counts() {
         assert_eq!(both.plan(point).unwrap().base.history, FIRST);
     }
     assert_eq!(both.plan_in(Some(SECOND), Point::Revision(12)).unwrap().base.history, SECOND);
-    let kind = Kind::Origin(Cause::Restore, Descent { family: FIRST, line: SECOND });
+    let kind = Kind::Origin(Cause::Restore, Descent { root: FIRST, timeline: SECOND });
     both.add(Name::Note(Note { history: SECOND, at: at(0), kind }));
     assert_eq!(both.head(), Some(SECOND), "with an origin, clocks do not matter");
 }

@@ -5,8 +5,8 @@
 //! | the archive has no base | the first history begins |
 //! | the member has just started, and the last writer is neither stopped nor silent | it waits: it may be a copy of that writer |
 //! | the log has the last archived entries | the history continues |
-//! | the log no longer has them, and the member remembers the history's line | a history of the same line begins |
-//! | the member was restored from the archive, or its log left the remembered line | a new line begins when the old one is silent |
+//! | the log no longer has them, and the member remembers the history's timeline | a history of the same timeline begins |
+//! | the member was restored from the archive, or its log left the remembered timeline | a new timeline begins when the old one is silent |
 //! | anything else | refusal |
 
 use stanchion_raft::{Entry, EntryType};
@@ -110,10 +110,10 @@ pub(super) enum Decision {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beginning {
     pub(super) cause: Cause,
-    /// `None` if the history begins a family.
-    pub(super) family: Option<History>,
-    /// `None` if the history begins a line.
-    pub(super) line: Option<History>,
+    /// `None` if the history has no ancestor.
+    pub(super) root: Option<History>,
+    /// `None` if the history begins a timeline.
+    pub(super) timeline: Option<History>,
     /// The head of the archive until the history has a base.
     pub(super) after: Option<History>,
 }
@@ -203,17 +203,17 @@ impl Admission {
         let known = self.known()?;
         let archive = Archive::outline(member.objects.target(), member.newest.index)?;
         let after = archive.head();
-        let begin = |cause, family, line| Decision::Begin(Beginning { cause, family, line, after });
+        let begin = |cause, root, timeline| Decision::Begin(Beginning { cause, root, timeline, after });
         let head = after.and_then(|head| Some((head, archive.end(head)?, archive.bases(head).next_back()?)));
         let Some((history, end, base)) = head else {
             return Ok(match known {
-                Some(Lineage::Member(own)) => begin(Cause::Gap, Some(own.family), Some(own.line)),
-                Some(Lineage::Restored(from)) => begin(Cause::Restore, Some(from.family), None),
+                Some(Lineage::Member(own)) => begin(Cause::Gap, Some(own.root), Some(own.timeline)),
+                Some(Lineage::Restored(from)) => begin(Cause::Restore, Some(from.root), None),
                 Some(Lineage::Foreign(_)) | None => begin(Cause::First, None, None),
             });
         };
         let (descent, has_origin) = (archive.descent(history), archive.origin(history).is_some());
-        let after_gap = begin(Cause::Gap, Some(descent.family), Some(descent.line));
+        let after_gap = begin(Cause::Gap, Some(descent.root), Some(descent.timeline));
         let is_restored = known == Some(Lineage::Restored(descent));
         let is_member = known == Some(Lineage::Member(descent));
         let is_candidate = is_restored || history.cluster_id == member.source.cluster_id();
@@ -234,7 +234,7 @@ impl Admission {
             Evidence::Unknown if is_member => after_gap,
             _ if is_member || is_restored => {
                 if has_ended {
-                    begin(if is_member { Cause::Fork } else { Cause::Restore }, Some(descent.family), None)
+                    begin(if is_member { Cause::Fork } else { Cause::Restore }, Some(descent.root), None)
                 } else {
                     Decision::Refuse(Refusal::Busy)
                 }
@@ -244,7 +244,7 @@ impl Admission {
                 after_gap
             }
             _ => match known {
-                Some(Lineage::Member(own) | Lineage::Restored(own)) if own.family == descent.family => {
+                Some(Lineage::Member(own) | Lineage::Restored(own)) if own.root == descent.root => {
                     Decision::Refuse(Refusal::Replaced)
                 }
                 Some(Lineage::Member(_) | Lineage::Restored(_)) => Decision::Refuse(Refusal::Foreign),

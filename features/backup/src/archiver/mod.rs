@@ -6,7 +6,7 @@
 //! | file | topic |
 //! |---|---|
 //! | `admission` | whether the cluster may write to the archive |
-//! | `segments`, `logged` | entries and signs of life |
+//! | `segments`, `logged` | entries and heartbeats |
 //! | `upload` | bases |
 //! | `hashes` | hashes for trial restores |
 //! | `upkeep`, `merge` | checks, deletions and merges |
@@ -218,8 +218,8 @@ impl Archiver {
             tracing::error!(
                 "a copy of this cluster writes to the same history of the backup; stop the copy. The backup begins with a new base"
             );
-            let (family, after) = (Some(writing.descent.family), Some(writing.history));
-            self.begin(Beginning { cause: Cause::Fork, family, line: None, after }, now_ms, source);
+            let (root, after) = (Some(writing.descent.root), Some(writing.history));
+            self.begin(Beginning { cause: Cause::Fork, root, timeline: None, after }, now_ms, source);
             return Ok(Next::Now);
         }
         if writing.base_ms.is_some() {
@@ -245,7 +245,7 @@ impl Archiver {
         }
         match &mut self.writing {
             Some(Writing { segments, .. }) if segments.is_complete(&self.recent) => {
-                segments.sign(&self.objects, Kind::Stopped, now_ms)
+                segments.write_heartbeat(&self.objects, Kind::Stopped, now_ms)
             }
             None if self.admission.waits() => Err(Failure::Waiting),
             _ => Ok(()),
@@ -299,7 +299,7 @@ impl Archiver {
                 let (cause, after) =
                     if base_ms.is_some() { (Cause::Gap, Some(history)) } else { (cause, after) };
                 let beginning =
-                    Beginning { cause, family: Some(descent.family), line: Some(descent.line), after };
+                    Beginning { cause, root: Some(descent.root), timeline: Some(descent.timeline), after };
                 self.begin(beginning, now_ms.max(history.began_ms + 1), source);
                 self.write_log(now_ms, source)
             }
@@ -352,14 +352,14 @@ impl Archiver {
     /// Begins a history with the entries that the queue has.
     fn begin(
         &mut self,
-        Beginning { cause, family, line, after }: Beginning,
+        Beginning { cause, root, timeline, after }: Beginning,
         now_ms: u64,
         source: &dyn Source,
     ) {
         // The names of histories have their order, also if clocks differ.
         let began_ms = after.map_or(now_ms, |after| now_ms.max(after.began_ms.saturating_add(1)));
         let history = History { began_ms, cluster_id: source.cluster_id() };
-        let descent = Descent { family: family.unwrap_or(history), line: line.unwrap_or(history) };
+        let descent = Descent { root: root.unwrap_or(history), timeline: timeline.unwrap_or(history) };
         // A segment with entries before the base connects the archive with the log of the next leader.
         let index = self.recent.first().map_or(0, |first| first - 1);
         let at = Position { index, term: 0, revision: 0, time_ms: 0 };

@@ -1,4 +1,4 @@
-//! Writes the log of a history: segments while there are entries, and signs of life in between.
+//! Writes the log of a history: segments while there are entries, and heartbeats in between.
 //!
 //! Times in the archive never decrease, and each object's are later than those before it. A time up to the end of the archive
 //! therefore selects the same state after later writes.
@@ -15,8 +15,8 @@ use crate::recent::{Following, Recent};
 
 /// Time between two segments while there are writes, in milliseconds.
 const SEGMENT_EVERY_MS: u64 = 2000;
-/// Time without an entry after which a sign of life is due, in milliseconds. It is written in place of the next segment.
-const SIGN_AFTER_MS: u64 = 3000;
+/// Time without an entry after which a heartbeat is due, in milliseconds. It is written in place of the next segment.
+const HEARTBEAT_AFTER_MS: u64 = 3000;
 /// Size of entries that ends a segment, in bytes.
 pub(super) const SEGMENT_BYTES: usize = 8 << 20;
 /// Time in which the member's log gets an applied entry, in milliseconds. A leader can apply it before its own disk has it.
@@ -40,7 +40,7 @@ pub(super) struct Segments {
     /// Reads entries that the queue has forgotten.
     logged: Option<Logged>,
     draft: Option<Draft>,
-    /// Time of the next segment or sign of life, in milliseconds since 1970.
+    /// Time of the next segment or heartbeat, in milliseconds since 1970.
     pub(super) due_ms: u64,
 }
 
@@ -49,7 +49,7 @@ impl Segments {
         Segments { history, at, logged: None, draft: None, due_ms: 0 }
     }
 
-    /// Writes the entries that the archive lacks, or a sign of life.
+    /// Writes the entries that the archive lacks, or a heartbeat.
     ///
     /// # Errors
     /// [`Failure::Missed`] if the member no longer has the next entries, and those of the target.
@@ -75,8 +75,8 @@ impl Segments {
             recent.release(self.at.index);
         }
         let is_complete = self.is_complete(recent);
-        if is_complete && self.at.time_ms + SIGN_AFTER_MS <= now_ms {
-            self.sign(objects, Kind::Alive, now_ms)?;
+        if is_complete && self.at.time_ms + HEARTBEAT_AFTER_MS <= now_ms {
+            self.write_heartbeat(objects, Kind::Alive, now_ms)?;
         }
         // More than one segment may be waiting after a pause of the target.
         let is_behind = has_written && !is_complete && self.at.time_ms + SEGMENT_EVERY_MS < now_ms;
@@ -95,7 +95,12 @@ impl Segments {
     }
 
     /// Writes that the last archived entry is still the last one.
-    pub(super) fn sign(&mut self, objects: &Objects, kind: Kind, now_ms: u64) -> Result<(), Failure> {
+    pub(super) fn write_heartbeat(
+        &mut self,
+        objects: &Objects,
+        kind: Kind,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
         let at = Position { time_ms: now_ms.max(self.at.time_ms), ..self.at };
         objects.write(Note { history: self.history, at, kind }, &[])?;
         self.at = at;

@@ -17,7 +17,7 @@ fn an_idle_cluster_moves_the_end_of_the_archive() {
     assert!(archive(&cluster).plan(Point::Time(cluster.now_ms - 5000)).is_ok());
     let refused = archive(&cluster).plan(Point::Time(cluster.now_ms + 1));
     assert!(matches!(refused, Err(Unreachable::TooNew { .. })), "{refused:?}");
-    assert!(cluster.target.names("/alive_").len() <= 5, "old signs of life are deleted");
+    assert!(cluster.target.names("/alive_").len() <= 5, "old heartbeats are deleted");
 }
 
 #[test]

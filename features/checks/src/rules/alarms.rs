@@ -48,12 +48,12 @@ fn no_space(cluster: &Cluster, id: u64, is_corrupt: bool) -> (String, String) {
     // Each command runs even if the one before fails: after an interrupted repair, or at a learner that runs etcd.
     let freeing =
         format!("stanchion ctl compact {revision}; stanchion ctl defrag {}; {DISARM}", at(cluster, |_| true));
-    let has_room = cluster
+    let has_space = cluster
         .answers()
         .all(|(_, answer)| answer.quota().is_some_and(|quota| answer.status.db_size < quota / 2));
-    if has_room {
+    if has_space {
         (
-            fact("the database has room now, but the alarm is active"),
+            fact("the database has space now, but the alarm is active"),
             format!("{DISARM} # only if it returns: {freeing}"),
         )
     } else {

@@ -1,6 +1,6 @@
 //! Checks of the members' metrics: database, disk, network, clocks and certificates.
 
-use stanchion_replica::space::disk::Room;
+use stanchion_replica::space::disk::FreeSpace;
 
 use super::finding::{Finding, Severity};
 use crate::metrics::{Histogram, Metrics};
@@ -76,10 +76,10 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
 
 fn disk_space(seen: &Seen, answer: &Answer) -> Option<Finding> {
     let free = answer.disk_free().map(|free| format!(" ({} are free)", size(free))).unwrap_or_default();
-    let (severity, fact) = match answer.room() {
-        Room::Enough => return None,
-        Room::Low => (Severity::Warning, format!("the disk has little space left{free}")),
-        Room::Full => (Severity::Error, format!("the disk is full{free}")),
+    let (severity, fact) = match answer.space() {
+        FreeSpace::Enough => return None,
+        FreeSpace::Low => (Severity::Warning, format!("the disk has little space left{free}")),
+        FreeSpace::Full => (Severity::Error, format!("the disk is full{free}")),
     };
     let remedy = "on its machine, free space on the file system of the data directory; see \"Full disk\" in docs/emergencies.md";
     Some(Finding::new(severity, "disk-space", seen.name(), fact, remedy))

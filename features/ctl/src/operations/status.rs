@@ -9,7 +9,7 @@ use stanchion_checks::survey::{Cluster, Seen, Survey};
 use stanchion_client::Client;
 use stanchion_client::proto::MemberListRequest;
 use stanchion_replica::membership::auto::Wait;
-use stanchion_replica::space::disk::Room;
+use stanchion_replica::space::disk::FreeSpace;
 
 use super::print::print;
 use super::{unsurveyed, waits};
@@ -61,7 +61,7 @@ async fn has_quorum(client: &Client, cluster: &Cluster) -> bool {
 
 #[derive(Debug, Serialize)]
 struct Report {
-    /// A majority works and has room on its disks, and no alarm prevents writes.
+    /// A majority works and has space on its disks, and no alarm prevents writes.
     accepts_writes: bool,
     /// Number of voting members that may fail before the cluster loses its majority.
     may_fail: usize,
@@ -95,7 +95,7 @@ struct Line {
     quota_bytes: i64,
     disk_free_bytes: Option<u64>,
     #[serde(skip)]
-    room: Room,
+    space: FreeSpace,
     /// Reason why the member does not answer.
     error: Option<String>,
 }
@@ -109,7 +109,7 @@ impl Line {
                 db_bytes: answer.status.db_size,
                 quota_bytes: answer.quota().unwrap_or_default(),
                 disk_free_bytes: answer.disk_free(),
-                room: answer.room(),
+                space: answer.space(),
                 ..line
             },
             Err(reason) => {
@@ -141,16 +141,16 @@ impl Report {
         };
         let leader = cluster.answers().map(|(_, answer)| answer.status.leader).find(|id| *id != 0);
         let fails = |line: &Line| line.role == "down" || line.role == "no leader" && leader.is_some();
-        let with_room = names(&|line| !fails(line) && line.room != Room::Full).len();
+        let with_space = names(&|line| !fails(line) && line.space != FreeSpace::Full).len();
         let unknown = names(&|line| line.role == "unknown").len();
         let alarms = cluster.alarms();
         Report {
-            accepts_writes: has_quorum && with_room >= majority && alarms.is_empty(),
-            may_fail: if has_quorum { with_room.saturating_sub(unknown + majority) } else { 0 },
+            accepts_writes: has_quorum && with_space >= majority && alarms.is_empty(),
+            may_fail: if has_quorum { with_space.saturating_sub(unknown + majority) } else { 0 },
             voters,
             failed: names(&fails),
             not_reached: names(&|line| matches!(line.role, "connected" | "unknown")),
-            full_disks: names(&|line| line.room == Room::Full),
+            full_disks: names(&|line| line.space == FreeSpace::Full),
             has_quorum,
             leader: leader.map(|id| cluster.name(id)),
             alarms,
@@ -179,10 +179,10 @@ impl Report {
 
     /// Returns a warning for each disk that is full or nearly so.
     fn disks(&self) -> impl Iterator<Item = String> {
-        self.members.iter().filter_map(|line| match line.room {
-            Room::Enough => None,
-            Room::Low => Some(format!("the disk of {} has little space left", line.name)),
-            Room::Full => Some(format!("the disk of {} is full", line.name)),
+        self.members.iter().filter_map(|line| match line.space {
+            FreeSpace::Enough => None,
+            FreeSpace::Low => Some(format!("the disk of {} has little space left", line.name)),
+            FreeSpace::Full => Some(format!("the disk of {} is full", line.name)),
         })
     }
 

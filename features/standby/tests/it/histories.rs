@@ -61,7 +61,7 @@ fn a_promotion_has_the_newest_history_or_fails() {
 }
 
 #[test]
-fn only_signs_of_the_cluster_make_the_standby_current() {
+fn only_heartbeats_of_the_cluster_make_the_standby_current() {
     for is_running in [true, false] {
         let (mut cluster, mut standby) = followed();
         if is_running {

@@ -68,7 +68,7 @@ async fn refusal(member: &Member, value: Vec<u8>) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disks_stop_writes_only_if_no_majority_has_room() {
+async fn full_disks_stop_writes_only_if_no_majority_has_space() {
     let dir = tempfile::tempdir().unwrap();
     let disks = Disks::new(dir.path());
     let mut members = three(&disks.path);
@@ -115,7 +115,7 @@ async fn full_disks_stop_writes_only_if_no_majority_has_room() {
     assert_eq!(refusal(&members[0], Vec::new()).await, None);
 }
 
-/// Checks the errors of a member with a full disk and of one with room. Returns the revision.
+/// Checks the errors of a member with a full disk and of one with space. Returns the revision.
 async fn put_refusals_take_no_space(members: &[Member]) -> i64 {
     get(&members[0], "large").await;
     let before = members[0].status().await.unwrap();

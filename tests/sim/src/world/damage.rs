@@ -12,7 +12,7 @@ use stanchion_disk::{Disk, SimDisk};
 use stanchion_mvcc::{CheckpointExtent, DamageHandler};
 use stanchion_replica::boot::Booted;
 use stanchion_replica::repair::{
-    Journal, Now, Opened, Part, Patient, Remedy, RepairError, Start, peers_can_repair, read_log_end,
+    Journal, Now, Opened, Part, Recipient, Remedy, RepairError, Start, peers_can_repair, read_log_end,
 };
 use stanchion_replica::snapshot::of_image;
 use stanchion_replica::supervisor::{Damage, DonorSearch, Finding, Outcome, Plan};
@@ -69,7 +69,7 @@ pub(super) fn open(start: &mut Start, report: &Reports) -> Result<Booted, Troubl
     start.options.checksums = Some(DamageHandler::new(move |error| _ = report.set(error.to_string())));
     match start.open(&mut Journal::open(start.disk.clone(), &start.layout), NOW) {
         Ok(Opened::Sound(booted)) => Ok(*booted),
-        Ok(Opened::Damaged(patient)) => Err(Trouble::Damaged(Some(patient))),
+        Ok(Opened::Damaged(recipient)) => Err(Trouble::Damaged(Some(recipient))),
         Err(RepairError::NeedsNewId { .. }) => Err(Trouble::Damaged(None)),
         Err(error) => Err(Trouble::Stopped(format!("start: {error}"))),
     }
@@ -209,16 +209,16 @@ impl World {
         }
     }
 
-    /// Handles a start that needs the database of a peer or, without a patient, a new id.
-    pub(super) fn repair(&mut self, slot: usize, patient: Option<Box<Patient>>) -> Result<(), String> {
+    /// Handles a start that needs the database of a peer or, without a recipient, a new id.
+    pub(super) fn repair(&mut self, slot: usize, recipient: Option<Box<Recipient>>) -> Result<(), String> {
         let pending = journal(&self.slots[slot].disk).pending().cloned();
         pending.map_or(Ok(()), |found| self.expect_damage(slot, found.part, &found.what))?;
-        let Some(patient) = patient else {
+        let Some(recipient) = recipient else {
             self.trace.add(self.now, Some(slot), What::Damaged);
             self.slots[slot].state = State::Lost;
             return Ok(());
         };
-        let mut search = DonorSearch::new(Some(patient.identity()), Duration::ZERO);
+        let mut search = DonorSearch::new(Some(recipient.identity()), Duration::ZERO);
         let urls = search.begin_round(&(0..self.slots.len() as u64).map(url).collect());
         let answers = urls.into_iter().map(|url| (url.clone(), self.probe(slot, &url))).collect();
         let Plan::Fetch { donor, .. } = search.end_round(Duration::ZERO, answers) else {
@@ -232,10 +232,10 @@ impl World {
         ) {
             return Err(format!("member {:x} is repaired without a sound majority", self.slots[slot].id));
         }
-        self.fetch(slot, patient, self.by_id[&donor])
+        self.fetch(slot, recipient, self.by_id[&donor])
     }
 
-    fn fetch(&mut self, slot: usize, mut patient: Box<Patient>, donor: usize) -> Result<(), String> {
+    fn fetch(&mut self, slot: usize, mut recipient: Box<Recipient>, donor: usize) -> Result<(), String> {
         let mut database = None;
         self.with_node(donor, None, |world, node| {
             node.consensus.keep_entries_for(world.slots[slot].id, 30);
@@ -250,13 +250,13 @@ impl World {
         let before = hard_state(&disk);
         let mut install = || -> Result<(), RepairError> {
             let boot_error = stanchion_replica::boot::BootError::from;
-            let mut receiver = patient.receive(bytes.len() as u64, NOW)?;
+            let mut receiver = recipient.receive(bytes.len() as u64, NOW)?;
             receiver.write(&bytes).map_err(boot_error)?;
             receiver.finish(bytes.len() as u64).map_err(boot_error)?;
-            patient.install(&mut journal(&disk))
+            recipient.install(&mut journal(&disk))
         };
         let installed = if bytes.is_empty() { Err(RepairError::Unfit(String::new())) } else { install() };
-        drop(patient);
+        drop(recipient);
         match installed {
             Ok(()) => {
                 self.trace.add(self.now, Some(slot), What::Repair("fetched a database"));

@@ -52,7 +52,7 @@ pub(super) struct Machine {
 #[derive(Debug, Default)]
 pub(super) struct Life {
     pub(super) process: Option<Process>,
-    /// The ids that its ticket allows.
+    /// The ids that its nonce allows.
     pub(super) claims: Vec<u64>,
     /// The next start creates the log.
     pub(super) is_admitted: bool,

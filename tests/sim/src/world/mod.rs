@@ -10,7 +10,7 @@
 //!   watching clients.
 //! - `leases`: renewals and expiry.
 //! - `supervisor`: executes the decisions of the members' supervisors.
-//! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for cards.
+//! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for descriptors.
 //! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: a wrong value without checksums.
 //! - `finish`: inspections and the end of a run.
 
@@ -492,7 +492,7 @@ impl World {
             Ok(node) => node,
             Err(Trouble::Broken(what)) => return Err(what),
             Err(Trouble::Stopped(why)) => return self.stopped(slot, &why, true),
-            Err(Trouble::Damaged(patient)) => return self.repair(slot, patient),
+            Err(Trouble::Damaged(recipient)) => return self.repair(slot, recipient),
         };
         if !self.finish_start(slot, &node)? {
             return Ok(());

@@ -18,7 +18,7 @@ use stanchion_replica::consensus::{
     AppendWork, ApplyWork, Confirmation, Consensus, ConsensusConfig, Report, Truncation, TruncationPolicy,
 };
 use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachine};
-use stanchion_replica::repair::{Journal, LogEnd, Patient, Start};
+use stanchion_replica::repair::{Journal, LogEnd, Recipient, Start};
 use stanchion_replica::snapshot::of_image;
 use stanchion_replica::supervisor::{self, Damage, Duty, Finding, Memory, Supervisor};
 use stanchion_wal::{Options, Prepare};
@@ -44,8 +44,8 @@ pub(crate) enum Trouble {
     Stopped(String),
     /// A check failed.
     Broken(String),
-    /// The member cannot start without the database of a peer or, without a patient, a new id.
-    Damaged(Option<Box<Patient>>),
+    /// The member cannot start without the database of a peer or, without a recipient, a new id.
+    Damaged(Option<Box<Recipient>>),
 }
 
 impl From<String> for Trouble {

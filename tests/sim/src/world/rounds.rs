@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stanchion_replica::boot::{BootError, Bootstrap};
 use stanchion_replica::membership::auto::{
-    Answer, Card, NEWCOMER_PAUSE, Newcomer, Next, Wait, unfinished_founding, void_ticket,
+    Answer, Descriptor, NEWCOMER_PAUSE, Newcomer, Next, Wait, delete_nonce, unfinished_founding,
 };
 use stanchion_replica::membership::{Change, Cluster};
 use stanchion_replica::supervisor::{self, Duty};
@@ -21,13 +21,13 @@ use crate::check::Ledger;
 use crate::scenario::Fault;
 use crate::trace::What;
 
-/// Time limit of a request for a card, in microseconds.
+/// Time limit of a request for a descriptor, in microseconds.
 const LIMIT_US: u64 = 1_000_000;
 
 /// Part of a round.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// A process without a log sends its requests for cards. The supervisor begins the rounds of a member.
+    /// A process without a log sends its requests for descriptors. The supervisor begins the rounds of a member.
     Begin,
     /// The request to this URL arrives.
     Arrive(String),
@@ -40,7 +40,7 @@ pub(crate) enum Phase {
 pub(super) struct Process {
     /// Its decisions while it has no log.
     newcomer: Option<Newcomer>,
-    card: Option<Card>,
+    descriptor: Option<Descriptor>,
     pub(super) waits: Vec<Wait>,
     /// Number of the round. Events of other rounds are ignored.
     round: u64,
@@ -69,8 +69,8 @@ impl World {
             let list = list(self.machines.all[n].size);
             self.machines.all[n].life.claims = newcomer.ids(&list);
             self.slots[slot].state = State::Up;
-            let (card, newcomer) = (Some(newcomer.card(&list)), Some(newcomer));
-            self.machines.all[n].life.process = Some(Process { newcomer, card, ..Process::default() });
+            let (descriptor, newcomer) = (Some(newcomer.descriptor(&list)), Some(newcomer));
+            self.machines.all[n].life.process = Some(Process { newcomer, descriptor, ..Process::default() });
             self.plan_newcomer(n, Duration::ZERO);
             Ok(false)
         };
@@ -80,7 +80,7 @@ impl World {
     /// Finishes the start of a member. Returns `false` if it has stopped.
     pub(super) fn finish_start(&mut self, slot: usize, node: &Node) -> Result<bool, String> {
         let Some(n) = self.machine_of(slot) else { return Ok(true) };
-        if let Err(error) = void_ticket(&self.slots[slot].disk, &layout()) {
+        if let Err(error) = delete_nonce(&self.slots[slot].disk, &layout()) {
             return self.stopped(slot, &error.to_string(), true).map(|()| false);
         }
         if *self.by_id.entry(node.id).or_insert(slot) != slot {
@@ -111,18 +111,18 @@ impl World {
         self.machines.all[n].life.process.as_mut()
     }
 
-    /// Takes the card and the waits of a member.
-    pub(super) fn show(&mut self, slot: usize, card: Card, waits: Vec<Wait>) {
-        let process = self.process_of(slot).expect("a member with a card has a machine");
-        (process.card, process.waits) = (Some(card), waits);
+    /// Takes the descriptor and the waits of a member.
+    pub(super) fn show(&mut self, slot: usize, descriptor: Descriptor, waits: Vec<Wait>) {
+        let process = self.process_of(slot).expect("a member with a descriptor has a machine");
+        (process.descriptor, process.waits) = (Some(descriptor), waits);
     }
 
-    /// Sends the requests for cards that the supervisor of a member has ordered.
+    /// Sends the requests for descriptors that the supervisor of a member has ordered.
     pub(super) fn ask_for_member(&mut self, slot: usize, node: &Node, urls: BTreeSet<String>) {
-        let n = self.machine_of(slot).expect("a member with a card has a machine");
+        let n = self.machine_of(slot).expect("a member with a descriptor has a machine");
         self.next_round(n);
         self.process_of(slot).expect("it runs").cluster = node.applier().cluster().clone();
-        self.ask_cards(n, urls);
+        self.ask_descriptors(n, urls);
     }
 
     /// Runs one phase of a round.
@@ -135,7 +135,7 @@ impl World {
                 let list = list(self.machines.all[n].size);
                 let urls =
                     self.process_of(slot).and_then(|process| Some(process.newcomer.as_ref()?.urls(&list)));
-                self.ask_cards(n, urls.expect("only a process without a log begins so"));
+                self.ask_descriptors(n, urls.expect("only a process without a log begins so"));
             }
             Phase::Arrive(url) => {
                 let answer = self.answer_at(slot, &url);
@@ -146,7 +146,7 @@ impl World {
         Ok(None)
     }
 
-    fn ask_cards(&mut self, n: usize, urls: BTreeSet<String>) {
+    fn ask_descriptors(&mut self, n: usize, urls: BTreeSet<String>) {
         let Machine { slot, size, .. } = self.machines.all[n];
         let process = self.process_of(slot).expect("it runs");
         process.size = size;
@@ -171,8 +171,8 @@ impl World {
             if place.state != State::Up || place.paused_until > self.now || is_cut {
                 return None;
             }
-            let card = Answer::Card(Box::new(life.process.as_ref()?.card.clone()?));
-            Some(if place.node.is_some() && self.is_like_etcd(*slot) { Answer::Plain } else { card })
+            let descriptor = Answer::Descriptor(Box::new(life.process.as_ref()?.descriptor.clone()?));
+            Some(if place.node.is_some() && self.is_like_etcd(*slot) { Answer::Plain } else { descriptor })
         });
         answer.unwrap_or_else(|| Answer::Silent("no connection".to_owned()))
     }
@@ -184,13 +184,13 @@ impl World {
         let (size, answers) = (process.size, std::mem::take(&mut process.answers).into_iter().collect());
         let Some(newcomer) = &mut process.newcomer else {
             self.with_node(slot, None, |world, node| {
-                world.end_job(slot, node, Duty::Membership, supervisor::Outcome::Cards(answers))
+                world.end_job(slot, node, Duty::Membership, supervisor::Outcome::Descriptors(answers))
             })?;
             return Ok(None);
         };
         let list = list(size);
         let next = newcomer.decide(&list, &answers, caller);
-        (process.card, life.claims) = (Some(newcomer.card(&list)), newcomer.ids(&list));
+        (process.descriptor, life.claims) = (Some(newcomer.descriptor(&list)), newcomer.ids(&list));
         let bootstrap = match next {
             Ok(Next::Wait(waits)) => {
                 process.waits = waits;

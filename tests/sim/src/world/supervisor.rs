@@ -148,7 +148,7 @@ impl World {
                     self.transfer(node, to)?;
                     self.hand_out(slot, node)?;
                 }
-                Action::Show(card, waits) => self.show(slot, *card, waits),
+                Action::Show(descriptor, waits) => self.show(slot, *descriptor, waits),
                 Action::RememberDiskAlarm(_) => unreachable!("simulated members do not measure their disks"),
                 Action::Exit(exit) => self.exit(slot, node, exit)?,
             }
@@ -197,7 +197,7 @@ impl World {
                 None => Outcome::Failed("the database is damaged".to_owned()),
             },
             Job::Defragment => unreachable!("simulated members free no space"),
-            Job::AskCards(urls, _) => {
+            Job::AskDescriptors(urls, _) => {
                 self.ask_for_member(slot, node, urls);
                 return Ok(None);
             }

@@ -93,9 +93,9 @@ fn a_cancelled_request_gives_back_its_turn_and_its_place() {
     let (one, other) = (Flow::new("a", "/one/"), Flow::new("a", "/other/"));
     scheduler.enqueue(&one, 10, '1');
     for _ in 0..100 {
-        let ticket = scheduler.enqueue(&one, 100, 'x');
-        scheduler.cancel(&ticket);
-        scheduler.cancel(&ticket);
+        let position = scheduler.enqueue(&one, 100, 'x');
+        scheduler.cancel(&position);
+        scheduler.cancel(&position);
     }
     scheduler.enqueue(&one, 10, '1');
     (0..3).for_each(|_| _ = scheduler.enqueue(&other, 10, 'o'));

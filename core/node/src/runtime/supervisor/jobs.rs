@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::Scrubber;
 use crate::inboxes::{ToCommitter, ToRaft};
-use crate::peers::{ask_cards, ask_hashes, others};
+use crate::peers::{ask_descriptors, ask_hashes, others};
 use crate::runtime::handle::Handle;
 use crate::shared::Shared;
 use crate::unix_ms;
@@ -46,7 +46,9 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             on_disk(move || mark_verified(&member, generation)).await
         }
         Job::Defragment => member.defragment().await.into(),
-        Job::AskCards(urls, limit) => Outcome::Cards(ask_cards(&asker.within(limit), urls).await),
+        Job::AskDescriptors(urls, limit) => {
+            Outcome::Descriptors(ask_descriptors(&asker.within(limit), urls).await)
+        }
         Job::AskReleases => Outcome::Releases(member.peers.ask_releases().await),
         Job::ReadStorageVersion => Outcome::of_storage_version(&shared.store.now()),
         Job::SetStorageVersion(version) => set_storage_version(member, version).await.into(),

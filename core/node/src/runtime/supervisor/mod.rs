@@ -43,7 +43,7 @@ pub(super) fn create(supervision: &Supervision, identity: Identity, config: &Run
         retention: config.auto_compaction,
         freed_quota: config.quota_bytes.filter(|_| config.auto_free_space),
         max_request_bytes: config.max_request_bytes as u64,
-        membership: config.steward.as_ref().map(|steward| steward.settings.clone()),
+        membership: config.reconciler.as_ref().map(|reconciler| reconciler.settings.clone()),
     };
     supervision.begin(Supervisor::new(supervision.now(), identity, config, memory));
 }
@@ -52,7 +52,7 @@ pub(super) fn create(supervision: &Supervision, identity: Identity, config: &Run
 pub(super) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>) -> JoinSet<()> {
     let waits = Waits::new(member.shared.metrics.clone());
     let mut driver = Driver { member, scrubber, waits, running: JoinSet::new() };
-    // The peer port needs the card before it opens.
+    // The peer port needs the descriptor before it opens.
     driver.turn(None);
     let mut task = JoinSet::new();
     task.spawn(driver.run());
@@ -134,8 +134,8 @@ impl Driver {
                 });
             }
             Action::TransferLeader(to) => member.proposer.send(ToRaft::TransferLeader(to)),
-            Action::Show(card, waits) => {
-                *shared.card.lock() = Some(card.to_json().into());
+            Action::Show(descriptor, waits) => {
+                *shared.descriptor.lock() = Some(descriptor.to_json().into());
                 self.waits.show(&waits);
             }
             Action::RememberDiskAlarm(is_raised) => member.disk.remember_alarm(is_raised),

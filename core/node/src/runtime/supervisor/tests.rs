@@ -247,7 +247,7 @@ pub(in crate::runtime) fn config(dir: &Path) -> RuntimeConfig {
         simple_token_ttl: limit,
         audit: None,
         observer: None,
-        steward: None,
+        reconciler: None,
         peers: PeersConfig {
             advertised: vec![PEER.into()],
             initial_peers: Vec::new(),

@@ -10,10 +10,10 @@
 //! An addition needs more voters with the process in their list than without it. A removal needs a majority with the same
 //! list. Different lists therefore never add and remove a member in turn.
 
-use super::card::Empty;
+use super::descriptor::Empty;
 use super::list::Listed;
-use super::steward::Round;
-use super::{Card, List, Step, Wait};
+use super::reconciler::Round;
+use super::{Descriptor, List, Step, Wait};
 use crate::corruption::Compared;
 use crate::is_mutant;
 use crate::membership::replacement::{Evidence, Plan, Replacement, called, overlap};
@@ -33,7 +33,9 @@ impl<'a> Changes<'a> {
         let member = |listed: &Listed| {
             // The cluster may know a member under another spelling of its host.
             let says_so = |member: &&Member| {
-                round.card(member.id).is_some_and(|(card, _)| listed.is(&card.name, &card.peer_urls))
+                round
+                    .descriptor(member.id)
+                    .is_some_and(|(descriptor, _)| listed.is(&descriptor.name, &descriptor.peer_urls))
             };
             members().find(|it| overlap(&it.peer_urls, &listed.peer_urls)).or_else(|| members().find(says_so))
         };
@@ -69,7 +71,7 @@ impl<'a> Changes<'a> {
     }
 
     fn has_list(&self, member: &Member) -> bool {
-        self.round.card(member.id).is_some_and(|(card, _)| card.has_list(self.list))
+        self.round.descriptor(member.id).is_some_and(|(descriptor, _)| descriptor.has_list(self.list))
     }
 
     /// One of the current voters with this list acts: a listed one if possible, and the leader if possible.
@@ -84,21 +86,28 @@ impl<'a> Changes<'a> {
     /// Returns the next change that makes a listed process a voter, or the reason why there is none.
     fn towards_voter(&self, listed: &Listed, member: Option<&Member>) -> Result<Option<Change>, String> {
         let Round { view, answers, own, .. } = self.round;
-        let card = if listed.name == own.name { Some(*own) } else { answers.card_at(&listed.peer_urls) };
-        if let Some((card, empty)) = card.and_then(|card| Some((card, card.empty()?))) {
-            return self.admit(listed, member, card, empty).map(Some);
+        let descriptor =
+            if listed.name == own.name { Some(*own) } else { answers.descriptor_at(&listed.peer_urls) };
+        if let Some((descriptor, empty)) =
+            descriptor.and_then(|descriptor| Some((descriptor, descriptor.empty()?)))
+        {
+            return self.admit(listed, member, descriptor, empty).map(Some);
         }
-        let cluster_id = card.and_then(Card::running).map(|running| running.cluster_id);
+        let cluster_id = descriptor.and_then(Descriptor::running).map(|running| running.cluster_id);
         if let Some(other) = cluster_id.filter(|id| *id != view.identity.cluster_id) {
             return Err(format!(
                 "it has the data of another cluster, {other:x}; start it with an empty directory"
             ));
         }
-        match (member, card) {
+        match (member, descriptor) {
             (Some(member), None) if is_mutant!(SilenceRemoves) => Ok(Some(Change::Remove(member.id))),
-            (Some(member), _) if !member.is_learner => self.check_entry(listed, member, card).map(|()| None),
-            (Some(member), Some(card)) if self.round.is_steady(member.id) || is_mutant!(PromotedAtOnce) => {
-                self.check_support(card).map(|()| Some(Change::Promote(member.id)))
+            (Some(member), _) if !member.is_learner => {
+                self.check_entry(listed, member, descriptor).map(|()| None)
+            }
+            (Some(member), Some(descriptor))
+                if self.round.is_steady(member.id) || is_mutant!(PromotedAtOnce) =>
+            {
+                self.check_support(descriptor).map(|()| Some(Change::Promote(member.id)))
             }
             (Some(_), Some(_)) => Err("it is a learner, and votes when it has caught up".to_owned()),
             (Some(_), None) => Err(format!("it is a learner, and {}", answers.absence(&listed.peer_urls))),
@@ -108,16 +117,21 @@ impl<'a> Changes<'a> {
     }
 
     /// Checks that a voter matches its entry. A difference changes nothing now, but prevents its replacement later.
-    fn check_entry(&self, listed: &Listed, voter: &Member, card: Option<&Card>) -> Result<(), String> {
+    fn check_entry(
+        &self,
+        listed: &Listed,
+        voter: &Member,
+        descriptor: Option<&Descriptor>,
+    ) -> Result<(), String> {
         let answers = self.round.answers;
         let (stored, wanted) = (voter.peer_urls.join(","), listed.peer_urls.join(","));
         let has_other_url = !overlap(&voter.peer_urls, &listed.peer_urls);
-        match card.and_then(|card| Some((card, card.running()?.member_id))) {
+        match descriptor.and_then(|descriptor| Some((descriptor, descriptor.running()?.member_id))) {
             Some((_, id)) if id != voter.id => {
                 Err(format!("it runs with the id {id:x} of another member; start it with its own directory"))
             }
-            Some((card, _)) if !listed.is(&card.name, &card.peer_urls) => {
-                Err(format!("it calls itself {}; correct the list or its --name", card.name))
+            Some((descriptor, _)) if !listed.is(&descriptor.name, &descriptor.peer_urls) => {
+                Err(format!("it calls itself {}; correct the list or its --name", descriptor.name))
             }
             Some(_) if has_other_url && answers.is_silent(&voter.peer_urls) => Err(format!(
                 "the cluster still calls it at {stored}; run 'stanchion ctl member update {:x} --peer-urls={wanted}'",
@@ -136,7 +150,7 @@ impl<'a> Changes<'a> {
         &self,
         listed: &Listed,
         member: Option<&Member>,
-        card: &Card,
+        descriptor: &Descriptor,
         empty: &Empty,
     ) -> Result<Change, String> {
         let cluster = &self.round.view.cluster;
@@ -144,15 +158,15 @@ impl<'a> Changes<'a> {
         if member.is_some_and(will_be) || cluster.is_removed(empty.id) {
             return Err("it is starting".to_owned());
         }
-        if !listed.is(&card.name, &card.peer_urls) {
-            return Err(format!("it calls itself {}={}", card.name, card.peer_urls.join(",")));
+        if !listed.is(&descriptor.name, &descriptor.peer_urls) {
+            return Err(format!("it calls itself {}={}", descriptor.name, descriptor.peer_urls.join(",")));
         }
-        self.check_support(card)?;
+        self.check_support(descriptor)?;
         let members: Vec<Member> = cluster.members().cloned().collect();
         let running =
             members.iter().filter(|member| self.round.runs(member)).map(|member| member.id).collect();
         let evidence = Evidence { running, alarmed: Vec::new(), data: Compared::Incomplete };
-        let plan = Replacement::of_former_self(&card.name, &card.peer_urls, &members, &evidence);
+        let plan = Replacement::of_former_self(&descriptor.name, &descriptor.peer_urls, &members, &evidence);
         if let Some(Plan::RemoveFirst { old }) = plan.map_err(|error| format!("it is refused: {error}"))? {
             return Ok(Change::Remove(old));
         }
@@ -169,11 +183,12 @@ impl<'a> Changes<'a> {
     }
 
     /// Checks that more voters list a process than do not. Members without a list have no say.
-    fn check_support(&self, card: &Card) -> Result<(), String> {
-        let cards = self.round.view.cluster.voters().filter_map(|voter| self.round.card(voter.id));
-        let lists = cards.filter_map(|(voter, _)| Some((voter.name.as_str(), voter.list.as_ref()?)));
+    fn check_support(&self, descriptor: &Descriptor) -> Result<(), String> {
+        let descriptors =
+            self.round.view.cluster.voters().filter_map(|voter| self.round.descriptor(voter.id));
+        let lists = descriptors.filter_map(|(voter, _)| Some((voter.name.as_str(), voter.list.as_ref()?)));
         let (with, without): (Vec<_>, Vec<_>) =
-            lists.partition(|(_, list)| list.admits(&card.name, &card.peer_urls));
+            lists.partition(|(_, list)| list.admits(&descriptor.name, &descriptor.peer_urls));
         if with.len() > without.len() {
             return Ok(());
         }
@@ -217,7 +232,7 @@ impl<'a> Changes<'a> {
                 }
                 return Err(format!("{name} votes"));
             };
-            match self.round.card(voter.id) {
+            match self.round.descriptor(voter.id) {
                 None => return Err(format!("{name} runs with --auto-join")),
                 Some(_) if !self.has_list(voter) && !is_mutant!(OneListRemoves) => {
                     return Err(format!("{name} has the same list"));

@@ -1,44 +1,44 @@
 //! Decisions of `--auto-join` and `--leader-priority`: the founding, changes of the members, and the leader.
 //!
-//! Each process shows a [`Card`] on its peer port and works in rounds: it asks the others for their cards, then decides.
+//! Each process shows a [`Descriptor`] on its peer port and works in rounds: it asks the others for their descriptors, then decides.
 //! A round begins after the previous one has ended. No process sends a command to another one.
 //!
 //! | file | topic |
 //! |---|---|
 //! | `list` | the members that a cluster should have |
-//! | `card` | the state that a process shows, and the answers of one round |
+//! | `descriptor` | the state that a process shows, and the answers of one round |
 //! | `newcomer` | a process without a log: it founds a cluster, or takes the id that a cluster has added for it |
-//! | `ticket` | the files of such a process |
-//! | `steward` | a running member: it follows the cards of the others, and takes the next step |
+//! | `nonce` | the files of such a process |
+//! | `reconciler` | a running member: it follows the descriptors of the others, and takes the next step |
 //! | `changes` | the next change of the membership |
 //! | `placement` | the next transfer of leadership |
 //!
 //! Invariants:
 //!
-//! - An id belongs to one log. It derives from a random ticket, which is deleted before the member sends a message.
-//! - A cluster is founded only after all initial members have agreed to the same tickets.
+//! - An id belongs to one log. It derives from a random nonce, which is deleted before the member sends a message.
+//! - A cluster is founded only after all initial members have agreed to the same nonces.
 //! - A listed member is removed only if another process answers at its URL. Silence proves nothing.
 
-mod card;
 mod changes;
+mod descriptor;
 mod list;
 mod newcomer;
+mod nonce;
 mod placement;
-mod steward;
+mod reconciler;
 #[cfg(test)]
 mod tests;
-mod ticket;
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use card::{Answer, Answers, Card};
+pub use descriptor::{Answer, Answers, Descriptor};
 pub use list::List;
 pub use newcomer::{Newcomer, Next};
-pub use steward::{Step, Steward, View};
-pub use ticket::{set_aside, unfinished_founding, void_ticket};
+pub use nonce::{delete_nonce, set_aside, unfinished_founding};
+pub use reconciler::{Reconciler, Step, View};
 
 /// Pause between two rounds of a process without a log.
 pub const NEWCOMER_PAUSE: Duration = Duration::from_millis(200);
@@ -47,7 +47,7 @@ const STEADY: Duration = Duration::from_secs(3);
 /// Number of its own rounds in which it must be current, too.
 const STEADY_ROUNDS: u32 = 3;
 
-/// Time limit of a request for a card, and of the barrier of a round.
+/// Time limit of a request for a descriptor, and of the barrier of a round.
 #[must_use]
 pub fn round_limit(election_timeout: Duration) -> Duration {
     election_timeout.max(Duration::from_secs(1))

@@ -1,8 +1,8 @@
 //! A process without a log. It founds a cluster together with all others, or waits until a cluster has added its id.
 //!
-//! A founding takes two rounds. A process that finds all listed ones empty derives a cluster from their tickets, records it,
+//! A founding takes two rounds. A process that finds all listed ones empty derives a cluster from their nonces, records it,
 //! and shows its agreement. A process that sees the same agreement of all founds this cluster, and so does each one that
-//! sees the cluster running. If a disk is lost meanwhile, the tickets and thus the cluster differ. The second cluster needs
+//! sees the cluster running. If a disk is lost meanwhile, the nonces and thus the cluster differ. The second cluster needs
 //! the agreement of all again, which no founder of the first one gives.
 
 use std::collections::BTreeSet;
@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use stanchion_disk::Disk;
 
-use super::card::{Empty, Running, State};
+use super::descriptor::{Empty, Running, State};
 use super::list::Listed;
-use super::ticket::{Ticket, remains, set_aside};
-use super::{Answers, Card, List, Settings, Wait};
+use super::nonce::{Nonce, remains, set_aside};
+use super::{Answers, Descriptor, List, Settings, Wait};
 use crate::boot::{BootError, Identity, Layout, NewCluster};
 use crate::is_mutant;
 use crate::membership::replacement::{called, overlap};
 use crate::membership::{Member, bootstrap_member_id};
 
-/// Number of agreements that the ticket keeps. Each further one needs a lost disk or another list during the founding.
+/// Number of agreements that the nonce keeps. Each further one needs a lost disk or another list during the founding.
 const FOUNDINGS_MAX: usize = 16;
 
 /// Result of a round of a [`Newcomer`].
@@ -46,7 +46,7 @@ pub struct Newcomer {
     disk: Arc<dyn Disk>,
     layout: Layout,
     settings: Settings,
-    ticket: Ticket,
+    nonce: Nonce,
     /// See [`Empty::agreed`].
     agreed: Option<u64>,
     /// See [`Empty::obstacle`].
@@ -54,7 +54,7 @@ pub struct Newcomer {
 }
 
 impl Newcomer {
-    /// Reads the ticket, or creates one from `random`.
+    /// Reads the nonce, or creates one from `random`.
     ///
     /// # Errors
     /// Errors of the file system.
@@ -64,16 +64,16 @@ impl Newcomer {
         settings: Settings,
         random: u64,
     ) -> Result<Newcomer, BootError> {
-        let kept = Ticket::read(&*disk, &layout)?.filter(|_| !is_mutant!(TicketForgotten));
-        let ticket = kept.unwrap_or(Ticket { number: random, foundings: Vec::new() });
+        let kept = Nonce::read(&*disk, &layout)?.filter(|_| !is_mutant!(NonceForgotten));
+        let nonce = kept.unwrap_or(Nonce { number: random, foundings: Vec::new() });
         // A killed process may have left the file without a sync.
-        ticket.save(&*disk, &layout)?;
-        Ok(Newcomer { disk, layout, settings, ticket, agreed: None, obstacle: None })
+        nonce.save(&*disk, &layout)?;
+        Ok(Newcomer { disk, layout, settings, nonce, agreed: None, obstacle: None })
     }
 
-    /// The card to show until the next round has ended.
+    /// The descriptor to show until the next round has ended.
     #[must_use]
-    pub fn card(&self, list: &List) -> Card {
+    pub fn descriptor(&self, list: &List) -> Descriptor {
         let empty = Empty {
             id: self.id(list),
             founder_ids: self.foundings().map(|(_, identity)| identity.member_id).collect(),
@@ -81,7 +81,7 @@ impl Newcomer {
             obstacle: self.obstacle.clone(),
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(Some(list)));
-        Card { name, peer_urls, list: Some(list.clone()), state: State::Empty(empty) }
+        Descriptor { name, peer_urls, list: Some(list.clone()), state: State::Empty(empty) }
     }
 
     /// All ids that this process may still take.
@@ -93,14 +93,14 @@ impl Newcomer {
     /// The URLs to ask in a round. The own ones reveal a second process.
     #[must_use]
     pub fn urls(&self, list: &List) -> BTreeSet<String> {
-        let founders = self.ticket.foundings.iter().flat_map(|founding| &founding.members);
+        let founders = self.nonce.foundings.iter().flat_map(|founding| &founding.members);
         list.urls().chain(founders.flat_map(|(_, urls)| urls)).cloned().collect()
     }
 
     /// Whether the answers allow a new cluster. Only then does [`decide`](Self::decide) need its `traces`.
     #[must_use]
     pub fn finds_all_empty(&self, list: &List, answers: &Answers) -> bool {
-        self.founders(list, answers, &self.card(list)).is_ok()
+        self.founders(list, answers, &self.descriptor(list)).is_ok()
     }
 
     /// Ends a round. `traces` describes other evidence of a cluster, such as its archive. It prevents a new one.
@@ -113,7 +113,7 @@ impl Newcomer {
         answers: &Answers,
         traces: Option<String>,
     ) -> Result<Next, BootError> {
-        let own = self.card(list);
+        let own = self.descriptor(list);
         (self.agreed, self.obstacle) = (None, None);
         let runs = |cluster_id| answers.running().any(|(_, running)| running.cluster_id == cluster_id);
         let founded = self.foundings().find(|(_, identity)| runs(identity.cluster_id));
@@ -137,9 +137,9 @@ impl Newcomer {
         self.record(&founding)?;
         self.agreed = Some(cluster_id);
         let undecided = founders.iter().filter(|(_, empty)| empty.agreed != Some(cluster_id));
-        let wait = |(card, empty): &(&Card, &Empty)| {
+        let wait = |(descriptor, empty): &(&Descriptor, &Empty)| {
             let reason = empty.obstacle.as_deref().unwrap_or("it has not agreed to the new cluster yet");
-            Wait::new(&card.name, reason)
+            Wait::new(&descriptor.name, reason)
         };
         let waits: Vec<Wait> = undecided.map(wait).collect();
         let all_agree = waits.is_empty() || is_mutant!(FoundedWithoutAgreement);
@@ -148,46 +148,46 @@ impl Newcomer {
 
     /// The URLs make the id differ between copies of one directory.
     fn id(&self, list: &List) -> u64 {
-        bootstrap_member_id(&self.settings.urls_in(Some(list)), &format!("{:x}", self.ticket.number))
+        bootstrap_member_id(&self.settings.urls_in(Some(list)), &format!("{:x}", self.nonce.number))
     }
 
     fn foundings(&self) -> impl Iterator<Item = (&NewCluster, Identity)> {
-        self.ticket.foundings.iter().filter_map(|founding| Some((founding, founding.identity().ok()?)))
+        self.nonce.foundings.iter().filter_map(|founding| Some((founding, founding.identity().ok()?)))
     }
 
-    /// Makes `founding` the last agreement of the ticket.
+    /// Makes `founding` the last agreement of the nonce.
     fn record(&mut self, founding: &NewCluster) -> Result<(), BootError> {
-        let foundings = &mut self.ticket.foundings;
+        let foundings = &mut self.nonce.foundings;
         if foundings.last() == Some(founding) {
             return Ok(());
         }
         foundings.retain(|other| other != founding);
         foundings.drain(..foundings.len().saturating_sub(FOUNDINGS_MAX - 1));
         foundings.push(founding.clone());
-        self.ticket.save(&*self.disk, &self.layout)
+        self.nonce.save(&*self.disk, &self.layout)
     }
 
-    /// Returns the cards of all listed processes if they are empty and have this list.
+    /// Returns the descriptors of all listed processes if they are empty and have this list.
     fn founders<'a>(
         &self,
         list: &List,
         answers: &'a Answers,
-        own: &'a Card,
-    ) -> Result<Vec<(&'a Card, &'a Empty)>, Vec<Wait>> {
+        own: &'a Descriptor,
+    ) -> Result<Vec<(&'a Descriptor, &'a Empty)>, Vec<Wait>> {
         if let Some(refusal) = refusal(list, answers, own) {
             return Err(vec![refusal]);
         }
         let founder = |listed: &Listed| {
             let urls = &listed.peer_urls;
-            let card = if listed.name == own.name { Some(own) } else { answers.card_at(urls) };
-            let card = card.ok_or_else(|| answers.absence(urls))?;
-            match card.empty() {
+            let descriptor = if listed.name == own.name { Some(own) } else { answers.descriptor_at(urls) };
+            let descriptor = descriptor.ok_or_else(|| answers.absence(urls))?;
+            match descriptor.empty() {
                 None => Err("it is a member of a cluster".to_owned()),
-                Some(_) if !listed.is(&card.name, &card.peer_urls) => {
-                    Err(format!("it is called {}", card.name))
+                Some(_) if !listed.is(&descriptor.name, &descriptor.peer_urls) => {
+                    Err(format!("it is called {}", descriptor.name))
                 }
-                Some(_) if !card.has_list(list) => Err("it has another list of members".to_owned()),
-                Some(empty) => Ok((card, empty)),
+                Some(_) if !descriptor.has_list(list) => Err("it has another list of members".to_owned()),
+                Some(empty) => Ok((descriptor, empty)),
             }
         };
         let (mut founders, mut waits) = (Vec::new(), self.former_founders(list, answers));
@@ -213,13 +213,13 @@ impl Newcomer {
         let mut waits = Vec::new();
         for (founding, identity) in self.foundings() {
             for (name, urls) in founding.members.iter().filter(|(_, urls)| !list.covers(urls)) {
-                let empty = answers.card_at(urls).and_then(Card::empty);
+                let empty = answers.descriptor_at(urls).and_then(Descriptor::empty);
                 if *name != self.settings.name
                     && empty.is_none_or(|it| it.agreed == Some(identity.cluster_id))
                 {
                     let reason = format!(
                         "it may have founded a cluster with the previous list; start it, or delete {}",
-                        self.layout.ticket.display()
+                        self.layout.nonce.display()
                     );
                     waits.push(Wait::new(name, reason));
                 }
@@ -233,7 +233,7 @@ impl Newcomer {
             return Ok(Some("all members are empty, but it has --initial-cluster-state=existing".to_owned()));
         }
         // After an agreement, files can only be those of an interrupted founding.
-        let found = remains(&*self.disk, &self.layout)?.filter(|_| self.ticket.foundings.is_empty());
+        let found = remains(&*self.disk, &self.layout)?.filter(|_| self.nonce.foundings.is_empty());
         Ok(found.map(|dir| {
             format!(
                 "no member has a log, but {} has data of a cluster; restore it (stanchion util snapshot restore), or \
@@ -243,25 +243,28 @@ impl Newcomer {
         }))
     }
 
-    /// The same founders give the same ids in all processes, and other tickets give other ids.
-    fn founding_of(&self, founders: &[(&Card, &Empty)]) -> NewCluster {
+    /// The same founders give the same ids in all processes, and other nonces give other ids.
+    fn founding_of(&self, founders: &[(&Descriptor, &Empty)]) -> NewCluster {
         NewCluster {
             token: founders
                 .iter()
                 .map(|(_, empty)| format!("{:016x}", empty.id))
                 .collect::<Vec<_>>()
                 .concat(),
-            members: founders.iter().map(|(card, _)| (card.name.clone(), card.peer_urls.clone())).collect(),
+            members: founders
+                .iter()
+                .map(|(descriptor, _)| (descriptor.name.clone(), descriptor.peer_urls.clone()))
+                .collect(),
             name: self.settings.name.clone(),
         }
     }
 
     /// Takes the id if the running cluster has added it.
-    fn join(&mut self, list: &List, answers: &Answers, own: &Card) -> Result<Next, BootError> {
+    fn join(&mut self, list: &List, answers: &Answers, own: &Descriptor) -> Result<Next, BootError> {
         let id = self.id(list);
         if answers.running().any(|(_, running)| running.removed.contains(&id)) {
-            self.ticket = Ticket { number: id, foundings: Vec::new() };
-            self.ticket.save(&*self.disk, &self.layout)?;
+            self.nonce = Nonce { number: id, foundings: Vec::new() };
+            self.nonce.save(&*self.disk, &self.layout)?;
             return Ok(Next::Wait(vec![Wait::new(&own.name, "its id was removed before it started")]));
         }
         let is_own = |member: &&Member| {
@@ -281,14 +284,14 @@ impl Newcomer {
 }
 
 /// Says why this process cannot be a member at all.
-fn refusal(list: &List, answers: &Answers, own: &Card) -> Option<Wait> {
-    let id = |card: &Card| card.empty().map(|empty| empty.id);
+fn refusal(list: &List, answers: &Answers, own: &Descriptor) -> Option<Wait> {
+    let id = |descriptor: &Descriptor| descriptor.empty().map(|empty| empty.id);
     let mut members = answers.running().flat_map(|(_, running)| &running.members);
-    let is_unlisted = answers.running().all(|(card, _)| !admits(card, own));
+    let is_unlisted = answers.running().all(|(descriptor, _)| !admits(descriptor, own));
     let reason = if !list.names(&own.name) {
         "its own list of members does not name it".to_owned()
     } else if answers.is_plain(&own.peer_urls)
-        || answers.card_at(&own.peer_urls).is_some_and(|card| id(card) != id(own))
+        || answers.descriptor_at(&own.peer_urls).is_some_and(|descriptor| id(descriptor) != id(own))
     {
         "it is refused, because another process answers at its peer URL".to_owned()
     } else {
@@ -299,12 +302,12 @@ fn refusal(list: &List, answers: &Answers, own: &Card) -> Option<Wait> {
     Some(Wait::new(&own.name, reason))
 }
 
-fn admits(member: &Card, newcomer: &Card) -> bool {
+fn admits(member: &Descriptor, newcomer: &Descriptor) -> bool {
     member.list.as_ref().is_some_and(|list| list.admits(&newcomer.name, &newcomer.peer_urls))
 }
 
 /// Says why a running cluster has not added this process.
-fn admission(answers: &Answers, own: &Card) -> Vec<Wait> {
+fn admission(answers: &Answers, own: &Descriptor) -> Vec<Wait> {
     let current: Vec<_> = answers.running().filter(|(_, running)| running.is_current).collect();
     if current.is_empty() {
         let members = answers.running().take(1).flat_map(|(_, running)| &running.members);
@@ -323,12 +326,12 @@ fn admission(answers: &Answers, own: &Card) -> Vec<Wait> {
     if let Some(wait) = current.iter().flat_map(|(_, running)| &running.waits).find(is_own) {
         return vec![wait.clone()];
     }
-    if current.iter().any(|(card, _)| admits(card, own)) {
+    if current.iter().any(|(descriptor, _)| admits(descriptor, own)) {
         return vec![Wait::new(&own.name, "the cluster has not added it yet")];
     }
-    let wait = |(card, _): &(&Card, &Running)| match card.list {
-        Some(_) => Wait::new(&card.name, format!("its list of members lacks {}", own.name)),
-        None => Wait::new(&card.name, "it runs without --auto-join"),
+    let wait = |(descriptor, _): &(&Descriptor, &Running)| match descriptor.list {
+        Some(_) => Wait::new(&descriptor.name, format!("its list of members lacks {}", own.name)),
+        None => Wait::new(&descriptor.name, "it runs without --auto-join"),
     };
     current.iter().map(wait).collect()
 }

@@ -1,12 +1,12 @@
 //! Moves the leadership to the voter with the highest priority.
 //!
-//! The leader asks for the transfer. If it has no card, the voter with the highest priority asks for itself. A second
+//! The leader asks for the transfer. If it has no descriptor, the voter with the highest priority asks for itself. A second
 //! transfer to the same member means that the first one has failed or has not lasted, so each further one waits longer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::steward::Round;
+use super::reconciler::Round;
 use super::{Step, Wait};
 use crate::membership::Member;
 use crate::membership::replacement::called;

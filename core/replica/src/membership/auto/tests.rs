@@ -31,9 +31,12 @@ fn newcomer(n: u64, disk: &SimDisk, random: u64) -> Newcomer {
     Newcomer::open(Arc::new(disk.clone()), layout(), settings(n), random).unwrap()
 }
 
-/// Passes cards through their wire form.
-fn answers(cards: impl IntoIterator<Item = Card>) -> Answers {
-    cards.into_iter().map(|card| (card.peer_urls[0].clone(), Answer::from_json(&card.to_json()))).collect()
+/// Passes descriptors through their wire form.
+fn answers(descriptors: impl IntoIterator<Item = Descriptor>) -> Answers {
+    descriptors
+        .into_iter()
+        .map(|descriptor| (descriptor.peer_urls[0].clone(), Answer::from_json(&descriptor.to_json())))
+        .collect()
 }
 
 fn reasons(next: Next) -> String {
@@ -41,9 +44,9 @@ fn reasons(next: Next) -> String {
     waits.iter().map(Wait::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// Lets all processes decide from the same cards.
+/// Lets all processes decide from the same descriptors.
 fn round(all: &mut [Newcomer], list: &List, archived: Option<&str>) -> Vec<Next> {
-    let answers = answers(all.iter().map(|one| one.card(list)));
+    let answers = answers(all.iter().map(|one| one.descriptor(list)));
     all.iter_mut().map(|one| one.decide(list, &answers, archived.map(str::to_owned)).unwrap()).collect()
 }
 
@@ -60,9 +63,9 @@ fn a_founding_needs_the_agreement_of_all() {
     assert!(reasons(round(&mut all, &list, Some("an archive")).remove(0)).ends_with("an archive"));
     assert!(
         reasons(round(&mut all, &list, None).remove(0)).ends_with("m3: an archive"),
-        "from its last card"
+        "from its last descriptor"
     );
-    // Another ticket needs another agreement.
+    // Another nonce needs another agreement.
     all[2] = newcomer(3, &SimDisk::new(4), 4);
     assert!(reasons(round(&mut all, &list, None).remove(0)).contains("has not agreed"));
     let id = |next| {
@@ -94,7 +97,7 @@ fn data_without_a_log_prevents_a_founding_and_is_set_aside_for_a_join() {
     }
     let (mut cluster, list) = (Running::new(&[1]), list(&[1, 4]));
     cluster.members.push(member(all[0].ids(&list)[0], 4, true));
-    let next = all[0].decide(&list, &answers([cluster.card(1)]), None).unwrap();
+    let next = all[0].decide(&list, &answers([cluster.descriptor(1)]), None).unwrap();
     assert!(matches!(next, Next::Join { has_set_aside: true, .. }), "{next:?}");
     assert!(disk.exists(&layout.former.join("snap/db")).unwrap() && !disk.exists(&layout.db).unwrap());
 }
@@ -135,15 +138,19 @@ fn the_directory_of_a_log_that_is_set_aside_stays_on_its_volume() {
 #[test]
 fn a_newcomer_says_why_it_is_not_added() {
     let (mut cluster, long) = (Running::new(&[1, 2, 3]), list(&[1, 2, 3, 4]));
-    let decide = |n, list: &List, cards: Vec<Card>| {
-        reasons(newcomer(n, &SimDisk::new(1), 1).decide(list, &answers(cards), None).unwrap())
+    let decide = |n, list: &List, descriptors: Vec<Descriptor>| {
+        reasons(newcomer(n, &SimDisk::new(1), 1).decide(list, &answers(descriptors), None).unwrap())
     };
-    assert_eq!(decide(4, &long, vec![cluster.card(1)]), "m1: its list of members lacks m4");
-    assert!(decide(3, &long, vec![cluster.card(3)]).contains("another process answers at its peer URL"));
+    assert_eq!(decide(4, &long, vec![cluster.descriptor(1)]), "m1: its list of members lacks m4");
+    assert!(
+        decide(3, &long, vec![cluster.descriptor(3)]).contains("another process answers at its peer URL")
+    );
     let moved = List::parse("m1=http://h1:2380,m3=http://other:2380").unwrap();
-    assert!(decide(3, &moved, vec![cluster.card(1)]).contains("the member at http://h3:2380 has this name"));
+    assert!(
+        decide(3, &moved, vec![cluster.descriptor(1)]).contains("the member at http://h3:2380 has this name")
+    );
     cluster.lagging = vec![1];
-    assert!(decide(3, &long, vec![cluster.card(1)]).contains("these voters do not run: m2, m3"));
+    assert!(decide(3, &long, vec![cluster.descriptor(1)]).contains("these voters do not run: m2, m3"));
 }
 
 fn member(id: u64, n: u64, is_learner: bool) -> Member {
@@ -153,7 +160,7 @@ fn member(id: u64, n: u64, is_learner: bool) -> Member {
 /// A running cluster, as the member 1 sees it.
 struct Running {
     members: Vec<Member>,
-    /// The list of each member that answers with a card.
+    /// The list of each member that answers with a descriptor.
     lists: Vec<(u64, List)>,
     priorities: Vec<(u64, u32)>,
     lagging: Vec<u64>,
@@ -161,7 +168,7 @@ struct Running {
     /// Further answers.
     others: Vec<(String, Answer)>,
     leadership: Leadership,
-    steward: Steward,
+    reconciler: Reconciler,
     now: Duration,
 }
 
@@ -175,7 +182,7 @@ impl Running {
             connected: Vec::new(),
             others: Vec::new(),
             leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
-            steward: Steward::new(settings(1)),
+            reconciler: Reconciler::new(settings(1)),
             now: Duration::ZERO,
         }
     }
@@ -192,7 +199,7 @@ impl Running {
     fn start_empty(&mut self, n: u64) -> u64 {
         self.silence(n);
         let (process, list) = (newcomer(n, &SimDisk::new(1), 1), list(&[n]));
-        self.others.push((url(n), Answer::Card(Box::new(process.card(&list)))));
+        self.others.push((url(n), Answer::Descriptor(Box::new(process.descriptor(&list)))));
         process.ids(&list)[0]
     }
 
@@ -210,34 +217,35 @@ impl Running {
         self.lists.iter().find(|(other, _)| *other == n).map(|(_, list)| list)
     }
 
-    fn card(&self, n: u64) -> Card {
+    fn descriptor(&self, n: u64) -> Descriptor {
         let priority = self.priorities.iter().find(|(other, _)| *other == n).map_or(0, |(_, it)| *it);
-        let mut steward = Steward::new(Settings { priority, ..settings(n) });
-        steward.current_rounds = STEADY_ROUNDS;
-        steward.card(&self.view(n), self.list(n))
+        let mut reconciler = Reconciler::new(Settings { priority, ..settings(n) });
+        reconciler.current_rounds = STEADY_ROUNDS;
+        reconciler.descriptor(&self.view(n), self.list(n))
     }
 
     /// Runs one round per second until there is a step. Returns it with the number of seconds.
     fn run(&mut self, seconds: u64) -> Option<(Step, u64)> {
-        let cards = self.lists.iter().filter(|(n, _)| *n != 1);
-        let cards = cards.map(|(n, _)| (url(*n), Answer::Card(Box::new(self.card(*n)))));
-        let (answers, list) = (cards.chain(self.others.clone()).collect(), self.list(1).cloned());
+        let descriptors = self.lists.iter().filter(|(n, _)| *n != 1);
+        let descriptors =
+            descriptors.map(|(n, _)| (url(*n), Answer::Descriptor(Box::new(self.descriptor(*n)))));
+        let (answers, list) = (descriptors.chain(self.others.clone()).collect(), self.list(1).cloned());
         (0..=seconds).find_map(|second| {
             self.now += Duration::from_secs(1);
-            Some((self.steward.decide(self.now, &self.view(1), list.as_ref(), &answers)?, second))
+            Some((self.reconciler.decide(self.now, &self.view(1), list.as_ref(), &answers)?, second))
         })
     }
 
     fn change(&mut self) -> Change {
         match self.run(60) {
             Some((Step::Change { change, .. }, _)) => change,
-            other => panic!("{other:?}, {:?}", self.steward.waits()),
+            other => panic!("{other:?}, {:?}", self.reconciler.waits()),
         }
     }
 
     fn waits(&mut self) -> String {
         assert_eq!(self.run(60), None);
-        reasons(Next::Wait(self.steward.waits().to_vec()))
+        reasons(Next::Wait(self.reconciler.waits().to_vec()))
     }
 }
 
@@ -246,8 +254,8 @@ fn only_an_empty_process_at_its_url_ends_a_listed_member() {
     let mut cluster = Running::new(&[1, 2, 3]);
     cluster.silence(3);
     assert_eq!(cluster.waits(), "");
-    let stranger = newcomer(2, &SimDisk::new(1), 1).card(&list(&[2]));
-    cluster.others = vec![(url(3), Answer::Card(Box::new(stranger)))];
+    let stranger = newcomer(2, &SimDisk::new(1), 1).descriptor(&list(&[2]));
+    cluster.others = vec![(url(3), Answer::Descriptor(Box::new(stranger)))];
     assert_eq!(cluster.waits(), "", "an outdated DNS record");
     let id = cluster.start_empty(3);
     cluster.connected = vec![3];
@@ -277,8 +285,8 @@ fn a_member_moves_only_after_its_old_process_has_ended() {
     let mut cluster = Running::new(&[1, 2, 3]);
     let moved = List::parse("m1=http://h1:2380,m2=http://h2:2380,m3=http://new:2380").unwrap();
     cluster.give(&[1, 2], &moved);
-    let card = newcomer(3, &SimDisk::new(1), 1).card(&moved);
-    cluster.others.push(("http://new:2380".to_owned(), Answer::Card(Box::new(card))));
+    let descriptor = newcomer(3, &SimDisk::new(1), 1).descriptor(&moved);
+    cluster.others.push(("http://new:2380".to_owned(), Answer::Descriptor(Box::new(descriptor))));
     assert!(cluster.waits().starts_with("m3: it is refused: the member 3 has the name m3"));
     cluster.silence(3);
     assert!(matches!(cluster.change(), Change::Add(_)), "the old member stays until the new one votes");
@@ -325,9 +333,9 @@ fn leadership_moves_to_the_highest_priority_and_each_failure_doubles_the_pause()
 #[test]
 fn a_follower_acts_for_a_leader_that_runs_etcd() {
     let mut cluster = Running::new(&[1, 2, 3]);
-    cluster.steward = Steward::new(Settings { priority: 1, ..settings(1) });
+    cluster.reconciler = Reconciler::new(Settings { priority: 1, ..settings(1) });
     cluster.leadership.leader = 2;
-    assert_eq!(cluster.run(60), None, "a leader with a card decides by itself");
+    assert_eq!(cluster.run(60), None, "a leader with a descriptor decides by itself");
     cluster.silence(2);
     cluster.others.push((url(2), Answer::Plain));
     assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1, .. }, _))));

@@ -165,7 +165,8 @@ impl Archived {
         let restored = restore_state(&self.objects, archive, self.selected, disk, &layout.db, report);
         let Restored { history, at } = restored.map_err(|cause| refused(&self.from, &cause))?;
         let skipped = self.skipped(at, archive.highest_revision(), skip_revisions);
-        let fingerprint = fingerprint(disk, &layout.db, archive.descent(history).line, at.revision, skipped);
+        let fingerprint =
+            fingerprint(disk, &layout.db, archive.descent(history).timeline, at.revision, skipped);
         let fingerprint = fingerprint.map_err(error)?;
         let replaced = archive.descent(archive.head().unwrap_or(history));
         LineageFile::new(disk.clone(), layout).write(Lineage::Restored(replaced)).map_err(failed)?;

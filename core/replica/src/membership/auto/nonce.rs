@@ -1,7 +1,7 @@
-//! Files of a process without a log: its ticket, and the remains of a former member in its directory.
+//! Files of a process without a log: its nonce, and the remains of a former member in its directory.
 //!
-//! The ticket outlasts a restart, because a cluster may already count on the ids that derive from it. It never
-//! outlasts the first message of the member. A process that has a ticket and no log has therefore never voted.
+//! The nonce outlasts a restart, because a cluster may already count on the ids that derive from it. It never
+//! outlasts the first message of the member. A process that has a nonce and no log has therefore never voted.
 
 use std::io;
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
@@ -18,19 +18,19 @@ use crate::small_file::{self, parent};
 /// Maximum size of the file in bytes.
 const SIZE_MAX: u64 = 1 << 20;
 
-/// Content of the file [`Layout::ticket`].
+/// Content of the file [`Layout::nonce`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ticket {
+pub(super) struct Nonce {
     /// A random number.
     pub(super) number: u64,
     /// The new clusters to which the process has agreed. The last one is the one that it founds.
     pub(super) foundings: Vec<NewCluster>,
 }
 
-impl Ticket {
-    /// Reads the ticket. A damaged one counts as missing, so its ids are never used.
-    pub(super) fn read(disk: &dyn Disk, layout: &Layout) -> Result<Option<Ticket>, BootError> {
-        let path = &layout.ticket;
+impl Nonce {
+    /// Reads the nonce. A damaged one counts as missing, so its ids are never used.
+    pub(super) fn read(disk: &dyn Disk, layout: &Layout) -> Result<Option<Nonce>, BootError> {
+        let path = &layout.nonce;
         if !disk.exists(path).map_err(at(path))? || disk.metadata(path).map_err(at(path))?.len > SIZE_MAX {
             return Ok(None);
         }
@@ -39,7 +39,7 @@ impl Ticket {
 
     /// Replaces the file atomically and durably.
     pub(super) fn save(&self, disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
-        let path = &layout.ticket;
+        let path = &layout.nonce;
         let saved = || {
             disk.create_dir_all(parent(path), DIR_MODE)?;
             small_file::write(disk, path, &serde_json::to_vec(self)?)
@@ -51,18 +51,18 @@ impl Ticket {
 /// Returns the cluster that an interrupted start was founding. Its log may still lack the first entries.
 ///
 /// # Errors
-/// The ticket cannot be read.
+/// The nonce cannot be read.
 pub fn unfinished_founding(disk: &dyn Disk, layout: &Layout) -> Result<Option<NewCluster>, BootError> {
-    Ok(Ticket::read(disk, layout)?.and_then(|mut ticket| ticket.foundings.pop()))
+    Ok(Nonce::read(disk, layout)?.and_then(|mut nonce| nonce.foundings.pop()))
 }
 
-/// Deletes the ticket durably. Call it after [`boot`](crate::boot::boot), before the member sends a message.
+/// Deletes the nonce durably. Call it after [`boot`](crate::boot::boot), before the member sends a message.
 ///
 /// # Errors
 /// Errors of the file system.
-pub fn void_ticket(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
-    let path = &layout.ticket;
-    if disk.exists(path).map_err(at(path))? && !is_mutant!(TicketKept) {
+pub fn delete_nonce(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
+    let path = &layout.nonce;
+    if disk.exists(path).map_err(at(path))? && !is_mutant!(NonceKept) {
         // An interrupted start may have created these directories without a sync.
         for dir in [parent(&layout.wal), parent(&layout.snap), parent(path), parent(parent(path))] {
             match disk.sync_dir(dir) {

@@ -1,4 +1,4 @@
-//! Rounds of `--auto-join` on the network: requests for cards, the wait of a process without a log, and the messages for
+//! Rounds of `--auto-join` on the network: requests for descriptors, the wait of a process without a log, and the messages for
 //! operators. `stanchion_replica::membership::auto` decides.
 
 use std::collections::BTreeSet;
@@ -26,11 +26,11 @@ const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
 /// The newest list of members, or the reason why it is unknown.
 pub type MemberList = watch::Receiver<Result<List, String>>;
 
-/// Requests the cards at all URLs at the same time.
-pub(crate) async fn ask_cards(asker: &Asker, urls: BTreeSet<String>) -> Answers {
+/// Requests the descriptors at all URLs at the same time.
+pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>) -> Answers {
     let ask = async |url: String| {
         let answer = match asker.card(&url).await {
-            Ok(Some(card)) => Answer::from_json(&card),
+            Ok(Some(descriptor)) => Answer::from_json(&descriptor),
             Ok(None) => Answer::Plain,
             Err(error) => Answer::Silent(error.to_string()),
         };
@@ -126,15 +126,15 @@ impl Admission {
             let list = self.list.borrow().clone();
             let next = match list {
                 Ok(list) => {
-                    self.port.show(self.newcomer.card(&list).to_json().into());
-                    let answers = ask_cards(&self.asker, self.newcomer.urls(&list)).await;
+                    self.port.show(self.newcomer.descriptor(&list).to_json().into());
+                    let answers = ask_descriptors(&self.asker, self.newcomer.urls(&list)).await;
                     let found = if self.newcomer.finds_all_empty(&list, &answers) {
                         traces.find().await
                     } else {
                         None
                     };
                     let next = self.newcomer.decide(&list, &answers, found)?;
-                    self.port.show(self.newcomer.card(&list).to_json().into());
+                    self.port.show(self.newcomer.descriptor(&list).to_json().into());
                     next
                 }
                 Err(cause) => Next::Wait(vec![Wait::new(&self.name, cause)]),

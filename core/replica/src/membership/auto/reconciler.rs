@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::card::{Running, State};
 use super::changes::Changes;
+use super::descriptor::{Running, State};
 use super::placement::Placement;
-use super::{Answers, Card, List, STEADY, STEADY_ROUNDS, Settings, Wait};
+use super::{Answers, Descriptor, List, STEADY, STEADY_ROUNDS, Settings, Wait};
 use crate::boot::Identity;
 use crate::consensus::Leadership;
 use crate::membership::{Change, Cluster, Member};
 
 /// The own state of a member.
 ///
-/// Take it after a read barrier and before the requests for cards. An empty process at the URL of a member then proves
+/// Take it after a read barrier and before the requests for descriptors. An empty process at the URL of a member then proves
 /// that this member has lost its log. In the other order, the process could have become that member meanwhile.
 #[derive(Clone, Debug)]
 pub struct View {
@@ -32,7 +32,7 @@ pub struct View {
     pub connected: Vec<u64>,
 }
 
-/// Action of a [`Steward`].
+/// Action of a [`Reconciler`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Propose a change of the membership.
@@ -57,7 +57,7 @@ pub enum Step {
 
 /// State of a running member with `--auto-join` or `--leader-priority`.
 #[derive(Debug)]
-pub struct Steward {
+pub struct Reconciler {
     settings: Settings,
     /// The term of the last round.
     term: u64,
@@ -69,17 +69,17 @@ pub struct Steward {
     waits: Vec<Wait>,
 }
 
-impl Steward {
+impl Reconciler {
     /// Creates the state of a member that starts.
     #[must_use]
-    pub fn new(settings: Settings) -> Steward {
+    pub fn new(settings: Settings) -> Reconciler {
         let (current_since, placement, waits) = Default::default();
-        Steward { settings, term: 0, current_since, current_rounds: 0, placement, waits }
+        Reconciler { settings, term: 0, current_since, current_rounds: 0, placement, waits }
     }
 
-    /// The card to show. `list` is `None` without `--auto-join`.
+    /// The descriptor to show. `list` is `None` without `--auto-join`.
     #[must_use]
-    pub fn card(&self, view: &View, list: Option<&List>) -> Card {
+    pub fn descriptor(&self, view: &View, list: Option<&List>) -> Descriptor {
         let running = Running {
             cluster_id: view.identity.cluster_id,
             member_id: view.identity.member_id,
@@ -91,7 +91,7 @@ impl Steward {
             waits: self.waits.clone(),
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
-        Card { name, peer_urls, list: list.cloned(), state: State::Running(running) }
+        Descriptor { name, peer_urls, list: list.cloned(), state: State::Running(running) }
     }
 
     /// The URLs to ask in a round.
@@ -118,13 +118,13 @@ impl Steward {
         answers: &Answers,
     ) -> Option<Step> {
         self.current_rounds = if view.is_current { self.current_rounds.saturating_add(1) } else { 0 };
-        let own = self.card(view, list);
+        let own = self.descriptor(view, list);
         let of_cluster = answers.running().filter(|(_, it)| it.cluster_id == view.identity.cluster_id);
-        let cards = of_cluster.chain(own.running().map(|running| (&own, running)));
-        let cards: BTreeMap<_, _> =
-            cards.map(|(card, running)| (running.member_id, (card, running))).collect();
+        let descriptors = of_cluster.chain(own.running().map(|running| (&own, running)));
+        let descriptors: BTreeMap<_, _> =
+            descriptors.map(|(descriptor, running)| (running.member_id, (descriptor, running))).collect();
         self.waits.clear();
-        if cards.values().any(|(_, running)| running.removed.contains(&view.identity.member_id)) {
+        if descriptors.values().any(|(_, running)| running.removed.contains(&view.identity.member_id)) {
             return Some(Step::Leave);
         }
         if std::mem::replace(&mut self.term, view.leadership.term) != view.leadership.term || !view.is_current
@@ -136,11 +136,11 @@ impl Steward {
             self.waits.push(Wait::new(&self.settings.name, reason));
             return None;
         }
-        let current = cards.iter().filter(|(_, (_, running))| running.is_current);
+        let current = descriptors.iter().filter(|(_, (_, running))| running.is_current);
         let since = |id| self.current_since.get(id).copied().unwrap_or(now);
         self.current_since = current.map(|(id, _)| (*id, since(id))).collect();
 
-        let round = Round { now, view, answers, own: &own, cards, current_since: &self.current_since };
+        let round = Round { now, view, answers, own: &own, descriptors, current_since: &self.current_since };
         let changes = list.map(|list| Changes::new(&round, list, self.settings.max_learners));
         let step = changes.as_ref().and_then(|changes| changes.next(&mut self.waits));
         let stays = |member: &Member| changes.as_ref().is_none_or(|changes| changes.is_listed(member));
@@ -153,20 +153,20 @@ pub(super) struct Round<'a> {
     pub(super) now: Duration,
     pub(super) view: &'a View,
     pub(super) answers: &'a Answers,
-    pub(super) own: &'a Card,
-    /// Cards of the processes of this cluster by member id, the own one included.
-    cards: BTreeMap<u64, (&'a Card, &'a Running)>,
+    pub(super) own: &'a Descriptor,
+    /// Descriptors of the processes of this cluster by member id, the own one included.
+    descriptors: BTreeMap<u64, (&'a Descriptor, &'a Running)>,
     current_since: &'a BTreeMap<u64, Duration>,
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn card(&self, id: u64) -> Option<(&'a Card, &'a Running)> {
-        self.cards.get(&id).copied()
+    pub(super) fn descriptor(&self, id: u64) -> Option<(&'a Descriptor, &'a Running)> {
+        self.descriptors.get(&id).copied()
     }
 
-    /// Members without a card have the priority 0.
+    /// Members without a descriptor have the priority 0.
     pub(super) fn priority(&self, id: u64) -> u32 {
-        self.card(id).map_or(0, |(_, running)| running.priority)
+        self.descriptor(id).map_or(0, |(_, running)| running.priority)
     }
 
     /// Time since which a member has been current without a break.
@@ -174,15 +174,15 @@ impl<'a> Round<'a> {
         self.current_since.get(&id).copied()
     }
 
-    /// Whether a step may rely on a member. One card can be shown for seconds, so its own rounds count too.
+    /// Whether a step may rely on a member. One descriptor can be shown for seconds, so its own rounds count too.
     pub(super) fn is_steady(&self, id: u64) -> bool {
         self.current_since(id).is_some_and(|since| self.now >= since + STEADY)
-            && self.card(id).is_some_and(|(_, running)| running.current_rounds >= STEADY_ROUNDS)
+            && self.descriptor(id).is_some_and(|(_, running)| running.current_rounds >= STEADY_ROUNDS)
     }
 
     /// Whether a member answers or is connected.
     pub(super) fn runs(&self, member: &Member) -> bool {
-        self.cards.contains_key(&member.id)
+        self.descriptors.contains_key(&member.id)
             || self.view.connected.contains(&member.id)
             || self.answers.is_plain(&member.peer_urls)
     }

@@ -1,4 +1,4 @@
-//! The card of another process, in the decisions of `--auto-join`. It never removes the member that reads it.
+//! The descriptor of another process, in the decisions of `--auto-join`. It never removes the member that reads it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use std::time::Duration;
 use stanchion_disk::SimDisk;
 use stanchion_replica::boot::{Identity, Layout};
 use stanchion_replica::consensus::Leadership;
-use stanchion_replica::membership::auto::{Answer, Answers, List, Newcomer, Settings, Step, Steward, View};
+use stanchion_replica::membership::auto::{
+    Answer, Answers, List, Newcomer, Reconciler, Settings, Step, View,
+};
 use stanchion_replica::membership::{Cluster, Member};
 
 pub(crate) fn run(input: &[u8]) {
@@ -24,7 +26,7 @@ pub(crate) fn run(input: &[u8]) {
 
     let (disk, layout) = (Arc::new(SimDisk::new(1)), Layout::new(Path::new("/data"), None));
     let mut newcomer = Newcomer::open(disk, layout, settings.clone(), 1).expect("the disk has no faults");
-    newcomer.decide(&list, &answers, None).expect("a card does not stop a process");
+    newcomer.decide(&list, &answers, None).expect("a descriptor does not stop a process");
 
     let member =
         |id, name: &str| Member { id, name: name.to_owned(), peer_urls: urls(name), ..Member::default() };
@@ -35,9 +37,9 @@ pub(crate) fn run(input: &[u8]) {
         is_current: true,
         connected: Vec::new(),
     };
-    let mut steward = Steward::new(settings);
+    let mut reconciler = Reconciler::new(settings);
     for seconds in [0, 10] {
-        let step = steward.decide(Duration::from_secs(seconds), &view, Some(&list), &answers);
+        let step = reconciler.decide(Duration::from_secs(seconds), &view, Some(&list), &answers);
         assert!(!matches!(&step, Some(Step::Change { change, .. }) if change.id() == 1), "{step:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The card that a process shows on its peer port, and the answers that it gets in one round.
+//! The descriptor that a process shows on its peer port, and the answers that it gets in one round.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use super::{List, Wait};
 use crate::membership::Member;
 use crate::membership::replacement::overlap;
 
-/// Maximum size of a card in bytes. Each removed member adds 21.
+/// Maximum size of a descriptor in bytes. Each removed member adds 21.
 const SIZE_MAX: usize = 1 << 20;
 
 /// State of a process with `--auto-join` or `--leader-priority`. Other releases read it, so fields may only be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Card {
+pub struct Descriptor {
     pub(super) name: String,
     pub(super) peer_urls: Vec<String>,
     /// `None` without `--auto-join`, and while the list cannot be read.
@@ -56,11 +56,11 @@ pub(super) struct Running {
     pub(super) waits: Vec<Wait>,
 }
 
-impl Card {
-    /// Encodes the card for the peer port.
+impl Descriptor {
+    /// Encodes the descriptor for the peer port.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a card has a JSON form")
+        serde_json::to_vec(self).expect("a descriptor has a JSON form")
     }
 
     pub(super) fn empty(&self) -> Option<&Empty> {
@@ -76,12 +76,12 @@ impl Card {
     }
 }
 
-/// Result of a request for a card.
+/// Result of a request for a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The card.
-    Card(Box<Card>),
-    /// A member without a card: etcd, or Stanchion without both flags.
+    /// The descriptor.
+    Descriptor(Box<Descriptor>),
+    /// A member without a descriptor: etcd, or Stanchion without both flags.
     Plain,
     /// No usable answer, with the cause.
     Silent(String),
@@ -95,7 +95,7 @@ impl Answer {
             return Answer::Silent(format!("its answer has {} bytes", bytes.len()));
         }
         match serde_json::from_slice(bytes) {
-            Ok(card) => Answer::Card(card),
+            Ok(descriptor) => Answer::Descriptor(descriptor),
             Err(error) => Answer::Silent(format!("its answer cannot be read: {error}")),
         }
     }
@@ -116,9 +116,9 @@ impl Answers {
         urls.iter().filter_map(|url| self.0.get(url))
     }
 
-    /// The card of the process that has these URLs. An outdated DNS record may lead to another process.
-    pub(super) fn card_at(&self, urls: &[String]) -> Option<&Card> {
-        self.at(urls).filter_map(card).find(|card| overlap(&card.peer_urls, urls))
+    /// The descriptor of the process that has these URLs. An outdated DNS record may lead to another process.
+    pub(super) fn descriptor_at(&self, urls: &[String]) -> Option<&Descriptor> {
+        self.at(urls).filter_map(descriptor).find(|descriptor| overlap(&descriptor.peer_urls, urls))
     }
 
     pub(super) fn is_plain(&self, urls: &[String]) -> bool {
@@ -131,21 +131,24 @@ impl Answers {
     }
 
     /// The processes that have a log.
-    pub(super) fn running(&self) -> impl Iterator<Item = (&Card, &Running)> {
-        self.0.values().filter_map(card).filter_map(|card| Some((card, card.running()?)))
+    pub(super) fn running(&self) -> impl Iterator<Item = (&Descriptor, &Running)> {
+        self.0
+            .values()
+            .filter_map(descriptor)
+            .filter_map(|descriptor| Some((descriptor, descriptor.running()?)))
     }
 
-    /// Says why [`card_at`](Self::card_at) finds nothing.
+    /// Says why [`descriptor_at`](Self::descriptor_at) finds nothing.
     pub(super) fn absence(&self, urls: &[String]) -> String {
         match self.at(urls).next() {
             _ if self.is_plain(urls) => "it runs without --auto-join".to_owned(),
-            Some(Answer::Card(other)) => format!("{} answers at its URL", other.name),
+            Some(Answer::Descriptor(other)) => format!("{} answers at its URL", other.name),
             Some(Answer::Silent(cause)) => format!("it does not answer ({cause})"),
             Some(Answer::Plain) | None => "it does not answer".to_owned(),
         }
     }
 }
 
-fn card(answer: &Answer) -> Option<&Card> {
-    if let Answer::Card(card) = answer { Some(card) } else { None }
+fn descriptor(answer: &Answer) -> Option<&Descriptor> {
+    if let Answer::Descriptor(descriptor) = answer { Some(descriptor) } else { None }
 }

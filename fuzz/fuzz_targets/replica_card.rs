@@ -1,5 +1,0 @@
-//! Runs the target `replica_card` with libFuzzer.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| stanchion_fuzz::run("replica_card", input));
