@@ -22,18 +22,18 @@ use stanchion_replica::version::Version;
 use stanchion_sync::pipeline::Second;
 use stanchion_sync::{Mutex, Queue};
 
-use super::config::{AppliedObserver, RuntimeConfig};
-use super::fatal::Guarded;
-use super::watch::WatchHub;
 use crate::inboxes::{Found, Inboxes, ToApplier, ToCommitter, ToRaft};
 use crate::peers::Peers;
+use crate::runtime::config::{AppliedObserver, RuntimeConfig};
+use crate::runtime::fatal::Guarded;
+use crate::runtime::watch::WatchHub;
 use crate::shared::{ApplyMetrics, Fatal, Shared, View, own_version};
 
 /// Maximum number of entries that other threads apply at once. More entries keep two threads busy, and the
 /// log writer should start its next sync soon.
 const ENTRIES_MAX: usize = 4;
 
-pub(super) struct ApplierLoop {
+pub(crate) struct ApplierLoop {
     machine: StateMachine,
     files: DatabaseFiles,
     inboxes: Inboxes,
@@ -51,20 +51,20 @@ pub(super) struct ApplierLoop {
 
 /// Handle for other threads: the applier's queue and its state.
 #[derive(Clone)]
-pub(super) struct ApplierInbox {
-    pub(super) applier: Arc<Mutex<ApplierLoop>>,
-    pub(super) queue: Arc<Queue<ToApplier>>,
+pub(crate) struct ApplierInbox {
+    pub(crate) applier: Arc<Mutex<ApplierLoop>>,
+    pub(crate) queue: Arc<Queue<ToApplier>>,
 }
 
 impl ApplierInbox {
     /// Queues `input` for the applier's thread.
-    pub(super) fn send(&self, input: ToApplier) {
+    pub(crate) fn send(&self, input: ToApplier) {
         self.queue.push(input);
     }
 
     /// Handles a short request on the calling thread if the applier is idle. Otherwise it is queued for the
     /// applier's thread.
-    pub(super) fn ask(&self, question: ToApplier) {
+    pub(crate) fn ask(&self, question: ToApplier) {
         match self.applier.try_lock().filter(|applier| applier.is_idle()) {
             Some(mut applier) => _ = applier.guarded(|applier| applier.handle(question)),
             None => self.send(question),
@@ -73,7 +73,7 @@ impl ApplierInbox {
 }
 
 impl ApplierLoop {
-    pub(super) fn new(
+    pub(crate) fn new(
         machine: StateMachine,
         files: DatabaseFiles,
         inboxes: Inboxes,
@@ -98,8 +98,8 @@ impl ApplierLoop {
     }
 
     /// Main loop of the applier's thread. While its queue is empty, other threads may apply entries in its
-    /// place (see `raft_thread`). `to_raft` takes the report of each batch.
-    pub(super) fn run(applier: &Mutex<ApplierLoop>, to_raft: impl Fn(ToRaft)) {
+    /// place (see `raft/thread.rs`). `to_raft` takes the report of each batch.
+    pub(crate) fn run(applier: &Mutex<ApplierLoop>, to_raft: impl Fn(ToRaft)) {
         let inbox = applier.lock().inboxes.applier.clone();
         let mut next_round = None;
         loop {

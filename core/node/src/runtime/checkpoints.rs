@@ -11,10 +11,10 @@ use stanchion_mvcc::{CheckpointExtent, Error, Store};
 use stanchion_replica::repair::Part;
 use stanchion_replica::supervisor::Damage;
 
-use super::disk_space::{self, DiskSpace};
 use crate::channel::Channel;
 use crate::inboxes::{CommitterInbox, ToCommitter};
 use crate::pacer::paced;
+use crate::runtime::disk_space::{self, DiskSpace};
 use crate::shared::Shared;
 
 /// Interval at which the thread checks whether a checkpoint is due.
@@ -26,17 +26,17 @@ const SPACE_LEFT: u64 = 64 << 20;
 /// Assumed size of a key in a checkpoint, in bytes.
 const KEY_BYTES: u64 = 64;
 
-pub(super) struct Checkpoints {
-    pub(super) shared: Arc<Shared>,
+pub(crate) struct Checkpoints {
+    pub(crate) shared: Arc<Shared>,
     /// This thread measures it while the committer sleeps.
-    pub(super) disk: Arc<DiskSpace>,
+    pub(crate) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
-    pub(super) stop: Arc<Channel<()>>,
-    pub(super) to_committer: Arc<CommitterInbox>,
+    pub(crate) stop: Arc<Channel<()>>,
+    pub(crate) to_committer: Arc<CommitterInbox>,
 }
 
 impl Checkpoints {
-    pub(super) fn run(self) {
+    pub(crate) fn run(self) {
         // The time of the last checkpoint, and the store's revision before it.
         let mut last = None;
         while self.stop.is_empty() {
@@ -83,7 +83,7 @@ impl Checkpoints {
 }
 
 /// Writes the last changes to the checkpoint of a member that stops. The store must be committed.
-pub(super) fn finish(store: &Store) -> stanchion_mvcc::Result<()> {
+pub(crate) fn finish(store: &Store) -> stanchion_mvcc::Result<()> {
     warn(store.checkpoint(CheckpointExtent::Changes, &mut || true))
 }
 
@@ -99,7 +99,7 @@ fn warn(written: stanchion_mvcc::Result<()>) -> stanchion_mvcc::Result<()> {
 }
 
 /// Logs why the key index was built from all rows of the database at `path`.
-pub(super) fn report_unused(path: &Path, reason: &str) {
+pub(crate) fn report_unused(path: &Path, reason: &str) {
     tracing::info!(
         checkpoint = %path.display(),
         reason,

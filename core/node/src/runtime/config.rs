@@ -100,12 +100,12 @@ pub struct RuntimeConfig {
 
 impl RuntimeConfig {
     /// Election timeout in milliseconds.
-    pub(super) fn election_ms(&self) -> u64 {
+    pub(crate) fn election_ms(&self) -> u64 {
         millis(self.tick) * u64::from(self.election_ticks)
     }
 }
 
-pub(super) fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 

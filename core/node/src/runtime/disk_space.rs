@@ -19,7 +19,7 @@ use stanchion_wal::{SEGMENT_SIZE, SegmentName};
 use crate::shared::Supervision;
 
 /// The space on the file systems of the log and the database.
-pub(super) struct DiskSpace {
+pub(crate) struct DiskSpace {
     layout: Layout,
     metrics: Arc<Metrics>,
     state: Mutex<State>,
@@ -35,18 +35,18 @@ struct State {
 }
 
 impl DiskSpace {
-    pub(super) fn new(layout: &Layout, metrics: Arc<Metrics>, supervision: Arc<Supervision>) -> DiskSpace {
+    pub(crate) fn new(layout: &Layout, metrics: Arc<Metrics>, supervision: Arc<Supervision>) -> DiskSpace {
         let (state, is_full) = Default::default();
         DiskSpace { layout: layout.clone(), metrics, state, is_full, supervision }
     }
 
     /// Whether the last measurement has found a full disk.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
     /// Measures the free space, and allocates or releases the reserve. `database` is the size of the database in bytes.
-    pub(super) fn measure(&self, database: u64) {
+    pub(crate) fn measure(&self, database: u64) {
         let mut state = self.state.lock();
         let dirs = [&self.layout.wal, &self.layout.snap].into_iter();
         let Some((free, dir)) =
@@ -83,7 +83,7 @@ impl DiskSpace {
     }
 
     /// Stores whether the disk is the cause of this member's alarm `NOSPACE`, for the next start.
-    pub(super) fn remember_alarm(&self, is_raised: bool) {
+    pub(crate) fn remember_alarm(&self, is_raised: bool) {
         let mark = &self.layout.disk_full;
         let stored = if is_raised {
             small_file::write(&RealDisk, mark, &[])
@@ -131,7 +131,7 @@ fn fill(file: &dyn File) -> io::Result<()> {
 /// the log.
 ///
 /// A member stops when it cannot write. A service manager starts it again, so the warning is repeated.
-pub(super) fn warn_if_low(disk: &dyn Disk, layout: &Layout, base: u64) {
+pub(crate) fn warn_if_low(disk: &dyn Disk, layout: &Layout, base: u64) {
     let low = [&layout.wal, &layout.snap]
         .into_iter()
         .find_map(|dir| Some((dir, free(dir).filter(|free| *free < SEGMENT_SIZE)?)));
@@ -152,14 +152,14 @@ pub(super) fn warn_if_low(disk: &dyn Disk, layout: &Layout, base: u64) {
 }
 
 /// Whether an operation failed because the disk, or a quota of the file system, is full.
-pub(super) fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
+pub(crate) fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut kinds = causes.filter_map(|cause| cause.downcast_ref().map(io::Error::kind));
     kinds.any(|kind| matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
 }
 
 /// Free bytes of the file system of a file or directory.
-pub(super) fn free(dir: &Path) -> Option<u64> {
+pub(crate) fn free(dir: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(dir).ok()?;
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
@@ -181,9 +181,9 @@ mod tests {
     use stanchion_member::refusal::{DISK_FULL, RpcError};
     use stanchion_member::{Caller, Inspection as _, Reads as _, Writes as _};
 
-    use super::super::Runtime;
-    use super::super::supervisor::tests::config;
     use super::*;
+    use crate::runtime::Runtime;
+    use crate::runtime::supervisor::tests::config;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_only_voter_serves_reads_while_its_disk_is_full() {

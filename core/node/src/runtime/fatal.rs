@@ -9,13 +9,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::shared::{Fatal, Shared};
 
 impl Fatal {
-    pub(super) fn new(what: &'static str, error: impl Display) -> Fatal {
+    pub(crate) fn new(what: &'static str, error: impl Display) -> Fatal {
         Fatal { what, error: error.to_string() }
     }
 }
 
 /// Runs `work`, and turns its panic into an error.
-pub(super) fn caught<T>(work: impl FnOnce() -> Result<T, Fatal>) -> Result<T, Fatal> {
+pub(crate) fn caught<T>(work: impl FnOnce() -> Result<T, Fatal>) -> Result<T, Fatal> {
     // A halted member no longer uses the state that the panic has left.
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text =
@@ -25,7 +25,7 @@ pub(super) fn caught<T>(work: impl FnOnce() -> Result<T, Fatal>) -> Result<T, Fa
 }
 
 /// A state machine that several threads step.
-pub(super) trait Guarded: Sized {
+pub(crate) trait Guarded: Sized {
     fn shared(&self) -> &Shared;
 
     /// Runs `step` unless the member is halted, and halts it after an error or a panic. That happens before the caller releases

@@ -8,16 +8,16 @@ use stanchion_replica::consensus::AppendWork;
 use stanchion_replica::member::{LogError, LogWriter};
 use stanchion_sync::Queue;
 
-use super::raft_thread::RaftPipeline;
 use crate::inboxes::{ToApplier, ToRaft, ToWriter};
+use crate::runtime::raft::thread::RaftPipeline;
 use crate::shared::{Fatal, Shared, Step};
 
 /// The log with the threads that wait for its results.
-pub(super) struct LogThread {
-    pub(super) writer: LogWriter,
-    pub(super) raft: Arc<RaftPipeline>,
-    pub(super) to_applier: Arc<Queue<ToApplier>>,
-    pub(super) shared: Arc<Shared>,
+pub(crate) struct LogThread {
+    pub(crate) writer: LogWriter,
+    pub(crate) raft: Arc<RaftPipeline>,
+    pub(crate) to_applier: Arc<Queue<ToApplier>>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// Syncs that take longer are logged as a warning.
@@ -25,7 +25,7 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 impl LogThread {
     /// Main loop of the log writer's thread. An error is fatal: after a failed sync, the content of the file is unknown.
-    pub(super) fn run(mut self, inbox: &Queue<ToWriter>) -> Result<(), Fatal> {
+    pub(crate) fn run(mut self, inbox: &Queue<ToWriter>) -> Result<(), Fatal> {
         loop {
             let first = inbox.pop();
             let gathered = std::iter::once(first).chain(std::iter::from_fn(|| inbox.try_pop()));

@@ -1,53 +1,30 @@
 //! The threads of a member: event loops around the consensus and apply halves of the replica, its WAL and its
 //! store.
 //!
-//! | thread | file | owns | waits for |
+//! | thread | module | owns | waits for |
 //! |---|---|---|---|
-//! | raft | `raft_thread`, `raft_loop` | consensus, waiting reads, connections to members | its inbox, messages, the next tick |
+//! | raft | `raft` | consensus, waiting reads, connections to members | its inbox, messages, the next tick |
 //! | log writer | `log_writer` | the WAL | its inbox, `fdatasync` |
 //! | applier | `applier` | the store's write side, leases | its inbox |
 //! | committer | `committer` | commits, compaction steps | the database's sync |
 //! | catch-up | `watch` | history scans for watchers | its wake-up |
 //! | checkpoints | `checkpoints` | checkpoints of the key index | the checkpoint's sync |
 //!
-//! `open` opens the data directory, `assembly` connects the threads, `handle` serves client requests, and `supervisor`
-//! executes all other work. This module takes no decisions about data. The inboxes are unbounded; `handle` limits the load at admission.
+//! `start` runs on the thread of the member's owner, `requests` on those of the callers, and `supervisor` on tokio's workers.
+//! This module takes no decisions about data. The inboxes are unbounded; `requests` limits the load at admission.
 
 mod applier;
-mod assembly;
 mod checkpoints;
 mod committer;
 mod config;
-mod deferred;
 mod disk_space;
 mod fatal;
-mod first_election;
-mod handle;
-mod history;
-mod initial_check;
-mod leases;
 mod log_writer;
-mod lost_proposals;
-mod maintenance;
-mod open;
-mod previous;
-mod proposals;
-mod publication;
-mod raft_loop;
-mod raft_metrics;
-mod raft_thread;
+mod raft;
 mod read_replica;
-mod reads;
-mod reconfiguration;
-mod repair;
-mod replies;
-mod report;
-mod start_error;
-mod steps;
+mod requests;
+mod start;
 mod supervisor;
-mod time_slices;
-mod timer;
-mod transfer;
 mod watch;
 
 use std::pin::Pin;
@@ -64,15 +41,17 @@ use tokio::task::JoinSet;
 
 use crate::peers::{JoinError, Questions};
 pub use crate::shared::Fatal;
-use assembly::{Threads, assemble};
 pub use config::{AppliedObserver, CorruptionChecks, ReconcilerConfig, RuntimeConfig};
-use handle::Handle;
-pub(crate) use leases::LeaseRequests;
-pub(crate) use maintenance::open_image;
-use open::open;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};
-pub use repair::await_new_id;
-pub use start_error::StartError;
+use requests::handle::Handle;
+pub(crate) use requests::leases::LeaseRequests;
+pub(crate) use requests::maintenance::open_image;
+use requests::{reads, time_slices};
+use start::assembly::{Threads, assemble};
+pub use start::error::StartError;
+use start::open::open;
+pub use start::repair::await_new_id;
+use start::{first_election, initial_check, publication};
 
 /// A running member. Dropping it [halts](Self::halt) the member and waits for its threads.
 #[derive(Debug)]

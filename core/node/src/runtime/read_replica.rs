@@ -26,8 +26,9 @@ use stanchion_replica::repair::Journal;
 use stanchion_sync::RwLock;
 use stanchion_tokens::TokenProvider;
 
-use super::watch::{WatchHub, catch_up_loop};
-use super::{maintenance, reads};
+use crate::runtime::requests::maintenance;
+use crate::runtime::requests::reads;
+use crate::runtime::watch::{WatchHub, catch_up_loop};
 use crate::shared::{Access, Shared, SharedJournal, StoreCell, Supervision, View};
 use crate::unix_ms;
 

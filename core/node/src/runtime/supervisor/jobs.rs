@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::Scrubber;
 use crate::inboxes::{ToCommitter, ToRaft};
 use crate::peers::{ask_descriptors, ask_hashes, others};
-use crate::runtime::handle::Handle;
+use crate::runtime::requests::handle::Handle;
 use crate::shared::Shared;
 use crate::unix_ms;
 

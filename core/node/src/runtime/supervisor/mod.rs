@@ -4,7 +4,7 @@
 mod jobs;
 mod scrubber;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,16 +16,16 @@ use stanchion_replica::supervisor::{
 };
 use tokio::task::JoinSet;
 
-use super::config::RuntimeConfig;
-use super::fatal::caught;
-use super::handle::Handle;
 use crate::inboxes::ToRaft;
 use crate::peers::{Waits, probe};
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::fatal::caught;
+use crate::runtime::requests::handle::Handle;
 use crate::shared::{Fatal, Supervision, own_version};
-pub(super) use scrubber::Scrubber;
+pub(crate) use scrubber::Scrubber;
 
 /// Creates the supervisor of a member that has opened its files.
-pub(super) fn create(supervision: &Supervision, identity: Identity, config: &RuntimeConfig, layout: &Layout) {
+pub(crate) fn create(supervision: &Supervision, identity: Identity, config: &RuntimeConfig, layout: &Layout) {
     let memory = Memory {
         had_damage: supervision.journal.change(|journal| journal.has_tolerated_damage()),
         has_disk_alarm: layout.disk_full.exists(),
@@ -49,7 +49,7 @@ pub(super) fn create(supervision: &Supervision, identity: Identity, config: &Run
 }
 
 /// Runs the first tick, and starts the task. Dropping the result ends the task and its jobs.
-pub(super) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>) -> JoinSet<()> {
+pub(crate) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>) -> JoinSet<()> {
     let waits = Waits::new(member.shared.metrics.clone());
     let mut driver = Driver { member, scrubber, waits, running: JoinSet::new() };
     // The peer port needs the descriptor before it opens.

@@ -19,7 +19,7 @@ const GROWTH_MAX: u64 = 16 << 20;
 
 /// The passes of the scrubber. Each borrows a thread.
 #[derive(Debug)]
-pub(in crate::runtime) struct Scrubber {
+pub(crate) struct Scrubber {
     shared: Arc<Shared>,
     files: DatabaseFiles,
     to_writer: Arc<Queue<ToWriter>>,
@@ -30,7 +30,7 @@ pub(in crate::runtime) struct Scrubber {
 }
 
 impl Scrubber {
-    pub(in crate::runtime) fn new(
+    pub(crate) fn new(
         shared: Arc<Shared>,
         files: DatabaseFiles,
         to_writer: Arc<Queue<ToWriter>>,
@@ -39,7 +39,7 @@ impl Scrubber {
     }
 
     /// Ends the current pass, waits for that, and prevents further ones.
-    pub(in crate::runtime) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stop.push(());
         drop(self.running.lock());
     }

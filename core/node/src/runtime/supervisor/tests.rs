@@ -208,7 +208,7 @@ fn older_directory(dir: &Path) -> u64 {
 }
 
 /// Configuration of a cluster with one member.
-pub(in crate::runtime) fn config(dir: &Path) -> RuntimeConfig {
+pub(crate) fn config(dir: &Path) -> RuntimeConfig {
     let limit = Duration::from_secs(120);
     RuntimeConfig {
         data_dir: dir.to_path_buf(),

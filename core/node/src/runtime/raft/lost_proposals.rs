@@ -14,7 +14,7 @@ use stanchion_replica::consensus::Leadership;
 const FORWARDING_TICKS: u32 = 3;
 
 #[derive(Debug, Default)]
-pub(super) struct LostProposals {
+pub(crate) struct LostProposals {
     /// Time at which this member lost its last leader; `None` if the proposals before it have ended.
     leader_lost: Option<Instant>,
     /// Term of that leader.
@@ -27,24 +27,24 @@ pub(super) struct LostProposals {
 
 impl LostProposals {
     /// Processes a change of leader, role or term.
-    pub(super) fn handle_leadership(&mut self, now: Instant, before: Leadership, after: Leadership) {
+    pub(crate) fn handle_leadership(&mut self, now: Instant, before: Leadership, after: Leadership) {
         if before.leader != 0 && (before.leader, before.term) != (after.leader, after.term) {
             (self.leader_lost, self.term, self.ticks) = (Some(now), before.term, 0);
         }
     }
 
     /// Processes evidence that the process of the leader of `term` has ended.
-    pub(super) fn handle_leader_ended(&mut self, term: u64) {
+    pub(crate) fn handle_leader_ended(&mut self, term: u64) {
         self.ended_term = self.ended_term.max(term);
     }
 
     /// Whether the next ticks end proposals whose leader's process has ended. They should then follow soon.
-    pub(super) fn are_known(&self) -> bool {
+    pub(crate) fn are_known(&self) -> bool {
         self.leader_lost.is_some() && self.ended_term >= self.term
     }
 
     /// Processes a tick. Returns a time if all proposals before it that have no result are lost.
-    pub(super) fn handle_tick(&mut self, leadership: Leadership, applied_term: u64) -> Option<Instant> {
+    pub(crate) fn handle_tick(&mut self, leadership: Leadership, applied_term: u64) -> Option<Instant> {
         let is_succeeded = leadership.leader != 0 && leadership.term > self.term;
         if self.leader_lost.is_none() || !is_succeeded || applied_term < leadership.term {
             return None;

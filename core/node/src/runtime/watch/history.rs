@@ -47,27 +47,27 @@ impl Brake {
 
 /// The memory for the events of all scans.
 #[derive(Debug)]
-pub(super) struct HistoryMemory {
+pub(crate) struct HistoryMemory {
     used: Arc<AtomicUsize>,
     brake: Brake,
 }
 
 impl HistoryMemory {
-    pub(super) fn new(budget: Budget) -> HistoryMemory {
+    pub(crate) fn new(budget: Budget) -> HistoryMemory {
         let reserve = (budget.events() / 8).max(1);
         let brake = Brake { limit: budget.overdraft(), stalled: 0, reserve, lowest: None };
         HistoryMemory { used: Arc::default(), brake }
     }
 
     /// Blocks until there is memory for a scan.
-    pub(super) fn await_memory(&mut self) {
+    pub(crate) fn await_memory(&mut self) {
         while !self.brake.allows(Instant::now(), self.used.load(Ordering::Relaxed)) {
             std::thread::sleep(PAUSE);
         }
     }
 
     /// Returns the same history with events that count.
-    pub(super) fn counting<H: History>(&self, history: H) -> impl History {
+    pub(crate) fn counting<H: History>(&self, history: H) -> impl History {
         Counting { history, used: self.used.clone() }
     }
 }

@@ -17,10 +17,10 @@ use stanchion_replica::member::OwnRequest;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::applier::ApplierInbox;
-use super::proposals::Proposer;
 use crate::inboxes::{ToApplier, ToRaft};
 use crate::peers::Peers;
+use crate::runtime::applier::ApplierInbox;
+use crate::runtime::requests::proposals::Proposer;
 use crate::shared::Shared;
 
 /// Pause before the leader looks again at a lease that is being revoked, or at its own role.
@@ -28,15 +28,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The parts of a member that answer requests about leases.
 pub(crate) struct LeaseRequests {
-    pub(super) shared: Arc<Shared>,
-    pub(super) proposer: Proposer,
-    pub(super) applier: ApplierInbox,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) proposer: Proposer,
+    pub(crate) applier: ApplierInbox,
+    pub(crate) peers: Arc<Peers>,
 }
 
 impl LeaseRequests {
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
-    pub(super) async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<i64, RpcError> {
+    pub(crate) async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<i64, RpcError> {
         if self.shared.is_leader() {
             let leading = async {
                 if self.is_covered(id) {
@@ -104,7 +104,7 @@ impl LeaseRequests {
     }
 
     /// Returns the remaining TTL of a lease, or -1 if it does not exist.
-    pub(super) async fn time_to_live(
+    pub(crate) async fn time_to_live(
         self: Arc<Self>,
         caller: Caller,
         request: pb::LeaseTimeToLiveRequest,
@@ -133,7 +133,7 @@ impl LeaseRequests {
     }
 
     /// Lists the leases that this member knows.
-    pub(super) async fn ids(self: Arc<Self>, caller: Caller) -> Result<Vec<i64>, RpcError> {
+    pub(crate) async fn ids(self: Arc<Self>, caller: Caller) -> Result<Vec<i64>, RpcError> {
         self.check(&caller, ToApplier::MayListLeases).await?;
         let (reply, ids) = oneshot::channel();
         self.applier.send(ToApplier::Leases(reply));

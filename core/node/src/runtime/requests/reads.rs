@@ -11,8 +11,8 @@ use stanchion_api::mvccpb::KeyValue;
 use stanchion_mvcc::{DeferredRows, KeyRange, RangeOptions, RangeResult, Store};
 use stanchion_replica::apply::{Deferral, DeferredTxn, ReadFailure, Reply, fails, range_options, read_txn};
 
-use super::deferred;
-use super::replies::{encode, error_of};
+use crate::runtime::requests::deferred;
+use crate::runtime::requests::replies::{encode, error_of};
 use crate::shared::{Shared, StoreCell, Trace, UNTRUSTED};
 use stanchion_member::flows::ROW_COST;
 use stanchion_member::refusal::RpcError;
@@ -31,7 +31,7 @@ const SHARED_BYTES: usize = 16 << 10;
 const CACHE_PERIOD: Duration = Duration::from_secs(15);
 
 /// Reads a range after `barrier`, which a linearizable read has.
-pub(super) fn range(
+pub(crate) fn range(
     shared: Arc<Shared>,
     barrier: Option<impl Future<Output = Result<(), RpcError>> + Send + 'static>,
     caller: Caller,
@@ -99,7 +99,7 @@ fn range_response(result: RangeResult, header: pb::ResponseHeader) -> Encoded<pb
 }
 
 /// Frees the cached results of ranges that clients no longer read. Ends when the member stops.
-pub(super) async fn keep_trimming_cache(store: Weak<StoreCell>) {
+pub(crate) async fn keep_trimming_cache(store: Weak<StoreCell>) {
     loop {
         tokio::time::sleep(CACHE_PERIOD).await;
         let Some(store) = store.upgrade() else { return };
@@ -108,7 +108,7 @@ pub(super) async fn keep_trimming_cache(store: Weak<StoreCell>) {
 }
 
 /// Converts a read error into etcd's error.
-pub(super) fn read_failed(shared: &Shared, failure: ReadFailure) -> RpcError {
+pub(crate) fn read_failed(shared: &Shared, failure: ReadFailure) -> RpcError {
     match failure {
         ReadFailure::Refused(refusal) => error_of(refusal),
         ReadFailure::Store(error) => shared.refusal_of(&error),
@@ -116,13 +116,13 @@ pub(super) fn read_failed(shared: &Shared, failure: ReadFailure) -> RpcError {
 }
 
 /// Whether a read-only transaction needs a barrier.
-pub(super) fn is_linearizable(request: &pb::TxnRequest) -> bool {
+pub(crate) fn is_linearizable(request: &pb::TxnRequest) -> bool {
     let waits = |op: &pb::RequestOp| matches!(&op.request, Some(Request::RequestRange(r)) if !r.serializable);
     request.success.iter().chain(&request.failure).any(waits)
 }
 
 /// Runs a read-only transaction after `barrier`, which a [linearizable](is_linearizable) one has.
-pub(super) fn txn(
+pub(crate) fn txn(
     shared: Arc<Shared>,
     barrier: Option<impl Future<Output = Result<(), RpcError>> + Send + 'static>,
     caller: Caller,
@@ -132,14 +132,14 @@ pub(super) fn txn(
 }
 
 /// Whether a transaction probably fails without writing, and reads little. The state may change until it is answered.
-pub(super) fn seems_to_fail(store: &Store, request: &pb::TxnRequest) -> bool {
+pub(crate) fn seems_to_fail(store: &Store, request: &pb::TxnRequest) -> bool {
     let mut operations = request.failure.iter().map(|operation| &operation.request);
     let reads = operations.all(|op| matches!(op, Some(Request::RequestRange(r)) if is_short_read(store, r)));
     reads && fails(&mut store.read(), &request.compare)
 }
 
 /// Runs a transaction without its success branch after `barrier`. Returns `None` if its compares hold.
-pub(super) fn failed_txn(
+pub(crate) fn failed_txn(
     shared: Arc<Shared>,
     barrier: impl Future<Output = Result<(), RpcError>> + Send + 'static,
     caller: Caller,
@@ -225,7 +225,7 @@ fn check_read_txn(identity: &Identity, request: &pb::TxnRequest) -> Result<(), R
 }
 
 /// Estimates the processor time of [`range`] from the keys of the current revision and the average size of a pair, in bytes.
-pub(super) fn work(store: &Store, request: &pb::RangeRequest) -> usize {
+pub(crate) fn work(store: &Store, request: &pb::RangeRequest) -> usize {
     if request.count_only {
         return 0;
     }
@@ -240,7 +240,7 @@ pub(super) fn work(store: &Store, request: &pb::RangeRequest) -> usize {
 }
 
 /// Whether [`range`] takes no longer than the other work of a serving thread for the call.
-pub(super) fn is_short_range(store: &Store, request: &pb::RangeRequest) -> bool {
+pub(crate) fn is_short_range(store: &Store, request: &pb::RangeRequest) -> bool {
     let is_cached = || {
         let range = KeyRange::from_request(&request.key, &request.range_end);
         let size =

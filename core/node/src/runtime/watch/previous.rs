@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// Adds previous pairs to events. It caches the newest results, so that watchers share the work and the memory.
 #[derive(Debug)]
-pub(super) struct PreviousPairs {
+pub(crate) struct PreviousPairs {
     made: Mutex<Made>,
     bytes_max: usize,
 }
@@ -27,13 +27,13 @@ struct Made {
 
 impl PreviousPairs {
     /// Creates a cache of at most `memory` bytes.
-    pub(super) fn new(memory: usize) -> PreviousPairs {
+    pub(crate) fn new(memory: usize) -> PreviousPairs {
         PreviousPairs { made: Mutex::default(), bytes_max: memory.min(BYTES_MAX) }
     }
 
     /// Returns the encoded event with the previous pair. If there was none, or if it is compacted, the event
     /// is unchanged. Returns `None` if the pair is damaged.
-    pub(super) fn add_to(&self, event: &Event, store: &StoreCell) -> Option<Bytes> {
+    pub(crate) fn add_to(&self, event: &Event, store: &StoreCell) -> Option<Bytes> {
         // The cache may still have a pair that is compacted.
         let is_compacted = || event.revision <= store.now().compact_revision();
         if event.created && event.kind == EventKind::Put || is_compacted() {

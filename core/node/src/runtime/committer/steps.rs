@@ -13,23 +13,23 @@ const EXTRA_TIME: Duration = Duration::from_millis(20);
 const SCALE_MAX: usize = 16;
 
 /// The steps of one piece of bulk work.
-pub(super) struct Steps {
+pub(crate) struct Steps {
     /// Time of the next step.
-    pub(super) next: Instant,
+    pub(crate) next: Instant,
     /// Size of the next step, as a multiple of the first one.
-    pub(super) scale: usize,
+    pub(crate) scale: usize,
     /// Time of the shortest step that has changed the file.
     shortest: Duration,
 }
 
 impl Steps {
-    pub(super) fn new() -> Steps {
+    pub(crate) fn new() -> Steps {
         Steps { next: Instant::now(), scale: 1, shortest: Duration::MAX }
     }
 
     /// Plans the next step after one that took `worked`. Only a step that has changed the file tells how long a larger one
     /// would take.
-    pub(super) fn stepped(&mut self, worked: Duration, has_written: bool) {
+    pub(crate) fn stepped(&mut self, worked: Duration, has_written: bool) {
         if has_written {
             self.shortest = self.shortest.min(worked);
         }

@@ -16,27 +16,27 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_replica::supervisor::{Database, Local};
 use stanchion_replica::version::Version;
 
-use super::config::RuntimeConfig;
-use super::disk_space::DiskSpace;
-use super::watch::WatchHub;
 use crate::peers::Peers;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::disk_space::DiskSpace;
+use crate::runtime::watch::WatchHub;
 use crate::shared::Shared;
 
 /// Quota that the status shows if none is configured, in bytes.
 const DEFAULT_QUOTA: i64 = 2 * 1024 * 1024 * 1024;
 
 /// The parts of a member that its report describes.
-pub(super) struct Reports {
-    pub(super) shared: Arc<Shared>,
-    pub(super) watch: Arc<WatchHub>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) disk: Arc<DiskSpace>,
-    pub(super) config: Arc<RuntimeConfig>,
+pub(crate) struct Reports {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) watch: Arc<WatchHub>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) disk: Arc<DiskSpace>,
+    pub(crate) config: Arc<RuntimeConfig>,
 }
 
 impl Reports {
     /// The state that the supervisor observes.
-    pub(super) fn local(&self) -> Local {
+    pub(crate) fn local(&self) -> Local {
         let (view, (store, generation)) =
             (self.shared.view.read().clone(), self.shared.store.with_generation());
         let (leadership, connected) = (*self.shared.leadership.read(), self.shared.connected());
@@ -59,12 +59,12 @@ impl Reports {
     }
 
     /// The condition at this moment.
-    pub(super) fn condition(&self) -> Condition {
+    pub(crate) fn condition(&self) -> Condition {
         let local = self.local();
         self.shared.supervision.with(|supervisor| supervisor.condition(&local))
     }
 
-    pub(super) fn status(&self) -> pb::StatusResponse {
+    pub(crate) fn status(&self) -> pb::StatusResponse {
         let (standing, raft, versions) =
             (self.shared.standing(), self.shared.raft_status(), self.shared.versions());
         pb::StatusResponse {
@@ -85,7 +85,7 @@ impl Reports {
     }
 
     /// Returns the state of the member `id`, which may be this one.
-    pub(super) fn report_of(&self, id: u64) -> Answer<MemberReport> {
+    pub(crate) fn report_of(&self, id: u64) -> Answer<MemberReport> {
         if id == self.shared.identity.member_id {
             let own = self.own_report();
             return Box::pin(async move { Ok(own) });
@@ -119,7 +119,7 @@ impl Reports {
     }
 
     /// Sets all gauges to the current values.
-    pub(super) fn set_gauges(&self, metrics: &Metrics) {
+    pub(crate) fn set_gauges(&self, metrics: &Metrics) {
         let (standing, raft) = (self.shared.standing(), self.shared.raft_status());
         let (server, condition) = (&metrics.server, self.condition());
         server.condition.reset();

@@ -8,13 +8,13 @@ use stanchion_api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_member::{Caller, Writes as _};
 
-use super::handle::Handle;
+use crate::runtime::requests::handle::Handle;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Proposes the attributes until they are applied.
-pub(super) async fn publish(member: &Handle, attributes: Attributes) {
+pub(crate) async fn publish(member: &Handle, attributes: Attributes) {
     let member_id = member.shared.identity.member_id;
     let request = ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attributes) };
     let request = Bytes::from(request.encode_to_vec());

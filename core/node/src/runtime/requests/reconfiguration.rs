@@ -11,11 +11,11 @@ use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_replica::membership::{ChangeContext, Member as Peer, added_member_id};
 use tokio::sync::oneshot;
 
-use super::config::RuntimeConfig;
-use super::proposals::Proposer;
-use super::transfer::Transfers;
 use crate::inboxes::ToRaft;
 use crate::peers::Peers;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::requests::proposals::Proposer;
+use crate::runtime::requests::transfer::Transfers;
 use crate::shared::{Shared, client_member};
 
 /// Minimum duration of a connection before a voter counts as healthy.
@@ -43,12 +43,12 @@ fn changed(
 }
 
 /// The parts of a member that change the membership.
-pub(super) struct Reconfiguration {
-    pub(super) shared: Arc<Shared>,
-    pub(super) proposer: Proposer,
-    pub(super) transfers: Transfers,
-    pub(super) peers: Arc<Peers>,
-    pub(super) config: Arc<RuntimeConfig>,
+pub(crate) struct Reconfiguration {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) proposer: Proposer,
+    pub(crate) transfers: Transfers,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) config: Arc<RuntimeConfig>,
 }
 
 impl Reconfiguration {
@@ -61,7 +61,7 @@ impl Reconfiguration {
         Box::pin(changed(&self.proposer, self.shared.next_id(), kind, node_id, context))
     }
 
-    pub(super) fn add_member(
+    pub(crate) fn add_member(
         &self,
         peer_urls: Vec<String>,
         learner: bool,
@@ -82,7 +82,7 @@ impl Reconfiguration {
         Box::pin(async move { Ok((added, changed.await?)) })
     }
 
-    pub(super) fn remove_member(&self, id: u64) -> Answer<Vec<pb::Member>> {
+    pub(crate) fn remove_member(&self, id: u64) -> Answer<Vec<pb::Member>> {
         if let Err(refusal) = self.may_remove(id) {
             return refused(refusal);
         }
@@ -94,14 +94,14 @@ impl Reconfiguration {
         })
     }
 
-    pub(super) fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Answer<Vec<pb::Member>> {
+    pub(crate) fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Answer<Vec<pb::Member>> {
         let member = Peer { id, peer_urls, ..Peer::default() };
         self.change(ConfChangeType::UpdateNode, id, Some(ChangeContext { member, is_promote: false }))
     }
 
     /// Promotes a learner to voter. Only the leader knows the learner's progress, so other members forward
     /// the request.
-    pub(super) fn promote_member(&self, caller: Caller, id: u64) -> Answer<Vec<pb::Member>> {
+    pub(crate) fn promote_member(&self, caller: Caller, id: u64) -> Answer<Vec<pb::Member>> {
         if !self.shared.is_leader() {
             let promoted = self.peers.clone().promote_at_leader(id, caller);
             return Box::pin(async { Ok(promoted.await?.into_iter().map(listed_member).collect()) });

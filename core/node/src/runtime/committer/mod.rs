@@ -1,6 +1,8 @@
 //! The committer: writes the write buffer to the database file, and runs compactions and defragmentations in
 //! steps. Its thread sleeps while there is nothing to commit.
 
+mod steps;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -13,10 +15,10 @@ use stanchion_replica::supervisor::Damage;
 use stanchion_sync::Queue;
 use tokio::sync::oneshot;
 
-use super::config::RuntimeConfig;
-use super::disk_space::{self, DiskSpace};
-use super::steps::Steps;
 use crate::inboxes::{CommitterInbox, Inboxes, ToCommitter, ToWriter};
+use crate::runtime::committer::steps::Steps;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::disk_space::{self, DiskSpace};
 use crate::shared::{Fatal, Shared};
 
 /// Number of rows that the first compaction step removes, as in etcd.
@@ -61,7 +63,7 @@ impl Defragmentation {
     }
 }
 
-pub(super) struct Committer {
+pub(crate) struct Committer {
     shared: Arc<Shared>,
     disk: Arc<DiskSpace>,
     inbox: Arc<CommitterInbox>,
@@ -77,7 +79,7 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    pub(super) fn new(
+    pub(crate) fn new(
         shared: Arc<Shared>,
         disk: Arc<DiskSpace>,
         inboxes: &Inboxes,
@@ -98,7 +100,7 @@ impl Committer {
         }
     }
 
-    pub(super) fn run(mut self) -> Result<(), Fatal> {
+    pub(crate) fn run(mut self) -> Result<(), Fatal> {
         let Err(error) = self.work() else { return Ok(()) };
         let error = self.first_failure(error);
         // The callers of a running defragmentation get an error.
@@ -336,7 +338,7 @@ impl Committer {
 }
 
 /// Commits immediately, for callers that need all applied entries in the database file.
-pub(super) fn commit_now(store: &Store, metrics: &Metrics) -> stanchion_mvcc::Result<()> {
+pub(crate) fn commit_now(store: &Store, metrics: &Metrics) -> stanchion_mvcc::Result<()> {
     let began = Instant::now();
     count(metrics, began, store.commit()?);
     Ok(())

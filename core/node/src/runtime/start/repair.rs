@@ -14,15 +14,15 @@ use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
 use stanchion_replica::supervisor::{DonorSearch, FetchFailure, Plan};
 use stanchion_sync::Mutex;
 
-use super::config::RuntimeConfig;
-use super::disk_space;
-use super::start_error::StartError;
 use crate::peers::search_round;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::disk_space;
+use crate::runtime::start::error::StartError;
 use crate::shared::Supervision;
 use crate::unix_ms;
 
 /// Opens the member, after a repair if it needs one. Waits while its peers have no majority.
-pub(super) async fn open_repaired(
+pub(crate) async fn open_repaired(
     start: &Start,
     config: &RuntimeConfig,
     supervision: &Arc<Supervision>,

@@ -1,5 +1,8 @@
 //! Watch streams: access to the watch hub, delivery of its responses, and the thread that reads history.
 
+mod history;
+mod previous;
+
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::pin::Pin;
@@ -16,8 +19,8 @@ use stanchion_watch::{
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::history::HistoryMemory;
-use super::previous::PreviousPairs;
+use crate::runtime::watch::history::HistoryMemory;
+use crate::runtime::watch::previous::PreviousPairs;
 use crate::shared::{ColdReads, Plan, StoreCell};
 use stanchion_member::{
     Budget, NewWatcher, WATCH_STREAM_CAPACITY, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
@@ -26,7 +29,7 @@ use stanchion_member::{
 
 /// The watch hub with the wakers of its streams and of the history reader.
 #[derive(Debug)]
-pub(super) struct WatchHub {
+pub(crate) struct WatchHub {
     state: Mutex<State>,
     /// Notified when a watcher needs history, and at the end.
     behind: Condvar,
@@ -72,7 +75,7 @@ const EMPTY_RESPONSE_BYTES: usize = 64;
 impl WatchHub {
     /// Creates a hub that keeps queued and recent events and previous pairs within `budget`. Must be called on the tokio
     /// runtime whose workers prepare large responses.
-    pub(super) fn new(store: Arc<StoreCell>, budget: Budget) -> Arc<WatchHub> {
+    pub(crate) fn new(store: Arc<StoreCell>, budget: Budget) -> Arc<WatchHub> {
         let memory = budget.events();
         let mut hub = Hub::new(store.now().revision(), WATCH_STREAM_CAPACITY - TAKEN);
         hub.set_memory(memory / 8);
@@ -92,7 +95,7 @@ impl WatchHub {
     }
 
     /// Publishes revisions with their events. A stream wakes once for as many revisions as it takes together.
-    pub(super) fn publish(&self, revisions: impl IntoIterator<Item = (i64, Arc<[Event]>)>) {
+    pub(crate) fn publish(&self, revisions: impl IntoIterator<Item = (i64, Arc<[Event]>)>) {
         let mut revisions = revisions.into_iter().peekable();
         while revisions.peek().is_some() {
             let some = revisions.by_ref().take(TAKEN);
@@ -100,17 +103,17 @@ impl WatchHub {
         }
     }
 
-    pub(super) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         self.state.lock().hub.counts()
     }
 
     /// Restarts all watchers from the history of a store that a leader's snapshot has installed.
-    pub(super) fn restore(&self, revision: i64) {
+    pub(crate) fn restore(&self, revision: i64) {
         self.with(|state| state.hub.restore(revision));
     }
 
     /// Ends all streams. Clients can continue on another member.
-    pub(super) fn end_streams(&self) {
+    pub(crate) fn end_streams(&self) {
         let mut state = self.state.lock();
         state.ended = true;
         let wakers: Vec<Waker> = state.readers.values_mut().filter_map(Option::take).collect();
@@ -118,7 +121,7 @@ impl WatchHub {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;
         self.behind.notify_all();
     }
@@ -140,7 +143,7 @@ impl WatchHub {
         result
     }
 
-    pub(super) fn open(self: &Arc<Self>, response_bytes: usize) -> WatchStream {
+    pub(crate) fn open(self: &Arc<Self>, response_bytes: usize) -> WatchStream {
         let stream = {
             let mut state = self.state.lock();
             let stream = state.hub.open();
@@ -306,7 +309,7 @@ impl tokio_stream::Stream for Stream {
 }
 
 /// Main loop of the thread that reads history for slow watchers.
-pub(super) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
+pub(crate) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
     Box::new(move || {
         let mut memory = HistoryMemory::new(watch.budget);
         loop {

@@ -10,18 +10,18 @@ use stanchion_replica::apply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::config::RuntimeConfig;
-use super::raft_thread::RaftPipeline;
-use super::replies::error_of;
 use crate::inboxes::ToRaft;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::raft::thread::RaftPipeline;
+use crate::runtime::requests::replies::error_of;
 use crate::shared::{Shared, UNTRUSTED};
 
 /// Client of the raft thread. Its futures own their data, so that they can outlive the call.
 #[derive(Clone)]
-pub(super) struct Proposer {
-    pub(super) shared: Arc<Shared>,
-    pub(super) raft: Arc<RaftPipeline>,
-    pub(super) config: Arc<RuntimeConfig>,
+pub(crate) struct Proposer {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) raft: Arc<RaftPipeline>,
+    pub(crate) config: Arc<RuntimeConfig>,
 }
 
 /// Removes a waiter from the list if its future is dropped early.
@@ -40,12 +40,12 @@ impl Drop for Waiting {
 }
 
 impl Proposer {
-    pub(super) fn send(&self, input: ToRaft) {
+    pub(crate) fn send(&self, input: ToRaft) {
         self.raft.inbox().push(input);
     }
 
     /// Waits until this member has applied all entries that were committed before the call.
-    pub(super) fn barrier(&self) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {
+    pub(crate) fn barrier(&self) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {
         let waits =
             !self.shared.reads_are_free.load(Ordering::SeqCst) && !self.shared.supervision.is_stalled();
         let confirmed = waits.then(|| {
@@ -68,7 +68,7 @@ impl Proposer {
     }
 
     /// Proposes `input` with the request id `id` and waits for the result.
-    pub(super) fn submit(
+    pub(crate) fn submit(
         &self,
         id: u64,
         input: ToRaft,

@@ -1,5 +1,5 @@
 //! A raft step: passes inputs to the consensus state machine and distributes its results. It never waits for a disk.
-//! `raft_thread` says which threads run it.
+//! `thread.rs` says which threads run it.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use stanchion_replica::consensus::{AppendWork, ApplyWork, Consensus, ConsensusEr
 use stanchion_sync::pipeline::First;
 use tokio::sync::oneshot;
 
-use super::config::RuntimeConfig;
-use super::fatal::Guarded;
-use super::lost_proposals::LostProposals;
-use super::raft_metrics::RaftMetrics;
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::fatal::Guarded;
+use crate::runtime::raft::lost_proposals::LostProposals;
+use crate::runtime::raft::metrics::RaftMetrics;
 use crate::shared::{Fatal, Shared, Step};
 
 /// Maximum number of inputs that one step processes as a batch.
@@ -26,10 +26,10 @@ const BATCH_MAX: usize = 4096;
 const EARLY_TICK: Duration = Duration::from_millis(5);
 
 /// Sender that ends the wait of a linearizable read.
-pub(super) type Reader = oneshot::Sender<Result<(), RpcError>>;
+pub(crate) type Reader = oneshot::Sender<Result<(), RpcError>>;
 
 /// The consensus state machine with its inputs and the receivers of its results.
-pub(super) struct RaftLoop {
+pub(crate) struct RaftLoop {
     consensus: Consensus<Reader>,
     inboxes: Inboxes,
     peers: Arc<Peers>,
@@ -51,7 +51,7 @@ pub(super) struct RaftLoop {
 }
 
 impl RaftLoop {
-    pub(super) fn new(
+    pub(crate) fn new(
         consensus: Consensus<Reader>,
         inboxes: Inboxes,
         peers: Arc<Peers>,
@@ -77,17 +77,17 @@ impl RaftLoop {
 
     /// Time of the next step if there is no input. A follower that receives heartbeats processes its ticks
     /// together with them, which saves wake-ups. If a heartbeat is missing, ticks follow the clock.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         if self.hears_leader { self.next_tick + self.config.tick * 3 / 4 } else { self.next_tick }
     }
 
     /// Starts the raft state machine.
-    pub(super) fn start(&mut self) -> Result<(), ConsensusError> {
+    pub(crate) fn start(&mut self) -> Result<(), ConsensusError> {
         self.consensus.start()
     }
 
     /// Processes all queued inputs and distributes the results. Returns `false` after `Stop`.
-    pub(super) fn step_with_queued(&mut self) -> Result<bool, ConsensusError> {
+    pub(crate) fn step_with_queued(&mut self) -> Result<bool, ConsensusError> {
         for _ in 0..BATCH_MAX {
             match self.inboxes.raft.try_pop() {
                 Some(ToRaft::Stop) => {

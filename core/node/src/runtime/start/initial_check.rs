@@ -5,14 +5,14 @@ use stanchion_replica::apply::Applier;
 use stanchion_replica::boot::Identity;
 use stanchion_replica::corruption::differing;
 
-use super::start_error::StartError;
 use crate::peers::{ask_hashes, others};
+use crate::runtime::start::error::StartError;
 
 /// Compares this member's recovered store with the stores of the members that respond.
 ///
 /// # Errors
 /// [`StartError::Inconsistent`] if a store differs, unless the majority agrees with this member.
-pub(super) async fn check_before_serving(
+pub(crate) async fn check_before_serving(
     identity: Identity,
     applier: &Applier,
     asker: &Asker,

@@ -9,11 +9,11 @@ use stanchion_member::{Encoded, with_header};
 use stanchion_replica::apply::{ApplyError, AuthReply, DeferredTxn, Reply};
 use stanchion_replica::membership::ChangeError;
 
-use super::deferred;
+use crate::runtime::requests::deferred;
 use crate::shared::Shared;
 
 /// Encodes a response with its header. Responses without a revision of their own get that of the store.
-pub(super) fn encode<M>(reply: Reply, shared: &Shared) -> Encoded<M> {
+pub(crate) fn encode<M>(reply: Reply, shared: &Shared) -> Encoded<M> {
     fn fill<R: Message>(
         mut message: R,
         current: pb::ResponseHeader,
@@ -51,7 +51,7 @@ pub(super) fn encode<M>(reply: Reply, shared: &Shared) -> Encoded<M> {
 }
 
 /// Converts an apply error into etcd's error.
-pub(super) fn error_of(refusal: ApplyError) -> RpcError {
+pub(crate) fn error_of(refusal: ApplyError) -> RpcError {
     match refusal {
         ApplyError::KeyNotFound => refusal::KEY_NOT_FOUND,
         ApplyError::EmptyKey => refusal::EMPTY_KEY,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use stanchion_system::scheduler::set_time_slices;
 
-use super::handle::Handle;
+use crate::runtime::requests::handle::Handle;
 
 /// Part of a slice for each waiting write.
 const PER_WRITE: Duration = Duration::from_micros(100);
@@ -24,7 +24,7 @@ const WRITES_MAX: usize = 128;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Adapts the scheduling until the member has stopped, or the kernel refuses it.
-pub(super) async fn keep_adapting(handle: Weak<Handle>) {
+pub(crate) async fn keep_adapting(handle: Weak<Handle>) {
     if let Err(error) = adapt(&handle).await {
         tracing::debug!(%error, "the scheduling of the threads no longer follows the load");
     }

@@ -8,20 +8,20 @@ use stanchion_member::Answer;
 use stanchion_member::refusal::{self, RpcError};
 use tokio::time::timeout;
 
-use super::proposals::Proposer;
 use crate::inboxes::ToRaft;
+use crate::runtime::requests::proposals::Proposer;
 use crate::shared::Shared;
 
 /// The parts of a member that transfer leadership.
 #[derive(Clone)]
-pub(super) struct Transfers {
-    pub(super) shared: Arc<Shared>,
-    pub(super) proposer: Proposer,
+pub(crate) struct Transfers {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) proposer: Proposer,
 }
 
 impl Transfers {
     /// Transfers leadership and resolves when `target` is the leader. The caller sets the timeout.
-    pub(super) fn transfer_leadership(&self, target: u64) -> Answer<()> {
+    pub(crate) fn transfer_leadership(&self, target: u64) -> Answer<()> {
         let standing = self.shared.standing();
         let votes = self.shared.view.read().cluster.member(target).is_some_and(|member| !member.is_learner);
         let mut changes = self.shared.leader_changes.subscribe();
@@ -41,7 +41,7 @@ impl Transfers {
 
     /// Starts a transfer from this member to another voter. Returns `None` if this member is not the leader or no
     /// voter is connected. The transfer fails if all other members disconnect, as when the whole cluster stops.
-    pub(super) fn transfer_before_stop(&self) -> Option<Answer<()>> {
+    pub(crate) fn transfer_before_stop(&self) -> Option<Answer<()>> {
         let own = self.shared.identity.member_id;
         let successor = self.successor(own).filter(|_| self.shared.is_leader())?;
         tracing::info!(transferee = %format_args!("{successor:x}"), "leadership transfer starting");
@@ -60,7 +60,7 @@ impl Transfers {
     ///
     /// # Errors
     /// There is no leader within the request timeout.
-    pub(super) fn transfer_before_removal(
+    pub(crate) fn transfer_before_removal(
         &self,
         leaving: u64,
     ) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {

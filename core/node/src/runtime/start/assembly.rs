@@ -13,23 +13,23 @@ use stanchion_replica::member::{LogWriter, StateMachine};
 use stanchion_replica::repair::{LogEnd, Part};
 use stanchion_sync::Mutex;
 
-use super::applier::{ApplierInbox, ApplierLoop};
-use super::checkpoints::{self, Checkpoints};
-use super::committer::Committer;
-use super::config::RuntimeConfig;
-use super::disk_space::DiskSpace;
-use super::fatal::caught;
-use super::handle::Handle;
-use super::log_writer::LogThread;
-use super::open::Opened;
-use super::proposals::Proposer;
-use super::raft_loop::{RaftLoop, Reader};
-use super::raft_thread::{self, Network, RaftPipeline};
-use super::start_error::StartError;
-use super::supervisor::Scrubber;
-use super::watch::{WatchHub, catch_up_loop};
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
+use crate::runtime::applier::{ApplierInbox, ApplierLoop};
+use crate::runtime::checkpoints::{self, Checkpoints};
+use crate::runtime::committer::Committer;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::disk_space::DiskSpace;
+use crate::runtime::fatal::caught;
+use crate::runtime::log_writer::LogThread;
+use crate::runtime::raft::step::{RaftLoop, Reader};
+use crate::runtime::raft::thread::{self as raft_thread, Network, RaftPipeline};
+use crate::runtime::requests::handle::Handle;
+use crate::runtime::requests::proposals::Proposer;
+use crate::runtime::start::error::StartError;
+use crate::runtime::start::open::Opened;
+use crate::runtime::supervisor::Scrubber;
+use crate::runtime::watch::{WatchHub, catch_up_loop};
 use crate::shared::{Access, Fatal, Shared};
 use crate::unix_ms;
 
@@ -46,7 +46,7 @@ fn catch_up_bytes(tick: Duration) -> u64 {
 }
 
 /// Starts a member on an open data directory. Also returns its term at the start.
-pub(super) fn assemble(
+pub(crate) fn assemble(
     Opened { booted, files, supervision }: Opened,
     config: &Arc<RuntimeConfig>,
     metrics: &Arc<Metrics>,
@@ -184,10 +184,10 @@ fn infallible(run: impl FnOnce() + Send + 'static) -> Main {
 
 /// The running threads of a member. Dropping them halts the member and waits for their end.
 #[derive(Debug)]
-pub(super) struct Threads {
+pub(crate) struct Threads {
     handle: Arc<Handle>,
     inboxes: Inboxes,
-    pub(super) scrubber: Arc<Scrubber>,
+    pub(crate) scrubber: Arc<Scrubber>,
     /// A thread may wait for earlier ones, so they end in reverse order.
     running: Vec<(End, JoinHandle<()>)>,
 }
@@ -204,7 +204,7 @@ impl Threads {
 
     /// Stops the threads. Commits the database unless the member is halted, or its database cannot be
     /// written or is about to be replaced.
-    pub(super) fn stop(mut self) {
+    pub(crate) fn stop(mut self) {
         self.join();
         let supervision = &self.handle.shared.supervision;
         let is_replaced = *supervision.repair.borrow() == Some(Part::Database);

@@ -24,24 +24,24 @@ use std::time::Instant;
 use stanchion_sync::pipeline::Pipeline;
 use tokio::runtime::{Builder, Runtime};
 
-use super::applier::ApplierLoop;
-use super::fatal::Guarded as _;
-use super::raft_loop::RaftLoop;
-use super::timer::Timer;
 use crate::inboxes::RaftInbox;
+use crate::runtime::applier::ApplierLoop;
+use crate::runtime::fatal::Guarded as _;
+use crate::runtime::raft::step::RaftLoop;
+use crate::runtime::raft::timer::Timer;
 use crate::shared::Fatal;
 
 /// Raft and the applier, connected for all threads.
-pub(super) type RaftPipeline = Pipeline<RaftLoop, ApplierLoop, Arc<RaftInbox>>;
+pub(crate) type RaftPipeline = Pipeline<RaftLoop, ApplierLoop, Arc<RaftInbox>>;
 
 /// Tokio runtime of the raft thread. It also serves the connections to other members. Dropping it cancels its tasks
 /// without blocking.
-pub(super) struct Network(Option<Runtime>);
+pub(crate) struct Network(Option<Runtime>);
 
 impl Network {
     /// # Errors
     /// The operating system provides no I/O event queue.
-    pub(super) fn new() -> io::Result<Network> {
+    pub(crate) fn new() -> io::Result<Network> {
         Ok(Network(Some(Builder::new_current_thread().enable_all().build()?)))
     }
 }
@@ -65,7 +65,7 @@ impl Drop for Network {
 
 /// Main loop of the raft thread. It also runs the tasks of `network`, which serve the connections to
 /// other members. So a message reaches raft, and the response is sent, without another thread.
-pub(super) fn run(pipeline: Arc<RaftPipeline>, network: Network) -> Result<(), Fatal> {
+pub(crate) fn run(pipeline: Arc<RaftPipeline>, network: Network) -> Result<(), Fatal> {
     // The loop runs as a task, because waking the future in `block_on` costs a system call even on the
     // same thread.
     let steps = network.spawn(async move { run_steps(&pipeline).await });

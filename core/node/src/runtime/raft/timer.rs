@@ -4,7 +4,7 @@ use std::io;
 use std::time::Instant;
 
 /// A timer for one deadline at a time.
-pub(super) enum Timer {
+pub(crate) enum Timer {
     /// Wakes the thread once for each tick.
     #[cfg(target_os = "linux")]
     Kernel(kernel::Timer),
@@ -17,7 +17,7 @@ impl Timer {
     ///
     /// # Errors
     /// The operating system provides no timer.
-    pub(super) fn new() -> io::Result<Timer> {
+    pub(crate) fn new() -> io::Result<Timer> {
         #[cfg(target_os = "linux")]
         if !stanchion_system::is_portable() {
             return kernel::Timer::new().map(Timer::Kernel);
@@ -26,7 +26,7 @@ impl Timer {
     }
 
     /// Waits until `deadline`. May return early if an earlier deadline has passed without a waiting call.
-    pub(super) async fn wait_until(&mut self, deadline: Instant) -> io::Result<()> {
+    pub(crate) async fn wait_until(&mut self, deadline: Instant) -> io::Result<()> {
         match self {
             #[cfg(target_os = "linux")]
             Timer::Kernel(timer) => timer.wait_until(deadline).await?,
@@ -49,7 +49,7 @@ mod kernel {
     use tokio::io::Interest;
     use tokio::io::unix::AsyncFd;
 
-    pub(in super::super) struct Timer {
+    pub(crate) struct Timer {
         timer: AsyncFd<OwnedFd>,
         deadline: Option<Instant>,
     }
@@ -59,13 +59,13 @@ mod kernel {
             deprecated,
             reason = "an OwnedFd keeps its number, which is what the newer, unsafe one asks for"
         )]
-        pub(super) fn new() -> io::Result<Timer> {
+        pub(crate) fn new() -> io::Result<Timer> {
             let timer =
                 timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
             Ok(Timer { timer: AsyncFd::with_interest(timer, Interest::READABLE)?, deadline: None })
         }
 
-        pub(super) async fn wait_until(&mut self, deadline: Instant) -> io::Result<()> {
+        pub(crate) async fn wait_until(&mut self, deadline: Instant) -> io::Result<()> {
             if self.deadline != Some(deadline) {
                 // Zero would stop the timer.
                 let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));

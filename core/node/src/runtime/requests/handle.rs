@@ -25,19 +25,20 @@ use stanchion_replica::apply::lacks_space;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use super::applier::ApplierInbox;
-use super::config::RuntimeConfig;
-use super::disk_space::DiskSpace;
-use super::leases::LeaseRequests;
-use super::proposals::Proposer;
-use super::reconfiguration::Reconfiguration;
-use super::replies::encode;
-use super::report::Reports;
-use super::transfer::Transfers;
-use super::watch::WatchHub;
-use super::{maintenance, reads};
 use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
 use crate::peers::Peers;
+use crate::runtime::applier::ApplierInbox;
+use crate::runtime::config::RuntimeConfig;
+use crate::runtime::disk_space::DiskSpace;
+use crate::runtime::requests::leases::LeaseRequests;
+use crate::runtime::requests::maintenance;
+use crate::runtime::requests::proposals::Proposer;
+use crate::runtime::requests::reads;
+use crate::runtime::requests::reconfiguration::Reconfiguration;
+use crate::runtime::requests::replies::encode;
+use crate::runtime::requests::report::Reports;
+use crate::runtime::requests::transfer::Transfers;
+use crate::runtime::watch::WatchHub;
 use crate::shared::{Callback, Shared, UNTRUSTED, damaged};
 
 /// Maximum number of committed entries that are not applied yet. Beyond it, requests without a queue are rejected. From half
@@ -55,18 +56,18 @@ fn needs_space(kind: RequestKind) -> bool {
 }
 
 /// A running member.
-pub(super) struct Handle {
-    pub(super) shared: Arc<Shared>,
-    pub(super) watch: Arc<WatchHub>,
-    pub(super) proposer: Proposer,
-    pub(super) leases: Arc<LeaseRequests>,
+pub(crate) struct Handle {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) watch: Arc<WatchHub>,
+    pub(crate) proposer: Proposer,
+    pub(crate) leases: Arc<LeaseRequests>,
     reconfiguration: Reconfiguration,
-    pub(super) reports: Reports,
-    pub(super) transfers: Transfers,
-    pub(super) to_committer: Arc<CommitterInbox>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) disk: Arc<DiskSpace>,
-    pub(super) config: Arc<RuntimeConfig>,
+    pub(crate) reports: Reports,
+    pub(crate) transfers: Transfers,
+    pub(crate) to_committer: Arc<CommitterInbox>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) disk: Arc<DiskSpace>,
+    pub(crate) config: Arc<RuntimeConfig>,
 }
 
 impl std::fmt::Debug for Handle {
@@ -76,7 +77,7 @@ impl std::fmt::Debug for Handle {
 }
 
 impl Handle {
-    pub(super) fn new(
+    pub(crate) fn new(
         proposer: Proposer,
         applier: ApplierInbox,
         to_committer: Arc<CommitterInbox>,

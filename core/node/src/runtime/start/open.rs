@@ -13,20 +13,23 @@ use stanchion_replica::membership::auto::delete_nonce;
 use stanchion_replica::repair::{Journal, Part, Remedy, Start};
 use stanchion_replica::version::Version;
 
-use super::config::{RuntimeConfig, millis};
-use super::start_error::StartError;
-use super::{checkpoints, disk_space, repair, supervisor};
+use crate::runtime::checkpoints;
+use crate::runtime::config::{RuntimeConfig, millis};
+use crate::runtime::disk_space;
+use crate::runtime::start::error::StartError;
+use crate::runtime::start::repair;
+use crate::runtime::supervisor;
 use crate::shared::{SharedJournal, Supervision, own_version};
 
 /// An open data directory.
-pub(super) struct Opened {
-    pub(super) booted: Booted,
-    pub(super) files: DatabaseFiles,
-    pub(super) supervision: Arc<Supervision>,
+pub(crate) struct Opened {
+    pub(crate) booted: Booted,
+    pub(crate) files: DatabaseFiles,
+    pub(crate) supervision: Arc<Supervision>,
 }
 
 /// Recovers or repairs the log and the store, or creates them. Logs the findings of the recovery.
-pub(super) async fn open(
+pub(crate) async fn open(
     disk: Arc<dyn Disk>,
     config: &RuntimeConfig,
     metrics: &Arc<Metrics>,

@@ -12,7 +12,7 @@ use stanchion_mvcc::{DeferredRows, ReadTxn, Store};
 use crate::shared::damaged;
 
 /// Creates a response that reads `ranges` from `snapshot`, or from later snapshots of `store`.
-pub(super) fn response<M>(
+pub(crate) fn response<M>(
     header: pb::ResponseHeader,
     response: Response,
     ranges: Vec<DeferredRows>,
@@ -68,9 +68,9 @@ mod tests {
     use stanchion_member::{Caller, Reads as _, Writes as _};
     use stanchion_observe::metrics::Metrics;
 
-    use super::super::Runtime;
-    use super::super::supervisor::tests::config;
     use super::*;
+    use crate::runtime::Runtime;
+    use crate::runtime::supervisor::tests::config;
 
     async fn start() -> Runtime {
         let metrics = Arc::new(Metrics::new(false).unwrap());

@@ -12,8 +12,8 @@ use stanchion_member::{Answer, Image};
 use stanchion_mvcc::ReadTxn;
 use tokio::sync::mpsc;
 
-use super::committer::commit_now;
-use super::reads::read_failed;
+use crate::runtime::committer::commit_now;
+use crate::runtime::requests::reads::read_failed;
 use crate::shared::Shared;
 
 /// Number of chunks of a database snapshot that are buffered for a slow reader. Memory per reader is limited
@@ -30,7 +30,7 @@ async fn on_disk<T: Send + 'static>(
 }
 
 /// Hashes the whole database file after committing all applied entries.
-pub(super) fn hash_file(shared: Arc<Shared>) -> Answer<u32> {
+pub(crate) fn hash_file(shared: Arc<Shared>) -> Answer<u32> {
     Box::pin(on_disk(move || {
         let _timer = shared.metrics.mvcc.hash_duration.start_timer();
         let store = shared.store.now();
@@ -40,7 +40,7 @@ pub(super) fn hash_file(shared: Arc<Shared>) -> Answer<u32> {
 }
 
 /// Hashes the history of the store up to `revision`; 0 = the current one.
-pub(super) fn hash_history(shared: Arc<Shared>, revision: i64) -> Answer<pb::HashKvResponse> {
+pub(crate) fn hash_history(shared: Arc<Shared>, revision: i64) -> Answer<pb::HashKvResponse> {
     Box::pin(on_disk(move || {
         let _timer = shared.metrics.mvcc.hash_rev_duration.start_timer();
         let hash = shared.store.now().hash_kv(revision);

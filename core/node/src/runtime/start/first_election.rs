@@ -3,8 +3,8 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use super::handle::Handle;
 use crate::inboxes::ToRaft;
+use crate::runtime::requests::handle::Handle;
 
 /// Term of the first entries of a new cluster. It has no leader.
 const FOUNDING_TERM: u64 = 1;
@@ -13,7 +13,7 @@ const FOUNDING_TERM: u64 = 1;
 ///
 /// With pre-vote, this member asks for votes at each of the following ticks. That disturbs no leader. Without it, two
 /// ticks of the election timeout remain for a leader to send a heartbeat.
-pub(super) async fn shorten(handle: Weak<Handle>, start_term: u64, ticks: u32, tick: Duration) {
+pub(crate) async fn shorten(handle: Weak<Handle>, start_term: u64, ticks: u32, tick: Duration) {
     let Some(mut active_peers) = handle.upgrade().map(|handle| handle.shared.active_peers.subscribe()) else {
         return;
     };

@@ -8,7 +8,7 @@ use stanchion_raft::Role;
 use stanchion_replica::consensus::{Consensus, Leadership};
 
 /// State of the counters and of the logged conditions.
-pub(super) struct RaftMetrics {
+pub(crate) struct RaftMetrics {
     metrics: Arc<Metrics>,
     /// Last leader counted as a change.
     leader: u64,
@@ -21,12 +21,12 @@ pub(super) struct RaftMetrics {
 }
 
 impl RaftMetrics {
-    pub(super) fn new(metrics: Arc<Metrics>) -> RaftMetrics {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> RaftMetrics {
         RaftMetrics { metrics, leader: 0, late_reads: 0, disk_hangs: false, shows_lags: false }
     }
 
     /// Records a tick that began `late` after it was due.
-    pub(super) fn record_tick(&self, late: Duration, tick: Duration, leads: bool) {
+    pub(crate) fn record_tick(&self, late: Duration, tick: Duration, leads: bool) {
         if late > tick && leads {
             self.metrics.server.heartbeat_send_failures.inc();
             tracing::warn!(
@@ -38,7 +38,7 @@ impl RaftMetrics {
     }
 
     /// Records late reads, the state of the disk and the other members' lags after a tick.
-    pub(super) fn record_state<R>(&mut self, consensus: &Consensus<R>) {
+    pub(crate) fn record_state<R>(&mut self, consensus: &Consensus<R>) {
         self.show_lags(consensus);
         let late = consensus.late_reads();
         if late > self.late_reads {
@@ -73,7 +73,7 @@ impl RaftMetrics {
     }
 
     /// Records a change from the leader `before`.
-    pub(super) fn record_leader(&mut self, own: u64, before: u64, now: Leadership) {
+    pub(crate) fn record_leader(&mut self, own: u64, before: u64, now: Leadership) {
         let Leadership { leader, term, .. } = now;
         if leader != before {
             match leader {
