@@ -6,13 +6,19 @@
 //!
 //! # Modules
 //!
-//! | folder | content |
+//! Each part uses only the parts below it in this table, and the shared state [`Front`]. A test of `server` checks that.
+//!
+//! | part | content |
 //! |---|---|
-//! | `connection/` | sockets, TLS handshakes, event loops, limits, memory of transfers |
-//! | `calls/` | table of handlers, admission, permissions, reserved keys, audit, metrics |
-//! | `flows/` | fair queues, the window of writes, the limits file |
-//! | `grpc/`, `http/` | gRPC messages; JSON gateway, websockets, plain HTTP |
-//! | `services/` | handlers, one file for each service |
+//! | `serve`, `waiting` | listeners of a member, and of a process that is none yet |
+//! | `http` | plain HTTP: probes, metrics, websockets, services of other crates |
+//! | `methods` | table of all methods, dispatch by path |
+//! | `gateway` | calls in JSON |
+//! | `grpc` | calls in gRPC |
+//! | `services` | handlers, one file for each service |
+//! | `calls` | admission, permissions, reserved keys, audit, metrics |
+//! | `flows` | fair queues, the window of writes, the limits file |
+//! | `connection`, `memory_limit` | sockets, TLS handshakes, event loops, memory of transfers |
 //!
 //! # Invariants
 //!
@@ -35,9 +41,12 @@
 mod calls;
 mod connection;
 mod flows;
+mod gateway;
 mod grpc;
 mod http;
 mod memory_limit;
+mod methods;
+mod serve;
 mod services;
 mod waiting;
 
@@ -57,21 +66,27 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_observe::trace::Tracer;
 use stanchion_sync::Mutex;
 
-pub use calls::admission::CommonName;
-pub use calls::entrance::{Entrance, Pass};
 pub use calls::permissions::Need;
 pub use calls::upload::BodyError;
+pub use connection::Offer;
+pub use connection::accept::CommonName;
 pub use connection::accept::{Listener, LocalListener, Security};
 pub use connection::descriptors::{max_connections, raise_limit};
 pub use connection::event_loops::{EventLoopThreads, EventLoops};
 pub use connection::handshakes::Handshakes;
-pub use connection::{Offer, serve, serve_with};
 pub use flows::LimitsFile;
+pub use flows::passwords::Passwords;
+pub use http::entrance::{Entrance, Pass};
 pub use http::service::{HttpAnswer, HttpService};
-pub use http::{HttpRequest, HttpResponse, text as http_response, unescaped};
+pub use http::{text as http_response, unescaped};
 pub use memory_limit::memory_limit;
-pub use services::passwords::Passwords;
+pub use serve::{serve, serve_with};
 pub use waiting::{Awaited, Obstacle, serve_waiting};
+
+/// An HTTP request. Its body arrives in parts.
+pub type HttpRequest = ::http::Request<tonic::body::Body>;
+/// An HTTP response.
+pub type HttpResponse = ::http::Response<tonic::body::Body>;
 
 /// Configured limits and intervals.
 #[derive(Debug, Clone)]
@@ -160,7 +175,7 @@ pub struct Front {
     /// A defragmentation runs, and `grpc.health.v1` must say so.
     is_defragmenting: tokio::sync::watch::Sender<bool>,
     event_loops: EventLoops,
-    passwords: services::passwords::Passwords,
+    passwords: flows::passwords::Passwords,
     permits: connection::descriptors::Permits,
     flows: Arc<flows::Flows>,
     /// Places of ended writes, which the window gets back when the member has caught up. A task waits for that unless it is empty.
@@ -198,7 +213,7 @@ impl Front {
             member.offer_flows(Arc::new(move || flows.report()));
         }
         Arc::new(Front {
-            passwords: services::passwords::Passwords::new(limits.bcrypt_cost),
+            passwords: flows::passwords::Passwords::new(limits.bcrypt_cost),
             permits: connection::descriptors::Permits::new(limits.max_connections),
             flows,
             behind: Mutex::default(),

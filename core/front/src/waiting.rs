@@ -19,10 +19,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::connection::accept::{Socket, accept};
+use crate::HttpResponse;
+use crate::connection::Offer;
+use crate::connection::accept::{Listener, Security, Socket, accept};
 use crate::grpc::status;
-use crate::http::{HttpResponse, METRICS, PLAIN, refusal, text};
-use crate::{Listener, Offer, Security};
+use crate::http::{METRICS, PLAIN, refusal, text};
 
 /// Maximum number of connections. Further ones are closed.
 const CONNECTIONS_MAX: usize = 256;

@@ -1,7 +1,5 @@
 //! Admission of calls: checks that do not need the request, and the caller's credentials.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderName};
@@ -10,8 +8,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use stanchion_api::version::Version;
 
 use crate::Front;
-use crate::calls::routes::{Route, ServedBy};
-use crate::connection::accept::ClientInfo;
+use crate::calls::route::{Route, ServedBy};
+use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
 use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, RpcError};
@@ -24,10 +22,6 @@ const TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// Number of consecutive checks without a leader after which a stream ends.
 const LEADERLESS_CHECKS: u32 = 3;
-
-/// Common name of the verified client certificate. It is attached to each request of the connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommonName(pub Arc<str>);
 
 /// A call that requests admission.
 #[derive(Debug)]

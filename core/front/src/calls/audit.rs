@@ -11,10 +11,9 @@ use tonic::Code;
 
 use crate::Front;
 use crate::calls::admission::{Call, CallInfo};
-use crate::calls::routes::Route;
+use crate::calls::check;
+use crate::calls::route::Route;
 use crate::connection::origin::Origin;
-use crate::services::check;
-use crate::services::concurrency::prefix;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{AUDIT_LOG_FULL, RpcError};
 use stanchion_observe::audit::{AuditLog, Effect, Facts, Pending};
@@ -104,7 +103,7 @@ fn facts(path: &'static str, request: &dyn Any) -> Facts {
 }
 
 /// Returns the kind of change that a request of this method can cause.
-pub(super) fn effect(route: Route, request: &dyn Any) -> Effect {
+pub(crate) fn effect(route: Route, request: &dyn Any) -> Effect {
     let reads = match request.downcast_ref::<pb::TxnRequest>() {
         Some(txn) => check::is_read_only(txn),
         None => request.downcast_ref::<pb::AlarmRequest>().is_some_and(|alarm| alarm.action == 0),
@@ -198,36 +197,12 @@ fn describe_txn(txn: &pb::TxnRequest, facts: &mut Facts) {
 
 /// Describes a lock or an election, which consists of the keys with its name as prefix.
 fn describe_name(name: &[u8], facts: &mut Facts) {
-    let prefix = prefix(name);
+    let prefix = check::name_prefix(name);
     facts.add_range(&prefix, &prefix_end(&prefix));
 }
 
 fn describe_leader(leader: Option<&el::LeaderKey>, facts: &mut Facts) {
     if let Some(leader) = leader {
         facts.add_range(&leader.key, b"");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::calls::routes::by_path;
-
-    #[test]
-    fn calls_that_only_read_have_no_effect() {
-        let op = |request| pb::RequestOp { request: Some(request) };
-        let txn = |request| pb::TxnRequest { success: vec![op(request)], ..Default::default() };
-        let alarm = |action| pb::AlarmRequest { action, ..Default::default() };
-        for (method, request, expected) in [
-            ("KV/Range", &pb::RangeRequest::default() as &dyn Any, Effect::Nothing),
-            ("KV/Txn", &txn(Op::RequestRange(pb::RangeRequest::default())), Effect::Nothing),
-            ("KV/Txn", &txn(Op::RequestPut(pb::PutRequest::default())), Effect::Data),
-            ("Maintenance/Alarm", &alarm(0), Effect::Nothing),
-            ("Maintenance/Alarm", &alarm(2), Effect::Administration),
-            ("Auth/UserAdd", &pb::AuthUserAddRequest::default(), Effect::Administration),
-        ] {
-            let route = by_path(&format!("/etcdserverpb.{method}")).unwrap().route;
-            assert_eq!(effect(route, request), expected, "{method}");
-        }
     }
 }

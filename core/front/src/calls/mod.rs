@@ -1,16 +1,16 @@
 //! A call of a method, from gRPC or JSON: admission, deadline and metrics.
 //!
 //! Every request of a client passes the rules in this folder: `permissions`, `reserved`, `audit` and `turns`. Those of other
-//! HTTP services reach them through `entrance`.
+//! HTTP services reach them through `http/entrance.rs`.
 
 pub(crate) mod admission;
 pub(crate) mod audit;
-pub(crate) mod entrance;
+pub(crate) mod check;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
 pub(crate) mod request;
 pub(crate) mod reserved;
-pub(crate) mod routes;
+pub(crate) mod route;
 pub(crate) mod spans;
 pub(crate) mod subject;
 pub(crate) mod turns;
@@ -31,7 +31,7 @@ use tonic::{Code, Status};
 
 use crate::calls::admission::{Call, CallInfo};
 use crate::calls::request::{Request, Serve, Serving};
-use crate::calls::routes::Route;
+use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
 use crate::flows::{Permit, Prefix, Requester, micros};

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use tokio_stream::StreamExt as _;
+use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::{Front, Outbound, Raw};
@@ -20,6 +21,9 @@ pub(crate) type Serving<T> = Pin<Box<dyn Future<Output = Result<T, RpcError>> + 
 
 /// Handler of a method. `In` is its request or its stream of requests.
 pub(crate) type Serve<In, Out> = fn(Arc<Front>, Call, In) -> Serving<Out>;
+
+/// A request that has arrived, or the reason why it cannot be read.
+pub(crate) type Arrived<Out> = Result<Box<dyn Request<Out>>, Status>;
 
 /// A decoded request that can be served. `Out` is the response or the stream of responses.
 pub(crate) trait Request<Out>: Send + Sync {

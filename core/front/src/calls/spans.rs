@@ -11,9 +11,9 @@ use stanchion_observe::trace::Value::{Bool, Int};
 use stanchion_observe::trace::{self, Parent, Span, Tracer, Value};
 use tonic::Code;
 
+use crate::calls::check;
 use crate::calls::request::Serving;
-use crate::calls::routes::Route;
-use crate::services::check;
+use crate::calls::route::Route;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");

@@ -141,6 +141,17 @@ impl Front {
         let _thread = self.flows.take(Resource::Passwords, requester, 1, password.len()).await?;
         self.passwords.hash(password).await
     }
+
+    /// Resolves when a connection must end, because it uses up the memory and makes no progress.
+    pub(crate) async fn stalled(&self, origin: &Origin) {
+        self.flows.transfers.stalled(origin, self.limits.request_timeout).await;
+        self.metrics.clients.stalled.inc();
+        let remote = origin.address();
+        tracing::warn!(
+            remote,
+            "closing a connection that uses up the memory for clients and makes no progress"
+        );
+    }
 }
 
 /// A proposal with the resources that it holds until its result. They stay in use if the call is cancelled, because the log

@@ -16,7 +16,6 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 
-use crate::calls::admission::CommonName;
 use crate::connection::handshakes::Handshakes;
 use crate::connection::origin::Origin;
 use crate::connection::tls_socket::TlsSocket;
@@ -154,6 +153,10 @@ pub(crate) enum Connection {
     Plain(Socket),
     Secure(Box<TlsStream<TlsSocket>>),
 }
+
+/// Common name of the verified client certificate. It is attached to each request of the connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommonName(pub Arc<str>);
 
 /// Facts about the client that apply to each request of its connection.
 pub(crate) struct ClientInfo {

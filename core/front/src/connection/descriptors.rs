@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
 
-use crate::Offer;
+use crate::connection::Offer;
 
 /// Number of descriptors reserved for the member, as in etcd.
 const RESERVED: u64 = 150;

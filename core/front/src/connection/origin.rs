@@ -8,7 +8,9 @@ use stanchion_member::{Caller, State};
 use stanchion_sync::Mutex;
 
 use crate::connection::transfers::Account;
-use crate::flows::Client;
+
+/// Name of a user, else of a certificate, else an address without its port. All connections of a client have the same.
+pub(crate) type Client = Arc<str>;
 
 /// Shared handle of a connection.
 #[derive(Clone, Debug)]

@@ -2,13 +2,11 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+
+use crate::connection::origin::Client;
 
 /// Maximum length of a prefix in bytes. The longest one of Kubernetes has 44.
 const PREFIX_MAX: usize = 63;
-
-/// Name of a user, else of a certificate, else an address without its port. All connections of a client have the same.
-pub(crate) type Client = Arc<str>;
 
 /// The traffic of one client for one prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

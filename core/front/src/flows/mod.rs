@@ -7,6 +7,7 @@
 mod flow;
 mod gate;
 mod limits;
+pub(crate) mod passwords;
 mod rates;
 mod rules;
 mod scheduler;
@@ -28,7 +29,7 @@ use stanchion_sync::{Mutex, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-pub(crate) use self::flow::{Client, Flow, Prefix};
+pub(crate) use self::flow::{Flow, Prefix};
 use self::gate::Gate;
 pub(crate) use self::gate::Permit;
 use self::limits::InForce;
@@ -40,7 +41,6 @@ use self::table::Table;
 use self::window::{Sample, WINDOW_MIN, Window};
 use crate::connection::origin::Origin;
 use crate::connection::transfers::Transfers;
-use crate::services::passwords;
 
 /// Size from which a message or a read needs a turn, in bytes.
 pub(crate) const LARGE: usize = 64 << 10;

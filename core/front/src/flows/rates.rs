@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::flow::Client;
+use crate::connection::origin::Client;
 
 /// A client may use the rate of this time at once.
 const BURST: Duration = Duration::from_secs(1);

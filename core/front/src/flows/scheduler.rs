@@ -11,8 +11,9 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
-use super::flow::{Client, Flow, Prefix};
+use super::flow::{Flow, Prefix};
 use super::shares::Shares;
+use crate::connection::origin::Client;
 
 /// Sizes of a resource, in its own unit.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;
 
-use super::flow::{Client, Flow};
+use super::flow::Flow;
+use crate::connection::origin::Client;
 
 /// An amount in total, by client and by flow. Entries of 0 are removed.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use stanchion_member::flows::{FlowUsage, Usage};
 
-use super::flow::{Client, Flow, Prefix};
+use super::flow::{Flow, Prefix};
+use crate::connection::origin::Client;
 
 /// Maximum number of clients in a period.
 const CLIENTS_MAX: usize = 64;

@@ -1,4 +1,4 @@
-//! gRPC dispatch: maps the path of a method to its handler.
+//! Calls over gRPC: their messages, deadlines and statuses.
 
 pub(crate) mod codec;
 pub(crate) mod message;
@@ -18,13 +18,12 @@ use prost::Message;
 use stanchion_api::txn;
 use tonic::{Status, Streaming};
 
-use crate::calls::request::Serve;
-use crate::calls::routes::{Handler, OneRequest, Route, by_path, is_service};
+use crate::calls::request::{Arrived, Serve};
+use crate::calls::route::Route;
 use crate::calls::upload::Upload;
 use crate::connection::accept::ClientInfo;
 use crate::grpc::codec::RawDecoder;
 use crate::grpc::message::{Answer, refused};
-use crate::http::unread;
 use crate::{Front, Inbound, Outbound, Raw, calls};
 use stanchion_member::Encoded;
 use stanchion_member::refusal::TOO_MANY_OPS;
@@ -32,47 +31,22 @@ use stanchion_member::refusal::TOO_MANY_OPS;
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 pub(crate) type GrpcRequest = http::Request<Incoming>;
-type GrpcResponse = http::Response<Answer>;
+pub(crate) type GrpcResponse = http::Response<Answer>;
+
+/// Decodes the request of a method. `Out` is its response or its stream of responses.
+pub(crate) type Decode<Out> = fn(Bytes) -> Arrived<Out>;
 
 /// Future that creates a response. It is boxed, so that its memory is freed when the response starts. The
 /// HTTP/2 library keeps a slot for the future until the response ends, which may take days for a stream.
 pub(crate) type Serving = Pin<Box<dyn Future<Output = GrpcResponse> + Send>>;
 
-/// Serves a gRPC call.
-pub(crate) fn serve(front: Arc<Front>, request: GrpcRequest, client: Arc<ClientInfo>) -> Serving {
-    let path = request.uri().path();
-    let Some(method) = by_path(path) else {
-        let unknown = unknown(path);
-        unread::discard(request.into_body());
-        return Box::pin(async { unknown });
-    };
-    match &method.handler {
-        Handler::Unary(handler) => Box::pin(unary(front, request, client, method.route, handler)),
-        Handler::ServerStream(handler) => {
-            Box::pin(server_stream(front, request, client, method.route, handler))
-        }
-        Handler::BothStreams(handler) => (handler.serve)(front, request, client, method.route),
-    }
-}
-
-fn unknown(path: &str) -> GrpcResponse {
-    let Some((service, method)) = path.strip_prefix('/').unwrap_or(path).rsplit_once('/') else {
-        return refused(&Status::unimplemented(format!("malformed method name: {path:?}")));
-    };
-    let text = if is_service(service) {
-        format!("unknown method {method} for service {service}")
-    } else {
-        format!("unknown service {service}")
-    };
-    refused(&Status::unimplemented(text))
-}
-
-async fn unary(
+/// Serves a call with one request and one response.
+pub(crate) async fn unary(
     front: Arc<Front>,
     request: GrpcRequest,
     client: Arc<ClientInfo>,
     route: Route,
-    handler: &'static OneRequest<Encoded<()>>,
+    decode: Decode<Encoded<()>>,
 ) -> GrpcResponse {
     let limit = front.limits.max_message_bytes();
     let deadline = timeout_of(request.headers());
@@ -82,7 +56,7 @@ async fn unary(
         let upload = Upload::new(&front, &call_info.requester);
         let received = message::receive(body, &head.headers, limit, Some(upload)).await?;
         call_info.memory = received.memory;
-        let request = (handler.decode)(received.message)?;
+        let request = decode(received.message)?;
         calls::unary(front.clone(), route, call_info, deadline, request).await
     };
     match answer.await.map(Encoded::into_deferred) {
@@ -94,19 +68,20 @@ async fn unary(
     }
 }
 
-async fn server_stream(
+/// Serves a call with one request and a stream of responses.
+pub(crate) async fn server_stream(
     front: Arc<Front>,
     request: GrpcRequest,
     client: Arc<ClientInfo>,
     route: Route,
-    handler: &'static OneRequest<Outbound<()>>,
+    decode: Decode<Outbound<()>>,
 ) -> GrpcResponse {
     let limit = front.limits.max_message_bytes();
     let (head, body) = request.into_parts();
     let answers = async {
         let call_info = front.call_info(&head.headers, &client);
         let upload = Some(Upload::new(&front, &call_info.requester));
-        let request = (handler.decode)(message::receive(body, &head.headers, limit, upload).await?.message)?;
+        let request = decode(message::receive(body, &head.headers, limit, upload).await?.message)?;
         calls::server_stream(front, route, call_info, request).await
     };
     answers.await.map_or_else(|status| refused(&status), messages::answer)

@@ -3,9 +3,11 @@
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 
-use crate::http::gateway::http_status;
-use crate::http::{HttpRequest, HttpResponse, PLAIN, method_not_allowed, refusal, text};
-use crate::{Entrance, Front, Need};
+use crate::calls::permissions::Need;
+use crate::gateway::http_status;
+use crate::http::entrance::Entrance;
+use crate::http::{PLAIN, method_not_allowed, refusal, text};
+use crate::{Front, HttpRequest, HttpResponse};
 use stanchion_observe::audit::{Effect, Facts};
 use stanchion_observe::logging::Control;
 

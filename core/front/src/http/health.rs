@@ -3,8 +3,8 @@
 use http::{HeaderValue, StatusCode};
 use stanchion_api::etcdserverpb as pb;
 
-use crate::Front;
-use crate::http::{HttpRequest, HttpResponse, PLAIN, refusal, text};
+use crate::http::{PLAIN, refusal, text};
+use crate::{Front, HttpRequest, HttpResponse};
 use stanchion_member::condition::{Condition, Phase};
 use stanchion_member::{Caller, refusal::DAMAGED};
 

@@ -1,10 +1,9 @@
 //! Plain HTTP on the client port: rules for all requests, version, metrics, and dispatch to the JSON gateway.
 
 pub(crate) mod debug;
-pub(crate) mod gateway;
+pub(crate) mod entrance;
 pub(crate) mod health;
 pub(crate) mod service;
-pub(crate) mod unread;
 pub(crate) mod websocket;
 
 use std::io::Write as _;
@@ -16,13 +15,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use http_body_util::Full;
 use tonic::body::Body;
 
-use crate::calls::admission::CommonName;
-use crate::{Entrance, Front};
-
-/// An HTTP request. Its body arrives in parts.
-pub type HttpRequest = http::Request<Body>;
-/// An HTTP response.
-pub type HttpResponse = http::Response<Body>;
+use crate::connection::accept::CommonName;
+use crate::http::entrance::Entrance;
+use crate::{Front, HttpRequest, HttpResponse, methods};
 
 pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
@@ -105,7 +100,7 @@ async fn dispatch(front: Arc<Front>, request: HttpRequest) -> HttpResponse {
         if websocket::is_asked_for(request.headers()) {
             return websocket::serve(front, request);
         }
-        return gateway::serve(front, request).await;
+        return methods::serve_json(front, request).await;
     }
     if path == "/metrics" {
         return metrics(&front, request.headers());

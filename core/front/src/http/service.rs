@@ -5,8 +5,8 @@ use std::pin::Pin;
 
 use http::Uri;
 
-use super::{HttpRequest, HttpResponse};
-use crate::Entrance;
+use crate::http::entrance::Entrance;
+use crate::{HttpRequest, HttpResponse};
 
 /// The future response of a service.
 pub type HttpAnswer = Pin<Box<dyn Future<Output = HttpResponse> + Send>>;

@@ -20,9 +20,9 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::Front;
 use crate::connection::origin::Origin;
-use crate::http::{HttpRequest, HttpResponse, gateway, refusal};
+use crate::http::refusal;
+use crate::{Front, HttpRequest, HttpResponse, methods};
 
 /// Subprotocol name that announces a token.
 const BEARER: &str = "Bearer";
@@ -115,7 +115,7 @@ async fn converse(front: Arc<Front>, upgrade: OnUpgrade, request: HttpRequest, p
     let ended = tokio::select! {
         () = front.stalled(&origin) => Ok(()),
         ended = receive(frames_in, pieces) => ended,
-        ended = send(gateway::serve(front.clone(), request), frames_out) => ended,
+        ended = send(methods::serve_json(front.clone(), request), frames_out) => ended,
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a websocket ended");

@@ -20,6 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
+use crate::calls::check::name_prefix;
 use crate::calls::permissions::Need;
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
@@ -124,7 +125,7 @@ pub(crate) async fn leader(
     request: Raw<el::LeaderRequest>,
 ) -> Result<Encoded<el::LeaderResponse>, RpcError> {
     let steps = Steps { front: &front, call: &call };
-    let found = steps.first_under(&prefix(&request.message.name), 0).await?;
+    let found = steps.first_under(&name_prefix(&request.message.name), 0).await?;
     let kv = found.kvs.into_iter().next().ok_or(ELECTION_NO_LEADER)?;
     Ok(el::LeaderResponse { header: found.header, kv: Some(kv) }.into())
 }
@@ -138,7 +139,7 @@ pub(crate) async fn observe(
     let (news, out) = mpsc::channel(1);
     tokio::spawn(async move {
         let steps = Steps { front: &front, call: &call };
-        let name = prefix(&request.message.name);
+        let name = name_prefix(&request.message.name);
         tokio::select! {
             () = news.closed() => {}
             ended = steps.observe(&name, &news) => if let Err(refusal) = ended {
@@ -160,10 +161,6 @@ struct Place {
     /// Value of the key. It differs from the requested one if the key existed before.
     value: Bytes,
     header: Option<pb::ResponseHeader>,
-}
-
-pub(crate) fn prefix(name: &[u8]) -> Bytes {
-    [name, b"/"].concat().into()
 }
 
 fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
@@ -259,7 +256,7 @@ impl Steps<'_> {
 
     /// Creates the caller's key if it does not exist, and returns its position in the queue.
     async fn queue_up(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Place, RpcError> {
-        let prefix = prefix(name);
+        let prefix = name_prefix(name);
         let key: Bytes = [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat().into();
         let read = Request::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
         let answer = self

@@ -13,8 +13,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::calls::admission::Call;
+use crate::calls::check;
 use crate::flows::LARGE;
-use crate::services::check;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Encoded, Reader};

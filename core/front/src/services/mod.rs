@@ -1,7 +1,6 @@
 //! Handlers of the gRPC methods, by service.
 
 pub(crate) mod auth;
-pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod concurrency;
 pub(crate) mod downgrade;
@@ -10,5 +9,4 @@ pub(crate) mod grpc_health;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
-pub(crate) mod passwords;
 pub(crate) mod watch;

@@ -1,4 +1,4 @@
-//! The JSON gateway: maps `/v3/…` routes to the handlers of gRPC calls, with etcd's JSON, status codes and
+//! The JSON gateway: serves the calls of gRPC methods under `/v3/…`, with etcd's JSON, status codes and
 //! streams.
 
 use std::pin::Pin;
@@ -19,14 +19,13 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::calls::admission::{CallInfo, token_caller};
-use crate::calls::request::Serve;
-use crate::calls::routes::{Handler, Json, Method, OneRequest, Route, by_json_path};
+use crate::calls::request::{Arrived, Serve};
+use crate::calls::route::Route;
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
 use crate::flows::{LARGE, Permit, Requester};
 use crate::grpc::parse_timeout;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::{Front, Inbound, Outbound, Raw, calls};
+use crate::{Front, HttpRequest, HttpResponse, Inbound, Outbound, Raw, calls};
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Deferred, Encoded};
 
@@ -40,29 +39,16 @@ pub(crate) type WriteJson = fn(Encoded<()>) -> Result<Vec<u8>, Status>;
 /// Future that creates a response.
 pub(crate) type Serving = Pin<Box<dyn Future<Output = HttpResponse> + Send>>;
 
-/// Serves a path under `/v3/`.
-pub(crate) async fn serve(front: Arc<Front>, request: HttpRequest) -> HttpResponse {
-    let posted = request.method() == http::Method::POST;
-    let path = request.uri().path();
-    let Some(Method { route, handler, .. }) = by_json_path(path) else {
-        return error(&Status::not_found("Not Found"));
-    };
-    if !posted {
-        return error(&Status::unimplemented("Method Not Allowed"));
-    }
-    let serving: Serving = match handler {
-        Handler::Unary(OneRequest { json: Some(json), .. }) => Box::pin(unary(front, request, *route, json)),
-        Handler::ServerStream(OneRequest { json: Some(json), .. }) => {
-            Box::pin(server_stream(front, request, *route, json))
-        }
-        Handler::BothStreams(handler) => (handler.serve_json)(front, request, *route),
-        // A method with a path has the functions for JSON.
-        Handler::Unary(_) | Handler::ServerStream(_) => return error(&Status::not_found("Not Found")),
-    };
-    serving.await
+/// Functions for a method in the JSON gateway.
+pub(crate) struct Json<Out: 'static> {
+    /// Reads a request. The number is the maximum size of the encoded message in bytes.
+    pub(crate) read: fn(&[u8], usize) -> Arrived<Out>,
+    /// Writes a response.
+    pub(crate) write: WriteJson,
 }
 
-async fn unary(
+/// Serves a call with one request and one response.
+pub(crate) async fn unary(
     front: Arc<Front>,
     request: HttpRequest,
     route: Route,
@@ -132,7 +118,8 @@ fn in_pieces(
     )))
 }
 
-async fn server_stream(
+/// Serves a call with one request and a stream of responses.
+pub(crate) async fn server_stream(
     front: Arc<Front>,
     request: HttpRequest,
     route: Route,
@@ -371,7 +358,7 @@ fn ok(body: Body) -> HttpResponse {
     response
 }
 
-fn error(status: &Status) -> HttpResponse {
+pub(crate) fn error(status: &Status) -> HttpResponse {
     failed(status, error_object(status).to_string().into())
 }
 

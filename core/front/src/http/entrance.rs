@@ -23,11 +23,11 @@ use tonic::body::Body;
 use crate::calls::admission::token_caller;
 use crate::calls::permissions::Need;
 use crate::calls::reserved::writes_of;
-use crate::calls::routes::{Handler, Method, by_path};
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
 use crate::connection::transfers::RECHECK;
 use crate::flows::{LARGE, Requester, micros};
+use crate::methods::{Handler, Method, by_path};
 use crate::{Front, calls};
 
 /// The connection of a request that is not admitted yet.

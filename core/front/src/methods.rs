@@ -1,8 +1,7 @@
-//! Handlers of all methods with their message types, from the table in `stanchion-api`.
+//! The handlers of all methods with their message types, from the table in `stanchion-api`, and the dispatch of calls to them.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use stanchion_api::etcdserverpb::*;
 use stanchion_api::grpc_methods;
 use stanchion_api::v3electionpb::*;
@@ -12,35 +11,17 @@ use tonic::Status;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::calls::permissions::Need;
-use crate::calls::request::{self, Request, Serve, response, responses};
+use crate::calls::request::{self, Serve, response, responses};
+use crate::calls::route::{Route, ServedBy};
 use crate::connection::accept::ClientInfo;
-use crate::http::gateway::WriteJson;
-use crate::http::{HttpRequest, gateway};
+use crate::connection::unread;
+use crate::gateway::{self, Json};
+use crate::grpc::message::refused;
+use crate::grpc::{GrpcRequest, GrpcResponse};
 use crate::services::grpc_health::{HealthListRequest, HealthListResponse};
 use crate::services::{auth, cluster, concurrency, downgrade, grpc_health, kv, lease, maintenance, watch};
-use crate::{Front, Inbound, Outbound, Raw, grpc};
+use crate::{Front, HttpRequest, HttpResponse, Inbound, Outbound, Raw, grpc};
 use stanchion_member::Encoded;
-
-/// Path and admission rules of a method.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Route {
-    /// gRPC path.
-    pub(crate) path: &'static str,
-    pub(crate) served_by: ServedBy,
-    pub(crate) need: Need,
-    /// The kind of change that the method can cause.
-    pub(crate) effect: Effect,
-    /// Whether the stream of responses has no end of its own.
-    pub(crate) is_endless: bool,
-}
-
-/// Members that serve a method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ServedBy {
-    AnyMember,
-    /// All members except learners.
-    Voter,
-}
 
 /// A method with its handler.
 pub(crate) struct Method {
@@ -57,29 +38,18 @@ pub(crate) enum Handler {
     BothStreams(RequestStream),
 }
 
-/// A request that has arrived, or the reason why it cannot be read.
-type Arrived<Out> = Result<Box<dyn Request<Out>>, Status>;
-
 /// Functions for a method with one request message. `Out` is its response or its stream of responses.
 pub(crate) struct OneRequest<Out: 'static> {
     /// Decodes a request.
-    pub(crate) decode: fn(Bytes) -> Arrived<Out>,
+    pub(crate) decode: grpc::Decode<Out>,
     /// `None` if the JSON gateway does not offer the method.
     pub(crate) json: Option<Json<Out>>,
-}
-
-/// Functions for a method in the JSON gateway.
-pub(crate) struct Json<Out: 'static> {
-    /// Reads a request. The number is the maximum size of the encoded message in bytes.
-    pub(crate) read: fn(&[u8], usize) -> Arrived<Out>,
-    /// Writes a response.
-    pub(crate) write: WriteJson,
 }
 
 /// Functions for a method with a stream of requests and a stream of responses.
 pub(crate) struct RequestStream {
     /// Serves a gRPC call.
-    pub(crate) serve: fn(Arc<Front>, grpc::GrpcRequest, Arc<ClientInfo>, Route) -> grpc::Serving,
+    pub(crate) serve: fn(Arc<Front>, GrpcRequest, Arc<ClientInfo>, Route) -> grpc::Serving,
     /// Serves a call through the JSON gateway.
     pub(crate) serve_json: fn(Arc<Front>, HttpRequest, Route) -> gateway::Serving,
 }
@@ -159,19 +129,105 @@ macro_rules! json {
 
 static METHODS: &[Method] = grpc_methods!(methods);
 
+/// Serves a gRPC call.
+pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<ClientInfo>) -> grpc::Serving {
+    let path = request.uri().path();
+    let Some(method) = by_path(path) else {
+        let unknown = unknown(path);
+        unread::discard(request.into_body());
+        return Box::pin(async { unknown });
+    };
+    match &method.handler {
+        Handler::Unary(handler) => {
+            Box::pin(grpc::unary(front, request, client, method.route, handler.decode))
+        }
+        Handler::ServerStream(handler) => {
+            Box::pin(grpc::server_stream(front, request, client, method.route, handler.decode))
+        }
+        Handler::BothStreams(handler) => (handler.serve)(front, request, client, method.route),
+    }
+}
+
+fn unknown(path: &str) -> GrpcResponse {
+    let Some((service, method)) = path.strip_prefix('/').unwrap_or(path).rsplit_once('/') else {
+        return refused(&Status::unimplemented(format!("malformed method name: {path:?}")));
+    };
+    let text = if is_service(service) {
+        format!("unknown method {method} for service {service}")
+    } else {
+        format!("unknown service {service}")
+    };
+    refused(&Status::unimplemented(text))
+}
+
+/// Serves a path under `/v3/` through the JSON gateway.
+pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpResponse {
+    let posted = request.method() == http::Method::POST;
+    let path = request.uri().path();
+    let Some(Method { route, handler, .. }) = by_json_path(path) else {
+        return gateway::error(&Status::not_found("Not Found"));
+    };
+    if !posted {
+        return gateway::error(&Status::unimplemented("Method Not Allowed"));
+    }
+    let serving: gateway::Serving = match handler {
+        Handler::Unary(OneRequest { json: Some(json), .. }) => {
+            Box::pin(gateway::unary(front, request, *route, json))
+        }
+        Handler::ServerStream(OneRequest { json: Some(json), .. }) => {
+            Box::pin(gateway::server_stream(front, request, *route, json))
+        }
+        Handler::BothStreams(handler) => (handler.serve_json)(front, request, *route),
+        // A method with a path has the functions for JSON.
+        Handler::Unary(_) | Handler::ServerStream(_) => {
+            return gateway::error(&Status::not_found("Not Found"));
+        }
+    };
+    serving.await
+}
+
 /// Finds a method by its gRPC path.
 pub(crate) fn by_path(path: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.route.path == path)
 }
 
 /// Finds a method by its path in the JSON gateway.
-pub(crate) fn by_json_path(path: &str) -> Option<&'static Method> {
+fn by_json_path(path: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.json_paths.contains(&path))
 }
 
 /// Whether a service with this name exists, for the error message about an unknown method.
-pub(crate) fn is_service(name: &str) -> bool {
+fn is_service(name: &str) -> bool {
     METHODS
         .iter()
         .any(|method| method.route.path.rsplit_once('/').is_some_and(|(path, _)| &path[1..] == name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::Any;
+
+    use stanchion_api::etcdserverpb as pb;
+    use stanchion_api::etcdserverpb::request_op::Request as Op;
+
+    use super::{Effect, by_path};
+    use crate::calls::audit::effect;
+
+    #[test]
+    fn calls_that_only_read_have_no_effect() {
+        let op = |request| pb::RequestOp { request: Some(request) };
+        let txn = |request| pb::TxnRequest { success: vec![op(request)], ..Default::default() };
+        let alarm = |action| pb::AlarmRequest { action, ..Default::default() };
+        for (method, request, expected) in [
+            ("KV/Range", &pb::RangeRequest::default() as &dyn Any, Effect::Nothing),
+            ("KV/Txn", &txn(Op::RequestRange(pb::RangeRequest::default())), Effect::Nothing),
+            ("KV/Txn", &txn(Op::RequestPut(pb::PutRequest::default())), Effect::Data),
+            ("Maintenance/Alarm", &alarm(0), Effect::Nothing),
+            ("Maintenance/Alarm", &alarm(2), Effect::Administration),
+            ("Auth/UserAdd", &pb::AuthUserAddRequest::default(), Effect::Administration),
+        ] {
+            let route = by_path(&format!("/etcdserverpb.{method}")).unwrap().route;
+            assert_eq!(effect(route, request), expected, "{method}");
+        }
+    }
 }

@@ -88,6 +88,11 @@ pub(crate) fn is_read_only(request: &pb::TxnRequest) -> bool {
     ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
+/// The prefix of the keys of a lock or an election.
+pub(crate) fn name_prefix(name: &[u8]) -> Bytes {
+    [name, b"/"].concat().into()
+}
+
 /// Keys that a list of operations puts and ranges that it deletes, including nested transactions.
 #[derive(Default)]
 struct Writes {

@@ -1,0 +1,281 @@
+//! Serves a listener: accepts connections, selects their protocol and their thread, and ends them gracefully.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hyper::body::{Body as _, Incoming};
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use stanchion_member::SeenRevision;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::task::JoinSet;
+use tonic::body::Body;
+
+use crate::connection::accept::{Client, ClientInfo, Listener, Security, Socket, Stream, accept};
+use crate::connection::coalescing::CoalescingWriter;
+use crate::connection::executor::CallExecutor;
+use crate::connection::half_closed::{HalfClosed, PendingResponse};
+use crate::connection::pings::PingLimited;
+use crate::connection::progress::Progress;
+use crate::connection::unread::ReadToEnd;
+use crate::connection::{Offer, connection_limits};
+use crate::grpc::message::Answer;
+use crate::{Front, grpc, http as plain, methods};
+
+/// Minimum interval between two warnings about the number of connections.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// Serves `listener` without TLS. Otherwise the same as [`serve_with`].
+///
+/// # Errors
+/// See [`serve_with`].
+pub async fn serve(
+    front: Arc<Front>,
+    listener: Listener,
+    offer: Offer,
+    stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    serve_with(front, listener, Security::Plain, offer, stop).await
+}
+
+/// Serves `listener` until `stop` becomes true. Then it finishes the requests in progress and returns.
+pub async fn serve_with(
+    front: Arc<Front>,
+    listener: Listener,
+    security: Security,
+    offer: Offer,
+    mut stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let permits = front.permits.of(offer).clone();
+    let mut connections = JoinSet::new();
+    // An accepted connection that waits for a permit. No other connection is accepted meanwhile.
+    let mut waiting: Option<Socket> = None;
+    let mut warned: Option<Instant> = None;
+    loop {
+        let (socket, permit) = tokio::select! {
+            () = stopping(&mut stop) => break,
+            Some(_) = connections.join_next() => continue,
+            Ok(permit) = permits.clone().acquire_owned(), if waiting.is_some() => (waiting.take(), permit),
+            accepted = listener.accept(), if waiting.is_none() => match accepted {
+                Ok(socket) => match permits.clone().try_acquire_owned() {
+                    Ok(permit) => (Some(socket), permit),
+                    Err(_) => {
+                        if warned.is_none_or(|at| at.elapsed() > WARNING_PAUSE) {
+                            warned = Some(Instant::now());
+                            let limit = front.limits.max_connections;
+                            tracing::warn!(limit, "too many client connections; new ones wait until others end");
+                        }
+                        waiting = Some(socket);
+                        continue;
+                    }
+                },
+                // The client caused the error, or descriptors are temporarily exhausted. The listener
+                // continues.
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept connection");
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                    continue;
+                }
+            }
+        };
+        if let Some(socket) = socket {
+            admit(&mut connections, front.clone(), socket, security.clone(), permit, offer, stop.clone());
+        }
+    }
+    while connections.join_next().await.is_some() {}
+    Ok(())
+}
+
+/// Resolves when `stop` becomes true or its sender is dropped.
+async fn stopping(stop: &mut watch::Receiver<bool>) {
+    // The guard of the value must not be held across an await point.
+    let _ = stop.wait_for(|stop| *stop).await.map(|_| ());
+}
+
+/// Serves a connection in a new task.
+// Each crate that awaits an `async` function compiles its body again. This function keeps the protocols out of it.
+fn admit(
+    connections: &mut JoinSet<()>,
+    front: Arc<Front>,
+    socket: Socket,
+    security: Security,
+    permit: OwnedSemaphorePermit,
+    offer: Offer,
+    stop: watch::Receiver<bool>,
+) {
+    connections.spawn(dispatch(front, socket, security, permit, offer, stop));
+}
+
+/// Assigns a connection to a thread: gRPC to an event loop, everything else to a worker, because it may have
+/// to produce much JSON. The client's first two bytes decide. If only one has arrived, a worker serves the
+/// connection.
+async fn dispatch(
+    front: Arc<Front>,
+    socket: Socket,
+    security: Security,
+    permit: OwnedSemaphorePermit,
+    offer: Offer,
+    mut stop: watch::Receiver<bool>,
+) {
+    let accepted = tokio::select! {
+        accepted = accept(socket, &security) => accepted,
+        () = stopping(&mut stop) => return,
+    };
+    let served = match accepted {
+        Ok(Some(client)) if client.is_http2 && offer != Offer::Metrics => {
+            on_event_loop(&front, client, permit, offer, stop).await
+        }
+        Ok(Some(client)) => match client.connection.on_current(front.event_loops.workers()) {
+            Ok(stream) => {
+                connection(front, stream, client.is_http2, client.client_info, permit, offer, stop).await;
+                Ok(())
+            }
+            Err(error) => Err(error),
+        },
+        Ok(None) => Ok(()),
+        Err(error) => Err(error),
+    };
+    if let Err(error) = served {
+        tracing::debug!(%error, "a connection ended before it began");
+    }
+}
+
+async fn on_event_loop(
+    front: &Arc<Front>,
+    client: Client,
+    permit: OwnedSemaphorePermit,
+    offer: Offer,
+    stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let slot = front.event_loops.slot();
+    let stream = client.connection.move_to(&slot.runtime)?;
+    // Dropping the set cancels the connection.
+    let mut task = JoinSet::new();
+    let serving = connection(front.clone(), stream, true, client.client_info, permit, offer, stop);
+    task.spawn_on(serving, &slot.runtime);
+    task.join_next().await;
+    Ok(())
+}
+
+async fn connection(
+    front: Arc<Front>,
+    stream: Box<dyn Stream>,
+    is_http2: bool,
+    mut client_info: ClientInfo,
+    permit: OwnedSemaphorePermit,
+    offer: Offer,
+    mut stop: watch::Receiver<bool>,
+) {
+    let limits = &front.limits;
+    client_info.seen = front.backend.upstream().map(|_| SeenRevision::default());
+    let executor = CallExecutor::default();
+    let builder = connection_limits::builder(limits, executor.clone());
+    // As in etcd, where a generic HTTP/2 server answers on TLS ports that serve more than gRPC.
+    let ping_interval_min = (!client_info.is_secure || offer == Offer::Grpc).then_some(limits.keepalive_min);
+    let writer = CoalescingWriter::new(Progress(stream, client_info.origin.clone()));
+    let stream = PingLimited::new(writer.clone(), ping_interval_min, permit);
+    let pending_response = PendingResponse::default();
+    let stream = HalfClosed::new(stream, pending_response.clone());
+    let (serving, origin, client_info) = (front.clone(), client_info.origin.clone(), Arc::new(client_info));
+    let service = service_fn(move |request: http::Request<Incoming>| {
+        let answer = answer(serving.clone(), request, &client_info, offer, pending_response.clone());
+        async move { Ok::<_, Infallible>(answer.await) }
+    });
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+    let until_stopped = async {
+        tokio::pin!(connection);
+        tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = stopping(&mut stop) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        }
+    };
+    // Over HTTP/1.1, an upgrade takes the socket over after a flush.
+    let until_stopped = pin!(until_stopped);
+    tokio::select! {
+        biased;
+        ended = executor.drive(writer.run(until_stopped, is_http2)) => {
+            if let Err(error) = ended {
+                tracing::debug!(%error, "connection ended");
+            }
+        }
+        () = front.stalled(&origin) => {}
+    }
+}
+
+/// Dispatches a request. Without TLS, HTTP/2 is always gRPC and HTTP/1.1 never is. With TLS, clients choose
+/// the HTTP version freely, so the content type decides.
+fn answer(
+    front: Arc<Front>,
+    mut request: http::Request<Incoming>,
+    client_info: &Arc<ClientInfo>,
+    offer: Offer,
+    pending_response: PendingResponse,
+) -> grpc::Serving {
+    let http2 = request.version() == http::Version::HTTP_2;
+    let is_grpc = http2 && (!client_info.is_secure || offer == Offer::Grpc || has_grpc_type(&request));
+    if is_grpc && matches!(offer, Offer::Everything | Offer::Grpc) {
+        return methods::serve_grpc(front, request, client_info.clone());
+    }
+    if let Some(name) = &client_info.common_name {
+        request.extensions_mut().insert(name.clone());
+    }
+    request.extensions_mut().insert(client_info.origin.clone());
+    if client_info.is_secure {
+        request.extensions_mut().insert(plain::Encrypted);
+    }
+    let is_call = request.uri().path().starts_with("/v3");
+    let is_head = request.method() == http::Method::HEAD;
+    let request = request.map(|body| Body::new(ReadToEnd::new(body)));
+    let workers = front.event_loops.workers().clone();
+    let answer = async move {
+        let answer = match offer {
+            Offer::Everything | Offer::Http if !is_grpc => plain::serve(front, request).await,
+            Offer::Metrics => plain::serve_metrics(front, request).await,
+            _ => plain::not_found(),
+        };
+        if http2 && is_head { without_body(answer) } else { answer.map(Answer::Any) }
+    };
+    match (http2, is_call) {
+        // Producing much JSON would block the other connections of the event loop.
+        (true, _) => Box::pin(run_on_worker(workers, answer)),
+        // Calls may take arbitrarily long and are cancelled when the client disconnects.
+        (false, true) => Box::pin(answer),
+        (false, false) => Box::pin(pending_response.until(answer)),
+    }
+}
+
+/// Creates the response to `HEAD` from the response to `GET`. For HTTP/1.1, the HTTP library does this.
+fn without_body(answer: http::Response<Body>) -> http::Response<Answer> {
+    let (mut head, body) = answer.into_parts();
+    if let Some(length) = body.size_hint().exact() {
+        head.headers.entry(http::header::CONTENT_LENGTH).or_insert(length.into());
+    }
+    http::Response::from_parts(head, Answer::Ended)
+}
+
+/// Whether the content type of a request is gRPC.
+fn has_grpc_type(request: &http::Request<Incoming>) -> bool {
+    let kind = request.headers().get(http::header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().windows(16).any(|part| part == b"application/grpc"))
+}
+
+/// Creates a response on a worker. It is cancelled when the client disconnects.
+async fn run_on_worker(
+    workers: Handle,
+    answer: impl Future<Output = http::Response<Answer>> + Send + 'static,
+) -> http::Response<Answer> {
+    let mut task = JoinSet::new();
+    task.spawn_on(answer, &workers);
+    match task.join_next().await {
+        Some(Ok(answer)) => answer,
+        _ => plain::refusal(http::StatusCode::INTERNAL_SERVER_ERROR, "500 Internal Server Error")
+            .map(Answer::Any),
+    }
+}
