@@ -21,13 +21,13 @@ fn main() -> ExitCode {
     let args: Vec<OsString> = args.collect();
     // The arguments of the tools are bytes, because they contain keys. Those of the server are text.
     match (called_as, args.as_slice()) {
-        ("etcdctl", args) => return stanchion_ctl::client::run("etcdctl", args),
-        ("etcdutl", args) => return stanchion_ctl::util::run("etcdutl", args),
+        ("etcdctl", args) => return stanchion_ctl::run_client("etcdctl", args),
+        ("etcdutl", args) => return stanchion_ctl::run_util("etcdutl", args),
         (_, [first, args @ ..]) if first == "ctl" => {
-            return stanchion_ctl::client::run("stanchion ctl", args);
+            return stanchion_ctl::run_client("stanchion ctl", args);
         }
         (_, [first, args @ ..]) if first == "util" => {
-            return stanchion_ctl::util::run("stanchion util", args);
+            return stanchion_ctl::run_util("stanchion util", args);
         }
         (_, [first, args @ ..]) if first == "gateway" => run(args, gateway::parse, gateway::run),
         (_, [first, args @ ..]) if first == "grpc-proxy" => {

@@ -20,6 +20,7 @@ use crate::help;
 use crate::order::{names_first, subcommand};
 use crate::output::quoted;
 use crate::similar::in_other_tool;
+use crate::tools::Tools;
 
 /// Result of parsing a command line.
 pub(crate) enum Parsed<P> {
@@ -29,8 +30,12 @@ pub(crate) enum Parsed<P> {
 }
 
 /// Parses `args`, which do not include the program name. `program` is the name used in messages, for example
-/// `etcdutl`.
-pub(crate) fn parse<P: Parser>(program: &'static str, args: &[OsString]) -> Result<Parsed<P>, Failure> {
+/// `etcdutl`. With `tools`, the error for an unknown command names the other tool if that has it.
+pub(crate) fn parse<P: Parser>(
+    program: &'static str,
+    args: &[OsString],
+    tools: Option<Tools>,
+) -> Result<Parsed<P>, Failure> {
     let whole = P::command();
     let words = names_first(&whole, args);
     let mut command = like_cobra(selected(whole, &words).name(program).bin_name(program));
@@ -47,7 +52,7 @@ pub(crate) fn parse<P: Parser>(program: &'static str, args: &[OsString]) -> Resu
         ErrorKind::InvalidUtf8 if error.get(ContextKind::InvalidArg).is_none() => {
             let texts: Vec<OsString> =
                 args.iter().map(|arg| arg.to_string_lossy().into_owned().into()).collect();
-            let refused = parse::<P>(program, &texts).err();
+            let refused = parse::<P>(program, &texts, tools).err();
             Err(refused.unwrap_or_else(|| Failure::new(exit_code::ERROR, "an argument is not UTF-8")))
         }
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
@@ -55,7 +60,8 @@ pub(crate) fn parse<P: Parser>(program: &'static str, args: &[OsString]) -> Resu
         }
         ErrorKind::InvalidSubcommand => {
             let name = context(&error, ContextKind::InvalidSubcommand);
-            let meant = in_other_tool(program, &words)
+            let meant = tools
+                .and_then(|tools| in_other_tool(tools, program, &words))
                 .unwrap_or_else(|| context(&error, ContextKind::SuggestedSubcommand));
             let text = format!("unknown command {name:?} for {program:?}\n{}", did_you_mean(&meant));
             Err(Failure::new(exit_code::ERROR, format!("{text}Run '{program} --help' for usage.")))
@@ -215,11 +221,11 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Tool {
         #[command(subcommand)]
-        command: Tools,
+        command: Commands,
     }
 
     #[derive(Debug, clap::Subcommand)]
-    enum Tools {
+    enum Commands {
         Get {
             key: Vec<String>,
             #[arg(long)]
@@ -233,9 +239,9 @@ mod tests {
         },
     }
 
-    fn run(line: &str) -> Result<Tools, String> {
+    fn run(line: &str) -> Result<Commands, String> {
         let args: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        match parse::<Tool>("etcdctl", &args) {
+        match parse::<Tool>("etcdctl", &args, Some(crate::TOOLS)) {
             Ok(Parsed::Run(tool)) => Ok(tool.command),
             Ok(Parsed::Help(text)) => Err(text),
             Err(failure) => Err(failure.to_string()),
@@ -250,7 +256,7 @@ mod tests {
             ("get --prefix=T --prefix=false a", false, 0),
             ("--limit 4 get --prefix a", true, 4),
         ] {
-            let Ok(Tools::Get { key, prefix: has, limit: read }) = run(line) else { panic!("{line}") };
+            let Ok(Commands::Get { key, prefix: has, limit: read }) = run(line) else { panic!("{line}") };
             assert_eq!((key.as_slice(), has, read), (&["a".to_owned()][..], prefix, limit), "{line}");
         }
     }

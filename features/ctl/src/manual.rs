@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use crate::completion::with_tools;
-use crate::{client, util};
+use crate::{TOOLS, client, util};
 
 /// Writes the files below `share` where systems look for them. `server` is the command line of the server.
 ///
@@ -22,7 +22,7 @@ pub fn write(share: &Path, server: Command) -> io::Result<()> {
     for program in [server.clone(), client::shown("etcdctl"), util::completed("etcdutl")] {
         clap_mangen::generate_to(program, &pages)?;
     }
-    let programs = [with_tools(server), client::completed("etcdctl"), util::completed("etcdutl")];
+    let programs = [with_tools(server, TOOLS), client::completed("etcdctl"), util::completed("etcdutl")];
     for program in &programs {
         page(program, &pages)?;
     }

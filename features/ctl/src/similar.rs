@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
-use clap::{Command, CommandFactory as _};
+use clap::Command;
 
-use crate::{client, util};
+use crate::tools::Tools;
 
 /// How the two tools are called: the one for clusters and the one for files.
 const AS_LINKS: [&str; 2] = ["etcdctl", "etcdutl"];
@@ -21,28 +21,23 @@ fn names(tool: &Command, words: &[OsString]) -> Vec<String> {
     names
 }
 
-fn tools() -> [Command; 2] {
-    [client::Tool::command(), util::Cli::command()]
-}
-
 /// Returns the complete call of a command that `program` lacks and the other tool has: `etcdutl snapshot restore`.
-pub(crate) fn in_other_tool(program: &str, words: &[OsString]) -> Option<String> {
+pub(crate) fn in_other_tool(tools: Tools, program: &str, words: &[OsString]) -> Option<String> {
     let programs = if AS_LINKS.contains(&program) { AS_LINKS } else { AS_COMMANDS };
     let own = programs.iter().position(|name| *name == program)?;
-    let found = tools().map(|tool| names(&tool, words));
+    let found = (tools.parsed)().map(|tool| names(&tool, words));
     let other = 1 - own;
     (found[other].len() > found[own].len()).then(|| format!("{} {}", programs[other], found[other].join(" ")))
 }
 
 /// Returns the complete call for a command that was given to the server: `stanchion ctl put` for `put`, and also for
 /// `ptu`.
-#[must_use]
-pub fn call_of(words: &[OsString]) -> Option<String> {
+pub(crate) fn call_of(tools: Tools, words: &[OsString]) -> Option<String> {
     let word = words.first()?.to_str().filter(|word| !word.starts_with('-'))?;
     if word == "version" {
         return Some("stanchion --version".to_owned());
     }
-    let tools = tools();
+    let tools = (tools.parsed)();
     let found = [0, 1].map(|tool| (tool, names(&tools[tool], words)));
     // If both have the command, the first tool is the more common one.
     let (tool, found) = found.into_iter().rev().max_by_key(|(_, names)| names.len())?;
@@ -63,6 +58,7 @@ pub fn call_of(words: &[OsString]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::TOOLS;
 
     fn words(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()
@@ -82,9 +78,9 @@ mod tests {
             ("--user", None),
             ("x", None),
         ] {
-            assert_eq!(call_of(&words(line)).as_deref(), expected, "{line}");
+            assert_eq!(call_of(TOOLS, &words(line)).as_deref(), expected, "{line}");
         }
-        let other = |program, line: &str| in_other_tool(program, &words(line));
+        let other = |program, line: &str| in_other_tool(TOOLS, program, &words(line));
         assert_eq!(other("etcdctl", "snapshot restore x").as_deref(), Some("etcdutl snapshot restore"));
         assert_eq!(other("stanchion util", "get a").as_deref(), Some("stanchion ctl get"));
         assert_eq!(other("etcdctl", "snapshot foo"), None);

@@ -12,8 +12,8 @@ use prost::bytes::Bytes;
 use stanchion_client::proto::{KeyValue, TxnRequest};
 use stanchion_client::{Client, Error, compare, op};
 
-use crate::client::complain;
-use crate::util::import_v2::target::Target;
+use crate::output::complain;
+use crate::v2_target::Target;
 
 /// Prefix of all records.
 pub(crate) const RESERVED: &[u8] = b".etcd-v2/";

@@ -5,5 +5,5 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
-    stanchion_ctl::util::run("etcdutl", &args)
+    stanchion_ctl::run_util("etcdutl", &args)
 }

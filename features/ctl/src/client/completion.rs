@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use crate::client::print::write_failure;
 use crate::completion::script;
 use crate::failure::{Failure, error};
+use crate::tools::Tools;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Completion {
@@ -18,7 +19,7 @@ pub(crate) struct Completion {
 
 impl Completion {
     /// Prints the script. `program` is the command as the user calls it: `etcdctl` or `stanchion ctl`.
-    pub(crate) fn run(&self, program: &'static str) -> Result<(), Failure> {
+    pub(crate) fn run(&self, program: &'static str, tools: Tools) -> Result<(), Failure> {
         let [shell] = self.words.as_slice() else {
             return Err(error(format!("accepts 1 arg(s), received {}", self.words.len())));
         };
@@ -29,7 +30,7 @@ impl Completion {
             "powershell" => Shell::PowerShell,
             _ => return Err(error(format!("invalid argument {shell:?} for \"{program} completion\""))),
         };
-        let script = script(shell, program, super::completed(program));
+        let script = script(shell, program, super::completed(program), tools);
         std::io::stdout().write_all(&script).map_err(|error| write_failure(&error))
     }
 }

@@ -9,12 +9,12 @@ use stanchion_client::proto::{
 };
 
 use crate::client::arguments::Surplus;
-use crate::client::complain;
 use crate::client::global::{Global, Session};
 use crate::client::print::{Hashes, Health, Healths, Statuses};
-use crate::client::{numbers, remote};
+use crate::client::remote;
 use crate::failure::{Failure, error, exit_code};
-use crate::output::Format;
+use crate::numbers;
+use crate::output::{Format, complain};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Endpoint {

@@ -12,9 +12,9 @@ use crate::client::print::Printer;
 use crate::client::remote::{self, Refusal};
 use crate::client::settings::{self, Sources};
 use crate::client::terminal::ask_password;
-use crate::client::{complain, numbers};
 use crate::failure::{Failure, error, exit_code};
-use crate::output::{Format, shell_word};
+use crate::numbers;
+use crate::output::{Format, complain, shell_word};
 
 /// Global flags. `None` means that the flag is not given; the environment variable or the default applies.
 #[derive(Args, Clone, Debug, Default)]

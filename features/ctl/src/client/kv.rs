@@ -16,9 +16,9 @@ use stanchion_client::proto::{
 
 use crate::client::arguments::{Interval, bad_arguments};
 use crate::client::global::{Global, Session};
-use crate::client::numbers;
 use crate::client::remote::Refusal;
 use crate::failure::{Failure, exit_code};
+use crate::numbers;
 use crate::output::{Format, quoted};
 
 /// Delay before a range is deleted, during which the user can interrupt the command.

@@ -8,13 +8,12 @@ use stanchion_client::proto::{
 };
 
 use crate::client::arguments::{Surplus, bad_arguments, only};
-use crate::client::complain;
 use crate::client::global::Global;
-use crate::client::numbers;
 use crate::client::print::{Done, Granted, Leases, Remaining, Renewed};
 use crate::client::remote::Refusal;
 use crate::failure::{Failure, exit_code};
-use crate::output::Format;
+use crate::numbers;
+use crate::output::{Format, complain};
 
 /// Delay before a failed renewal is retried.
 const PAUSE: Duration = Duration::from_millis(500);

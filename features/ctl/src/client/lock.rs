@@ -12,11 +12,12 @@ use tokio::signal::unix::SignalKind;
 
 use crate::client::arguments::bad_arguments;
 use crate::client::global::{Global, Session};
+use crate::client::process;
 use crate::client::remote::Refusal;
-use crate::client::signals::Listener;
-use crate::client::{numbers, process};
 use crate::failure::{Failure, error};
+use crate::numbers;
 use crate::output::Format;
+use crate::signals::Listener;
 
 /// Lease TTL of a candidate, and of a lock with `--ttl=0`. A holder that stops renewing loses its key after this time.
 const SESSION_TTL: Duration = Duration::from_secs(60);

@@ -11,9 +11,11 @@ use stanchion_client::proto::{
 use crate::client::arguments::{Surplus, bad_arguments, only};
 use crate::client::global::Global;
 use crate::client::print::{Done, Downgraded};
+use crate::client::remote;
 use crate::client::settings::format_time;
-use crate::client::{complain, numbers, remote};
 use crate::failure::{Failure, error, exit_code};
+use crate::numbers;
+use crate::output::complain;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Alarm {

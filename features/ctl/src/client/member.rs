@@ -9,8 +9,9 @@ use crate::client::arguments::{Surplus, bad_arguments, only};
 use crate::client::global::{Global, SignIn};
 use crate::client::kv::is_serializable;
 use crate::client::print::Members;
-use crate::client::{numbers, replace};
+use crate::client::replace;
 use crate::failure::{Failure, exit_code};
+use crate::numbers;
 use crate::output::{Format, quoted};
 
 #[derive(Clone, Debug, Subcommand)]

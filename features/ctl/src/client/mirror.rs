@@ -15,13 +15,13 @@ use stanchion_tls::Connector;
 
 use crate::client::arguments::{bad_arguments, only};
 use crate::client::global::{Global, credentials};
-use crate::client::numbers;
 use crate::client::print::Printer;
 use crate::client::remote::Refusal;
 use crate::failure::{Failure, exit_code};
+use crate::numbers;
 use crate::operations::pages::Pages;
-use crate::util::import_v2::target::Target;
 use crate::v2_records::{self, RESERVED, Replay};
+use crate::v2_target::Target;
 
 /// Maximum size of a write request in bytes, unless a single value is larger. Servers accept 1.5 MiB by
 /// default.

@@ -13,7 +13,6 @@ mod log;
 mod maintenance;
 mod member;
 mod mirror;
-pub(crate) mod numbers;
 mod options;
 mod print;
 mod process;
@@ -22,7 +21,6 @@ mod remote;
 mod replace;
 mod role;
 mod settings;
-pub(crate) mod signals;
 mod snapshot;
 pub(crate) mod terminal;
 mod txn;
@@ -30,9 +28,8 @@ mod user;
 mod watch;
 mod words;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
@@ -40,6 +37,7 @@ use crate::args::{self, Parsed};
 use crate::client::global::Global;
 use crate::client::print::write_failure;
 use crate::failure::{Failure, error};
+use crate::tools::Tools;
 use crate::{help, operations};
 
 /// Version of etcd whose commands, output and exit codes this program reproduces.
@@ -147,13 +145,6 @@ enum Commands {
     Operation(operations::Command),
 }
 
-/// Runs one command. `args` does not include the program name. `program` is the name used in messages:
-/// `etcdctl` or `stanchion ctl`.
-pub fn run(program: &'static str, args: &[impl AsRef<OsStr>]) -> ExitCode {
-    let args: Vec<OsString> = args.iter().map(|arg| arg.as_ref().to_owned()).collect();
-    crate::end(execute(program, &args))
-}
-
 /// Returns the command as help pages show it, without the global flags.
 pub(crate) fn shown(program: &'static str) -> clap::Command {
     help::shown::<Tool>(program)
@@ -164,8 +155,9 @@ pub(crate) fn completed(program: &'static str) -> clap::Command {
     shown(program).mut_args(|arg| arg.hide(false))
 }
 
-fn execute(program: &'static str, args: &[OsString]) -> Result<(), Failure> {
-    let Tool { global, mut command } = match args::parse::<Tool>(program, args)? {
+/// Runs one command. `program` is the name used in messages, and `args` are the arguments after it.
+pub(crate) fn run(program: &'static str, args: &[OsString], tools: Tools) -> Result<(), Failure> {
+    let Tool { global, mut command } = match args::parse::<Tool>(program, args, Some(tools))? {
         Parsed::Run(tool) => tool,
         Parsed::Help(text) => return print(&text),
     };
@@ -174,7 +166,7 @@ fn execute(program: &'static str, args: &[OsString]) -> Result<(), Failure> {
             return print(&format!("etcdctl version: {ETCD_VERSION}\nAPI version: {API_VERSION}\n"));
         }
         Commands::Options => return print(&options::text()),
-        Commands::Completion(completion) => return completion.run(program),
+        Commands::Completion(completion) => return completion.run(program, tools),
         Commands::Watch(watch) => watch.lacks_command = args.last().is_some_and(|word| word == "--"),
         _ => {}
     }
@@ -230,10 +222,4 @@ impl Commands {
 
 fn print(text: &str) -> Result<(), Failure> {
     io::stdout().write_all(text.as_bytes()).map_err(|error| write_failure(&error))
-}
-
-/// Prints a line on standard error.
-pub(crate) fn complain(text: &str) {
-    // Ignored: a closed stderr leaves no place to report the error.
-    let _ = writeln!(io::stderr(), "{text}");
 }

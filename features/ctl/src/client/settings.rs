@@ -9,8 +9,8 @@ use stanchion_observe::duration;
 
 use crate::args;
 use crate::client::log::{self, Level};
-use crate::client::numbers;
 use crate::failure::Failure;
+use crate::numbers;
 
 const PREFIX: &str = "ETCDCTL_";
 /// Environment variables that other modules read.

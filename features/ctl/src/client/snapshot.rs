@@ -16,15 +16,14 @@ use stanchion_client::proto::{SnapshotRequest, SnapshotResponse, StatusRequest};
 use stanchion_member::condition::{self, Disk};
 
 use crate::client::arguments::bad_arguments;
-use crate::client::complain;
 use crate::client::global::{Global, Session};
 use crate::client::log::{self, Level};
 use crate::client::remote::Refusal;
 use crate::client::settings::format_time;
-use crate::client::signals;
 use crate::failure::{Failure, exit_code};
-use crate::output::{go_text, size};
+use crate::output::{complain, go_text, size};
 use crate::progress::Progress;
+use crate::signals;
 
 /// Size of the SHA-256 checksum at the end of a snapshot.
 const CHECKSUM_BYTES: usize = 32;

@@ -5,8 +5,8 @@ use std::io::{self, BufRead as _, Write as _};
 use parking_lot::Mutex;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use crate::client::signals;
 use crate::output::has_commands;
+use crate::signals;
 
 /// Tells whether the terminal shows colours. `NO_COLOR` and `TERM=dumb` disable them.
 pub(crate) fn has_colours() -> bool {

@@ -11,8 +11,9 @@ use crate::args::{self, Parsed};
 use crate::client::arguments::Surplus;
 use crate::client::global::Global;
 use crate::client::kv::{Del, Get, Put};
-use crate::client::{numbers, words};
+use crate::client::words;
 use crate::failure::{Failure, exit_code};
+use crate::numbers;
 use crate::output::quoted;
 
 #[derive(Args, Clone, Debug)]
@@ -122,7 +123,7 @@ fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
     if words.len() < 2 {
         return Err(invalid(format!("invalid txn compare request: {shown}")));
     }
-    let Ok(Parsed::Run(Line { operation })) = args::parse::<Line>("txn", &words) else {
+    let Ok(Parsed::Run(Line { operation })) = args::parse::<Line>("txn", &words, None) else {
         return Err(invalid(format!("invalid txn request: {shown}")));
     };
     let operation = match operation {

@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 
 use crate::args::{self, Parsed};
 use crate::client::arguments::bad_arguments;
-use crate::client::complain;
 use crate::client::global::Global;
 use crate::client::print::{Printer, Watched};
 use crate::client::remote::Refusal;
-use crate::client::{numbers, process, words};
+use crate::client::{process, words};
 use crate::failure::{Failure, exit_code};
-use crate::output::quoted;
+use crate::numbers;
+use crate::output::{complain, quoted};
 
 /// Time limit for opening a watch: none, so the command waits until a server is available.
 const FOREVER: Duration = Duration::MAX;
@@ -255,7 +255,7 @@ async fn interactive(client: &Client, printer: Printer, environment: &[OsString]
 }
 
 fn read_line(arguments: &[OsString]) -> Result<Watch, Failure> {
-    match args::parse::<Line>("watch", arguments) {
+    match args::parse::<Line>("watch", arguments, None) {
         Ok(Parsed::Run(Line { mut watch })) => {
             watch.lacks_command = arguments.last().is_some_and(|word| word == "--");
             Ok(watch)

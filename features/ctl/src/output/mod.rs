@@ -3,6 +3,8 @@
 mod table;
 mod text;
 
+use std::io::{self, Write as _};
+
 pub(crate) use stanchion_checks::text::{shell_word, size};
 pub(crate) use table::table;
 pub(crate) use text::{go_text, is_printable, quoted};
@@ -36,4 +38,10 @@ impl Format {
 pub(crate) fn has_commands() -> bool {
     let term = std::env::var_os("TERM").unwrap_or_default();
     !term.is_empty() && term != "dumb"
+}
+
+/// Prints a line on standard error.
+pub(crate) fn complain(text: &str) {
+    // Ignored: a closed stderr leaves no place to report the error.
+    let _ = writeln!(io::stderr(), "{text}");
 }

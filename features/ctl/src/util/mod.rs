@@ -9,7 +9,7 @@ mod defrag;
 mod draft;
 mod file;
 mod hashkv;
-pub(crate) mod import_v2;
+mod import_v2;
 mod log;
 mod migrate;
 mod output;
@@ -18,8 +18,7 @@ mod restore;
 mod status;
 mod wal;
 
-use std::ffi::{OsStr, OsString};
-use std::process::ExitCode;
+use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +31,7 @@ use crate::args::{self, Parsed};
 use crate::failure::{Failure, error, exit_code};
 use crate::help;
 use crate::output::Format;
-pub(crate) use backup::Place;
+use crate::tools::Tools;
 pub use import_v2::{has_v2_keys, v2_index};
 use output::Output;
 pub use wal::request_text;
@@ -162,14 +161,9 @@ impl Context {
 }
 
 /// Runs one command. `program` is the name used in messages, and `args` are the arguments after it.
-pub fn run(program: &'static str, args: &[impl AsRef<OsStr>]) -> ExitCode {
-    let args: Vec<OsString> = args.iter().map(|arg| arg.as_ref().to_owned()).collect();
-    crate::end(run_command(program, &args))
-}
-
-fn run_command(program: &'static str, args: &[OsString]) -> Result<(), Failure> {
+pub(crate) fn run(program: &'static str, args: &[OsString], tools: Tools) -> Result<(), Failure> {
     let mut out = Output::new();
-    let cli = match args::parse::<Cli>(program, args)? {
+    let cli = match args::parse::<Cli>(program, args, Some(tools))? {
         Parsed::Run(cli) => cli,
         Parsed::Help(text) => {
             out.print(text);
@@ -181,7 +175,7 @@ fn run_command(program: &'static str, args: &[OsString]) -> Result<(), Failure> 
     let done = match &cli.command {
         Command::Backup(command) => backup::run(&mut context, command),
         Command::Bbolt(command) => bbolt::run(&mut context, command),
-        Command::Completion { shell } => completion::run(&mut context, shell),
+        Command::Completion { shell } => completion::run(&mut context, shell, tools),
         Command::Defrag { data_dir } => defrag::run(&context, data_dir),
         Command::Hashkv { file, rev } => hashkv::run(&mut context, file, *rev),
         Command::ImportV2(import) => import_v2::run(&mut context, import),

@@ -10,8 +10,9 @@ use stanchion_mvcc::Applied;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::repair::{self, Now};
 
-use super::backup::{Place, now_ms};
+use super::backup::now_ms;
 use super::{Context, log};
+use crate::archive_flags::Place;
 use crate::failure::{Failure, error};
 
 #[derive(Debug, Args)]

@@ -18,13 +18,12 @@ use stanchion_client::proto::{
 use stanchion_replica::membership::replacement::{Evidence, Plan, Replacement, ReplacementError};
 
 use self::command_line::command_line;
-use crate::client::complain;
 use crate::client::global::Session;
 use crate::client::print::Members;
 use crate::client::remote::{self, Refusal};
 use crate::failure::{Failure, error};
 use crate::operations::unsurveyed;
-use crate::output::Format;
+use crate::output::{Format, complain};
 use crate::progress::Progress;
 
 /// Time between two attempts to change the members.

@@ -19,9 +19,8 @@ use self::response::Responses;
 use self::store::{Rule, Store};
 use super::lines::{Line, Pair};
 use super::print::{print, readable};
-use crate::client::complain;
 use crate::failure::{Failure, exit_code};
-use crate::output::quoted;
+use crate::output::{complain, quoted};
 use crate::progress::Progress;
 use crate::v2_records::RecordFilter;
 

@@ -20,8 +20,8 @@ use self::view::{Prefixes, View};
 use super::du::{self, Tree, Usage};
 use super::print::print;
 use super::unsurveyed;
-use crate::client::signals::Listener;
 use crate::failure::{Failure, exit_code};
+use crate::signals::Listener;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CONTROL_C: u8 = 3;

@@ -16,8 +16,8 @@ use stanchion_disk::{Disk, RealDisk};
 use stanchion_mvcc::{KeyRange, Prefix, RangeOptions, Store, StoreOptions};
 
 use super::list::Deletions;
+use crate::archive_flags::Place;
 use crate::failure::{Failure, error};
-use crate::util::Place;
 
 /// Number of pairs that are read at once.
 const PAGE_KEYS: usize = 1000;

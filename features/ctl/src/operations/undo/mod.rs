@@ -32,10 +32,10 @@ use self::list::Deletions;
 use self::report::{Outcome, Report};
 use super::pages::Pages;
 use super::print::print;
-use crate::client::signals::Listener;
+use crate::archive_flags::Place;
 use crate::failure::{Failure, error, exit_code};
 use crate::progress::Progress;
-use crate::util::Place;
+use crate::signals::Listener;
 use crate::v2_records::RecordFilter;
 
 /// Number of transactions that run at the same time.

@@ -21,8 +21,8 @@ use stanchion_bolt::{Bucket, Db, RawFile, ReadTx};
 
 use super::file::{database_error, open_for_reading};
 use super::{Context, error, only};
-use crate::client::numbers;
 use crate::failure::Failure;
+use crate::numbers;
 use crate::output::go_text;
 
 #[derive(Debug, Subcommand)]

@@ -2,7 +2,6 @@
 
 pub(super) mod log;
 mod snapshot;
-pub(crate) mod target;
 mod tree;
 mod writer;
 
@@ -20,14 +19,14 @@ use stanchion_mvcc::schema::Table;
 use stanchion_tls::{Connector, Settings};
 use stanchion_wal::{ENTRY_NORMAL, Replay, SnapshotMark, valid_snapshots};
 
-use self::target::Target;
 use self::tree::{Content, Id, Tree};
 use self::writer::{Counts, Writer};
 use super::file::database_of;
 use super::{Context, error};
-use crate::client::complain;
 use crate::failure::Failure;
+use crate::output::complain;
 use crate::progress::Progress;
+use crate::v2_target::Target;
 
 #[derive(Debug, Args)]
 pub(super) struct ImportV2 {

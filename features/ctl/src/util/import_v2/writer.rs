@@ -9,10 +9,10 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::task::{JoinError, JoinSet};
 
 use super::log::text;
-use super::target::{Found, Target};
 use super::tree::{Content, Id, Node, Tree};
-use crate::client::complain;
+use crate::output::complain;
 use crate::progress::Progress;
+use crate::v2_target::{Found, Target};
 
 /// Number of requests at the same time. The members write many of them to the disk together.
 const REQUESTS: usize = 32;

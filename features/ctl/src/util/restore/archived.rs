@@ -19,9 +19,10 @@ use stanchion_snap::DIR_MODE;
 use stanchion_wal::{Options, Prepare};
 
 use super::{NewMember, Source, check_places, make, plan};
+use crate::archive_flags::Place;
 use crate::failure::Failure;
 use crate::output::go_text;
-use crate::util::backup::{Place, now_ms};
+use crate::util::backup::now_ms;
 use crate::util::{Context, error, log};
 
 /// Time between two log lines about the progress.

@@ -15,9 +15,8 @@ use self::request::Request;
 pub use self::request::request_text;
 use super::output::Output;
 use super::{Context, error};
-use crate::client::complain;
 use crate::failure::{Failure, exit_code};
-use crate::output::Format;
+use crate::output::{Format, complain};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
