@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use stanchion_backup::objects::Objects;
+use stanchion_backup::service::open_archive;
 use stanchion_console::{Backup, Console, Settings};
 
-use crate::backup::open_archive;
 use crate::config::{self, Config};
 use crate::member::MemberHandle;
 use crate::metrics::Metrics;

@@ -17,8 +17,9 @@
 //!
 //! # Design
 //!
-//! - The server opens the listeners before it touches data (`listeners.rs`), then starts and stops the member (`serve.rs`).
-//! - `discovery/` finds the initial members of a cluster in DNS or in another etcd cluster.
+//! - This crate only connects parts. `stanchion-startup` builds them from the configuration, and `features.rs` has the optional
+//!   ones.
+//! - `serve.rs` opens the listeners before it touches data, then starts and stops the member.
 //! - Every member is embedded. `embedded/` gives it a thread and a tokio runtime. The end of the runtime cancels all its
 //!   tasks.
 //! - Only `process.rs` and the commands change the process: logger, signals, limits and scheduling.
@@ -32,45 +33,36 @@
 //! |---|---|
 //! | the allocator keeps freed memory, or mimalloc 2 | 2 to 4 % less CPU time, but three members take 10 to 50 MiB more |
 
-pub(crate) mod announce;
-mod auto_join;
-#[cfg(feature = "backup")]
-mod backup;
 #[cfg(feature = "console")]
 mod console;
 #[cfg(feature = "tools")]
 pub mod demo;
-pub mod discovery;
 pub mod embedded;
-mod existing;
+mod features;
 #[cfg(feature = "proxies")]
 pub mod gateway;
 #[cfg(feature = "proxies")]
 pub mod grpc_proxy;
-pub mod lifecycle;
-pub mod listeners;
-mod log;
 #[cfg(feature = "tools")]
 pub mod manual;
-mod memory_lock;
 mod process;
-mod repair;
-mod root_user;
 pub mod serve;
 #[cfg(feature = "tools")]
 pub mod standby;
 #[cfg(feature = "test-cluster")]
 pub mod test_cluster;
-pub(crate) mod tls;
 
 pub use embedded::Embedded;
 pub use http;
 pub use stanchion_client as client;
 pub use stanchion_config as config;
+pub use stanchion_discovery as discovery;
 pub use stanchion_front as front;
+pub use stanchion_lifecycle as lifecycle;
 pub use stanchion_member as member;
 pub use stanchion_member::refusal;
 pub use stanchion_node::{auto_compaction, peers, runtime};
 pub use stanchion_observe::{logging, metrics};
+pub use stanchion_startup::listeners;
 #[cfg(feature = "test-cluster")]
 pub use test_cluster::TestCluster;

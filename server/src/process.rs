@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use stanchion_startup::announce;
+use stanchion_startup::log::start_log;
 use stanchion_system::mapped::{is_resident, read_errors_as_zeros};
 use stanchion_system::scheduler::shorten_time_slices;
 
-use crate::announce;
 use crate::config::{Config, Notice};
 use crate::embedded::{Builder, Embedded, Error};
 use crate::front::raise_limit;
-use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
-use crate::log::start_log;
-use crate::memory_lock::lock_memory;
+use crate::lifecycle::{Signals, Stop, extend_start, lock_memory, notify_ready};
 use crate::metrics::check_descriptors;
 
 /// Runs a member until it is stopped.

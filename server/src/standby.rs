@@ -5,78 +5,43 @@
 //! start finishes the data directory and runs the server. So an interruption at any time is a restart.
 
 use std::env;
-use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use stanchion_backup::service::open_archive;
 use stanchion_disk::{Disk, RealDisk};
 use stanchion_node::runtime::ReadReplicaConfig;
 use stanchion_replica::boot::NewCluster;
+use stanchion_standby::arguments::is_same_place;
+pub use stanchion_standby::arguments::{USAGE, parse};
 use stanchion_standby::pages::{Health, Promotion};
 use stanchion_standby::promotion::finish;
 use stanchion_standby::record::Places;
 use stanchion_standby::service::{Settings, Standby};
+use stanchion_startup::auto_join::turn_clients_away;
+use stanchion_startup::log::{start_audit_log, start_log};
+use stanchion_startup::settings::{budget, limits, limits_file, token_provider};
+use stanchion_startup::tls::Tls;
 use stanchion_wal::{Options, Prepare};
 use tokio::task::JoinSet;
 
-use crate::auto_join::turn_clients_away;
-use crate::backup::open_archive;
 use crate::config::{Config, Notice};
+use crate::features::start_tracing;
 use crate::front::{Awaited, EventLoops, Front, HttpService, raise_limit, serve_with};
-use crate::lifecycle::{Signals, Stop, extend_start, notify_ready};
+use crate::lifecycle::{Signals, Stop, extend_start, lock_memory, notify_ready};
 use crate::listeners;
-use crate::log::{start_audit_log, start_log, start_tracing};
 use crate::logging::Control;
-use crate::memory_lock::lock_memory;
 use crate::metrics::Metrics;
-use crate::serve::{self, budget, limits, limits_file, token_provider};
-use crate::tls::Tls;
+use crate::serve;
 
 /// Time for which clients wait while a new standby reads its first data without an error. Then it refuses them with the reason.
 const FIRST_DATA_WAIT: Duration = Duration::from_secs(2);
 
 /// Time for calls to finish after the signal to stop or a promotion.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Help text of the command.
-pub const USAGE: &str = "\
-Keep a copy of a cluster up to date from its continuous backup, and serve reads from it
-
-Usage: stanchion standby --from URL [FLAGS OF THE SERVER]
-
-  --from URL                       The archive: the value of --backup-to of the cluster
-  --backup-key-file FILE           File with the keys of an encrypted archive
-  --backup-credentials-file FILE   File with the credentials for a bucket. Default: the environment
-
-The other flags are those of the server, for example --data-dir, --listen-client-urls and --cert-file. They also apply
-after 'stanchion ctl promote' has made the standby a cluster. 'stanchion --help' lists them.
-";
-
-/// Separates the flag `--from` from those of the server.
-///
-/// # Errors
-/// [`USAGE`] if the user asks for help, or the reason why the command line is invalid.
-pub fn parse(args: &[String]) -> Result<(String, Vec<String>), String> {
-    let (mut from, mut rest) = (None, Vec::new());
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        match arg.as_str() {
-            "--help" | "-h" | "help" => return Err(USAGE.to_owned()),
-            "--from" | "-from" => from = args.next().cloned(),
-            text => match text.trim_start_matches('-').strip_prefix("from=") {
-                Some(url) if text.starts_with('-') => from = Some(url.to_owned()),
-                _ => rest.push(arg.clone()),
-            },
-        }
-    }
-    match from.filter(|from| !from.is_empty()) {
-        Some(from) => Ok((from, rest)),
-        None => Err("standby needs --from URL: the value of --backup-to of the cluster".to_owned()),
-    }
-}
 
 /// Runs the standby of the archive `from`, or the member that it has become, until a signal stops it.
 ///
@@ -115,15 +80,6 @@ pub fn run(from: &str, config: &Config, notices: &[Notice]) -> Result<Stop> {
             replace_process()
         }
     }
-}
-
-/// Whether two values of `--backup-to` name one archive.
-fn is_same_place(one: &str, other: &str) -> bool {
-    let place = |text: &str| {
-        let path = fs::canonicalize(text.strip_prefix("file://").unwrap_or(text));
-        path.map_or_else(|_| text.trim_end_matches('/').to_owned(), |path| path.display().to_string())
-    };
-    place(one) == place(other)
 }
 
 /// The cluster after a promotion: this member alone.
@@ -254,33 +210,4 @@ fn replace_process() -> Result<Stop> {
     }
     let error = command.args(args).exec();
     Err(error).context("the standby is promoted, but the server cannot start; start the same command again")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn words(text: &str) -> Vec<String> {
-        text.split_whitespace().map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn the_archive_is_separated_from_the_flags_of_the_server() {
-        for text in ["--from /a --name b", "--name b --from=/a", "--name b -from /a"] {
-            assert_eq!(parse(&words(text)), Ok(("/a".to_owned(), words("--name b"))), "{text}");
-        }
-        assert_eq!(parse(&words("--name b --help")), Err(USAGE.to_owned()));
-        for text in ["", "--from", "--from=", "--name b"] {
-            assert!(parse(&words(text)).unwrap_err().contains("--from URL"), "{text}");
-        }
-    }
-
-    #[test]
-    fn one_directory_has_several_names() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().display().to_string();
-        assert!(is_same_place(&path, &format!("{path}/../{}/", path.rsplit('/').next().unwrap())));
-        assert!(is_same_place("s3://bucket/folder", "s3://bucket/folder/"));
-        assert!(!is_same_place("s3://bucket/folder", "s3://bucket/other"));
-    }
 }

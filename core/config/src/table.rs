@@ -136,7 +136,9 @@ fn each_field_of_the_configuration_is_read_by_the_server() {
         }
     }
     let mut code = String::new();
-    collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server/src"), &mut code);
+    for reader in ["../../server/src", "../startup/src", "../discovery/src"] {
+        collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join(reader), &mut code);
+    }
     let source = include_str!("typed.rs");
     let fields = source.split("pub struct Config {").nth(1).unwrap().split("\n}").next().unwrap();
     let fields = fields.lines().filter_map(|line| line.trim().strip_prefix("pub ")?.split(':').next());

@@ -54,6 +54,7 @@ pub mod member;
 pub mod membership;
 #[cfg(feature = "mutants")]
 pub mod mutant;
+pub mod observer;
 pub mod older;
 pub mod repair;
 pub mod small_file;

@@ -9,10 +9,11 @@
 //! | [`lineage`] | a member's relation to its archive |
 //! | [`recent`] | entries of a running member that wait for the archive |
 //! | [`archiver`] | the leader's writes, checks and deletions |
+//! | [`service`] | the thread that runs the archiver for a member |
 //! | [`replay`], [`restore`], [`verify`] | restore of a state, and checks that read the archive |
 //! | [`when`] | times on a command line |
 //!
-//! Time, disk and target are arguments. `server` runs the archiver on a thread of its own. `docs/backup.md`
+//! Outside of `service`, time, disk and target are arguments. `docs/backup.md`
 //! describes the format.
 //!
 //! # Invariants
@@ -43,6 +44,7 @@ pub mod objects;
 pub mod recent;
 pub mod replay;
 pub mod restore;
+pub mod service;
 pub mod target;
 pub mod verify;
 pub mod when;

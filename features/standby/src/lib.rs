@@ -2,6 +2,7 @@
 //!
 //! | module | topic |
 //! |---|---|
+//! | [`arguments`] | the command line |
 //! | [`record`] | file that describes the contents of the data directory |
 //! | [`follower`] | the state that follows the archive |
 //! | `course` | which history and which objects it takes next |
@@ -21,6 +22,7 @@
 //! - A promotion only records the decision. The process then replaces itself, and its start finishes the directory. An
 //!   interrupted promotion therefore continues with the next start.
 
+pub mod arguments;
 mod course;
 pub mod follower;
 pub mod pages;

@@ -9,6 +9,7 @@ use std::thread;
 use bytes::Bytes;
 use http::{Request, Response};
 use stanchion_client::{self as client, Client, Code, Options};
+use stanchion_startup::log::log_notices;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 
@@ -17,7 +18,6 @@ use super::routes::{Route, Routes};
 use super::{Embedded, Error, FreePort};
 use crate::config::{Config, Endpoint, Flags, setters};
 use crate::front::{HttpService, LocalListener};
-use crate::log::log_notices;
 use crate::logging::Control;
 use crate::runtime::AppliedObserver;
 use crate::serve::run_member;

@@ -1,17 +1,16 @@
 //! Settings of a member's runtime.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use stanchion_member::Budget;
 use stanchion_observe::audit::AuditLog;
-use stanchion_raft::Entry;
 use stanchion_replica::boot::Bootstrap;
 use stanchion_replica::consensus::TruncationPolicy;
 use stanchion_replica::member::Retention;
 use stanchion_replica::membership::auto::Settings;
+pub use stanchion_replica::observer::AppliedObserver;
 use stanchion_replica::space::AutoCompaction;
 use stanchion_tokens::TokenProvider;
 
@@ -127,14 +126,4 @@ pub struct CorruptionChecks {
     pub period: Option<Duration>,
     /// Interval at which the leader compares the hashes taken at compactions. `None` disables the check.
     pub compaction_period: Option<Duration>,
-}
-
-/// Receives the entries that the member applies, in log order.
-pub trait AppliedObserver: fmt::Debug + Send + Sync {
-    /// Takes applied entries with the store's revision after them. Clients get their responses after the call, so it must
-    /// not block.
-    ///
-    /// At start, the member passes the applied entries of its log in one call. After a snapshot of the leader, the indexes
-    /// have a gap.
-    fn applied(&self, entries: &[Entry], revision: i64);
 }

@@ -7,11 +7,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use socket2::{Domain, Protocol, Socket, Type};
+use stanchion_config::{Config, Endpoint};
+use stanchion_front::{Listener, Offer};
 use stanchion_peer::{PeerListener, PeerUrl};
 
 use crate::announce;
-use crate::config::{Config, Endpoint};
-use crate::front::{Listener, Offer};
 
 /// Maximum number of connections waiting to be accepted. The kernel may lower it.
 const BACKLOG: i32 = 4096;

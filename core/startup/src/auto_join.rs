@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use futures_util::future::join_all;
+use stanchion_config::{self as config, Config};
+use stanchion_discovery::srv;
 use stanchion_disk::RealDisk;
+use stanchion_front::{Awaited, serve_waiting};
+use stanchion_node::peers::{Admission, MemberList, round_limit};
+use stanchion_node::runtime::ReconcilerConfig;
+use stanchion_observe::metrics::Metrics;
 use stanchion_peer::{PeerListener, WaitingPort};
 use stanchion_replica::boot::{Bootstrap, Identity, Layout};
 use stanchion_replica::membership::auto::{List, Newcomer, Settings, set_aside, unfinished_founding};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::config::{self, Config};
-use crate::discovery::srv;
-use crate::front::{Awaited, serve_waiting};
 use crate::listeners::Bound;
-use crate::metrics::Metrics;
-use crate::peers::{Admission, MemberList, round_limit};
-use crate::runtime::ReconcilerConfig;
 use crate::tls::Tls;
 
 /// Pause between two reads of `--initial-cluster-file`.
@@ -33,7 +33,7 @@ const DNS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The list of a member with `--auto-join`.
 #[derive(Debug)]
-pub(crate) struct AutoJoin<'a> {
+pub struct AutoJoin<'a> {
     config: &'a Config,
     list: MemberList,
     /// Dropping the set ends the task that follows the list.
@@ -42,7 +42,7 @@ pub(crate) struct AutoJoin<'a> {
 
 impl<'a> AutoJoin<'a> {
     /// Begins to follow the list. Returns `None` without `--auto-join`.
-    pub(crate) fn start(config: &'a Config) -> Result<Option<AutoJoin<'a>>> {
+    pub fn start(config: &'a Config) -> Result<Option<AutoJoin<'a>>> {
         if !config.auto_join {
             return Ok(None);
         }
@@ -65,7 +65,7 @@ impl<'a> AutoJoin<'a> {
 
     /// Determines how the member starts, and the peers that it knows. Without a log, it waits until it founds or joins a
     /// cluster. `archived` says why the backup forbids a new cluster.
-    pub(crate) async fn begin<F: Future<Output = Option<String>>>(
+    pub async fn begin<F: Future<Output = Option<String>>>(
         &self,
         peer_listeners: &[PeerListener],
         tls: &Tls,
@@ -97,12 +97,12 @@ impl<'a> AutoJoin<'a> {
     }
 
     /// The peer URLs of the other listed members; `None` while the list is unknown.
-    pub(crate) fn other_urls(&self) -> Option<Vec<String>> {
+    pub fn other_urls(&self) -> Option<Vec<String>> {
         Some(self.list.borrow().as_ref().ok()?.urls_without(&settings(self.config).peer_urls))
     }
 
     /// Waits until the list is known and has no other member.
-    pub(crate) async fn until_alone(&self) {
+    pub async fn until_alone(&self) {
         let own = settings(self.config).peer_urls;
         let is_alone =
             |list: &Result<List, String>| list.as_ref().is_ok_and(|it| it.urls_without(&own).is_empty());
@@ -113,7 +113,7 @@ impl<'a> AutoJoin<'a> {
     }
 
     /// Whether the list names this member, so that it should join again after its removal. An unknown list may do so.
-    pub(crate) fn is_listed(&self) -> bool {
+    pub fn is_listed(&self) -> bool {
         self.list.borrow().as_ref().map_or(true, |list| list.names(&self.config.name))
     }
 }
@@ -142,14 +142,14 @@ async fn follow<F: Future<Output = Result<List, String>>>(
 }
 
 /// Returns the settings of the member's rounds, or `None` without both flags.
-pub(crate) fn reconciler(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Option<ReconcilerConfig> {
+pub fn reconciler(config: &Config, auto_join: Option<&AutoJoin<'_>>) -> Option<ReconcilerConfig> {
     let list = auto_join.map(|auto_join| auto_join.list.clone());
     (list.is_some() || config.leader_priority > 0)
         .then(|| ReconcilerConfig { settings: settings(config), list })
 }
 
 /// If `is_on`, answers probes on `listeners` as a process without a vote. It never ends.
-pub(crate) async fn serve_probes(
+pub async fn serve_probes(
     is_on: bool,
     listeners: &[Bound],
     tls: &Tls,
@@ -159,7 +159,7 @@ pub(crate) async fn serve_probes(
 }
 
 /// Answers probes on `listeners` and refuses calls. It never ends.
-pub(crate) async fn turn_clients_away(
+pub async fn turn_clients_away(
     listeners: &[Bound],
     tls: &Tls,
     metrics: &Arc<Metrics>,
@@ -175,7 +175,7 @@ pub(crate) async fn turn_clients_away(
 }
 
 /// Moves the files of a removed member aside, so that its next start joins with a new id.
-pub(crate) fn retire(config: &Config) -> Result<()> {
+pub fn retire(config: &Config) -> Result<()> {
     let layout = layout(config);
     set_aside(&RealDisk, &layout).context("the files of the removed member cannot be moved")?;
     tracing::warn!(

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use stanchion_client::proto::{KeyValue, RangeResponse};
 use stanchion_client::{Client, Error, Kv as _, Options};
-
-use crate::config::Discovery;
+use stanchion_config::Discovery;
 
 /// Pause after the first failure. It doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_secs(2);

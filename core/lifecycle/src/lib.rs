@@ -1,6 +1,8 @@
 //! Process lifecycle: signals, exit codes, and notifications to the service manager.
 //!
-//! Only programs that own their process use this module. An embedded member does not.
+//! Only programs that own their process use this crate. An embedded member does not.
+
+mod memory_lock;
 
 use std::env;
 use std::io;
@@ -12,6 +14,8 @@ use std::process;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+pub use memory_lock::lock_memory;
 
 /// Reason to stop the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

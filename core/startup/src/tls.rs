@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
+use stanchion_config::{Config, Endpoint};
+use stanchion_discovery::names::SystemNames;
 use stanchion_front::{Handshakes, Security};
+use stanchion_observe::metrics::Metrics;
 use stanchion_peer::{Asker, Dialler, PeerServer};
 use stanchion_tls::{Acceptor, Certificate, Connector, Keeper, Refresh, Settings, self_signed};
 
-use crate::config::{Config, Endpoint};
-use crate::discovery::names::SystemNames;
 use crate::listeners::Bound;
-use crate::metrics::Metrics;
 
 /// ALPN protocols for clients in order of preference.
 const CLIENT_PROTOCOLS: &[&str] = &["h2", "http/1.1"];
@@ -21,13 +21,13 @@ const PEER_PROTOCOLS: &[&str] = &["http/1.1"];
 
 /// TLS configurations of a member. Changed files are reloaded until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Tls {
+pub struct Tls {
     /// Configuration of the client listeners; `None` if no URL requires TLS.
     clients: Option<Handshakes>,
     /// Configuration of the peer listeners; `None` if no URL requires TLS.
     peers: Option<Acceptor>,
     /// Connector for other members.
-    pub(crate) dialler: Dialler,
+    pub dialler: Dialler,
     _keeper: Option<Keeper>,
 }
 
@@ -37,7 +37,7 @@ impl Tls {
     ///
     /// # Errors
     /// A file cannot be used or written.
-    pub(crate) fn load(config: &Config, metrics: &Metrics) -> Result<Tls> {
+    pub fn load(config: &Config, metrics: &Metrics) -> Result<Tls> {
         let mut parts: Vec<Box<dyn Refresh>> = Vec::new();
 
         let settings = Side::peers(config).settings().context("TLS for peers")?;
@@ -80,17 +80,17 @@ impl Tls {
     }
 
     /// Returns a client for requests to other members, with the timeout `limit`.
-    pub(crate) fn asker(&self, limit: Duration) -> Asker {
+    pub fn asker(&self, limit: Duration) -> Asker {
         Asker::with_dialler(limit, self.dialler.clone())
     }
 
     /// Returns the configuration of the peer listeners, if one of them has TLS.
-    pub(crate) fn peer_acceptor(&self) -> Option<&Acceptor> {
+    pub fn peer_acceptor(&self) -> Option<&Acceptor> {
         self.peers.as_ref()
     }
 
     /// Configures the TLS listeners of a peer server.
-    pub(crate) fn for_peers(&self, server: PeerServer) -> PeerServer {
+    pub fn for_peers(&self, server: PeerServer) -> PeerServer {
         match &self.peers {
             Some(acceptor) => server.with_tls(acceptor.clone()),
             None => server,
@@ -98,7 +98,7 @@ impl Tls {
     }
 
     /// Returns the TLS configuration of a client listener.
-    pub(crate) fn for_clients(&self, bound: &Bound) -> Result<Security> {
+    pub fn for_clients(&self, bound: &Bound) -> Result<Security> {
         if !bound.is_tls {
             return Ok(Security::Plain);
         }

@@ -1,5 +1,5 @@
-//! `stanchion demo-cluster --json`: a test cluster for programs in any language. Each line of the input is a command, and gets one
-//! line as its answer. The cluster ends with the input.
+//! `stanchion demo-cluster`. With `--json`, it is a test cluster for programs in any language. Each line of the input is a command,
+//! and gets one line as its answer. The cluster ends with the input. `stanchion-demo` has the form for people.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read as _, Write as _};
@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stanchion_client::op;
+pub use stanchion_demo::{Demo, parse};
 use tokio::sync::mpsc;
 
 use crate::TestCluster;
@@ -67,8 +68,20 @@ enum LeaseId {
     Text(String),
 }
 
+/// Runs three members until a signal stops them.
+///
+/// # Errors
+/// A member cannot be started or exits by itself.
+pub fn run(demo: &Demo) -> Result<Stop> {
+    if !demo.json {
+        return stanchion_demo::run(demo);
+    }
+    let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio.block_on(run_for_tests(Duration::from_millis(demo.election_timeout)))
+}
+
 /// Runs the cluster until the input ends or a signal arrives.
-pub(super) async fn run(election_timeout: Duration) -> Result<Stop> {
+async fn run_for_tests(election_timeout: Duration) -> Result<Stop> {
     raise_limit()?;
     let mut signals = Signals::install().context("signals cannot be handled")?;
     tokio::select! {

@@ -1,6 +1,6 @@
 //! Continuous backup of the running member (`--backup-to`).
 //!
-//! `stanchion-backup` selects the objects to write. This module connects it with the member, and gives it a thread, because
+//! The [`Archiver`] selects the objects to write. This module connects it with the member, and gives it a thread, because
 //! targets can block for a long time. A target that hangs, such as the mount of a dead server, keeps only this thread:
 //! the database image, waiting entries and the end of the process do not depend on it.
 
@@ -9,32 +9,28 @@ use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
-use stanchion_backup::archiver::{
-    Archiver, Condition, Image, KvHash, Next, Refusal, STALLED_MS, Source, Written,
-};
-use stanchion_backup::format::Keys;
-use stanchion_backup::lineage::LineageFile;
-use stanchion_backup::name::{BASES, SEGMENTS};
-use stanchion_backup::objects::Objects;
-use stanchion_backup::recent::Recent;
-use stanchion_backup::target::{self, Target, TargetError, Variables, Watched};
 use stanchion_disk::RealDisk;
-use stanchion_node::runtime::AppliedObserver;
-use stanchion_node::unix_ms;
+use stanchion_member::MemberHandle;
+use stanchion_observe::metrics::Metrics;
 use stanchion_raft::Entry;
 use stanchion_replica::boot::Layout;
+use stanchion_replica::observer::AppliedObserver;
 use stanchion_wal::{Replay, read_entry};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::config::Backup as Settings;
-use crate::member::MemberHandle;
-use crate::metrics::Metrics;
+use crate::archiver::{Archiver, Condition, Image, KvHash, Next, Refusal, STALLED_MS, Source, Written};
+use crate::format::Keys;
+use crate::lineage::LineageFile;
+use crate::name::{BASES, SEGMENTS};
+use crate::objects::Objects;
+use crate::recent::Recent;
+use crate::target::{self, Target, TargetError, Variables, Watched};
 
 /// Pause if there is nothing to write.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -53,8 +49,13 @@ const STALLED: Duration = Duration::from_millis(STALLED_MS);
 /// Value of the metric while no state is known to be restorable. A member without a backup has 0.
 const UNVERIFIED: i64 = 1;
 
+/// Returns the current time in milliseconds since 1970.
+fn unix_ms() -> u64 {
+    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Opens the archive at `address`, the value of `flag`. Returns its keys, too. Both follow changes of their files.
-pub(crate) fn open_archive(
+pub fn open_archive(
     flag: &'static str,
     address: &str,
     key_file: Option<&Path>,
@@ -85,7 +86,7 @@ impl AppliedObserver for Observer {
 
 /// A backup that waits for its member.
 #[derive(Debug)]
-pub(crate) struct Backup {
+pub struct Backup {
     recent: Arc<Recent>,
     target: Arc<Watched>,
     /// The address of the target.
@@ -95,26 +96,20 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    /// Checks the settings. Does not access the target, because a member starts also without it.
-    pub(crate) fn new(settings: &Settings) -> Result<Backup> {
-        let Settings { to, key_file, credentials_file, .. } = settings;
-        let (target, keys) =
-            open_archive("--backup-to", to, key_file.as_deref(), credentials_file.as_deref())?;
-        Ok(Backup::with(target, &settings.to, keys, settings.retention))
-    }
-
-    fn with(target: Arc<dyn Target>, to: &str, keys: Keys, retention: Duration) -> Backup {
+    /// Takes the results of [`open_archive`] for the address `to`. Does not access the target, because a member starts also
+    /// without it.
+    pub fn new(target: Arc<dyn Target>, to: &str, keys: Keys, retention: Duration) -> Backup {
         let target = Arc::new(Watched::new(target));
         Backup { recent: Arc::default(), target, to: to.to_owned(), keys, retention }
     }
 
     /// The observer for the member's runtime.
-    pub(crate) fn observer(&self) -> Arc<dyn AppliedObserver> {
+    pub fn observer(&self) -> Arc<dyn AppliedObserver> {
         Arc::new(Observer(self.recent.clone()))
     }
 
     /// Says why the archive forbids a new cluster: it has data, or cannot be read.
-    pub(crate) async fn traces(&self) -> Option<String> {
+    pub async fn traces(&self) -> Option<String> {
         if self.target.running().is_some() {
             return Some(format!("its --backup-to {} does not answer", self.to));
         }
@@ -143,12 +138,7 @@ impl Backup {
     }
 
     /// Starts the backup of a member with these files. Must be called within a tokio runtime.
-    pub(crate) fn start(
-        self,
-        member: MemberHandle,
-        layout: Layout,
-        metrics: Arc<Metrics>,
-    ) -> io::Result<Running> {
+    pub fn start(self, member: MemberHandle, layout: Layout, metrics: Arc<Metrics>) -> io::Result<Running> {
         let lineage = LineageFile::new(Arc::new(RealDisk), &layout);
         self.run(Leader { member, wal: layout.wal, tokio: Handle::current() }, lineage, metrics)
     }
@@ -205,7 +195,7 @@ async fn watch(target: Arc<Watched>, to: String, recent: Arc<Recent>) {
 
 /// A running backup.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub struct Running {
     stop: Sender<()>,
     is_done: Receiver<()>,
     thread: JoinHandle<()>,
@@ -216,7 +206,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Writes the last entries and stops the thread. A target that hangs does not delay the end of the process.
-    pub(crate) fn stop(self) {
+    pub fn stop(self) {
         drop(self.stop);
         let silence = self.target.running().map_or(Duration::ZERO, |operation| operation.since.elapsed());
         match self.is_done.recv_timeout(LAST_ENTRIES.saturating_sub(silence)) {
@@ -328,7 +318,7 @@ impl Source for Leader {
 }
 
 /// Returns the content of a base at `revision`.
-fn base_of(tokio: &Handle, image: crate::member::Image, revision: i64) -> Result<Image, String> {
+fn base_of(tokio: &Handle, image: stanchion_member::Image, revision: i64) -> Result<Image, String> {
     // The name of a base promises all applied entries. A restore refuses a database that ends earlier.
     if image.is_behind {
         return Err("it lacks the last writes, because the disk is full; free some space".to_owned());

@@ -1,7 +1,5 @@
 //! `stanchion demo-cluster`: starts a cluster of three members on this machine for evaluation. Each member is
-//! a separate process, so users can kill and restart it. `json` has the form for tests.
-
-mod json;
+//! a separate process, so users can kill and restart it. `server` has the form for tests, `--json`.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -16,9 +14,8 @@ use anyhow::{Context as _, Result, bail};
 use clap::builder::RangedI64ValueParser;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser};
+use stanchion_lifecycle::{Signals, Stop};
 use stanchion_tls::Authority;
-
-use crate::lifecycle::{Signals, Stop};
 
 /// Start three members on this machine, for a first look or for tests
 ///
@@ -198,9 +195,6 @@ fn free_ports(taken: u16, other: u16) -> Result<u16> {
 pub fn run(demo: &Demo) -> Result<Stop> {
     let program = &std::env::current_exe()?;
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if demo.json {
-        return tokio.block_on(json::run(Duration::from_millis(demo.election_timeout)));
-    }
     tokio.block_on(async {
         let mut signals = Signals::install().context("signals cannot be handled")?;
         demo.check_ports()?;

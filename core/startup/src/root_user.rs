@@ -12,24 +12,23 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_auth::{AuthStore, ROOT_ROLE, ROOT_USER};
+use stanchion_front::Passwords;
+use stanchion_member::refusal::RpcError;
+use stanchion_member::{Caller, MemberHandle};
 use stanchion_observe::audit::Facts;
-
-use crate::front::Passwords;
-use crate::member::{Caller, MemberHandle};
-use crate::refusal::RpcError;
 
 /// Length in bytes above which bcrypt ignores a password.
 const PASSWORD_MAX: usize = 72;
 
 /// The password that the user `root` gets.
-pub(crate) struct RootPassword {
+pub struct RootPassword {
     password: String,
     passwords: Passwords,
 }
 
 impl RootPassword {
     /// Reads a file with one line.
-    pub(crate) fn read(path: &Path, bcrypt_cost: u32) -> Result<RootPassword> {
+    pub fn read(path: &Path, bcrypt_cost: u32) -> Result<RootPassword> {
         let place = format!("--root-password-file: {}", path.display());
         let mut text = String::new();
         let read = File::open(path).and_then(|file| file.take(4096).read_to_string(&mut text));
@@ -43,7 +42,7 @@ impl RootPassword {
     }
 
     /// Returns when access control is enabled. Other members may take the same steps at the same time.
-    pub(crate) async fn enable_access_control(&self, member: &MemberHandle) {
+    pub async fn enable_access_control(&self, member: &MemberHandle) {
         loop {
             match self.step(member).await {
                 Ok(true) => return,

@@ -3,10 +3,10 @@
 use std::sync::Mutex;
 
 use prost::bytes::Bytes;
-use stanchion_backup::target::{Directory, Listed, TargetError};
 use stanchion_disk::SimDisk;
 
 use super::*;
+use crate::target::{Directory, Listed, TargetError};
 
 /// Time without progress after which the test's image is closed.
 const LIMIT: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ async fn a_target_that_hangs_keeps_nothing_of_the_member() {
     let lineage = LineageFile::new(disk.clone(), &Layout::new(Path::new("data"), None));
     let objects = Directory::new(disk, Path::new("."), "a");
     let target = Arc::new(Hanging { objects, began, answers: Mutex::new(answers) });
-    let backup = Backup::with(target, "archive", Keys::default(), Duration::from_secs(3600));
+    let backup = Backup::new(target, "archive", Keys::default(), Duration::from_secs(3600));
     let (recent, observer) = (backup.recent.clone(), backup.observer());
     let entry = |index| Entry { index, term: 1, ..Entry::normal(vec![0; 1000]) };
     observer.applied(&[entry(1)], 1);
@@ -120,8 +120,12 @@ async fn a_target_that_hangs_keeps_nothing_of_the_member() {
 #[tokio::test]
 async fn a_database_that_lacks_applied_entries_is_no_base() {
     let base = |is_behind| {
-        let image =
-            crate::member::Image { size: 9, version: String::new(), is_behind, pieces: mpsc::channel(1).1 };
+        let image = stanchion_member::Image {
+            size: 9,
+            version: String::new(),
+            is_behind,
+            pieces: mpsc::channel(1).1,
+        };
         base_of(&Handle::current(), image, 7).map(|base| (base.revision, base.size))
     };
     assert_eq!(base(false), Ok((7, 9)));

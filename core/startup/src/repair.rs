@@ -1,25 +1,25 @@
 //! The way of a damaged member to a new id.
 
+use anyhow::{Result, anyhow};
+use stanchion_config::Config;
+use stanchion_node::runtime;
 use stanchion_peer::Asker;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::repair::RepairError;
 
 use crate::auto_join::AutoJoin;
-use crate::config::Config;
-use crate::embedded::Error;
-use crate::runtime;
 
 /// Waits until the member may set its files aside and join again: the others must have a quorum without it.
 ///
 /// # Errors
 /// The steps for an operator, without `--auto-join` or without other members.
-pub(crate) async fn await_new_id(
+pub async fn await_new_id(
     cause: &RepairError,
     config: &Config,
     auto_join: Option<&AutoJoin<'_>>,
     asker: &Asker,
-) -> Result<(), Error> {
-    let manual = || Error::Start(format!("{cause}. {}", replacement(config)));
+) -> Result<()> {
+    let manual = || anyhow!("{cause}. {}", replacement(config));
     let auto_join = auto_join.ok_or_else(manual)?;
     tracing::warn!(%cause, "the member takes a new id as soon as the others have a quorum");
     let others = || auto_join.other_urls().unwrap_or_default().into_iter().collect();

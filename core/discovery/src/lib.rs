@@ -4,7 +4,7 @@ pub mod names;
 pub mod registry;
 pub mod srv;
 
-use crate::config::Config;
+use stanchion_config::Config;
 
 /// Returns the entries of this member as `name=url,name=url…`.
 fn own_entry(config: &Config) -> String {

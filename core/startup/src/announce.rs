@@ -1,18 +1,20 @@
-//! Startup log lines: the settings, the member's identity, and the addresses that it serves.
+//! Log lines and gauges of a start: the settings, the member's identity, and the addresses that it serves.
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::config::{Config, ETCD_VERSION, Endpoint, VERSION, format_duration};
+use stanchion_config::{Config, ETCD_VERSION, Endpoint, GATES, Stage, VERSION, format_duration};
+use stanchion_member::MemberHandle;
+use stanchion_observe::logging::Format;
+use stanchion_observe::metrics::Metrics;
+
 use crate::listeners::Bound;
 use crate::log::log_format;
-use crate::logging::Format;
-use crate::member::MemberHandle;
 
 /// Returns the end of a line about traffic without TLS. On a terminal, it warns only if other machines can
 /// reach the address. `address` is an IP address with a port, or the path of a Unix socket.
-pub(crate) fn insecurely(config: &Config, address: &str) -> &'static str {
+pub fn insecurely(config: &Config, address: &str) -> &'static str {
     let is_local =
         address.parse().map_or(true, |address: SocketAddr| address.ip().to_canonical().is_loopback());
     if is_local && matches!(log_format(config), Format::Terminal { .. }) {
@@ -23,7 +25,7 @@ pub(crate) fn insecurely(config: &Config, address: &str) -> &'static str {
 }
 
 /// Logs the settings before any file is opened. Field names are those of etcd.
-pub(crate) fn settings(config: &Config) {
+pub fn settings(config: &Config) {
     tracing::info!(
         "etcd-version" = ETCD_VERSION,
         "server-version" = VERSION,
@@ -59,7 +61,7 @@ pub(crate) fn settings(config: &Config) {
 }
 
 /// Logs the identity of the member after its data directory is opened.
-pub(crate) fn member(config: &Config, member: &MemberHandle) {
+pub fn member(config: &Config, member: &MemberHandle) {
     let standing = member.standing();
     tracing::info!(
         "local-member-id" = %format_args!("{:x}", standing.member_id),
@@ -70,8 +72,22 @@ pub(crate) fn member(config: &Config, member: &MemberHandle) {
     );
 }
 
+/// Sets the gauges that are constant during the life of the member.
+pub fn name_member(metrics: &Metrics, config: &Config, member_id: u64) {
+    metrics.server.version.with_label_values(&[ETCD_VERSION]).set(1);
+    metrics.server.id.with_label_values(&[format!("{member_id:x}").as_str()]).set(1);
+    for (name, stage, _) in GATES {
+        let stage = match stage {
+            Stage::Alpha => "ALPHA",
+            Stage::Beta => "BETA",
+        };
+        let on = config.feature_gates.enabled(name);
+        metrics.server.feature_enabled.with_label_values(&[*name, stage]).set(i64::from(on));
+    }
+}
+
 /// Logs the address and protocols of a client listener.
-pub(crate) fn serving(config: &Config, bound: &Bound) {
+pub fn serving(config: &Config, bound: &Bound) {
     let (traffic, address) = (bound.offer.traffic(), &bound.address);
     if bound.is_plain {
         tracing::info!(traffic, address, "serving client traffic{}", insecurely(config, address));
@@ -83,7 +99,7 @@ pub(crate) fn serving(config: &Config, bound: &Bound) {
 
 /// Logs an address and a first command for an operator who starts the member on a terminal. This is an
 /// ordinary log line, so programs can parse the output if a format is chosen.
-pub(crate) fn greeting(config: &Config, addresses: &[String]) {
+pub fn greeting(config: &Config, addresses: &[String]) {
     if std::io::stderr().is_terminal() {
         let program = std::env::args().next().unwrap_or_else(|| "stanchion".to_owned());
         tracing::info!(

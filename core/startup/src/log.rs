@@ -1,16 +1,13 @@
-//! Start of the log, the audit log and the export of spans.
+//! Start of the log and of the audit log.
 
 use anyhow::{Context as _, Result};
+use stanchion_config::{Config, Notice};
 use stanchion_observe::audit::{AuditLog, Flush};
-use stanchion_otlp::Exporter;
-
-use crate::config::{Config, Notice};
-use crate::front::Front;
-use crate::logging::{Format, Logging, parse_level};
-use crate::metrics::Metrics;
+use stanchion_observe::logging::{Format, Logging, parse_level};
+use stanchion_observe::metrics::Metrics;
 
 /// Starts the log and writes the notices about the configuration.
-pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> {
+pub fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> {
     let level =
         parse_level(&config.log_level).with_context(|| format!("unknown log level {}", config.log_level))?;
     let logging =
@@ -21,7 +18,7 @@ pub(crate) fn start_log(config: &Config, notices: &[Notice]) -> Result<Logging> 
 }
 
 /// Writes the notices about the configuration.
-pub(crate) fn log_notices(notices: &[Notice]) {
+pub fn log_notices(notices: &[Notice]) {
     for notice in notices {
         let more_fields = serde_json::json!(notice.fields).to_string();
         if notice.warning {
@@ -33,7 +30,7 @@ pub(crate) fn log_notices(notices: &[Notice]) {
 }
 
 /// Returns the configured log format, or that for people if none is chosen and all outputs are terminals.
-pub(crate) fn log_format(config: &Config) -> Format {
+pub fn log_format(config: &Config) -> Format {
     let chosen = if config.log_format == "console" { Format::Console } else { Format::Json };
     let for_people =
         if config.log_format_is_chosen { None } else { Format::for_terminals(&config.log_outputs) };
@@ -41,16 +38,7 @@ pub(crate) fn log_format(config: &Config) -> Format {
 }
 
 /// Starts the audit log, if one is configured. Dropping the guard writes the queued lines.
-pub(crate) fn start_audit_log(config: &Config, metrics: &Metrics) -> Result<Option<(AuditLog, Flush)>> {
+pub fn start_audit_log(config: &Config, metrics: &Metrics) -> Result<Option<(AuditLog, Flush)>> {
     let start = |settings| AuditLog::start(settings, metrics.server.audit_lost.clone());
     config.audit_log.clone().map(start).transpose().context("--audit-log")
-}
-
-/// Starts to export the spans of the calls of `front`, if that is configured.
-pub(crate) fn start_tracing(config: &Config, front: &Front) -> Option<Exporter> {
-    config
-        .distributed_tracing
-        .as_ref()
-        .map(Exporter::start)
-        .inspect(|exporter| front.trace_with(exporter.tracer()))
 }

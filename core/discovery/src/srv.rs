@@ -5,10 +5,9 @@ use std::io;
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::{RData, RecordType};
+use stanchion_config::{Config, Endpoint};
 use stanchion_net::{Place, place_of, resolve};
 use stanchion_replica::membership::auto::List;
-
-use crate::config::{Config, Endpoint};
 
 /// Parameters of the search.
 #[derive(Clone, Copy, Debug)]

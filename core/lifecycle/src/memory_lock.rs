@@ -7,7 +7,7 @@ use anyhow::Result;
 /// # Errors
 /// The process may lock only a limited amount. All address space counts towards it, so a later allocation would fail.
 #[cfg(target_os = "linux")]
-pub(crate) fn lock_memory() -> Result<()> {
+pub fn lock_memory() -> Result<()> {
     use anyhow::Context as _;
     use rustix::mm::{MlockAllFlags, mlockall};
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -27,6 +27,6 @@ pub(crate) fn lock_memory() -> Result<()> {
 /// # Errors
 /// Always.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn lock_memory() -> Result<()> {
+pub fn lock_memory() -> Result<()> {
     anyhow::bail!("--memory-mlock is available only on Linux; remove the flag")
 }

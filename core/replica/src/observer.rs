@@ -1,0 +1,27 @@
+//! Access to the applied entries for other parts, such as the backup.
+
+use std::fmt;
+use std::sync::Arc;
+
+use stanchion_raft::Entry;
+
+/// Receives the entries that the member applies, in log order.
+pub trait AppliedObserver: fmt::Debug + Send + Sync {
+    /// Takes applied entries with the store's revision after them. Clients get their responses after the call, so it must
+    /// not block.
+    ///
+    /// At start, the member passes the applied entries of its log in one call. After a snapshot of the leader, the indexes
+    /// have a gap.
+    fn applied(&self, entries: &[Entry], revision: i64);
+}
+
+/// Passes applied entries on to two observers.
+#[derive(Debug)]
+pub struct Both(pub Arc<dyn AppliedObserver>, pub Arc<dyn AppliedObserver>);
+
+impl AppliedObserver for Both {
+    fn applied(&self, entries: &[Entry], revision: i64) {
+        self.0.applied(entries, revision);
+        self.1.applied(entries, revision);
+    }
+}
