@@ -124,8 +124,8 @@ mod with_backup {
         }
 
         /// Writes the last entries.
-        pub(crate) fn stop(self) {
-            self.running.into_iter().for_each(service::Running::stop);
+        pub(crate) fn stop(&mut self) {
+            self.running.take().into_iter().for_each(service::Running::stop);
         }
     }
 }
@@ -155,6 +155,6 @@ mod without_backup {
             Ok(())
         }
 
-        pub(crate) fn stop(self) {}
+        pub(crate) fn stop(&mut self) {}
     }
 }

@@ -8,11 +8,10 @@ use anyhow::{Context as _, Result, bail};
 use clap::Parser as _;
 use stanchion_proxy::grpc::{Cli, Command, GrpcProxy, Start};
 use stanchion_tls::Keeper;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::front::{
-    EventLoops, Front, Handshakes, Limits, Listener, Offer, Security, memory_limit, raise_limit, serve_with,
+    EventLoops, Front, Handshakes, Limits, Listener, Offer, Security, Servers, memory_limit, raise_limit,
 };
 use crate::gateway::{command_line, run_proxy};
 use crate::lifecycle::{Signals, Stop, notify_ready};
@@ -62,25 +61,18 @@ async fn serve(start: &Start) -> Result<Stop> {
     let limits = Limits { max_connections, client_memory, ..start.limits() };
     let front = Front::new(proxy.member(), limits, metrics, event_loops, None, vec![proxy.pages()]);
     let mut signals = Signals::install().context("signals cannot be handled")?;
-    let (stop_serving, stopping) = tokio::sync::watch::channel(false);
-    let mut serving = JoinSet::new();
+    let mut servers = Servers::new(front);
     for (listener, security, offer) in offers {
         let address = listener.local_addr()?;
         tracing::info!(%address, "listening for gRPC proxy client requests");
-        let listener = Listener::Tcp(listener);
-        serving.spawn(serve_with(front.clone(), listener, security, offer, stopping.clone()));
+        servers.add(Listener::Tcp(listener), security, offer);
     }
     tracing::info!(%address, "started gRPC proxy");
     notify_ready();
     let stop = signals.stop().await;
     tracing::info!(signal = stop.name(), "received signal; shutting down");
-    // An error means that no listener is left.
-    let _ = stop_serving.send(true);
-    front.end_streams();
-    let finish = async { while serving.join_next().await.is_some() {} };
-    if timeout(FINISH_TIMEOUT, finish).await.is_err() {
-        tracing::warn!("clients were still connected at the end");
-    }
+    servers.begin_stop();
+    servers.finish(sleep(FINISH_TIMEOUT)).await;
     Ok(stop)
 }
 

@@ -19,7 +19,7 @@
 //!
 //! - This crate only connects parts. `stanchion-startup` builds them from the configuration, and `features.rs` has the optional
 //!   ones.
-//! - `serve.rs` opens the listeners before it touches data, then starts and stops the member.
+//! - `serve` opens the listeners before it touches data, then starts and stops the member.
 //! - Every member is embedded. `embedded/` gives it a thread and a tokio runtime. The end of the runtime cancels all its
 //!   tasks.
 //! - Only `process.rs` and the commands change the process: logger, signals, limits and scheduling.

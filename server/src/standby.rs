@@ -30,7 +30,7 @@ use tokio::task::JoinSet;
 
 use crate::config::{Config, Notice};
 use crate::features::start_tracing;
-use crate::front::{Awaited, EventLoops, Front, HttpService, raise_limit, serve_with};
+use crate::front::{Awaited, EventLoops, Front, HttpService, Servers, raise_limit};
 use crate::lifecycle::{Signals, Stop, extend_start, lock_memory, notify_ready};
 use crate::listeners;
 use crate::logging::Control;
@@ -166,12 +166,11 @@ async fn follow(
         upkeep.spawn(front.clone().limit_with(file).await);
     }
     let exporter = start_tracing(config, &front);
-    let (stop_serving, stopping) = tokio::sync::watch::channel(false);
-    let mut serving = JoinSet::new();
+    let mut servers = Servers::new(front);
     for bound in listeners {
         tracing::info!(address = bound.address, "serving reads of the standby");
         let security = tls.for_clients(&bound)?;
-        serving.spawn(serve_with(front.clone(), bound.listener, security, bound.offer, stopping.clone()));
+        servers.add(bound.listener, security, bound.offer);
     }
     drop(starting);
     notify_ready();
@@ -184,14 +183,9 @@ async fn follow(
         }
     };
     tracing::info!(reason = stop.map_or("promotion", Stop::name), "the standby ends");
-    // An error means that no listener is left.
-    let _ = stop_serving.send(true);
-    front.end_streams();
+    servers.begin_stop();
     member.end_streams();
-    let finish = async { while serving.join_next().await.is_some() {} };
-    if tokio::time::timeout(FINISH_TIMEOUT, finish).await.is_err() {
-        tracing::warn!("clients were still connected at the end");
-    }
+    servers.finish(tokio::time::sleep(FINISH_TIMEOUT)).await;
     if let Some(exporter) = exporter {
         exporter.stop().await;
     }

@@ -80,7 +80,7 @@ pub use http::entrance::{Entrance, Pass};
 pub use http::service::{HttpAnswer, HttpService};
 pub use http::{text as http_response, unescaped};
 pub use memory_limit::memory_limit;
-pub use serve::{serve, serve_with};
+pub use serve::{Servers, serve, serve_with};
 pub use waiting::{Awaited, Obstacle, serve_waiting};
 
 /// An HTTP request. Its body arrives in parts.

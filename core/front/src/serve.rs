@@ -13,6 +13,7 @@ use stanchion_member::SeenRevision;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
+use tokio::time::Sleep;
 use tonic::body::Body;
 
 use crate::connection::accept::{Client, ClientInfo, Listener, Security, Socket, Stream, accept};
@@ -28,6 +29,41 @@ use crate::{Front, grpc, http as plain, methods};
 
 /// Minimum interval between two warnings about the number of connections.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// Listeners that are served together and stop together. Dropping them ends their connections.
+pub struct Servers {
+    front: Arc<Front>,
+    stop: watch::Sender<bool>,
+    tasks: JoinSet<io::Result<()>>,
+}
+
+impl Servers {
+    /// Creates a group without listeners.
+    #[must_use]
+    pub fn new(front: Arc<Front>) -> Servers {
+        Servers { front, stop: watch::Sender::new(false), tasks: JoinSet::new() }
+    }
+
+    /// Serves `listener` in a new task.
+    pub fn add(&mut self, listener: Listener, security: Security, offer: Offer) {
+        self.tasks.spawn(serve_with(self.front.clone(), listener, security, offer, self.stop.subscribe()));
+    }
+
+    /// Accepts no more connections, and [ends the streams](Front::end_streams). Other calls continue.
+    pub fn begin_stop(&self) {
+        self.stop.send_replace(true);
+        self.front.end_streams();
+    }
+
+    /// Waits until the calls in progress have ended, at most until `limit`. Call [`begin_stop`](Self::begin_stop) first.
+    pub async fn finish(&mut self, limit: Sleep) {
+        tokio::select! {
+            biased;
+            () = async { while self.tasks.join_next().await.is_some() {} } => {}
+            () = limit => tracing::warn!("clients were still connected at the end"),
+        }
+    }
+}
 
 /// Serves `listener` without TLS. Otherwise the same as [`serve_with`].
 ///

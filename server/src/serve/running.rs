@@ -1,0 +1,190 @@
+//! A member whose threads run: its way to readiness, its service for clients, and its stop.
+
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use stanchion_api::membershippb::Attributes;
+use stanchion_otlp::Exporter;
+use stanchion_startup::announce;
+use stanchion_startup::bootstrap::{new_cluster, report_ignored_members};
+use stanchion_startup::settings::limits;
+use tokio::task::JoinSet;
+
+use super::Ending;
+use super::starting::{Parts, Step, failed};
+use crate::config::Config;
+use crate::embedded::Error;
+use crate::features::{http_services, start_tracing};
+use crate::front::{EventLoops, Front, Listener, Offer, Security, Servers};
+use crate::member::MemberHandle;
+use crate::runtime::Runtime;
+use crate::{peers, refusal};
+
+/// Time in which a stopping member answers the requests that are under way.
+const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
+
+/// A member that takes part in its cluster.
+pub(super) struct Running {
+    /// Metrics and health probes are served until the member ends, also while it waits for a quorum.
+    _for_metrics: Servers,
+    for_clients: Servers,
+    exporter: Option<Exporter>,
+    front: Arc<Front>,
+    member: MemberHandle,
+    runtime: Runtime,
+}
+
+impl Running {
+    /// Serves peers and metrics, and starts the optional parts.
+    pub(super) fn new(parts: &mut Parts<'_>, runtime: Runtime, event_loops: EventLoops) -> Result<Running> {
+        let Parts { config, host, metrics, tls, backup, listeners, peer_listeners, max_connections, .. } =
+            parts;
+        let member = runtime.member();
+        announce::member(config, &member);
+        announce::name_member(metrics, config, member.standing().member_id);
+        for listener in take(peer_listeners) {
+            tokio::spawn(tls.for_peers(runtime.peer_server()).serve(listener, std::future::pending()));
+        }
+        backup.start(config, &member, metrics)?;
+        let mut services = http_services(config, &member, metrics)?;
+        services.extend(host.services.iter().cloned());
+        let (limits, log) = (limits(config, *max_connections), host.process_log.clone());
+        let front = Front::new(member.clone(), limits, metrics.clone(), event_loops, log, services);
+        let exporter = start_tracing(config, &front);
+        let (for_clients, mut for_metrics) = (Servers::new(front.clone()), Servers::new(front.clone()));
+        for bound in listeners.extract_if(.., |bound| bound.offer == Offer::Metrics) {
+            tracing::info!(address = bound.address, "serving metrics");
+            let security = tls.for_clients(&bound)?;
+            for_metrics.add(bound.listener, security, bound.offer);
+        }
+        Ok(Running { _for_metrics: for_metrics, for_clients, exporter, front, member, runtime })
+    }
+
+    /// Waits until the member can serve clients.
+    pub(super) async fn become_ready(&self, parts: &Parts<'_>) -> Step<()> {
+        tokio::select! {
+            prepared = self.prepare(parts) => prepared.map_err(failed),
+            ending = self.await_end(parts) => Err(ending),
+        }
+    }
+
+    async fn prepare(&self, parts: &Parts<'_>) -> Result<()> {
+        let (config, member) = (parts.config, &self.member);
+        let ready = async {
+            self.runtime.await_compatible_peers().await?;
+            let client_urls = config.advertise_client_urls.iter().map(ToString::to_string).collect();
+            self.runtime.become_ready(Attributes { name: config.name.clone(), client_urls }).await;
+            if let Some(password) = &parts.root_password {
+                password.enable_access_control(member).await;
+            }
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            ready = ready => ready?,
+            never = parts.serve_probes(config.auto_join) => match never? {},
+            never = peers::report_other_clusters(&parts.asker, member) => match never {},
+        }
+        // With --auto-join, the cluster follows the list.
+        if parts.auto_join.is_none() {
+            let given = new_cluster(config, &config.initial_cluster, &config.initial_cluster_token);
+            report_ignored_members(&given, member, &parts.metrics).await;
+        }
+        defragment_at_start(member, config).await;
+        Ok(())
+    }
+
+    /// Serves clients until the member has a reason to end, and then lets them leave.
+    pub(super) async fn serve_clients(&mut self, parts: &mut Parts<'_>) -> Result<Ending, Error> {
+        let (config, host) = (parts.config, parts.host);
+        if host.owns_process() {
+            self.runtime.keep_adapting_time_slices();
+        }
+        let mut following_limits = JoinSet::new();
+        if let Some(file) = parts.limits_file.take() {
+            following_limits.spawn(self.front.clone().limit_with(file).await);
+        }
+        tracing::info!("ready to serve client requests");
+        let addresses: Vec<String> = parts.listeners.iter().map(|bound| bound.address.clone()).collect();
+        for bound in take(&mut parts.listeners) {
+            announce::serving(config, &bound);
+            let security = parts.tls.for_clients(&bound)?;
+            self.for_clients.add(bound.listener, security, bound.offer);
+        }
+        self.for_clients.add(Listener::Local(host.clients.clone()), Security::Plain, Offer::Grpc);
+        if host.owns_process() {
+            announce::greeting(config, &addresses);
+        }
+        host.report_ready(&self.member);
+        let ending = self.await_end(parts).await;
+        drop(following_limits);
+        if !host.is_killed() && !matches!(ending, Err(Error::Failed(_))) {
+            // The others ignore a removed member.
+            self.leave(config, matches!(ending, Ok(Ending::Stopped | Ending::Repair))).await;
+        }
+        ending
+    }
+
+    /// Waits for a reason to end the member.
+    async fn await_end(&self, parts: &Parts<'_>) -> Result<Ending, Error> {
+        let (host, runtime) = (parts.host, &self.runtime);
+        let ending = tokio::select! {
+            () = host.ordered_to_stop() => Ok(Ending::Stopped),
+            () = runtime.removed() => parts.after_removal(),
+            () = runtime.damaged() => Ok(Ending::Repair),
+            fatal = runtime.failed() => Err(fatal.into()),
+        };
+        if host.is_killed() {
+            runtime.halt();
+        }
+        match &ending {
+            // A thread may hang on the failed disk. The program must not wait for it.
+            Err(failed @ Error::Failed(_)) => host.report_end(Err(failed.clone())),
+            Ok(Ending::Repair | Ending::Rejoin) => host.report_restart(),
+            Ok(Ending::Stopped) | Err(_) => {}
+        }
+        ending
+    }
+
+    /// Ends the streams of clients, and finishes their other calls. With `hands_over`, a leader transfers its leadership meanwhile.
+    async fn leave(&mut self, config: &Config, hands_over: bool) {
+        self.for_clients.begin_stop();
+        self.runtime.end_watches();
+        let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
+        if hands_over && let Some(transfer) = self.runtime.transfer_leadership() {
+            // After a timeout the other members elect a leader anyway, only later.
+            let handed = tokio::time::timeout(config.election_timeout, transfer).await;
+            if let Err(error) = handed.unwrap_or(Err(refusal::TRANSFER_TIMEOUT)) {
+                tracing::warn!(%error, "leadership could not be handed over");
+            }
+        }
+        self.for_clients.finish(clients_leave).await;
+        if let Some(exporter) = self.exporter.take() {
+            exporter.stop().await;
+        }
+    }
+
+    /// Stops the threads, and commits the database.
+    pub(super) fn stop(self) -> Result<(), Error> {
+        Ok(self.runtime.stop()?)
+    }
+}
+
+/// Defragments the database before clients are served if its free space reaches
+/// `--bootstrap-defrag-threshold-megabytes`.
+async fn defragment_at_start(member: &MemberHandle, config: &Config) {
+    let threshold = config.bootstrap_defrag_threshold_bytes;
+    let free = match member.status().await {
+        Ok(status) => u64::try_from(status.db_size - status.db_size_in_use).unwrap_or(0),
+        Err(_) => return,
+    };
+    if threshold == 0 {
+        return;
+    }
+    if free < threshold {
+        tracing::info!(free, threshold, "Skipping defragmentation");
+    } else if let Err(error) = member.defragment().await {
+        tracing::warn!(%error, "failed to defragment at start");
+    }
+}

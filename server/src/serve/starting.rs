@@ -1,0 +1,173 @@
+//! The start of a member: the parts that need no data, the cluster to which it belongs, and its data directory.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use futures_util::future::join_all;
+use stanchion_observe::audit::{AuditLog, Flush};
+use stanchion_peer::{Asker, PeerListener};
+use stanchion_replica::boot::Bootstrap;
+use stanchion_replica::observer::Both;
+use stanchion_replica::repair::RepairError;
+use stanchion_startup::auto_join::{self, AutoJoin};
+use stanchion_startup::listeners::{self, Bound};
+use stanchion_startup::log::start_audit_log;
+use stanchion_startup::refusal::refused_start;
+use stanchion_startup::root_user::RootPassword;
+use stanchion_startup::settings::{limits_file, runtime_config, token_provider};
+use stanchion_startup::tls::Tls;
+use stanchion_startup::{bootstrap, repair};
+use stanchion_tokens::TokenProvider;
+
+use super::Ending;
+use crate::config::Config;
+use crate::embedded::{Error, Host};
+use crate::features::Backup;
+use crate::front::{LimitsFile, max_connections};
+use crate::metrics::Metrics;
+use crate::runtime::{Runtime, RuntimeConfig, StartError};
+
+/// The result of a step of the start, or the end of the member.
+pub(super) type Step<T> = Result<T, Result<Ending, Error>>;
+
+/// Ends the start with `error`.
+pub(super) fn failed(error: anyhow::Error) -> Result<Ending, Error> {
+    Err(error.into())
+}
+
+/// The parts of a member that exist before its data directory is opened.
+pub(super) struct Parts<'a> {
+    pub(super) config: &'a Config,
+    pub(super) host: &'a Host,
+    pub(super) max_connections: usize,
+    token_provider: Arc<TokenProvider>,
+    pub(super) root_password: Option<RootPassword>,
+    pub(super) limits_file: Option<LimitsFile>,
+    /// Listeners for clients and for metrics that the member does not serve yet.
+    pub(super) listeners: Vec<Bound>,
+    /// The same for peers.
+    pub(super) peer_listeners: Vec<PeerListener>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) backup: Backup,
+    pub(super) tls: Tls,
+    pub(super) asker: Asker,
+    pub(super) auto_join: Option<AutoJoin<'a>>,
+    /// Dropping the guard writes the queued lines.
+    audit: Option<(AuditLog, Flush)>,
+}
+
+impl<'a> Parts<'a> {
+    /// Reads the files that the configuration names, and binds the ports, so that their errors are reported at once.
+    pub(super) fn prepare(config: &'a Config, host: &'a Host) -> Result<Parts<'a>> {
+        let max_connections = max_connections()?;
+        let token_provider = token_provider(config)?;
+        let root_password = config.root_password_file.as_ref();
+        let root_password =
+            root_password.map(|file| RootPassword::read(file, config.bcrypt_cost)).transpose()?;
+        let limits_file = limits_file(config)?;
+        let listeners = listeners::bind(config)?;
+        let peer_listeners = listeners::bind_for_peers(config)?;
+        let metrics = Arc::new(Metrics::new(config.extensive_metrics).context("metrics")?);
+        let audit = start_audit_log(config, &metrics)?;
+        let backup = Backup::open(config)?;
+        let tls = Tls::load(config, &metrics)?;
+        let asker = tls.asker(config.request_timeout());
+        #[cfg(feature = "tools")]
+        crate::features::refuse_v2_keys(config)?;
+        let auto_join = AutoJoin::start(config)?;
+        Ok(Parts {
+            config,
+            host,
+            max_connections,
+            token_provider,
+            root_password,
+            limits_file,
+            listeners,
+            peer_listeners,
+            metrics,
+            backup,
+            tls,
+            asker,
+            auto_join,
+            audit,
+        })
+    }
+
+    /// Finds the member's cluster, opens its data directory, and starts its threads. Each may wait for other members.
+    pub(super) async fn start(&self) -> Step<Runtime> {
+        let (bootstrap, initial_peers) = tokio::select! {
+            found = self.find_cluster() => found.map_err(failed)?,
+            () = self.host.ordered_to_stop() => return Err(Ok(Ending::Stopped)),
+            never = self.serve_probes(self.config.auto_join) => match never.map_err(failed)? {},
+        };
+        let settings = self.runtime_config(bootstrap, initial_peers).map_err(failed)?;
+        tokio::select! {
+            biased;
+            opened = self.open(settings) => opened,
+            () = self.host.ordered_to_stop() => Err(Ok(Ending::Stopped)),
+            never = self.serve_probes(true) => match never.map_err(failed)? {},
+            never = self.turn_peers_away() => match never {},
+        }
+    }
+
+    /// Determines how the member starts, and the peers that it knows.
+    async fn find_cluster(&self) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>)> {
+        if let Some(auto_join) = &self.auto_join {
+            let archived = || self.backup.traces();
+            return auto_join.begin(&self.peer_listeners, &self.tls, &self.metrics, archived).await;
+        }
+        tokio::select! {
+            begun = bootstrap::begin(self.config, &self.asker) => begun,
+            never = self.turn_peers_away() => match never {},
+        }
+    }
+
+    fn runtime_config(
+        &self,
+        bootstrap: Bootstrap,
+        initial_peers: Vec<(u64, Vec<String>)>,
+    ) -> Result<RuntimeConfig> {
+        let observers = self.host.observer.iter().cloned().chain(self.backup.observer());
+        Ok(RuntimeConfig {
+            audit: self.audit.as_ref().map(|(log, _)| log.clone()),
+            observer: observers.reduce(|first, second| Arc::new(Both(first, second))),
+            reconciler: auto_join::reconciler(self.config, self.auto_join.as_ref()),
+            ..runtime_config(self.config, &self.tls, bootstrap, initial_peers, self.token_provider.clone())?
+        })
+    }
+
+    /// Opens the data directory, with a repair if it needs one, and starts the threads.
+    async fn open(&self, settings: RuntimeConfig) -> Step<Runtime> {
+        match Runtime::start(settings, &self.metrics).await {
+            Ok(runtime) => Ok(runtime),
+            Err(StartError::Removed) => Err(self.after_removal()),
+            Err(StartError::Repair(cause @ (RepairError::NeedsNewId { .. } | RepairError::NoDonor))) => {
+                let allowed =
+                    repair::await_new_id(&cause, self.config, self.auto_join.as_ref(), &self.asker).await;
+                Err(allowed.map_or_else(failed, |()| Ok(Ending::Rejoin)))
+            }
+            Err(error) => Err(failed(refused_start(error, &self.config.data_dir))),
+        }
+    }
+
+    /// Selects the reaction to the member's removal from its cluster.
+    pub(super) fn after_removal(&self) -> Result<Ending, Error> {
+        match self.auto_join.as_ref().is_some_and(AutoJoin::is_listed) {
+            true => Ok(Ending::Rejoin),
+            false => Err(Error::Removed),
+        }
+    }
+
+    /// If `is_on`, answers probes on the listeners that the member does not serve yet.
+    pub(super) async fn serve_probes(&self, is_on: bool) -> Result<Infallible> {
+        auto_join::serve_probes(is_on, &self.listeners, &self.tls, &self.metrics).await
+    }
+
+    /// Closes each connection of a peer, so that it does not wait for an answer.
+    async fn turn_peers_away(&self) -> Infallible {
+        join_all(self.peer_listeners.iter().map(PeerListener::close_connections)).await;
+        pending().await
+    }
+}
