@@ -44,7 +44,7 @@ const UNANSWERED: [&str; 3] = ["no answer within", "no leader", "request timed o
 /// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is not an HTTP/2 frame.
 const ACCEPTED: [&str; 6] = [
     "broken pipe",
-    "reset by peer",
+    "connection reset",
     "the server ended the connection",
     "connection closed",
     "frame",
@@ -85,6 +85,8 @@ mod tests {
             ("https://a:1: x509: certificate is valid for b, not a", "one of these names"),
             ("https://a:1: tls: first record does not look like a TLS handshake", "http://"),
             ("http://a:1: broken pipe", "https://"),
+            ("no server can be reached: http://a:1: connection reset", "https://"),
+            ("a:1: Connection reset by peer (os error 104)", "https://"),
             ("a:1: Broken pipe (os error 32)", "https://"),
             ("etcdserver: rpc not supported for learner", "a voting member"),
             ("no answer within 2s", "no quorum"),
