@@ -133,6 +133,8 @@ async fn a_full_database_frees_its_space_without_an_operator() {
         let metrics = String::from_utf8(http(&server.address, "GET", "/metrics", "").2).unwrap();
         !metrics.contains("\netcd_disk_backend_defrag_duration_seconds_count 0\n")
     };
+    // Only the first alarm is sure to need a compaction.
+    let mut compaction = Some("compacted old revisions");
     while !is_defragmented() {
         let refusal = loop {
             if let Err(refusal) = kv.put(put("same".into(), value())).await {
@@ -140,7 +142,7 @@ async fn a_full_database_frees_its_space_without_an_operator() {
             }
         };
         assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
-        for action in ["compacted old revisions", "disarmed the alarm NOSPACE"] {
+        for action in compaction.take().into_iter().chain(["disarmed the alarm NOSPACE"]) {
             server.wait_for_line(action);
         }
         kv.put(put("same".into(), value())).await.unwrap();
