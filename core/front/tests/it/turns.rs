@@ -195,12 +195,12 @@ async fn a_client_is_refused_when_its_waiting_calls_use_up_their_memory() {
         let mut kv = server.kv();
         calls.spawn(async move { (key, kv.put(put(key, &"v".repeat(60_000))).await.map(drop)) });
     };
-    (0..600).for_each(|_| write("/heavy/a"));
+    (0..900).for_each(|_| write("/heavy/a"));
     let proposed = || server.fake.0.lock().unwrap().proposed.len() as u64;
-    // 7/8 of 32 MiB hold 473 calls.
-    until(&server, WAITING_WRITES, |waiting| waiting == 473).await;
+    // 7/8 of 48 MiB hold 709 calls.
+    until(&server, WAITING_WRITES, |waiting| waiting == 709).await;
     (0..4).for_each(|_| write("/light/a"));
-    until(&server, WAITING_WRITES, |waiting| waiting == 475).await;
+    until(&server, WAITING_WRITES, |waiting| waiting == 711).await;
     assert!(proposed() < 50);
     finish.send(true).unwrap();
     for (key, result) in calls.join_all().await {
