@@ -1,4 +1,4 @@
-//! Tests of a member's waiting threads: they block without `sched_yield`, and an idle member wakes rarely.
+//! Tests of a member's waiting threads: those for requests block without `sched_yield`, and an idle member wakes rarely.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -116,7 +116,7 @@ impl Seen {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_serving_member_does_not_yield() {
+async fn a_serving_member_yields_only_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
     let members = three(dir.path());
     let leader = agreed_leader(&members).await;
@@ -131,7 +131,8 @@ async fn a_serving_member_does_not_yield() {
         assert_eq!(get(follower, "k").await.as_ref(), Some(&value));
         join_all((0..4).map(|n| put(if n % 2 == 0 { leader } else { follower }, "many", &value))).await;
     }
-    let seen = trace.end();
+    let mut seen = trace.end();
+    seen.yielding.retain(|name| !crate::system::threads::BACKGROUND.contains(&name.trim_end()));
     assert!(seen.calls.contains(&SYS_fdatasync), "calls are seen: {:?}", seen.calls);
     assert!(seen.yielding.is_empty(), "{:?} call sched_yield", seen.yielding);
 }
