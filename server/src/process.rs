@@ -60,11 +60,11 @@ async fn until_signal(builder: Builder) -> Result<Stop> {
 
 /// Informs the service manager about the start. Then it warns whenever the process has few file descriptors left.
 async fn attend(member: &Embedded) {
-    let ready = tokio::select! {
-        ready = member.ready() => ready,
-        () = extend_start() => member.ready().await,
+    let started = tokio::select! {
+        started = member.started() => started,
+        () = extend_start() => member.started().await,
     };
-    if ready.is_ok() {
+    if started.is_ok() {
         notify_ready();
     }
     loop {

@@ -97,6 +97,12 @@ impl Condition {
         self.damage.is_some_and(Damage::affects_all_keys)
     }
 
+    /// Whether the member serves keys, and intends to go on.
+    #[must_use]
+    pub fn serves_keys(&self) -> bool {
+        self.phase == Phase::Serving && !self.refuses_keys()
+    }
+
     /// Whether the member's disk has no space.
     #[must_use]
     pub fn has_full_disk(&self) -> bool {

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use super::Error;
 use crate::front::{HttpService, LocalListener};
 use crate::logging::Control;
+use crate::member::condition::Condition;
 use crate::member::{Member, MemberHandle};
 use crate::runtime::AppliedObserver;
 
@@ -23,11 +24,12 @@ pub(crate) enum Order {
 #[derive(Clone, Debug)]
 pub(crate) enum State {
     Starting,
-    /// A strong reference would keep the data directory locked after the stop.
-    Serving(
+    Serving {
+        /// A strong reference would keep the data directory locked after the stop.
         #[cfg_attr(not(feature = "test-cluster"), expect(dead_code, reason = "only faults need it"))]
-        Weak<dyn Member>,
-    ),
+        member: Weak<dyn Member>,
+        conditions: watch::Receiver<Condition>,
+    },
     Ended(Result<(), Error>),
 }
 
@@ -60,7 +62,8 @@ impl Host {
     }
 
     pub(crate) fn report_ready(&self, member: &MemberHandle) {
-        self.state.send_replace(State::Serving(Arc::downgrade(member)));
+        let conditions = member.conditions().expect("a member has a supervisor");
+        self.state.send_replace(State::Serving { member: Arc::downgrade(member), conditions });
     }
 
     /// Reports that the member has left service, and will start again.

@@ -19,6 +19,7 @@ use host::{Order, State};
 pub use port::FreePort;
 
 use crate::config::{Config, Endpoint};
+use crate::member::condition::Condition;
 use crate::runtime::Fatal;
 
 /// Reason why a member did not start, or has ended.
@@ -98,15 +99,39 @@ impl Embedded {
         &self.config
     }
 
-    /// Waits until the member serves clients. That takes as long as a majority of its cluster is missing. It waits again
-    /// while the member repairs itself or takes a new id.
+    /// Waits until the member serves keys. That takes as long as a majority of its cluster is missing at its start. It waits
+    /// again while the member refuses all keys because of damage, repairs itself, or takes a new id.
     ///
     /// # Errors
     /// The reason why the member has ended.
     pub async fn ready(&self) -> Result<(), Error> {
+        let mut states = self.state.clone();
+        loop {
+            let state = states.borrow_and_update().clone();
+            let serves_keys = async {
+                match state {
+                    State::Serving { mut conditions, .. } => {
+                        conditions.wait_for(Condition::serves_keys).await.is_ok()
+                    }
+                    State::Starting => false,
+                    State::Ended(_) => true,
+                }
+            };
+            tokio::select! {
+                biased;
+                true = serves_keys => return self.started().await,
+                changed = states.changed() => if changed.is_err() {
+                    return self.ended().await.and(Err(Error::Stopped));
+                },
+            }
+        }
+    }
+
+    /// Waits until the member has opened its ports for clients, whatever its condition is.
+    pub(crate) async fn started(&self) -> Result<(), Error> {
         match self.wait_for(|state| !matches!(state, State::Starting)).await {
             State::Ended(ending) => Err(ending.err().unwrap_or(Error::Stopped)),
-            State::Starting | State::Serving(_) => Ok(()),
+            State::Starting | State::Serving { .. } => Ok(()),
         }
     }
 
@@ -117,7 +142,7 @@ impl Embedded {
     pub async fn ended(&self) -> Result<(), Error> {
         match self.wait_for(|state| matches!(state, State::Ended(_))).await {
             State::Ended(ending) => ending,
-            State::Starting | State::Serving(_) => unreachable!("the wait ends with the member"),
+            State::Starting | State::Serving { .. } => unreachable!("the wait ends with the member"),
         }
     }
 
@@ -158,7 +183,7 @@ impl Embedded {
     pub(crate) fn handle(&self) -> Result<Option<crate::member::MemberHandle>, Error> {
         match &*self.state.borrow() {
             State::Starting => Ok(None),
-            State::Serving(member) => Ok(member.upgrade()),
+            State::Serving { member, .. } => Ok(member.upgrade()),
             State::Ended(ending) => Err(ending.clone().err().unwrap_or(Error::Stopped)),
         }
     }

@@ -1,7 +1,12 @@
 //! Tests that each of the three corruption checks detects a modified database.
 
+use futures_util::FutureExt as _;
 use stanchion_disk::RealDisk;
 use stanchion_mvcc::{RecordEditor, Store, StoreOptions};
+use stanchion_server::Embedded;
+use stanchion_server::client::Kv as _;
+use stanchion_server::config::{self, Command};
+use stanchion_server::embedded::Error;
 use std::sync::Arc;
 
 use super::repairs::{ctl, repaired};
@@ -130,6 +135,28 @@ async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
     let status = ctl(sound, "status").1;
     assert!(status.starts_with("AT RISK") && status.contains("refuses all keys"), "{status}");
     put(sound, "k", "the others go on").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_embedded_member_that_refuses_keys_is_not_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let (members, victim) = written(dir.path(), &[("corrupt-check-time", "1h")]).await;
+    corrupt(&members[victim]);
+    let Ok(Command::Serve { config, .. }) = config::load(&members[victim].args, &[]) else {
+        panic!("the member has run with these flags")
+    };
+    let embedded = Embedded::builder().config(*config).spawn().unwrap();
+    // Its own client waits until the member has opened its ports.
+    let client = embedded.client();
+    eventually("the refusal of keys", async || {
+        let refusal = client.get("k0").serializable().await.err()?;
+        refusal.to_string().contains("damaged").then_some(())
+    })
+    .await;
+    assert_eq!(embedded.ready().now_or_never(), None);
+    embedded.begin_stop();
+    assert_eq!(embedded.ready().await, Err(Error::Stopped));
+    embedded.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
