@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::Reason;
+
 macro_rules! codes {
     ($($code:ident = $number:literal,)+) => {
         /// A gRPC status code.
@@ -133,6 +135,18 @@ impl Error {
         }
     }
 
+    /// Returns the reason for which a server has refused the call or canceled the watch, if it is a known one.
+    #[must_use]
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            Error::Refused { message, .. } | Error::WatchCanceled { reason: message } => {
+                Reason::of_message(message)
+            }
+            Error::Compacted { .. } => Some(Reason::Compacted),
+            _ => None,
+        }
+    }
+
     /// Tells whether a write that failed with this error may have been applied.
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
@@ -148,16 +162,13 @@ impl Error {
     /// Tells whether the server rejected the call before executing it, because it knows no leader, does not serve yet,
     /// is a learner or requires a new token.
     pub(crate) fn has_done_nothing(&self) -> bool {
-        const ENDS: [&str; 2] = ["etcdserver: no leader", "there is no connection available"];
         self.wants_token()
-            || self.is_from_learner()
-            || matches!(self, Error::Refused { message, .. } if ENDS.iter().any(|end| message.ends_with(end)))
+            || matches!(self.reason(), Some(Reason::Learner | Reason::NoLeader | Reason::NotServing))
     }
 
     /// Tells whether only voting members execute the call, and the server is none.
     pub(crate) fn is_from_learner(&self) -> bool {
-        let learner = |message: &str| message.ends_with("etcdserver: rpc not supported for learner");
-        matches!(self, Error::Refused { message, .. } if learner(message))
+        self.reason() == Some(Reason::Learner)
     }
 
     /// Tells whether a retry on another server, or later on the same one, may succeed.
@@ -168,19 +179,11 @@ impl Error {
 
     /// Tells whether users or roles have changed since the server received the call. It has not executed the call.
     pub(crate) fn is_from_changed_permissions(&self) -> bool {
-        let changed = |message: &str| message.ends_with("revision of auth store is old");
-        matches!(self, Error::Refused { message, .. } if changed(message))
+        matches!(self, Error::Refused { .. }) && self.reason() == Some(Reason::OldAuthRevision)
     }
 
     /// Tells whether the server requires a new token. The server has not executed the call.
     pub(crate) fn wants_token(&self) -> bool {
-        const WORDS: [&str; 3] =
-            ["invalid auth token", "revision of auth store is old", "user name is empty"];
-        match self {
-            Error::Refused { message, .. } | Error::WatchCanceled { reason: message } => {
-                WORDS.iter().any(|words| message.contains(words))
-            }
-            _ => false,
-        }
+        matches!(self.reason(), Some(Reason::InvalidToken | Reason::OldAuthRevision | Reason::NoUser))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::Reason;
 use http::{HeaderMap, HeaderValue, header};
 use stanchion_api::etcdserverpb::AuthenticateRequest;
 use stanchion_sync::Mutex;
@@ -97,9 +98,7 @@ impl Identity {
         let headers = match connection.call(user, &anonymous.plain).await {
             Ok(answer) => Headers::new(Some(&answer.token))?,
             // Authentication is disabled in the cluster, so calls need no token.
-            Err(Error::Refused { message, .. }) if message.contains("authentication is not enabled") => {
-                anonymous
-            }
+            Err(error) if error.reason() == Some(Reason::AuthDisabled) => anonymous,
             Err(error) => {
                 channel.leave_after(&error, &connection);
                 return Err(error);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::Reason;
 use stanchion_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,11 +30,7 @@ impl Client {
         let sent = Instant::now();
         let granted = match self.call(&LeaseGrantRequest { ttl: seconds, id }).await {
             Ok(answer) => answer.ttl,
-            Err(Error::Refused { code: Code::FailedPrecondition, message })
-                if message.contains("lease already exists") =>
-            {
-                seconds
-            }
+            Err(error) if error.reason() == Some(Reason::LeaseExists) => seconds,
             Err(error) => return Err(error),
         };
         let ttl = Duration::from_secs(granted.unsigned_abs());

@@ -25,6 +25,7 @@ mod mirror;
 pub mod naming;
 mod options;
 mod random;
+mod reason;
 #[cfg(feature = "srv")]
 mod srv;
 pub mod sync;
@@ -40,6 +41,7 @@ pub use kv::{Delete, Get, Kv, Operation, Outcome, Put, Txn, compare, op};
 pub use lease::Lease;
 pub use mirror::{Mirror, Update};
 pub use options::Options;
+pub use reason::Reason;
 #[cfg(feature = "srv")]
 pub use srv::{SrvRecord, discover, discover_records};
 pub use watch::{Changes, Watch, Watcher};

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::Reason;
 use bytes::Bytes;
 use stanchion_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -288,7 +289,7 @@ impl Watcher {
             }
             let reason = response.cancel_reason;
             // The member has lost its leader. Another member may know the leader.
-            if reason.contains("no leader") {
+            if Reason::of_message(&reason) == Some(Reason::NoLeader) {
                 return Err(Error::Refused { code: Code::Unavailable, message: reason });
             }
             return Err(Error::WatchCanceled { reason });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use stanchion_client::proto::{HashKvRequest, HashKvResponse};
-use stanchion_client::{Client, Code, Error};
+use stanchion_client::{Client, Code, Error, Reason};
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
@@ -50,7 +50,7 @@ impl Data {
                 return data;
             }
             // A member that is behind gets time to reach the same revision.
-            let is_compacted = |error: &Error| error.to_string().contains("has been compacted");
+            let is_compacted = |error: &Error| error.reason() == Some(Reason::Compacted);
             if revision == 0 || answers.iter().any(|(_, answer)| answer.as_ref().is_err_and(is_compacted)) {
                 let headers = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()?.header);
                 revision = common_revision(headers.map(|header| header.revision).collect());

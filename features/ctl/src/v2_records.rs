@@ -10,7 +10,7 @@ use http::Method;
 use prost::Message as _;
 use prost::bytes::Bytes;
 use stanchion_client::proto::{KeyValue, TxnRequest};
-use stanchion_client::{Client, Error, compare, op};
+use stanchion_client::{Client, Error, Reason, compare, op};
 
 use crate::output::complain;
 use crate::v2_target::Target;
@@ -33,7 +33,7 @@ pub(crate) async fn are_reserved(client: &Client) -> Result<bool, Error> {
     let request = TxnRequest { compare, success: vec![op::delete(RESERVED).into()], failure: Vec::new() };
     match client.call(&request).await {
         Ok(_) => Ok(false),
-        Err(Error::Refused { message, .. }) => Ok(message.ends_with("are reserved")),
+        Err(refused @ Error::Refused { .. }) => Ok(refused.reason() == Some(Reason::ReservedKeys)),
         Err(error) => Err(error),
     }
 }

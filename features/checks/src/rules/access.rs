@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest};
-use stanchion_client::{Client, Error};
+use stanchion_client::{Client, Error, Reason};
 use tokio::task::JoinSet;
 
 use super::finding::{Finding, Severity};
@@ -33,9 +33,10 @@ pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
 
 /// Tells whether the cluster has access control and accepts the request only from another user.
 pub fn wants_user(error: &str) -> bool {
-    ["permission denied", "user name is empty", "invalid auth token"]
-        .iter()
-        .any(|words| error.contains(words))
+    matches!(
+        Reason::of_message(error),
+        Some(Reason::PermissionDenied | Reason::NoUser | Reason::InvalidToken)
+    )
 }
 
 pub(super) fn unchecked(what: &str, error: &Error) -> Finding {

@@ -1,11 +1,12 @@
 //! Remedies for endpoints that cannot be reached.
 
+use stanchion_client::Reason;
+
 use crate::survey::IS_PROXY;
 
 /// Words in the error of an endpoint, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 11] = [
+const REMEDIES: [(&str, &str); 10] = [
     (IS_PROXY, "name a member in --endpoints"),
-    ("not supported for learner", "a learner does not list the members: add a voting member to --endpoints"),
     ("the standby has no data", "correct the cause in this message; the standby tries again each second"),
     ("belongs to another cluster", "remove it from --endpoints"),
     ("tls: certificate required", "the member requires a client certificate: add --cert FILE and --key FILE"),
@@ -38,9 +39,6 @@ const MEMBER_IS_DOWN: &str = "check --endpoints, and on the machine of a member:
 const MEMBER_WAITS: &str = "the member hangs, or it has no quorum, which --user needs. Start the missing members; if they \
                             are lost, see \"No quorum\" in docs/troubleshooting.md";
 
-/// Errors of requests that a member has received and not executed.
-const UNANSWERED: [&str; 3] = ["no answer within", "no leader", "request timed out"];
-
 /// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is not an HTTP/2 frame.
 const ACCEPTED: [&str; 6] = [
     "broken pipe",
@@ -54,12 +52,17 @@ const ACCEPTED: [&str; 6] = [
 /// Returns the remedy for the error of an endpoint.
 pub fn remedy(error: &str) -> &'static str {
     let is_connected = !error.starts_with("no server can be reached");
-    let waits = is_connected && UNANSWERED.iter().any(|words| error.contains(words));
+    let is_unanswered = error.contains("no answer within")
+        || matches!(Reason::of_message(error), Some(Reason::NoLeader | Reason::TimedOut));
+    let waits = is_connected && is_unanswered;
     specific_remedy(error).unwrap_or(if waits { MEMBER_WAITS } else { MEMBER_IS_DOWN })
 }
 
 /// Returns the remedy for an error that shows that a server runs at the endpoint.
 pub(super) fn specific_remedy(error: &str) -> Option<&'static str> {
+    if Reason::of_message(error) == Some(Reason::Learner) {
+        return Some("a learner does not list the members: add a voting member to --endpoints");
+    }
     let error = error.to_lowercase();
     let known = REMEDIES.iter().find(|(words, _)| error.contains(&words.to_lowercase()));
     let lacks_tls = !error.contains("https://") && ACCEPTED.iter().any(|words| error.contains(words));

@@ -1,6 +1,7 @@
 //! The `auth` commands: enable or disable authentication, or show its status.
 
 use clap::Subcommand;
+use stanchion_client::Reason;
 use stanchion_client::proto::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
 };
@@ -42,7 +43,7 @@ impl Auth {
             Auth::Enable(_) => {
                 match session.call(&AuthEnableRequest {}).await {
                     // The server requires that user root has the role root, which is created here.
-                    Err(refusal) if refusal.says("root user does not have root role") => {
+                    Err(refusal) if refusal.is(Reason::NoRootRole) => {
                         session.call(&AuthRoleAddRequest { name: ROOT.to_owned() }).await?;
                         let grant = AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
                         session.call(&grant).await?;

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
-use stanchion_client::Client;
 use stanchion_client::proto::{
     AlarmRequest, AlarmType, HashKvRequest, RangeRequest, StatusRequest, alarm_request::AlarmAction,
 };
+use stanchion_client::{Client, Reason};
 
 use crate::client::arguments::Surplus;
 use crate::client::global::{Global, Session};
@@ -122,7 +122,7 @@ async fn health(client: Client, endpoint: String) -> Health {
     let took = start.elapsed();
     let error = match read {
         // The permission check needs a linearizable read, so this error proves that the read works.
-        Err(refusal) if !refusal.says("permission denied") => Some(refusal.to_string()),
+        Err(refusal) if !refusal.is(Reason::PermissionDenied) => Some(refusal.to_string()),
         _ => alarms(&client).await,
     };
     Health { endpoint, took, error }

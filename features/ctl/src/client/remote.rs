@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 
 use serde_json::Value;
 use stanchion_client::grpc::{Call, Method};
-use stanchion_client::{Client, Code, Error};
+use stanchion_client::{Client, Code, Error, Reason};
 
 use crate::client::log::{self, Level};
 use crate::failure::{Failure, exit_code};
@@ -62,9 +62,9 @@ impl Refusal {
         Refusal(error)
     }
 
-    /// Tells whether the server's error message contains `text`.
-    pub(crate) fn says(&self, text: &str) -> bool {
-        matches!(&self.0, Error::Refused { message, .. } if message.contains(text))
+    /// Tells whether the server has refused the request for this reason.
+    pub(crate) fn is(&self, reason: Reason) -> bool {
+        self.0.reason() == Some(reason)
     }
 
     /// Tells whether the request has ended without a decision of the cluster.
@@ -101,21 +101,19 @@ impl Refusal {
                     "{cause}The member may have no leader: see 'endpoint status --cluster'. --command-timeout gives it more time."
                 ));
             }
-            Error::Refused { message, .. } => message,
+            refused @ Error::Refused { .. } => match refused.reason()? {
+                Reason::NoUser => "The cluster has access control: sign in with --user.",
+                Reason::PermissionDenied => "'role grant-permission' gives a role the right to these keys.",
+                Reason::NoSpace => {
+                    "Run 'compaction', 'defrag' and 'alarm disarm', or raise the server's --quota-backend-bytes."
+                }
+                Reason::Compacted => "Read the current revision with 'get KEY -w fields', and begin there.",
+                Reason::RequestTooLarge => "The server's --max-request-bytes sets the limit.",
+                _ => return None,
+            },
             _ => return None,
         };
-        let remedies = [
-            ("user name is empty", "The cluster has access control: sign in with --user."),
-            ("permission denied", "'role grant-permission' gives a role the right to these keys."),
-            (
-                "database space exceeded",
-                "Run 'compaction', 'defrag' and 'alarm disarm', or raise the server's --quota-backend-bytes.",
-            ),
-            ("has been compacted", "Read the current revision with 'get KEY -w fields', and begin there."),
-            ("request is too large", "The server's --max-request-bytes sets the limit."),
-        ];
-        let found = remedies.iter().find(|(words, _)| advice.contains(words));
-        found.map(|(_, remedy)| (*remedy).to_owned())
+        Some(advice.to_owned())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Limits of transactions that write many key-value pairs.
 
-use stanchion_client::{Code, Error};
+use stanchion_client::{Error, Reason};
 
 /// Maximum number of pairs. By default, servers allow 128 operations per transaction and 1.5 MiB per request.
 pub(super) const PAIRS_MAX: usize = 128;
@@ -15,9 +15,8 @@ pub(super) fn pair_bytes(key: &[u8], value: &[u8]) -> usize {
 
 /// Tells whether a transaction exceeds a limit of the server or the client.
 pub(super) fn is_too_large(error: &Error) -> bool {
-    let text = error.to_string();
-    error.code() == Some(Code::ResourceExhausted) && text.contains("larger than max")
-        || ["too many operations in txn request", "request is too large"]
-            .iter()
-            .any(|words| text.contains(words))
+    matches!(
+        error.reason(),
+        Some(Reason::MessageTooLarge | Reason::TooManyOperations | Reason::RequestTooLarge)
+    )
 }

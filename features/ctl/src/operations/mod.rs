@@ -16,7 +16,7 @@ mod undo;
 mod waits;
 
 use stanchion_checks::rules;
-use stanchion_client::Client;
+use stanchion_client::{Client, Reason};
 
 use crate::failure::{Failure, exit_code};
 use crate::output::Format;
@@ -56,8 +56,11 @@ pub(crate) async fn run(
 /// Converts a failed request to a command failure.
 fn refused(error: stanchion_client::Error) -> Failure {
     let text = error.to_string();
-    let remedy =
-        if text.contains("user name is empty") { "\nAccess control is on: add --user=NAME" } else { "" };
+    let remedy = if Reason::of_message(&text) == Some(Reason::NoUser) {
+        "\nAccess control is on: add --user=NAME"
+    } else {
+        ""
+    };
     Failure::new(exit_code::ERROR, text + remedy)
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use stanchion_api::url::join_host_port;
 use stanchion_client::proto::RangeRequest;
-use stanchion_client::{Client, Endpoint, Error};
+use stanchion_client::{Client, Endpoint, Reason};
 use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpService, http_response};
 use stanchion_observe::metrics::CONTENT_TYPE as METRICS;
 use tokio::time::timeout;
@@ -65,9 +65,7 @@ impl Shared {
         let request = RangeRequest { key: self.cluster.prefix.add(b"a"), ..Default::default() };
         match timeout(ANSWER_TIMEOUT, self.cluster.client.call(&request)).await {
             Ok(Ok(_)) => None,
-            Ok(Err(Error::Refused { message, .. }))
-                if ["permission denied", "user name is empty"].iter().any(|text| message.contains(text)) =>
-            {
+            Ok(Err(error)) if matches!(error.reason(), Some(Reason::PermissionDenied | Reason::NoUser)) => {
                 None
             }
             Ok(Err(error)) => Some(format!("GET ERROR:{error}")),

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use stanchion_checks::data::Data;
 use stanchion_checks::survey::{Cluster, Survey};
-use stanchion_client::Client;
 use stanchion_client::grpc::Call;
 use stanchion_client::proto::{
     AlarmRequest, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberRemoveRequest,
 };
+use stanchion_client::{Client, Reason};
 use stanchion_replica::membership::replacement::{Evidence, Plan, Replacement, ReplacementError};
 
 use self::command_line::command_line;
@@ -31,12 +31,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Number of attempts to add or remove a member. Members count as connected after 5 s.
 const ATTEMPTS: usize = 15;
 
-/// The refusal of a change while a member is missing, or its connection is new.
-const UNHEALTHY: &str = "unhealthy cluster";
-const TOO_MANY_LEARNERS: &str = "too many learner members";
 /// Errors of a promotion that pass: the learner has not started, is behind, or its connection is new.
-const PASSING: [&str; 4] =
-    ["in sync with leader", "not enough started members", UNHEALTHY, "request timed out"];
+const PASSING: [Reason; 4] =
+    [Reason::LearnerBehind, Reason::TooFewStarted, Reason::Unhealthy, Reason::TimedOut];
 
 /// Replaces the member `old`, a name or an id, by one with the name `name` and the peer URLs `urls`.
 pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<String>) -> Result<(), Failure> {
@@ -51,7 +48,7 @@ pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<Stri
     let new = match plan {
         Plan::RemoveFirst { old } => remove_and_add(&client, old, request).await?,
         Plan::AddFirst { old, runs: false } => match add(&client, request, true).await {
-            Err(refusal) if refusal.says(UNHEALTHY) || refusal.says(TOO_MANY_LEARNERS) => {
+            Err(refusal) if refusal.is(Reason::Unhealthy) || refusal.is(Reason::TooManyLearners) => {
                 remove_and_add(&client, old, request).await?
             }
             added => added.map_err(|refusal| explained(refusal, &before))?,
@@ -149,7 +146,7 @@ async fn remove_and_add(client: &Client, old: u64, request: Replacement<'_>) -> 
     let voters = remove(client, old).await?.members.iter().filter(|member| !member.is_learner).count();
     let added = match patiently(|| add(client, request, true)).await {
         // Two voters keep their majority while a third one starts.
-        Err(refusal) if refusal.says(TOO_MANY_LEARNERS) && voters >= 2 => {
+        Err(refusal) if refusal.is(Reason::TooManyLearners) && voters >= 2 => {
             patiently(|| add(client, request, false)).await
         }
         added => added,
@@ -183,7 +180,7 @@ async fn quietly<C: Call + Sync>(client: &Client, request: C) -> Result<C::Answe
 async fn patiently<T, F: Future<Output = Result<T, Refusal>>>(change: impl Fn() -> F) -> Result<T, Refusal> {
     for _ in 1..ATTEMPTS {
         match change().await {
-            Err(refusal) if refusal.says(UNHEALTHY) => tokio::time::sleep(PAUSE).await,
+            Err(refusal) if refusal.is(Reason::Unhealthy) => tokio::time::sleep(PAUSE).await,
             changed => return changed,
         }
     }
@@ -192,9 +189,9 @@ async fn patiently<T, F: Future<Output = Result<T, Refusal>>>(change: impl Fn() 
 
 /// Adds the remedy to the refusal of a new member.
 fn explained(refusal: Refusal, cluster: &Cluster) -> Failure {
-    if refusal.says(UNHEALTHY) {
+    if refusal.is(Reason::Unhealthy) {
         error("the cluster accepts no new member while another one has failed; see 'doctor'")
-    } else if refusal.says(TOO_MANY_LEARNERS) {
+    } else if refusal.is(Reason::TooManyLearners) {
         let learners = cluster.members.iter().filter(|seen| seen.member.is_learner).map(|seen| {
             let state = if seen.member.name.is_empty() { "has never started" } else { "is a learner" };
             format!("\n{:x} at {} {state}", seen.member.id, seen.member.peer_ur_ls.join(","))
@@ -203,7 +200,7 @@ fn explained(refusal: Refusal, cluster: &Cluster) -> Failure {
             "the cluster accepts no further learner: promote or remove one, or raise --max-learners{}",
             learners.collect::<String>()
         ))
-    } else if refusal.says("permission denied") {
+    } else if refusal.is(Reason::PermissionDenied) {
         error(format_args!("{refusal}\nRun the command as root of the cluster: --user root"))
     } else {
         refusal.into()
@@ -240,7 +237,7 @@ async fn promotion_step(client: &Client, id: u64) -> Result<Option<bool>, Refusa
     let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(None) };
     if member.is_learner {
         match quietly(client, MemberPromoteRequest { id }).await {
-            Err(refusal) if PASSING.iter().any(|text| refusal.says(text)) => return Ok(Some(false)),
+            Err(refusal) if PASSING.iter().any(|reason| refusal.is(*reason)) => return Ok(Some(false)),
             promoted => drop(promoted?),
         }
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use stanchion_client::proto::{KeyValue, LeaseTimeToLiveRequest};
-use stanchion_client::{Client, Error};
+use stanchion_client::{Client, Error, Reason};
 
 use self::resume::{Found, Interrupted, examine};
 use super::lines::{End, FORMAT_VERSION, Head, Pair};
@@ -145,7 +145,7 @@ impl From<Error> for Stopped {
 fn reason(path: &Path, stopped: &Stopped, revision: i64) -> String {
     let path = path.display();
     match stopped {
-        Stopped::Call(error) if error.to_string().contains("has been compacted") => {
+        Stopped::Call(error) if error.reason() == Some(Reason::Compacted) => {
             format!(
                 "revision {revision} has been compacted, so the export cannot continue; remove {path} and export again"
             )

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use stanchion_client::proto::{KeyValue, LeaseGrantRequest, TxnResponse};
-use stanchion_client::{Client, Error, Kv as _, Outcome, compare, op};
+use stanchion_client::{Client, Error, Kv as _, Outcome, Reason, compare, op};
 
 use super::Stopped;
 use super::batch::{Batch, Entry};
@@ -167,7 +167,7 @@ impl<'a> Store<'a> {
             .collect();
         for (id, ttl) in leases {
             match self.client.call(&LeaseGrantRequest { id, ttl }).await {
-                Err(Error::Refused { message, .. }) if message.contains("lease already exists") => {}
+                Err(error) if error.reason() == Some(Reason::LeaseExists) => {}
                 granted => drop(granted?),
             }
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use stanchion_client::proto::{EventType, StatusRequest};
-use stanchion_client::{Client, Error, Kv as _, Watcher};
+use stanchion_client::{Client, Error, Kv as _, Reason, Watcher};
 
 /// Time between two requests for a progress report. A server ignores them while the watch reads the history.
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -95,17 +95,16 @@ async fn watch_all_keys(client: &Client, first: i64, last: i64) -> Result<Watche
         Err(error) => Err(error),
     };
     opened.map_err(|error| match error {
-        error if error.to_string().contains("permission denied") => Error::Invalid(NEEDS_ALL_KEYS.to_owned()),
+        error if error.reason() == Some(Reason::PermissionDenied) => {
+            Error::Invalid(NEEDS_ALL_KEYS.to_owned())
+        }
         error => error,
     })
 }
 
 /// Tells whether a read failed because a compaction has removed its revision.
 pub(super) fn is_compacted(error: &Error) -> bool {
-    match error {
-        Error::Refused { message, .. } => message.contains("has been compacted"),
-        error => matches!(error, Error::Compacted { .. }),
-    }
+    error.reason() == Some(Reason::Compacted)
 }
 
 #[cfg(test)]

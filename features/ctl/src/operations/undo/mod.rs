@@ -22,7 +22,7 @@ use serde_json::Value;
 use stanchion_backup::archive::Point;
 use stanchion_backup::when::{parse_time, time_text};
 use stanchion_client::proto::{KeyValue, ResponseHeader};
-use stanchion_client::{Client, Error, Kv as _};
+use stanchion_client::{Client, Error, Kv as _, Reason};
 use tokio::signal::unix::SignalKind;
 
 use self::archive::{Backup, State};
@@ -137,14 +137,12 @@ pub(crate) async fn run(undo: Undo, client: &Client, is_json: bool) -> Result<()
 }
 
 fn refused(cause: Error) -> Failure {
-    let remedy = match cause.to_string() {
-        _ if is_compacted(&cause) => {
+    let remedy = match cause.reason() {
+        Some(Reason::Compacted) => {
             "A compaction has removed a revision while the command ran. Repeat it; if the old state is gone, add --from ARCHIVE."
         }
-        text if text.contains("permission denied") => {
-            "The user needs permission to read and write the whole prefix."
-        }
-        text if text.contains("database space exceeded") => {
+        Some(Reason::PermissionDenied) => "The user needs permission to read and write the whole prefix.",
+        Some(Reason::NoSpace) => {
             "Raise the server's --quota-backend-bytes and run 'alarm disarm'. Do not compact: that removes the deleted keys."
         }
         _ => return super::refused(cause),

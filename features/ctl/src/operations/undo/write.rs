@@ -2,7 +2,7 @@
 
 use stanchion_client::compare::{Relation, mod_revision};
 use stanchion_client::proto::{KeyValue, TxnResponse};
-use stanchion_client::{Client, Error, Kv as _, op};
+use stanchion_client::{Client, Error, Kv as _, Reason, op};
 
 use super::report::Outcome;
 use crate::operations::limits::{BYTES_MAX, PAIRS_MAX, is_too_large, pair_bytes};
@@ -73,7 +73,7 @@ pub(super) async fn write(client: &Client, batch: Vec<Write>) -> (Vec<(Outcome, 
                 return (done, Err(Error::Malformed { endpoint: client.endpoints().join(", "), what }));
             }
             Err(error) if is_too_large(&error) => Outcome::TooLarge,
-            Err(error) if error.to_string().contains("lease not found") => Outcome::LeaseEnded,
+            Err(error) if error.reason() == Some(Reason::LeaseNotFound) => Outcome::LeaseEnded,
             Err(error) => return (done, Err(error)),
         };
         // Halving finds the limit of the server, or the keys that it refuses.
