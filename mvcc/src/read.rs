@@ -398,7 +398,7 @@ impl ReadTxn {
     /// Writes a copy of the file to `out`, for another member or as a backup. Returns its length in bytes. The copy
     /// contains the last commit before this snapshot was taken, so call [commit](crate::Store::commit) first. Writers
     /// are not blocked. With checksums, the copy is complete only if the file [is right](Self::verify). During that
-    /// check, `out` regularly gets empty writes, in which it may sleep to limit the load.
+    /// check, `out` gets one byte now and then, so that a receiver keeps its connection.
     ///
     /// # Errors
     /// An error of the file or of `out`.

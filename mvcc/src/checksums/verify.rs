@@ -70,9 +70,6 @@ impl Image {
             if steps % STEPS_PER_BYTE == 0 && held.len() > 1 {
                 written = copy.out.write_all(&held[..1]).and_then(|()| copy.out.flush());
                 held = &held[1..];
-            } else {
-                // A writer that limits the load rests here.
-                written = copy.out.write(&[]).map(drop);
             }
             written.is_ok()
         })?;
