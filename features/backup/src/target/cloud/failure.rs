@@ -1,7 +1,6 @@
 //! Turns the errors and panics of `object_store` into one line with a remedy.
 
-use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
+use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt as _;
 
@@ -20,28 +19,15 @@ const REMEDIES: [(&str, &str); 8] = [
     ("407 Proxy Authentication", "check the user and the password in the proxy's URL"),
 ];
 
-tokio::task_local! {
-    /// Set while [`explained`] catches panics.
-    static IS_CAUGHT: ();
-}
+/// The error for credentials with characters that no URL or header can contain. `object_store` would panic.
+pub(super) const UNFIT: &str =
+    "the credentials do not fit into a request; check the service or the token file that they come from";
 
-/// Runs requests. `object_store` panics if a service for identities or a token file has text that no URL or header can
-/// contain. Such a panic becomes an error and prints nothing.
+/// Runs requests. A panic of `object_store` about credentials that nothing has checked before becomes an error.
 pub(super) async fn explained<T>(work: impl Future<Output = object_store::Result<T>>) -> Result<T, String> {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let print = panic::take_hook();
-        panic::set_hook(Box::new(move |panic| {
-            let is_of_library = panic.location().is_some_and(|place| place.file().contains("object_store"));
-            if !is_of_library || IS_CAUGHT.try_get().is_err() {
-                print(panic);
-            }
-        }));
-    });
-    match AssertUnwindSafe(IS_CAUGHT.scope((), work)).catch_unwind().await {
+    match AssertUnwindSafe(work).catch_unwind().await {
         Ok(done) => done.map_err(|error| line(&error.to_string())),
-        Err(_) => Err("the credentials do not fit into a request; check the service or the token file that they come from"
-            .to_owned()),
+        Err(_) => Err(UNFIT.to_owned()),
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use http::{StatusCode, Uri};
+use http::uri::PathAndQuery;
+use http::{HeaderValue, StatusCode, Uri};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpService,
@@ -11,6 +12,7 @@ use object_store::{ClientConfigKey, ClientOptions};
 use stanchion_http::{CONNECT_TIMEOUT, Error, is_secure};
 use stanchion_tls::{Connector, Settings};
 
+use super::failure::UNFIT;
 use super::proxy::Proxies;
 use crate::format::MAX_OBJECT_BYTES;
 
@@ -37,6 +39,18 @@ fn is_listing(uri: &Uri) -> bool {
 fn is_web_page(body: &[u8]) -> bool {
     let start = String::from_utf8_lossy(&body[..body.len().min(1000)]).to_lowercase();
     start.contains("<html") || start.contains("<!doctype html")
+}
+
+/// Whether `body` is an answer of EC2's metadata service that `object_store` cannot put into its next request: a token
+/// that is no header value, or the name of a role that is no part of a path.
+fn is_unfit_for_request(uri: &Uri, body: &[u8]) -> bool {
+    match uri.path() {
+        "/latest/api/token" => HeaderValue::from_bytes(body).is_err(),
+        "/latest/meta-data/iam/security-credentials/" => {
+            PathAndQuery::try_from([b"/", body].concat()).is_err()
+        }
+        _ => false,
+    }
 }
 
 fn failed(kind: HttpErrorKind, cause: String) -> HttpError {
@@ -77,6 +91,9 @@ impl HttpService for Http {
         if head.status.is_success() && is_listing(&uri) && is_web_page(&body) {
             let text = "the answer is a web page; the endpoint must be the service's API, not its console";
             return Err(failed(HttpErrorKind::Unknown, text.to_owned()));
+        }
+        if head.status.is_success() && is_unfit_for_request(&uri, &body) {
+            return Err(failed(HttpErrorKind::Unknown, UNFIT.to_owned()));
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }

@@ -114,6 +114,9 @@ impl Bucket {
             }
         };
         let store = self.store();
+        if store.settings.has_unfit_token_file() {
+            return Err(failed(failure::UNFIT.to_owned()));
+        }
         let work = failure::explained(async { run(&store, &self.root(&store).await?).await });
         let done = runtime.block_on(async { tokio::time::timeout(LIMIT, work).await });
         done.map_err(|_| failed(format!("no response within {LIMIT:?}")))?.map_err(failed)

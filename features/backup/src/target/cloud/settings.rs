@@ -99,6 +99,13 @@ fn url(text: &str) -> Option<String> {
 pub(super) struct Settings(BTreeMap<&'static str, String>);
 
 impl Settings {
+    /// Whether the token file of a container has text that is no header value, such as a line break.
+    pub(super) fn has_unfit_token_file(&self) -> bool {
+        let token =
+            self.0.get("aws_container_authorization_token_file").and_then(|path| std::fs::read(path).ok());
+        token.is_some_and(|token| http::HeaderValue::from_bytes(&token).is_err())
+    }
+
     pub(super) fn new(cloud: &Cloud, variables: &Variables) -> Result<Settings> {
         let mut reader = Reader { cloud, variables, options: BTreeMap::new() };
         let identity = match variables.get(&[IDENTITY]) {
