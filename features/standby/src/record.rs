@@ -9,6 +9,7 @@ use stanchion_backup::name::History;
 use stanchion_backup::note::Descent;
 use stanchion_disk::{Disk, OpenOptions};
 use stanchion_replica::boot::Layout;
+use stanchion_replica::small_file;
 use stanchion_snap::DIR_MODE;
 
 /// Maximum size of the file in bytes.
@@ -151,11 +152,6 @@ impl Record {
     /// Replaces the record durably.
     pub(crate) fn write(&self, disk: &dyn Disk, places: &Places) -> io::Result<()> {
         disk.create_dir_all(&places.data_dir, DIR_MODE)?;
-        let (path, part) = (places.record(), places.data_dir.join("standby.part"));
-        let file = disk.open(&part, OpenOptions::create().truncate())?;
-        file.write_all_at(&serde_json::to_vec(self)?, 0)?;
-        file.sync_all()?;
-        disk.rename(&part, &path)?;
-        disk.sync_dir(&places.data_dir)
+        small_file::write(disk, &places.record(), &serde_json::to_vec(self)?)
     }
 }
