@@ -1,41 +1,33 @@
-//! Password hashing with bcrypt on dedicated threads.
+//! Password hashing with bcrypt on tokio's blocking threads.
 //!
-//! A hash takes tens of milliseconds of CPU time by design. There is one thread for every two processors, so that
+//! A hash takes tens of milliseconds of CPU time by design. One hash runs for every two processors, so that
 //! many concurrent logins hardly delay other requests.
 
-use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::thread;
 
 use bcrypt::Version;
 use bytes::Bytes;
-use stanchion_sync::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::Semaphore;
 use tonic::Code;
 
-use stanchion_member::refusal::{RpcError, STOPPED, TOO_MANY_REQUESTS};
-
-/// Maximum number of requests that wait for a thread. Further ones are rejected. Those of clients wait in
-/// their own queue before, and do not reach it.
-const WAITING_MAX: usize = 10_000;
+use stanchion_member::refusal::{RpcError, STOPPED};
 
 /// Maximum length of a password in bytes. bcrypt ignores the rest, and etcd rejects longer passwords.
 const PASSWORD_MAX: usize = 72;
 const TOO_LONG: RpcError = RpcError::fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
 
-type Job = Box<dyn FnOnce() + Send>;
-
-/// A bounded pool of threads that hash passwords. The threads start with the first password.
+/// Hashes passwords, a limited number at a time. Clients wait in their own queue before.
 #[derive(Debug)]
 pub struct Passwords {
     cost: u32,
-    jobs: OnceLock<SyncSender<Job>>,
+    running: Arc<Semaphore>,
 }
 
 impl Passwords {
-    /// A pool that hashes with `cost`, the binary logarithm of the number of rounds.
+    /// Hashes with `cost`, the binary logarithm of the number of rounds.
     pub fn new(cost: u32) -> Passwords {
-        Passwords { cost, jobs: OnceLock::new() }
+        Passwords { cost, running: Arc::new(Semaphore::new(threads())) }
     }
 
     /// Hashes a new password. Returns the text to store.
@@ -60,48 +52,16 @@ impl Passwords {
     }
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, RpcError> {
-        let (done, result) = oneshot::channel();
-        let job = Box::new(move || {
-            // Skip the work if the client has disconnected.
-            if !done.is_closed() {
-                let _ = done.send(work());
-            }
-        });
-        match self.jobs.get_or_init(start).try_send(job) {
-            Ok(()) => result.await.map_err(|_| STOPPED),
-            Err(TrySendError::Full(_)) => Err(TOO_MANY_REQUESTS),
-            Err(TrySendError::Disconnected(_)) => Err(STOPPED),
-        }
+        let place = self.running.clone().acquire_owned().await.map_err(|_| STOPPED)?;
+        // The work keeps its place also after its client has disconnected.
+        let job = move || (work(), place).0;
+        tokio::task::spawn_blocking(job).await.map_err(|_| STOPPED)
     }
 }
 
 /// Returns the number of threads: one for every two processors.
 pub(crate) fn threads() -> usize {
     thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
-}
-
-/// Starts the threads. They end when the pool is dropped.
-fn start() -> SyncSender<Job> {
-    let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
-    let waiting = Arc::new(Mutex::new(waiting));
-    for _ in 0..threads() {
-        let waiting = waiting.clone();
-        let started = thread::Builder::new().name("passwords".to_owned()).spawn(move || serve(&waiting));
-        if let Err(error) = started {
-            tracing::error!(%error, "cannot start a thread for passwords");
-        }
-    }
-    jobs
-}
-
-fn serve(waiting: &Mutex<Receiver<Job>>) {
-    loop {
-        let next = waiting.lock().recv();
-        match next {
-            Ok(job) => job(),
-            Err(_) => return,
-        }
-    }
 }
 
 #[cfg(test)]
