@@ -218,7 +218,8 @@ impl ApplierLoop {
         }
         let applied = self.machine.applier().applied();
         self.shared.applied_term.store(applied.term, Ordering::Relaxed);
-        self.shared.applied.store(applied.index, Ordering::Relaxed);
+        let before = self.shared.applied.swap(applied.index, Ordering::Relaxed);
+        assert!(before <= applied.index, "the applied index falls from {before} to {}", applied.index);
         if !requests.is_empty() {
             tracing::warn!("message exceeded backend quota; raising alarm");
             self.propose(&requests);

@@ -44,7 +44,8 @@ impl Waiters {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
         let Some(waiting) = waiting.as_mut() else { return (receiver, 0) };
-        waiting.insert(id, Waiter { since: now, ending: sender });
+        let other = waiting.insert(id, Waiter { since: now, ending: sender });
+        assert!(other.is_none(), "two waiting requests have the id {id:x}");
         self.most.fetch_max(waiting.len(), Ordering::Relaxed);
         (receiver, waiting.len())
     }

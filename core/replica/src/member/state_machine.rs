@@ -78,6 +78,9 @@ impl StateMachine {
         work: ApplyWork,
         mut applied: impl FnMut(&Applier, &Entry, Option<&Effect>),
     ) -> Result<AppliedBatch, Fatal> {
+        let follows =
+            |before: &Entry, after: &Entry| after.index == before.index + 1 && after.term >= before.term;
+        assert!(work.entries().is_sorted_by(follows), "committed entries have a gap or a falling term");
         let mut report = Report { work, changes: Vec::new(), opened_term: None };
         let mut effects = Vec::new();
         for entry in report.work.entries() {

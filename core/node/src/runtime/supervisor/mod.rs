@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use stanchion_member::refusal;
 use stanchion_replica::boot::{Identity, Layout};
 use stanchion_replica::supervisor::{
-    Action, Condition, Config, Duty, Exit, Local, Memory, Outcome, PeerReport, Supervisor,
+    Action, Condition, Config, Duty, Exit, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
 };
 use tokio::task::JoinSet;
 
@@ -114,6 +114,11 @@ impl Driver {
         });
         actions.into_iter().for_each(|action| self.execute(action));
         if *supervision.conditions.borrow() != condition {
+            let has_left = supervision.conditions.borrow().phase == Phase::Leaving;
+            assert!(
+                !has_left || condition.phase == Phase::Leaving,
+                "a member that leaves returns: {condition:?}"
+            );
             self.end_waits(&condition);
             supervision.conditions.send_replace(condition);
         }
