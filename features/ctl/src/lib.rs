@@ -3,7 +3,7 @@
 //! [`run_client`] talks to running clusters, like `etcdctl`. [`run_util`] works on the files of a stopped member,
 //! like `etcdutl`. The `stanchion` program contains both.
 //!
-//! `client/` uses `operations/`, which has the commands that etcd's tools lack. Neither uses `util/`, and `util/` uses neither.
+//! `client/` uses `operations/`, which has the commands that etcd's tools lack. Neither uses `util/`.
 //! The other modules serve all three. A test of `server` checks that.
 
 mod archive_flags;

@@ -1,6 +1,9 @@
-//! Tests that crates depend only on lower layers, as the table in `docs/architecture.md` states them.
+//! Tests that crates depend only on lower layers, as the table in `docs/architecture.md` states them. The same holds
+//! for the parts of `front` and `ctl`.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
@@ -65,4 +68,75 @@ fn no_dependency_points_upwards() {
         }
     }
     assert!(checked > layers.len(), "only {checked} dependencies were found");
+}
+
+/// Returns the Rust files at or below `path`.
+fn sources(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| sources(&entry.unwrap().path())).collect(),
+        Err(_) => path.extension().filter(|it| *it == "rs").map(|_| path.to_owned()).into_iter().collect(),
+    }
+}
+
+/// Returns the first segment of each path from the root of the crate. Comments and tests do not count.
+fn roots_in(code: &str) -> Vec<String> {
+    let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let name = |path: &str| path.trim().chars().take_while(|it| it.is_alphanumeric() || *it == '_').collect();
+    let paths = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+        Some(group) => group.split(';').next().unwrap().split(',').collect(),
+        None => vec![rest],
+    });
+    paths.map(name).collect()
+}
+
+/// Checks that a part of the crate in `folder` uses only parts of later rows. Modules without a row are below all rows.
+fn parts_use_only_lower_ones(folder: &str, rows: &[&[&str]]) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder).join("src");
+    let row = |part: &str| rows.iter().position(|row| row.contains(&part));
+    let mut checked = 0;
+    for file in sources(&root) {
+        let part = file
+            .strip_prefix(&root)
+            .unwrap()
+            .iter()
+            .next()
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .trim_end_matches(".rs");
+        for used in roots_in(&fs::read_to_string(&file).unwrap()) {
+            if let Some(used_row) = row(&used).filter(|_| used != part && part != "lib") {
+                let is_lower = row(part).is_some_and(|own| own < used_row);
+                assert!(
+                    is_lower,
+                    "{} uses `{used}`, which is not below it; move the shared code down",
+                    file.display()
+                );
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 0, "no use between the parts of {folder} was found");
+}
+
+#[test]
+fn no_part_of_front_uses_a_higher_one() {
+    let rows: [&[&str]; 9] = [
+        &["serve", "waiting"],
+        &["http"],
+        &["methods"],
+        &["gateway"],
+        &["grpc"],
+        &["services"],
+        &["calls"],
+        &["flows"],
+        &["connection"],
+    ];
+    parts_use_only_lower_ones("core/front", &rows);
+}
+
+#[test]
+fn the_parts_of_ctl_form_no_circle() {
+    parts_use_only_lower_ones("features/ctl", &[&["manual"], &["client", "util"], &["operations"]]);
 }
