@@ -130,7 +130,7 @@ mod with_backup {
     }
 }
 
-/// The same functions for a build without backups, whose builder refuses their settings.
+/// The same functions for a build without backups. Its builder refuses their settings.
 #[cfg(not(feature = "backup"))]
 mod without_backup {
     use super::{Arc, Config, MemberHandle, Metrics, Result};

@@ -127,7 +127,7 @@ impl Embedded {
         }
     }
 
-    /// Waits until the member has opened its ports for clients, whatever its condition is.
+    /// Waits until the member has opened its ports for clients, in any condition.
     pub(crate) async fn started(&self) -> Result<(), Error> {
         match self.wait_for(|state| !matches!(state, State::Starting)).await {
             State::Ended(ending) => Err(ending.err().unwrap_or(Error::Stopped)),

@@ -1,4 +1,4 @@
-//! A member whose threads run: its way to readiness, its service for clients, and its stop.
+//! A running member: its way to readiness, its service for clients, and its stop.
 
 use std::mem::take;
 use std::sync::Arc;

@@ -42,7 +42,7 @@ fn is_web_page(body: &[u8]) -> bool {
 }
 
 /// Whether `body` is an answer of EC2's metadata service that `object_store` cannot put into its next request: a token
-/// that is no header value, or the name of a role that is no part of a path.
+/// or the name of a role with invalid characters.
 fn is_unfit_for_request(uri: &Uri, body: &[u8]) -> bool {
     match uri.path() {
         "/latest/api/token" => HeaderValue::from_bytes(body).is_err(),

@@ -99,7 +99,7 @@ fn url(text: &str) -> Option<String> {
 pub(super) struct Settings(BTreeMap<&'static str, String>);
 
 impl Settings {
-    /// Whether the token file of a container has text that is no header value, such as a line break.
+    /// Whether the token file of a container has characters that are invalid in a header, such as a line break.
     pub(super) fn has_unfit_token_file(&self) -> bool {
         let token =
             self.0.get("aws_container_authorization_token_file").and_then(|path| std::fs::read(path).ok());
