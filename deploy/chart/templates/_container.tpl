@@ -101,6 +101,10 @@ limits: {cpu: {{ quote $size._2 }}, memory: {{ $size._3 }}, ephemeral-storage: 2
 {{/* The arguments that restore the only member's directory. */}}
 {{- define "stanchion.restore" -}}
 {{- $settings := include "stanchion.settings" . | fromYaml -}}
+{{- /* extraEnvVars take precedence, as for the member. Kubernetes inserts their values. */ -}}
+{{- range include "stanchion.expand" (list . .Values.extraEnvVars) | fromYamlArray -}}
+{{- $_ := set $settings (toString .name) (printf "$(%v)" .name) -}}
+{{- end -}}
 - util
 {{- with .Values.restore.snapshot }}
 - snapshot
@@ -121,10 +125,8 @@ limits: {cpu: {{ quote $size._2 }}, memory: {{ $size._3 }}, ephemeral-storage: 2
 {{- end }}
 - --name=$(ETCD_NAME)
 - --data-dir=$(ETCD_DATA_DIR)
-{{- range include "stanchion.expand" (list . .Values.extraEnvVars) | fromYamlArray }}
-{{- if eq (toString .name) "ETCD_WAL_DIR" }}
-- --wal-dir=$(ETCD_WAL_DIR)
-{{- end }}
+{{- with $settings.ETCD_WAL_DIR }}
+- --wal-dir={{ . }}
 {{- end }}
 - --initial-cluster={{ include "stanchion.list" . }}
 - --initial-advertise-peer-urls=$(ETCD_INITIAL_ADVERTISE_PEER_URLS)

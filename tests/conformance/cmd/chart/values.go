@@ -65,6 +65,8 @@ func values(r *release) error {
 			"extraEnvVars[1].name=ETCD_DISASTER_RECOVERY,extraEnvVars[1].value=no,extraVolumes[0].name=log," +
 			"extraVolumeMounts[0].name=log,extraVolumeMounts[0].mountPath=/log",
 			[]string{"--wal-dir=$(ETCD_WAL_DIR)"}},
+		{"replicaCount=1,restore.enabled=true,backup.existingClaim=backup,extraEnvVars[0].name=ETCD_BACKUP_KEY_FILE,extraEnvVars[0].value=/keys",
+			[]string{"--key-file=$(ETCD_BACKUP_KEY_FILE)"}},
 		// The defaults of Bitnami's chart and of parent charts, for values that are otherwise refused.
 		{"usePasswordFiles=true,service.ports.peer=2380,service.peerPort=2380,persistence.accessMode=ReadWriteOnce,metrics.podMonitor.scheme=http," +
 			"preUpgradeJob.enabled=true,preUpgradeJob.podSecurityContext.fsGroup=1001,preUpgradeJob.containerSecurityContext.privileged=false",
