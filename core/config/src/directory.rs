@@ -24,6 +24,14 @@ pub(super) fn check(c: &Config, notices: &mut Vec<Notice>) -> Result<(), Invalid
     }
     if !has_log(&c.wal_dir) {
         warn_if_near_member(&c.data_dir, notices);
+        // Earlier releases keep this file next to `member/`. A script may have removed that, and continued after a failed restore.
+        if c.data_dir.join("log-end").exists() && !c.join_existing && !c.auto_join {
+            notices.push(Notice::warn(format!(
+                "an empty member begins in {}, which has had data; to keep that data, stop it, remove member/ and restore a \
+                 snapshot",
+                c.data_dir.display()
+            )));
+        }
     }
     Ok(())
 }

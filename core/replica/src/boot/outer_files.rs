@@ -5,8 +5,9 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
-use stanchion_disk::{Disk, OpenOptions};
+use stanchion_disk::{Disk, File, LockKind, OpenOptions};
 use stanchion_snap::DIR_MODE;
 
 use super::{BootError, Layout};
@@ -32,15 +33,37 @@ impl Layout {
     /// Call this before any of them is read.
     ///
     /// # Errors
-    /// Errors of the file system. The next call continues.
+    /// Errors of the file system, after which the next call continues. Another process uses the directory.
     pub fn move_outer_files(&self, disk: &dyn Disk) -> Result<(), BootError> {
-        for inner in
-            self.own_files().into_iter().flat_map(|path| [path.to_owned(), path.with_extension("tmp")])
-        {
+        let files =
+            self.own_files().into_iter().flat_map(|path| [path.to_owned(), path.with_extension("tmp")]);
+        for inner in files {
             let outer = self.data_dir.join(inner.file_name().unwrap_or_default());
-            self.move_inside(disk, &outer, &inner).map_err(|source| BootError::Io { path: outer, source })?;
+            let failed = |source| BootError::Io { path: outer.clone(), source };
+            if !disk.exists(&outer).map_err(failed)? {
+                continue;
+            }
+            let _lock = self.lock_database(disk)?;
+            let moved = self.move_inside(disk, &outer, &inner);
+            if moved.is_err() && inner.with_extension("") == self.checkpoint {
+                // A full disk must not prevent the start, and the member writes this file again.
+                let _ = disk.remove_file(&inner);
+                disk.remove_file(&outer).map_err(failed)?;
+            } else {
+                moved.map_err(failed)?;
+            }
         }
         Ok(())
+    }
+
+    /// Takes a lock that conflicts with that of a running member, unless the database cannot be opened.
+    fn lock_database(&self, disk: &dyn Disk) -> Result<Option<Arc<dyn File>>, BootError> {
+        let Ok(file) = disk.open(&self.db, OpenOptions::read()) else { return Ok(None) };
+        match file.try_lock(LockKind::FlockShared) {
+            Ok(true) => Ok(Some(file)),
+            Ok(false) => Err(stanchion_wal::Error::Locked { path: self.db.clone() }.into()),
+            Err(source) => Err(BootError::Io { path: self.db.clone(), source }),
+        }
     }
 
     /// Moves a file durably into `member/`, if it exists.

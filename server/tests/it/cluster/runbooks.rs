@@ -175,6 +175,15 @@ async fn a_released_directory_opens_with_all_its_files() {
     assert!(!member.said(SHORT_LOG) && !member.said("checkpoint"));
     assert!(run(dir.path(), &member, "test $(ls -A $DATA) = member"));
 
+    // A second process takes nothing from a running member.
+    assert!(run(dir.path(), &member, "touch $DATA/disk-full"));
+    let second = format!(
+        "'{}' --data-dir=$DATA --listen-client-urls=http://127.0.0.1:0 --listen-peer-urls=http://127.0.0.1:0 \
+         --advertise-client-urls=http://127.0.0.1:1",
+        env!("CARGO_BIN_EXE_stanchion")
+    );
+    assert!(run(dir.path(), &member, &format!("{second} 2>&1 | grep -q locked; rm $DATA/disk-full")));
+
     // The files cannot be renamed into another file system.
     member.kill();
     let other = tempfile::tempdir_in("/dev/shm").unwrap();
@@ -191,4 +200,9 @@ async fn a_released_directory_opens_with_all_its_files() {
     member.start();
     member.until_said("repaired damage").await;
     assert_eq!(get(&member, "last").await.as_deref(), Some("balance=1000"));
+
+    member.kill();
+    assert!(run(dir.path(), &member, &format!("{unpack}; rm -r $DATA/member")));
+    member.start();
+    member.until_said("which has had data").await;
 }
