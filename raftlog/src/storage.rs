@@ -1,6 +1,5 @@
 //! [`DiskStorage`]: opens the files of a node, and writes them in an order that survives a crash at any point.
 
-use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -107,6 +106,7 @@ impl DiskStorage {
                 return Err(Error::Lost { dir: dir.to_owned(), what: "its log".to_owned() });
             }
             check_members(members)?;
+            EndFile::remove(&**disk, dir)?;
             Wal::create(disk.clone(), &log_dir, &[FORMAT, &members.encode()].concat(), log_options)?;
         }
         let foreign = || Error::Foreign { dir: dir.to_owned() };
@@ -114,8 +114,7 @@ impl DiskStorage {
         let members = first_members(disk, &log_dir)?.ok_or_else(foreign)?;
         let id = newest_snapshot(disk, &log_dir)?.id();
         let mut opening = Wal::open_at(disk.clone(), &log_dir, id, log_options)?;
-        // Without the directory of the snapshots, the storage is new, and a file with an end is that of a former one.
-        let (end, recorded) = EndFile::open(&**disk, dir, disk.list(&snap_dir).is_err() && id.index == 0)?;
+        let (end, recorded) = EndFile::open(&**disk, dir)?;
         if let Some(recorded) = recorded {
             opening = opening.reaching(recorded);
         }
@@ -131,7 +130,9 @@ impl DiskStorage {
         }
 
         let (snapshots, _) = Snapshotter::open(disk.clone(), snap_dir)?;
-        sync_names(&**disk, dir)?;
+        // The caller, or an interrupted start, may have created directories without a sync.
+        let synced = disk.sync_dir(dir).and_then(|()| disk.sync_ancestors(dir));
+        synced.map_err(|source| Error::Io { path: dir.to_owned(), source })?;
         let snapshot = SnapshotMetadata { conf_state: members, index: id.index, term: id.term };
         let synced_commit = wal.hard_state().commit;
         let mut storage =
@@ -361,18 +362,6 @@ impl DiskStorage {
 /// Fails unless `holds`.
 fn require(holds: bool, what: &'static str, expected: u64, found: u64) -> Result<(), StorageError> {
     if holds { Ok(()) } else { Err(StorageError::Inconsistent { what, expected, found }) }
-}
-
-/// Makes the name of `dir` durable, and the names in it. The caller, or an interrupted start, may have created them without a sync.
-fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<()> {
-    let failed = |path: &Path, source| Error::Io { path: path.to_owned(), source };
-    disk.sync_dir(dir).map_err(|error| failed(dir, error))?;
-    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    match disk.sync_dir(parent) {
-        // A volume may be mounted in a directory that this user cannot open, or in an image that has no syncs.
-        Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => Ok(()),
-        synced => synced.map_err(|error| failed(parent, error)),
-    }
 }
 
 /// Refuses a configuration with which raft cannot start.

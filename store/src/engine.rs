@@ -5,6 +5,7 @@
 //!
 //! Locks are acquired in the order `chores`, `writer`, those of `mvcc`, `progress`.
 
+use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +31,6 @@ const EXPIRED_MAX: usize = 10_000;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An open file with its state in memory.
-#[derive(Debug)]
 pub(crate) struct Engine {
     pub(crate) file: mvcc::Store,
     pub(crate) options: Options,
@@ -42,6 +42,12 @@ pub(crate) struct Engine {
     pub(crate) progress: Mutex<Progress>,
     /// Signals each change of `progress`.
     pub(crate) changed: Condvar,
+}
+
+impl fmt::Debug for Engine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Engine").field("path", &self.file.path()).finish_non_exhaustive()
+    }
 }
 
 /// The state for which writers, watchers and the thread wait.
@@ -72,6 +78,10 @@ impl Engine {
             _ => return Err(Error::Foreign { path: path.to_owned() }),
         };
         if is_new {
+            let synced = options.disk.sync_ancestors(path);
+            synced.map_err(|error| {
+                Error::io(format!("cannot sync the folders of {}: {error}", path.display()))
+            })?;
             let mut txn = file.write();
             txn.put_record(Table::Meta, MARK.0, MARK.1.into());
             drop(txn.end());

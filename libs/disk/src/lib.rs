@@ -216,6 +216,21 @@ pub trait Disk: fmt::Debug + Send + Sync {
         self.sync_dir(parent.unwrap_or(Path::new(".")))
     }
 
+    /// Syncs each directory that `path` names above its last component. Their creator may not have done so.
+    ///
+    /// # Errors
+    /// Those of [`Disk::sync_dir`]. A directory that cannot be opened or has no syncs is skipped: a volume may be mounted in it.
+    fn sync_ancestors(&self, path: &Path) -> io::Result<()> {
+        use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+        for dir in path.ancestors().skip(1) {
+            match self.sync_dir(if dir.as_os_str().is_empty() { Path::new(".") } else { dir }) {
+                Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => {}
+                synced => synced?,
+            }
+        }
+        Ok(())
+    }
+
     /// Reads a whole file into memory. The caller must ensure that the file is not too large.
     ///
     /// # Errors

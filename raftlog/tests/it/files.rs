@@ -139,7 +139,10 @@ fn a_log_that_has_lost_its_end_is_refused_until_the_storage_is_removed() {
             None => disk.remove_file(&last).unwrap(),
         }
         assert!(matches!(open(&disk), Err(Error::Log(error)) if error.is_damage()), "{len:?}");
-        ["node/wal", "node/snap"].iter().for_each(|dir| disk.remove_dir_all(Path::new(dir)).unwrap());
+        // A copy of the files alone lacks the empty directory.
+        disk.remove_dir_all(Path::new("node/snap")).unwrap();
+        assert!(matches!(open(&disk), Err(Error::Log(error)) if error.is_damage()), "{len:?}");
+        disk.remove_dir_all(Path::new("node/wal")).unwrap();
         assert!((0..2).all(|_| open(&disk).unwrap().last_index() == Ok(0)));
     }
 }
@@ -187,4 +190,17 @@ fn directories_that_were_never_synced_survive_a_power_cut() {
         fill(&mut open(&disk).unwrap(), 40);
         assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).unwrap().last_index() == Ok(40)));
     }
+}
+
+#[test]
+fn ancestors_that_were_never_synced_survive_a_power_cut() {
+    let disk = SimDisk::new(1);
+    ["a", "a/b", "a/b/node"].iter().for_each(|dir| disk.create_dir(Path::new(dir), 0o700).unwrap());
+    let open = |disk: &SimDisk| {
+        let options =
+            stanchion_raftlog::Options::default().disk(std::sync::Arc::new(disk.clone())).log_size(2000);
+        DiskStorage::open_with("a/b/node", &crate::members(), options).unwrap()
+    };
+    open(&disk).write(None, &[entry(1, 1)], Some(HardState { term: 1, vote: 1, commit: 0 })).unwrap();
+    assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).last_index() == Ok(1)));
 }

@@ -275,3 +275,14 @@ fn a_copy_is_private_and_follows_no_link() {
     assert!(store.copy_to(path("one")).is_err() && store.copy_to(path("two")).is_err());
     assert!(std::fs::read(path("notes")).unwrap() == b"mine" && path("two").is_symlink());
 }
+
+#[test]
+fn directories_that_were_never_synced_survive_a_power_cut() {
+    let disk = SimDisk::new(1);
+    ["a", "a/b"].iter().for_each(|dir| disk.create_dir(Path::new(dir), 0o700).unwrap());
+    let open = |disk: &SimDisk| Store::open_with("a/b/db", Clock::default().options(disk)).unwrap();
+    let store = open(&disk);
+    store.put("key", "value").unwrap();
+    assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).get("key").unwrap().is_some()));
+    assert!(format!("{store:?}").len() < 300, "{store:?}");
+}
