@@ -56,7 +56,16 @@ fn usable(dir: &Path, root: &Path) -> Result<(), InvalidConfig> {
     let refused =
         |text: String| InvalidConfig::fatal(format!("cannot use the directory {}: {text}", dir.display()));
     let found = match dir.metadata() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let dangling = |path: &Path| path.read_link().ok().filter(|_| !path.exists());
+            let Some(target) = dir.components().as_path().ancestors().find_map(dangling) else {
+                return Ok(());
+            };
+            let target = target.display();
+            return Err(refused(format!(
+                "a link leads to {target}, which does not exist; mount or create it"
+            )));
+        }
         found => found,
     };
     if found.as_ref().is_ok_and(|found| !found.is_dir()) {
@@ -118,6 +127,18 @@ mod tests {
             Command::Serve { notices, .. } => Ok(notices),
             Command::Print(text) => panic!("{text}"),
         }
+    }
+
+    #[test]
+    fn a_link_to_a_disk_that_is_not_mounted_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("volume", dir.path().join("link")).unwrap();
+        for path in ["link", "link/", "link/below"] {
+            let refusal = start(&dir.path().join(path)).unwrap_err();
+            assert!(refusal.message.contains("a link leads to volume"), "{refusal}");
+        }
+        fs::create_dir(dir.path().join("volume")).unwrap();
+        start(&dir.path().join("link/below")).unwrap();
     }
 
     #[test]

@@ -133,3 +133,16 @@ fn a_restore_writes_its_log_into_a_linked_directory() {
     let names = stanchion_disk::Disk::list(&stanchion_disk::RealDisk, &place.path("volume")).unwrap();
     assert_eq!(names, ["0000000000000000-0000000000000000.wal", "lost+found"]);
 }
+
+#[test]
+fn a_restore_accepts_a_volume_with_a_linked_log_when_that_is_mounted() {
+    let place = Place::with_snapshot();
+    std::fs::create_dir_all(place.path("new/lost+found")).unwrap();
+    std::os::unix::fs::symlink("../volume", place.path("new/log")).unwrap();
+    let restore = "snapshot restore snap.db --data-dir new --wal-dir new/log";
+    place.fail(restore, 1, "\"new/log\" leads to ../volume, which does not exist; mount or create it");
+    std::fs::create_dir(place.path("volume")).unwrap();
+    place.succeed(restore);
+    assert!(place.path("volume/0000000000000000-0000000000000000.wal").exists());
+    assert!(place.path("new/member/snap/db").exists());
+}

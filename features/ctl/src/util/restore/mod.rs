@@ -235,6 +235,14 @@ fn resolved(path: &Path) -> PathBuf {
 fn check_places(disk: &dyn Disk, plan: &Plan) -> Result<(), Failure> {
     let io = |path: &Path, cause| error(format_args!("stat {}: {}", path.display(), go_text(&cause)));
     let dir = &plan.data_dir;
+    for path in std::iter::once(dir).chain(&plan.wal_dir) {
+        if let (Ok(target), false) = (path.components().as_path().read_link(), path.exists()) {
+            let (path, target) = (path.display(), target.display());
+            return Err(error(format_args!(
+                "\"{path}\" leads to {target}, which does not exist; mount or create it"
+            )));
+        }
+    }
     if let Some(wal) = &plan.wal_dir
         && resolved(&Layout::new(dir, None).snap).starts_with(resolved(wal))
     {
@@ -246,7 +254,13 @@ fn check_places(disk: &dyn Disk, plan: &Plan) -> Result<(), Failure> {
     if disk.exists(dir).map_err(|cause| io(dir, cause))? {
         // An interrupted restore may have left its temporary directory, and a former member its files next to `member/`.
         let is_left = |name: &String| name.ends_with(".part") || Layout::new(dir, None).is_remnant(name);
-        let is_empty = disk.list(dir).is_ok_and(|names| names.iter().all(is_left));
+        // The directory may be a volume, and the log's volume may be mounted or linked in it.
+        let is_volume = |name: &String| {
+            name == "lost+found"
+                || plan.wal_dir.as_ref().is_some_and(|wal| resolved(wal) == resolved(&dir.join(name)))
+        };
+        let is_empty =
+            disk.list(dir).is_ok_and(|names| names.iter().all(|name| is_left(name) || is_volume(name)));
         if !is_empty {
             return Err(error(format_args!(
                 "data-dir \"{}\" not empty or could not be read; choose a new directory",
