@@ -1,6 +1,6 @@
 //! Adapters for the compared engines: one table, one durable commit per batch, reads in one transaction.
 //!
-//! The settings fit the workload: durable commits, enough address space or cache, and no stored list of free pages.
+//! The settings fit the workload: durable commits, and enough address space or cache.
 
 use std::borrow::Cow;
 use std::ops::Bound;
