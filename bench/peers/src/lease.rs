@@ -20,7 +20,7 @@ const ROUNDS: usize = 7;
 const LEASES: u64 = 200_000;
 const TTL_SECONDS: u64 = 60;
 /// The clock advances by a millisecond after this many operations.
-const PER_MS: u64 = 1_000;
+const PER_MS: u64 = 10;
 const MISSING: &str = "the lease does not exist";
 
 pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
