@@ -42,8 +42,7 @@ pub(crate) fn copy(disk: &dyn Disk, view: &ReadTxn, path: &Path) -> Result<()> {
     };
     // Free the space. Report the original error, not that of the removal.
     write().inspect_err(|_| drop(disk.remove_file(&part)))?;
-    disk.sync_dir(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
-        .map_err(failed)
+    disk.sync_ancestors(path).map_err(failed)
 }
 
 struct Appender<'a> {

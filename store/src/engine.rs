@@ -77,11 +77,11 @@ impl Engine {
             None if found.revision == 1 && found.applied.index == 0 => true,
             _ => return Err(Error::Foreign { path: path.to_owned() }),
         };
+        // The caller may have created the directories, or put a copy in place, without a sync.
+        let synced = options.disk.sync_ancestors(path);
+        synced
+            .map_err(|error| Error::io(format!("cannot sync the folders of {}: {error}", path.display())))?;
         if is_new {
-            let synced = options.disk.sync_ancestors(path);
-            synced.map_err(|error| {
-                Error::io(format!("cannot sync the folders of {}: {error}", path.display()))
-            })?;
             let mut txn = file.write();
             txn.put_record(Table::Meta, MARK.0, MARK.1.into());
             drop(txn.end());

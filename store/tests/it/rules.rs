@@ -285,4 +285,13 @@ fn directories_that_were_never_synced_survive_a_power_cut() {
     store.put("key", "value").unwrap();
     assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).get("key").unwrap().is_some()));
     assert!(format!("{store:?}").len() < 300, "{store:?}");
+
+    disk.create_dir(Path::new("monday"), 0o700).unwrap();
+    store.copy_to("monday/db").unwrap();
+    assert!((0..20).all(|seed| disk.after_power_cut(seed).exists(Path::new("monday/db")).unwrap()));
+    drop(store);
+    disk.rename(Path::new("monday/db"), Path::new("a/b/db")).unwrap();
+    let restored = open(&disk);
+    restored.put("later", "value").unwrap();
+    assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).get("later").unwrap().is_some()));
 }
