@@ -19,6 +19,9 @@ pub(super) fn check(c: &Config, notices: &mut Vec<Notice>) -> Result<(), Invalid
         usable(root, root)?;
         warn_if_open(root, notices);
     }
+    if c.dedicated_wal_dir {
+        creatable(&c.wal_dir)?;
+    }
     for dir in std::iter::once(&member).chain(&inner) {
         usable(dir, &c.data_dir)?;
     }
@@ -48,6 +51,19 @@ fn warn_if_near_member(dir: &Path, notices: &mut Vec<Notice>) {
             found.display()
         )));
     }
+}
+
+/// Checks that a missing directory can be created. A standby, or a member that joins again, creates its log long after the start.
+fn creatable(dir: &Path) -> Result<(), InvalidConfig> {
+    let Some(above) = dir.ancestors().find(|path| path.exists()) else { return Ok(()) };
+    rustix::fs::access(above, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
+        InvalidConfig::fatal(format!(
+            "cannot create the directory {} in {}: {}; mount its disk, or create it for this user",
+            dir.display(),
+            above.display(),
+            io::Error::from(error)
+        ))
+    })
 }
 
 /// Checks one directory. The advice in the error names `root`, because subdirectories usually have the same
@@ -139,6 +155,15 @@ mod tests {
         }
         fs::create_dir(dir.path().join("volume")).unwrap();
         start(&dir.path().join("link/below")).unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_created_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        creatable(&dir.path().join("ssd/wal")).unwrap();
+        fs::write(dir.path().join("ssd"), "").unwrap();
+        let refusal = creatable(&dir.path().join("ssd/wal")).unwrap_err();
+        assert!(refusal.message.contains("mount its disk"), "{refusal}");
     }
 
     #[test]
