@@ -145,4 +145,8 @@ fn a_restore_accepts_a_volume_with_a_linked_log_when_that_is_mounted() {
     place.succeed(restore);
     assert!(place.path("volume/0000000000000000-0000000000000000.wal").exists());
     assert!(place.path("new/member/snap/db").exists());
+
+    std::fs::create_dir_all(place.path("other/ssd")).unwrap();
+    place.succeed("snapshot restore snap.db --data-dir other --wal-dir other/ssd/wal");
+    assert!(place.path("other/ssd/wal/0000000000000000-0000000000000000.wal").exists());
 }

@@ -256,8 +256,8 @@ fn check_places(disk: &dyn Disk, plan: &Plan) -> Result<(), Failure> {
         let is_left = |name: &String| name.ends_with(".part") || Layout::new(dir, None).is_remnant(name);
         // The directory may be a volume, and the log's volume may be mounted or linked in it.
         let is_volume = |name: &String| {
-            name == "lost+found"
-                || plan.wal_dir.as_ref().is_some_and(|wal| resolved(wal) == resolved(&dir.join(name)))
+            let has_log = |wal: &PathBuf| resolved(wal).starts_with(resolved(&dir.join(name)));
+            name == "lost+found" || name != "member" && plan.wal_dir.as_ref().is_some_and(has_log)
         };
         let is_empty =
             disk.list(dir).is_ok_and(|names| names.iter().all(|name| is_left(name) || is_volume(name)));
