@@ -1,22 +1,17 @@
-//! The pings of HTTP/2 clients. The library answers them without reporting them, so this module parses the frame headers on the
+//! Protection against clients that ping too often. As in gRPC's servers, they receive `GOAWAY` with
+//! `ENHANCE_YOUR_CALM` and the text `too_many_pings`, which makes gRPC clients slow down.
+//!
+//! The HTTP/2 library answers pings without reporting them. So this module parses the frame headers on the
 //! socket.
-//!
-//! As in gRPC's servers, a client that pings too often receives `GOAWAY` with `ENHANCE_YOUR_CALM` and the text
-//! `too_many_pings`, which makes it slow down.
-//!
-//! gRPC's Go client also pings to estimate the bandwidth-delay product (BDP), and enlarges its window only if the bytes until the
-//! answer set a record of bandwidth. One quick answer sets a record that a busy machine never reaches again. The window then stays
-//! at 64 KiB, and a watcher lags by seconds. These pings are therefore answered after `BDP_PING_DELAY`.
 
 use std::collections::HashSet;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Sleep, sleep};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_LEN: usize = 9;
@@ -25,11 +20,9 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PING: u8 = 6;
-const CONTINUATION: u8 = 9;
 
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
-const END_HEADERS: u8 = 4;
 
 /// Number of early pings that are tolerated between two responses.
 const EARLY_PINGS_MAX: u32 = 2;
@@ -39,11 +32,6 @@ const IDLE_MIN: Duration = Duration::from_secs(2 * 3600);
 /// `GOAWAY` frame for all streams: last stream 2^31-1, error code 11.
 const TOO_MANY_PINGS: &[u8] =
     b"\x00\x00\x16\x07\x00\x00\x00\x00\x00\x7f\xff\xff\xff\x00\x00\x00\x0btoo_many_pings";
-
-/// The frame with which gRPC's Go client estimates the BDP. It sends the next one after the answer.
-const BDP_PING: &[u8] = b"\x00\x00\x08\x06\x00\x00\x00\x00\x00\x02\x04\x10\x10\x09\x0e\x07\x07";
-/// Delay of that frame. The client's window then holds its traffic of at least 1.5 times this time.
-const BDP_PING_DELAY: Duration = Duration::from_millis(50);
 
 /// Parser for frame headers in a byte stream.
 #[derive(Debug, Default)]
@@ -64,8 +52,7 @@ struct Frame {
 }
 
 impl Frames {
-    /// Passes each header to `found`, with the number of `bytes` that follow it.
-    fn feed(&mut self, mut bytes: &[u8], mut found: impl FnMut(Frame, usize)) {
+    fn feed(&mut self, mut bytes: &[u8], mut found: impl FnMut(Frame)) {
         while !bytes.is_empty() {
             if self.left > 0 {
                 let skipped = self.left.min(bytes.len());
@@ -79,7 +66,7 @@ impl Frames {
             bytes = &bytes[taken..];
             if self.known == HEAD_LEN {
                 let [a, b, c, kind, flags, s @ ..] = self.head;
-                found(Frame { kind, flags, stream: u32::from_be_bytes(s) & 0x7fff_ffff }, bytes.len());
+                found(Frame { kind, flags, stream: u32::from_be_bytes(s) & 0x7fff_ffff });
                 self.left = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
                 self.known = 0;
             }
@@ -89,12 +76,6 @@ impl Frames {
     /// Whether the stream is at a frame boundary.
     fn is_between(&self) -> bool {
         self.known == 0 && self.left == 0
-    }
-
-    /// Whether a ping may come next. Nothing may separate the frames of a block of headers.
-    fn admits_ping(&self) -> bool {
-        let [_, _, _, kind, flags, ..] = self.head;
-        self.is_between() && (!matches!(kind, HEADERS | CONTINUATION) || flags & END_HEADERS != 0)
     }
 }
 
@@ -151,13 +132,11 @@ impl PingPolicy {
 /// A connection with an optional ping policy for HTTP/2. Other protocols pass unchanged.
 pub(crate) struct PingLimited<S> {
     stream: S,
-    /// Number of bytes of the HTTP/2 preface received. `None` for another protocol.
+    /// Number of bytes of the HTTP/2 preface received. `None` for another protocol or without a policy.
     preface: Option<usize>,
     inbound: Frames,
     outbound: Frames,
-    policy: Option<PingPolicy>,
-    /// The end of the delay, while a [`BDP_PING`] is held back.
-    bdp_ping: Option<Pin<Box<Sleep>>>,
+    policy: PingPolicy,
     /// Set after too many pings: the part of the `GOAWAY` frame that is still to be sent. Nothing more is
     /// read from the client.
     goaway: Option<&'static [u8]>,
@@ -172,44 +151,31 @@ impl<S> PingLimited<S> {
         PingLimited {
             stream,
             _permit: permit,
-            preface: Some(0),
+            preface: min.map(|_| 0),
             inbound: Frames::default(),
             outbound: Frames::default(),
-            policy: min.map(PingPolicy::new),
-            bdp_ping: None,
+            policy: PingPolicy::new(min.unwrap_or_default()),
             goaway: None,
         }
     }
 
-    /// Follows the frames of the client. Returns the position of a whole [`BDP_PING`] in `bytes`.
-    fn inspect(&mut self, bytes: &[u8]) -> Option<usize> {
-        let (seen, mut frames) = (self.preface?, bytes);
+    fn inspect(&mut self, mut bytes: &[u8]) {
+        let Some(seen) = self.preface else { return };
         if seen < PREFACE.len() {
             let part = bytes.len().min(PREFACE.len() - seen);
-            self.preface = (bytes[..part] == PREFACE[seen..seen + part]).then_some(seen + part);
-            frames = self.preface.map(|_| &bytes[part..])?;
-        }
-        let (now, mut bdp_ping) = (Instant::now(), None);
-        self.inbound.feed(frames, |frame, following| {
-            if self.policy.as_mut().is_some_and(|policy| policy.received(frame, now)) {
-                self.goaway = Some(TOO_MANY_PINGS);
+            if bytes[..part] != PREFACE[seen..seen + part] {
+                self.preface = None;
+                return;
             }
-            let begin = bytes.len().checked_sub(following + HEAD_LEN);
-            bdp_ping =
-                bdp_ping.or(begin.filter(|&at| frame.kind == PING && bytes[at..].starts_with(BDP_PING)));
-        });
-        bdp_ping
-    }
-
-    /// Appends the ping that is held back if its delay has ended. Returns whether it did.
-    fn release_bdp_ping(&mut self, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> bool {
-        let is_due = self.bdp_ping.as_mut().is_some_and(|delay| delay.as_mut().poll(context).is_ready());
-        let releases = is_due && self.inbound.admits_ping() && buf.remaining() >= BDP_PING.len();
-        if releases {
-            buf.put_slice(BDP_PING);
-            self.bdp_ping = None;
+            self.preface = Some(seen + part);
+            bytes = &bytes[part..];
         }
-        releases
+        let (now, policy) = (Instant::now(), &mut self.policy);
+        let mut too_many = false;
+        self.inbound.feed(bytes, |frame| too_many |= policy.received(frame, now));
+        if too_many {
+            self.goaway = Some(TOO_MANY_PINGS);
+        }
     }
 }
 
@@ -237,23 +203,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<S> {
             return self.send_goaway(context);
         }
         let before = buf.filled().len();
-        while !self.release_bdp_ping(context, buf) {
-            ready!(Pin::new(&mut self.stream).poll_read(context, buf))?;
-            let bdp_ping = self.inspect(&buf.filled()[before..]);
+        let read = Pin::new(&mut self.stream).poll_read(context, buf);
+        if let Poll::Ready(Ok(())) = &read {
+            self.inspect(&buf.filled()[before..]);
             if self.goaway.is_some() {
                 buf.set_filled(before);
                 return self.send_goaway(context);
             }
-            let Some(at) = bdp_ping.filter(|_| self.bdp_ping.is_none()) else { break };
-            buf.filled_mut()[before + at..].copy_within(BDP_PING.len().., 0);
-            buf.set_filled(buf.filled().len() - BDP_PING.len());
-            self.bdp_ping = Some(Box::pin(sleep(BDP_PING_DELAY)));
-            // No bytes would mean the end of the connection.
-            if buf.filled().len() > before {
-                break;
-            }
         }
-        Poll::Ready(Ok(()))
+        read
     }
 }
 
@@ -264,10 +222,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PingLimited<S> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, buf);
-        if let Poll::Ready(Ok(len)) = written
-            && let PingLimited { preface: Some(_), outbound, policy: Some(policy), .. } = &mut *self
-        {
-            outbound.feed(&buf[..len], |frame, _| policy.sent(frame));
+        if let (Poll::Ready(Ok(len)), true) = (&written, self.preface.is_some()) {
+            let PingLimited { outbound, policy, .. } = &mut *self;
+            outbound.feed(&buf[..*len], |frame| policy.sent(frame));
         }
         written
     }
@@ -297,7 +254,7 @@ mod tests {
         }
         for piece in 1..bytes.len() {
             let (mut frames, mut found) = (Frames::default(), Vec::new());
-            bytes.chunks(piece).for_each(|piece| frames.feed(piece, |frame, _| found.push(frame.kind)));
+            bytes.chunks(piece).for_each(|piece| frames.feed(piece, |frame| found.push(frame.kind)));
             assert_eq!(found, [DATA, PING, HEADERS]);
             assert!(frames.is_between());
         }
@@ -328,39 +285,11 @@ mod tests {
         assert_eq!(pings.collect::<Vec<_>>(), [false, false, false, true]);
     }
 
-    #[tokio::test]
-    async fn a_bdp_ping_arrives_after_later_frames_but_never_inside_headers() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-        let frame = |kind, flags| vec![0, 0, 1, kind, flags, 0, 0, 0, 1, 0xff];
-        let keepalive = [&BDP_PING[..HEAD_LEN], &[0; 8]].concat();
-        let (mut client, server) = tokio::io::duplex(1024);
-        let permit = std::sync::Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
-        let mut server = PingLimited::new(server, None, permit);
-        let mut exchange = async |sent: &[&[u8]], expected: &[&[u8]]| {
-            client.write_all(&sent.concat()).await.unwrap();
-            let mut received = vec![0; 1024];
-            let len = server.read(&mut received).await.unwrap();
-            assert_eq!(received[..len], expected.concat());
-            if let Some(delay) = &mut server.bdp_ping {
-                delay.await;
-            }
-        };
-        let (begun, ended) = (frame(HEADERS, 0), frame(CONTINUATION, END_HEADERS));
-        exchange(&[PREFACE, &keepalive, BDP_PING, &begun], &[PREFACE, &keepalive, &begun]).await;
-        exchange(&[&ended], &[&ended]).await;
-        exchange(&[], &[BDP_PING]).await;
-        exchange(&[BDP_PING], &[BDP_PING]).await;
-        // A divided ping passes at once.
-        exchange(&[&BDP_PING[..12]], &[&BDP_PING[..12]]).await;
-        exchange(&[&BDP_PING[12..]], &[&BDP_PING[12..]]).await;
-    }
-
     #[test]
     fn the_goaway_is_one_frame() {
         let mut frames = Frames::default();
         let mut found = Vec::new();
-        frames.feed(TOO_MANY_PINGS, |frame, _| found.push(frame.kind));
+        frames.feed(TOO_MANY_PINGS, |frame| found.push(frame.kind));
         assert_eq!(found, [7]);
         assert!(frames.is_between());
     }
