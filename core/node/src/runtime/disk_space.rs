@@ -213,7 +213,10 @@ mod tests {
         let found = member.range(Caller::default(), range).await.unwrap().into_bytes().unwrap();
         let found = pb::RangeResponse::decode(found).unwrap();
         assert_eq!(found.kvs[0].mod_revision, revision, "acknowledged writes are visible");
-        assert_eq!(member.status().await.unwrap().errors, [DISK_FULL.message]);
+        let mut errors = member.status().await.unwrap().errors;
+        // The supervisor raises this alarm at the same time.
+        errors.retain(|error| !error.ends_with("alarm:NOSPACE"));
+        assert_eq!(errors, [DISK_FULL.message]);
         let mut image = member.image().await.unwrap();
         let mut sent = 0;
         while let Some(piece) = image.pieces.recv().await {
