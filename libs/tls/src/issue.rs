@@ -1,4 +1,7 @@
-//! Generates certificates for `--auto-tls` and for demo clusters.
+//! Generates certificates for `--auto-tls` and for demo clusters. `issuer` has the authority that keeps its key.
+
+mod issuer;
+mod pkcs12;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -27,9 +30,10 @@ use x509_cert::ext::pkix::{
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
 use x509_cert::serial_number::SerialNumber;
-use x509_cert::spki::{SubjectPublicKeyInfo, SubjectPublicKeyInfoRef};
+use x509_cert::spki::{SubjectPublicKeyInfoOwned, SubjectPublicKeyInfoRef};
 use x509_cert::time::Validity;
 
+pub use self::issuer::{Credential, Issuer, Purpose};
 use crate::protocol::library;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -192,18 +196,34 @@ struct Profile {
 impl Profile {
     /// Signs the certificate of `key`; its PEM form.
     fn sign(self, key: &SecretKey, signer: &SigningKey, valid_for: Duration) -> Result<String, IssueError> {
-        let mut serial = [0; 16];
-        let random = library().secure_random;
-        random.fill(&mut serial).map_err(|error| IssueError::Content(format!("{error:?}")))?;
-        // Neither negative nor shorter than the others.
-        serial[0] = serial[0] & 0x7f | 0x40;
-        let public_key = SubjectPublicKeyInfo::from_key(&key.public_key())
-            .map_err(|error| IssueError::Content(error.to_string()))?;
-        let validity = Validity::from_now(valid_for)?;
-        let certificate = CertificateBuilder::new(self, SerialNumber::new(&serial)?, validity, public_key)?
-            .build::<_, DerSignature>(signer)?;
-        Ok(certificate.to_pem(LineEnding::LF)?)
+        sign(self, public_key(key)?, signer, Validity::from_now(valid_for)?)
     }
+}
+
+fn public_key(key: &SecretKey) -> Result<SubjectPublicKeyInfoOwned, IssueError> {
+    SubjectPublicKeyInfoOwned::from_key(&key.public_key())
+        .map_err(|error| IssueError::Content(error.to_string()))
+}
+
+fn random_bytes() -> Result<[u8; 16], IssueError> {
+    let mut bytes = [0; 16];
+    library().secure_random.fill(&mut bytes).map_err(|error| IssueError::Content(format!("{error:?}")))?;
+    Ok(bytes)
+}
+
+/// Signs a certificate with a random serial number. Returns its PEM form.
+fn sign(
+    content: impl BuilderProfile,
+    key: SubjectPublicKeyInfoOwned,
+    signer: &SigningKey,
+    validity: Validity,
+) -> Result<String, IssueError> {
+    let mut serial = random_bytes()?;
+    // Neither negative nor shorter than the others.
+    serial[0] = serial[0] & 0x7f | 0x40;
+    let certificate = CertificateBuilder::new(content, SerialNumber::new(&serial)?, validity, key)?
+        .build::<_, DerSignature>(signer)?;
+    Ok(certificate.to_pem(LineEnding::LF)?)
 }
 
 impl BuilderProfile for Profile {

@@ -32,7 +32,7 @@ pub use acceptor::{Accepted, Acceptor, Rejected};
 pub use address::{Lookup, Names};
 pub use connector::Connector;
 pub use error::{ConfigError, LoadError, Problem};
-pub use issue::{Authority, IssueError, Pair, self_signed};
+pub use issue::{Authority, Credential, IssueError, Issuer, Pair, Purpose, self_signed};
 pub use keeper::{Keeper, Refresh};
 pub use live::Certificate;
 pub use protocol::Protocol;
