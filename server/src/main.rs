@@ -34,6 +34,11 @@ fn main() -> ExitCode {
             run(args, grpc_proxy::parse, |start| grpc_proxy::run(start))
         }
         (_, [first, args @ ..]) if first == "demo-cluster" => run(args, demo::parse, demo::run),
+        (_, [first, args @ ..]) if first == "init" => {
+            let steps = stanchion_init::run(&parsed(args, stanchion_init::parse));
+            print(&steps.unwrap_or_else(|error| end(&format!("stanchion: {error:#}"), 1)));
+            return ExitCode::SUCCESS;
+        }
         (_, [first, share]) if first == "write-manual" => {
             return match stanchion_ctl::manual::write(Path::new(share), manual::server()) {
                 Ok(()) => ExitCode::SUCCESS,
@@ -73,7 +78,15 @@ fn run<Args>(
     parse: impl FnOnce(&[OsString]) -> Result<Args, clap::Error>,
     start: impl FnOnce(&Args) -> anyhow::Result<Stop>,
 ) -> ! {
-    let args = match parse(words) {
+    match start(&parsed(words, parse)) {
+        Ok(stop) => stop.exit(),
+        Err(error) => end(&format!("stanchion: {error:#}"), 1),
+    }
+}
+
+/// Parses the arguments of a command. Ends the process after its help or a mistake.
+fn parsed<Args>(words: &[OsString], parse: impl FnOnce(&[OsString]) -> Result<Args, clap::Error>) -> Args {
+    match parse(words) {
         Ok(args) => args,
         // Like etcd, the command alone prints its help.
         Err(help) if !help.use_stderr() || words.is_empty() => {
@@ -81,10 +94,6 @@ fn run<Args>(
             std::process::exit(0)
         }
         Err(refusal) => end(refusal.to_string().trim_end(), 1),
-    };
-    match start(&args) {
-        Ok(stop) => stop.exit(),
-        Err(error) => end(&format!("stanchion: {error:#}"), 1),
     }
 }
 

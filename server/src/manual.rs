@@ -32,6 +32,7 @@ pub fn server() -> Command {
         .about(about)
         .after_help(more)
         .args(flags)
+        .subcommand(stanchion_init::Init::command())
         .subcommand(Demo::command())
         .subcommand(standby)
         .subcommand(gateway::Cli::command())

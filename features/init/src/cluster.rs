@@ -1,0 +1,236 @@
+//! The directory of a cluster: its creation, further members and clients, and the renewal of its certificates.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use stanchion_tls::{Credential, Issuer, Purpose};
+
+use crate::folder::{self, Draft, EXECUTABLE, PUBLIC, SECRET, read, read_credential, write};
+use crate::member::{self, Member};
+use crate::settings::{self, Backup};
+
+/// Folder of the administrator.
+pub(crate) const ADMIN: &str = "admin";
+/// Folder with the folders of programs.
+pub(crate) const CLIENTS: &str = "clients";
+/// Script that installs the folders of the members.
+pub(crate) const DEPLOY: &str = "deploy";
+/// Period of a certificate. Apple's systems refuse servers with more than 825 days.
+pub(crate) const DAYS: u64 = 730;
+const PERIOD: Duration = Duration::from_secs(DAYS * 24 * 3600);
+const AUTHORITY_PERIOD: Duration = Duration::from_secs(3650 * 24 * 3600);
+/// Secrets of all members. Those of the backup are optional.
+const SECRETS: [&str; 3] = ["root-password", "backup.keys", "backup.credentials"];
+
+/// An open directory.
+pub(crate) struct Cluster {
+    dir: PathBuf,
+    pub(crate) members: Vec<Member>,
+    /// Signs for the client port.
+    clients: Authority,
+    /// Signs for the peer port, which has no access control.
+    peers: Authority,
+    /// Excludes other commands, which would write another list of members.
+    _lock: File,
+}
+
+struct Authority {
+    issuer: Issuer,
+    /// Name and content of the file with its certificate.
+    file: String,
+    certificate: String,
+}
+
+impl Authority {
+    fn open(admin: &Path, name: &str) -> Result<Authority> {
+        let (credential, file) = (read_credential(admin, name)?, format!("{name}.pem"));
+        let issuer = Issuer::open(&credential)
+            .with_context(|| format!("{} and {name}-key.pem", admin.join(&file).display()))?;
+        Ok(Authority { issuer, file, certificate: credential.certificate })
+    }
+
+    /// Issues a certificate in a new folder, and adds the authority's own.
+    fn issue(&self, folder: &Draft, name: &str, subject: &str, purpose: Purpose<'_>) -> Result<()> {
+        folder.write(&self.file, &self.certificate, PUBLIC)?;
+        folder.write_credential(name, &self.issuer.issue(subject, purpose, PERIOD)?)
+    }
+
+    fn renewed(&self, file: &Path, period: Duration) -> Result<String> {
+        self.issuer.renew(&read(file)?, period).with_context(|| file.display().to_string())
+    }
+}
+
+impl Cluster {
+    /// Creates the directory with new authorities and secrets.
+    pub(crate) fn create(dir: &Path, members: &[Member], backup: Option<&Backup>) -> Result<()> {
+        member::check_distinct(members)?;
+        ensure!(
+            !folder::has_files(dir),
+            "{} is not empty, and keys are never replaced. Choose another directory with --dir, or see the commands \
+             for an existing cluster: stanchion init --help",
+            dir.display()
+        );
+        ensure!(dir.file_name().is_some(), "--dir {}: write the name of a new directory", dir.display());
+        let draft = Draft::new(dir)?;
+        let admin = Draft::new(&draft.path().join(ADMIN))?;
+        // A browser may know the authorities of several clusters, and tells them apart by name.
+        let id = random_hex(4)?;
+        for (name, port) in [("ca", "client"), ("peer-ca", "peer")] {
+            let subject = format!("CN=Stanchion {port} CA {id}");
+            admin.write_credential(name, &Issuer::generate(&subject, AUTHORITY_PERIOD)?)?;
+        }
+        let authority = Authority::open(admin.path(), "ca")?;
+        authority.issue(&admin, "root", "CN=root", Purpose::Client)?;
+        // The JSON API refuses a certificate with a common name.
+        authority.issue(&admin, "browser", &format!("O=Stanchion console {id}"), Purpose::Client)?;
+        admin.write("browser.p12", read_credential(admin.path(), "browser")?.to_pkcs12()?, SECRET)?;
+        admin.write("root-password", random_hex(16)? + "\n", SECRET)?;
+        if let Some(backup) = backup {
+            admin.write("backup.keys", random_hex(32)? + "\n", SECRET)?;
+            if let Some(credentials) = &backup.credentials {
+                admin.write("backup.credentials", credentials, SECRET)?;
+            }
+        }
+        admin.write("common.conf", settings::common(backup), PUBLIC)?;
+        admin.write("members", member::list(members), PUBLIC)?;
+        admin.write("env", settings::variables(&dir.join(ADMIN), members)?, PUBLIC)?;
+        admin.finish()?;
+        draft.write(DEPLOY, include_str!("deploy.sh"), EXECUTABLE)?;
+        let cluster = Cluster::open(draft.path())?;
+        members.iter().try_for_each(|member| cluster.write_member(member))?;
+        draft.finish()
+    }
+
+    pub(crate) fn open(dir: &Path) -> Result<Cluster> {
+        let admin = dir.join(ADMIN);
+        let lock = File::open(&admin).and_then(|folder| folder.lock().map(|()| folder)).with_context(|| {
+            format!("name the directory that `stanchion init` has written with --dir: {}", admin.display())
+        })?;
+        let list = admin.join("members");
+        Ok(Cluster {
+            dir: dir.to_owned(),
+            members: member::parse_list(&read(&list)?).with_context(|| list.display().to_string())?,
+            clients: Authority::open(&admin, "ca")?,
+            peers: Authority::open(&admin, "peer-ca")?,
+            _lock: lock,
+        })
+    }
+
+    /// Writes the folder of a program, and returns its path.
+    pub(crate) fn add_client(&self, name: &str) -> Result<PathBuf> {
+        let path = self.dir.join(CLIENTS).join(name);
+        let folder = Draft::new(&path)?;
+        self.clients.issue(&folder, "client", &format!("CN={name}"), Purpose::Client)?;
+        folder.finish()?;
+        Ok(path)
+    }
+
+    pub(crate) fn add_member(&mut self, member: &Member) -> Result<()> {
+        self.check_folders()?;
+        self.members.push(member.clone());
+        member::check_distinct(&self.members)?;
+        self.write_member(member)?;
+        write(&self.dir.join(ADMIN).join("members"), member::list(&self.members), PUBLIC)?;
+        self.distribute_list()
+    }
+
+    /// Renews the certificates of the authorities, the administrator, the listed members and the programs. Returns the
+    /// folders of the programs.
+    pub(crate) fn renew(&self) -> Result<Vec<PathBuf>> {
+        self.check_folders()?;
+        let (admin, programs) = (self.dir.join(ADMIN), self.programs()?);
+        let machines = || self.members.iter().map(|member| self.dir.join(&member.name));
+        let mut of_clients = vec![admin.join("root.pem")];
+        of_clients.extend(machines().map(|folder| folder.join("server.pem")));
+        of_clients.extend(programs.iter().map(|folder| folder.join("client.pem")));
+        let of_peers = machines().map(|folder| folder.join("peer.pem")).collect();
+
+        // Nothing is written unless all certificates can be renewed.
+        let mut files = Vec::new();
+        for (authority, certificates) in [(&self.clients, of_clients), (&self.peers, of_peers)] {
+            let own = authority.renewed(&admin.join(&authority.file), AUTHORITY_PERIOD)?;
+            files.push((admin.join(&authority.file), own.clone()));
+            for file in certificates {
+                files.push((file.with_file_name(&authority.file), own.clone()));
+                files.push((file.clone(), authority.renewed(&file, PERIOD)?));
+            }
+        }
+        let certificate = self.clients.renewed(&admin.join("browser.pem"), PERIOD)?;
+        let browser = Credential { certificate, ..read_credential(&admin, "browser")? };
+        let bundle = browser.to_pkcs12().with_context(|| admin.join("browser-key.pem").display().to_string())?;
+        files.push((admin.join("browser.pem"), browser.certificate));
+
+        files.iter().try_for_each(|(file, certificate)| write(file, certificate, PUBLIC))?;
+        write(&admin.join("browser.p12"), bundle, SECRET)?;
+        self.distribute_list()?;
+        Ok(programs)
+    }
+
+    fn write_member(&self, member: &Member) -> Result<()> {
+        let (folder, admin) = (Draft::new(&self.dir.join(&member.name))?, self.dir.join(ADMIN));
+        let own = [member.host.clone()];
+        let with_loopback = [member.host.as_str(), "127.0.0.1", "localhost"].map(str::to_owned);
+        // A common name would make the holder of this certificate a user.
+        let subject = format!("O=Stanchion member,OU={}", member.name);
+        self.clients.issue(&folder, "server", &subject, Purpose::Server(&with_loopback))?;
+        self.peers.issue(&folder, "peer", &format!("CN={}", member.name), Purpose::Server(&own))?;
+        let common = read(&admin.join("common.conf"))?;
+        for secret in SECRETS.iter().filter(|secret| common.contains(&settings::installed(secret))) {
+            folder.write(secret, read(&admin.join(secret))?, SECRET)?;
+        }
+        folder.write("stanchion.conf", settings::own(member) + &common, PUBLIC)?;
+        folder.write("members", member::list(&self.members), PUBLIC)?;
+        folder.write("install", include_str!("install.sh"), EXECUTABLE)?;
+        folder.finish()
+    }
+
+    /// Checks that each listed member has its folder.
+    fn check_folders(&self) -> Result<()> {
+        for member in &self.members {
+            let folder = self.dir.join(&member.name);
+            ensure!(
+                folder.is_dir(),
+                "{} is missing. Put it back, or delete its line in {} and run: stanchion init member {}={}",
+                folder.display(),
+                self.dir.join(ADMIN).join("members").display(),
+                member.name,
+                member.host
+            );
+        }
+        Ok(())
+    }
+
+    /// Writes the list of members to their folders, and their endpoints to the administrator's variables.
+    fn distribute_list(&self) -> Result<()> {
+        let (list, admin) = (member::list(&self.members), self.dir.join(ADMIN));
+        for member in &self.members {
+            write(&self.dir.join(&member.name).join("members"), &list, PUBLIC)?;
+        }
+        write(&admin.join("env"), settings::variables(&admin, &self.members)?, PUBLIC)
+    }
+
+    /// Returns the folders of the programs in order.
+    fn programs(&self) -> Result<Vec<PathBuf>> {
+        let (parent, mut folders) = (self.dir.join(CLIENTS), Vec::new());
+        if !parent.exists() {
+            return Ok(folders);
+        }
+        for entry in fs::read_dir(&parent).with_context(|| format!("{} cannot be read", parent.display()))? {
+            let entry = entry?;
+            if entry.path().is_dir() && member::name(&entry.file_name().to_string_lossy()).is_ok() {
+                folders.push(entry.path());
+            }
+        }
+        folders.sort();
+        Ok(folders)
+    }
+}
+
+fn random_hex(bytes: usize) -> Result<String> {
+    let mut random = vec![0; bytes];
+    SystemRandom::new().fill(&mut random).map_err(|_| anyhow!("the system gives no random numbers"))?;
+    Ok(hex::encode(random))
+}

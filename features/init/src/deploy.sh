@@ -1,0 +1,35 @@
+#!/bin/sh
+# Copies each member's folder to its machine with ssh, runs the script `install` there as root, and deletes the copy.
+#   deploy [-l LOGIN] [NAME...]      default: all members in admin/members
+set -eu
+login=
+if [ "${1:-}" = -l ] && [ $# -gt 1 ]; then
+    login=$2@
+    shift 2
+fi
+cd "$(dirname "$0")"
+# Lines with a name and a host.
+members=$(sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p' admin/members)
+host_of() { echo "$members" | awk -v "name=$1" '$1 == name { print $2 }'; }
+[ $# -gt 0 ] || set -- $(echo "$members" | cut -d ' ' -f 1)
+for name in "$@"; do
+    [ -n "$(host_of "$name")" ] && [ -d "$name" ] || {
+        echo "deploy: $name is no member with a folder; usage: deploy [-l LOGIN] [NAME...]" >&2
+        exit 2
+    }
+done
+# sudo asks for a password only on a terminal.
+if [ -t 0 ]; then terminal=-t; else terminal=-T; fi
+
+failed=
+for name in "$@"; do
+    machine=$login$(host_of "$name")
+    copy=$(tar -cf - -C "$name" . | ssh "$machine" 'copy=$(mktemp -d) && tar -xof - -C $copy && echo $copy' | tail -n 1)
+    [ -n "$copy" ] &&
+        ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/install" ||
+        failed="$failed $name"
+done
+[ -z "$failed" ] || {
+    echo "deploy: not installed:$failed. Correct the cause above, and run: $0${login:+ -l ${login%@}}$failed" >&2
+    exit 1
+}

@@ -1,0 +1,206 @@
+//! Tests of the commands on a temporary directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use stanchion_config::{Command, Config};
+use stanchion_tls::{Acceptor, Connector, Settings};
+use tempfile::TempDir;
+
+const THREE: &str = "a=10.0.0.1 b=B.example c=[fd00::3] --backup-to /mnt/backup";
+
+fn init(parent: &TempDir, line: &str) -> Result<String, String> {
+    let dir = format!("--dir={}/cluster", parent.path().display());
+    let args: Vec<_> = line.split(' ').chain([dir.as_str()]).map(Into::into).collect();
+    let init = crate::parse(&args).map_err(|error| error.to_string())?;
+    crate::run(&init).map_err(|error| format!("{error:#}"))
+}
+
+fn created() -> (TempDir, PathBuf) {
+    let parent = TempDir::new().unwrap();
+    init(&parent, THREE).unwrap();
+    let dir = parent.path().join("cluster");
+    (parent, dir)
+}
+
+/// Returns all files below a folder with their contents.
+fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let below = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => BTreeMap::from([(path.clone(), fs::read(path).unwrap())]),
+    };
+    fs::read_dir(folder).unwrap().flat_map(|entry| below(entry.unwrap().path())).collect()
+}
+
+fn is_secret(path: &Path) -> bool {
+    ["-key.pem", "password", ".keys", ".credentials"].iter().any(|end| path.to_str().unwrap().ends_with(end))
+}
+
+/// Loads the settings of a member as the server does, with the files in its folder.
+fn config(folder: &Path) -> Box<Config> {
+    let text = fs::read_to_string(folder.join("stanchion.conf")).unwrap();
+    let text = text.replace("/etc/stanchion", folder.to_str().unwrap());
+    let text = text.replace("/var/lib/etcd", folder.to_str().unwrap());
+    let variables: Vec<(String, String)> = (text.lines().filter(|line| !line.starts_with('#')))
+        .filter_map(|line| line.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
+        .collect();
+    for (_, file) in variables.iter().filter(|(name, _)| name.ends_with("_FILE")) {
+        assert!(Path::new(file).exists(), "{file}");
+    }
+    let Command::Serve { config, notices } = stanchion_config::load(&[], &variables).unwrap() else { panic!() };
+    assert!(notices.iter().all(|notice| !notice.message.contains("unrecognized")), "{notices:?}");
+    config
+}
+
+/// Connects with the certificate `holder` of the directory. Returns the common name that the server sees.
+async fn connect(server: &Settings, host: &str, dir: &Path, holder: &str) -> Result<Option<String>, ()> {
+    let client = Settings {
+        cert_file: dir.join(format!("{holder}.pem")),
+        key_file: dir.join(format!("{holder}-key.pem")),
+        trusted_ca_file: server.trusted_ca_file.clone(),
+        ..Settings::default()
+    };
+    let (server, client) = (Acceptor::new(server.clone(), &["h2"]).unwrap(), Connector::new(client).unwrap());
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let (accepted, connected) = tokio::join!(server.accept(near, None), client.connect(far, host));
+    connected.map_err(drop)?;
+    accepted.map(|accepted| accepted.common_name.as_deref().map(str::to_owned)).map_err(drop)
+}
+
+async fn check_ports(dir: &Path) {
+    for (name, host) in [("a", "10.0.0.1"), ("b", "b.example"), ("c", "fd00::3")] {
+        let config = config(&dir.join(name));
+        let user = |name: &str| Ok(Some(name.to_owned()));
+        for (holder, as_client, as_peer) in [
+            ("admin/root", user("root"), Err(())),
+            ("admin/browser", Ok(None), Err(())),
+            ("clients/app/client", user("app"), Err(())),
+            ("a/server", Ok(None), Err(())),
+            ("a/peer", Err(()), user("a")),
+        ] {
+            assert_eq!(connect(&config.client_tls, host, dir, holder).await, as_client, "{holder} at {name}");
+            assert_eq!(connect(&config.peer_tls, host, dir, holder).await, as_peer, "{holder} at {name}");
+        }
+        assert!(connect(&config.client_tls, "10.0.0.9", dir, "admin/root").await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn only_members_reach_the_peer_port_before_and_after_a_renewal() {
+    let (parent, dir) = created();
+    init(&parent, "client app").unwrap();
+    check_ports(&dir).await;
+    let before = files(&dir);
+    init(&parent, "renew").unwrap();
+    check_ports(&dir).await;
+    let after = files(&dir);
+    assert!(before.keys().eq(after.keys()));
+    for (path, content) in &before {
+        let is_certificate = !is_secret(path) && path.extension().is_some_and(|end| end == "pem" || end == "p12");
+        assert_eq!(after[path] != *content, is_certificate, "{}", path.display());
+    }
+    // Machines get the new files one after the other.
+    for (path, content) in before.iter().filter(|(path, _)| path.starts_with(dir.join("a"))) {
+        fs::write(path, content).unwrap();
+    }
+    check_ports(&dir).await;
+}
+
+#[test]
+fn secrets_are_private_and_authorities_stay_with_the_administrator() {
+    let (_parent, dir) = created();
+    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    assert_eq!(mode(&dir), 0o700);
+    let all = files(&dir);
+    for path in all.keys().filter(|path| is_secret(path) || path.ends_with("browser.p12")) {
+        assert_eq!(mode(path), 0o600, "{}", path.display());
+    }
+    for key in ["admin/ca-key.pem", "admin/peer-ca-key.pem", "admin/root-key.pem", "a/peer-key.pem"] {
+        assert_eq!(all.values().filter(|content| **content == all[&dir.join(key)]).count(), 1, "{key}");
+    }
+    let (_other, other) = created();
+    for secret in ["a/root-password", "a/backup.keys"] {
+        assert_ne!(all[&dir.join(secret)], fs::read(other.join(secret)).unwrap());
+    }
+}
+
+#[test]
+fn a_further_member_gets_the_shared_settings_and_all_get_the_list() {
+    let (parent, dir) = created();
+    init(&parent, "member d=10.0.0.4").unwrap();
+    let list = "a=https://10.0.0.1:2380,b=https://b.example:2380,c=https://[fd00::3]:2380,d=https://10.0.0.4:2380";
+    for name in ["a", "b", "c", "d"] {
+        let config = config(&dir.join(name));
+        assert_eq!((config.name.as_str(), config.initial_cluster.as_str()), (name, list));
+        assert!(config.auto_join && config.enable_console);
+        assert_eq!(config.backup.unwrap().to, "/mnt/backup");
+    }
+    assert_eq!(fs::read(dir.join("d/backup.keys")).unwrap(), fs::read(dir.join("a/backup.keys")).unwrap());
+    assert!(fs::read_to_string(dir.join("admin/env")).unwrap().contains("https://10.0.0.4:2379"));
+
+    fs::write(dir.join("admin/members"), "# shorter\nd=https://10.0.0.4:2380\n").unwrap();
+    init(&parent, "renew").unwrap();
+    assert_eq!(config(&dir.join("d")).initial_cluster, "d=https://10.0.0.4:2380");
+}
+
+#[test]
+fn members_get_the_credentials_of_a_bucket() {
+    let parent = TempDir::new().unwrap();
+    let file = parent.path().join("credentials");
+    fs::write(&file, "AWS_REGION=eu-west-1\n").unwrap();
+    let line = format!("a=a.example --backup-to=s3://b/f --backup-credentials-file={}", file.display());
+    assert!(init(&parent, &line).unwrap().contains("--credentials-file /etc/stanchion/backup.credentials"));
+    let copy = config(&parent.path().join("cluster/a")).backup.unwrap().credentials_file.unwrap();
+    assert_eq!(fs::read(copy).unwrap(), fs::read(file).unwrap());
+}
+
+#[test]
+fn a_refused_command_changes_nothing() {
+    let (parent, dir) = created();
+    init(&parent, "client app").unwrap();
+    fs::copy(dir.join("a/server.pem"), dir.join("c/peer.pem")).unwrap();
+    let before = files(parent.path());
+    for (line, words) in [
+        (THREE, "never replaced"),
+        ("client app", "never replaced"),
+        ("client ../a", "a name has"),
+        ("member A=10.0.0.9", "two members have the name"),
+        ("member d=10.0.0.1", "a and d have the host"),
+        ("--backup-to /mnt/other renew", "only for a new cluster"),
+        ("renew", "c/peer.pem"),
+    ] {
+        let refusal = init(&parent, line).unwrap_err();
+        assert!(refusal.contains(words), "{line}: {refusal}");
+        assert!(files(parent.path()) == before, "{line}");
+    }
+}
+
+#[test]
+fn mistakes_are_named_before_a_file_is_written() {
+    let parent = TempDir::new().unwrap();
+    for (line, words) in [
+        ("10.0.0.1", "such as a=10.0.0.1"),
+        ("a=10.0.0.1,b=10.0.0.2", "not commas"),
+        ("a=https://10.0.0.1", "without scheme and port"),
+        ("a=10.0.0.1:2380", "without scheme and port"),
+        ("a=10.0.0.256", "neither an IP address"),
+        ("a=", "neither an IP address"),
+        ("a=-oProxy", "neither an IP address"),
+        ("a=0.0.0.0", "no address of one machine"),
+        ("admin=10.0.0.1", "another folder"),
+        ("deploy=10.0.0.1", "another folder"),
+        ("=10.0.0.1", "a name has"),
+        ("a=10.0.0.1 a=10.0.0.2", "two members"),
+        ("a=10.0.0.1 --backup-to backup", "absolute path"),
+        ("a=10.0.0.1 --backup-to /etc/backup", "cannot write below"),
+        ("a=10.0.0.1 --backup-to /mnt/a\nb", "control characters"),
+        ("a=10.0.0.1 --backup-to s3://bucket", "needs --backup-credentials-file"),
+        ("client app", "with --dir"),
+    ] {
+        let refusal = init(&parent, line).unwrap_err();
+        assert!(refusal.contains(words), "{line}: {refusal}");
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0, "{line}");
+    }
+}
