@@ -18,7 +18,11 @@ fn main() -> ExitCode {
     let mut args = std::env::args_os();
     let called_as = args.next().unwrap_or_default();
     let called_as = Path::new(&called_as).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let args: Vec<OsString> = args.collect();
+    let mut args: Vec<OsString> = args.collect();
+    if !["etcdctl", "etcdutl"].contains(&called_as) && args.first().is_some_and(|first| first == "help") {
+        args.remove(0);
+        args.push("--help".into());
+    }
     // The arguments of the tools are bytes, because they contain keys. Those of the server are text.
     match (called_as, args.as_slice()) {
         ("etcdctl", args) => return stanchion_ctl::run_client("etcdctl", args),

@@ -15,12 +15,15 @@ pub const USAGE: &str = "Usage:
   stanchion --version
     Show the version.
 
-  stanchion -h | --help
-    Show all flags.
+  stanchion -h | --help | help [COMMAND]
+    Show all flags, or the help of a command.
 
   stanchion --config-file
     Path to the server configuration file. Note that if a configuration file is
     provided, other command line flags and environment variables will be ignored.
+
+  stanchion init NAME=HOST...
+    Write the certificates, secrets and settings of a cluster for production.
 
   stanchion demo-cluster
     Start three members on this machine, for a first look or for tests. With
@@ -33,6 +36,10 @@ pub const USAGE: &str = "Usage:
   stanchion gateway start
     Forward TCP connections to the members of a cluster. With --help it shows
     its own flags.
+
+  stanchion grpc-proxy start
+    Serve many clients with shared watches and cached reads. With --help it
+    shows its own flags.
 
   stanchion ctl COMMAND
     Run a client command, as etcdctl does.
@@ -107,7 +114,7 @@ mod tests {
         assert!(help_of("proxy-dial-timeout").ends_with("(no effect: the v2 proxy is not available)"));
         assert!(!help_of("data-dir").contains("no effect"));
         assert!(
-            ["demo-cluster", "standby", "gateway", "ctl", "util"]
+            ["init", "demo-cluster", "standby", "gateway", "grpc-proxy", "ctl", "util"]
                 .iter()
                 .all(|tool| text.contains(&format!("stanchion {tool}")))
         );

@@ -48,7 +48,8 @@ pub(crate) fn call_of(tools: Tools, words: &[OsString]) -> Option<String> {
         tool.get_subcommands()
             .map(move |command| (command.get_name(), format!("{program} {}", command.get_name())))
     });
-    let own = ["demo-cluster", "gateway", "standby"].map(|name| (name, format!("stanchion {name}")));
+    let own = ["demo-cluster", "gateway", "grpc-proxy", "init", "standby"]
+        .map(|name| (name, format!("stanchion {name}")));
     let commands = commands.chain(own);
     let by_distance = commands.map(|(name, call)| (strsim::damerau_levenshtein(word, name), call));
     let (distance, call) = by_distance.min_by_key(|(distance, _)| *distance)?;

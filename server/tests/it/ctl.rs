@@ -27,6 +27,20 @@ fn timeouts_of_zero_do_not_end_a_connection() {
     assert_eq!(done(&server, &["--keepalive-timeout=0s", "get", "a"], ""), "a\n1\n");
 }
 
+#[test]
+fn help_is_a_command() {
+    for (line, words) in [
+        ("help", "stanchion init"),
+        ("help init", "--backup-to"),
+        ("help ctl get", "--prefix"),
+        ("help util", "hashkv"),
+        ("help standby", "--from"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_stanchion")).args(line.split(' ')).output().unwrap();
+        assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(words), "{line}");
+    }
+}
+
 /// Enables access control. The user `root` must exist.
 fn enable_auth(server: &Server) {
     for command in ["role add root", "user grant-role root root", "auth enable"] {
