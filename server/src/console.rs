@@ -23,5 +23,6 @@ pub(crate) fn start(config: &Config, member: MemberHandle, metrics: Arc<Metrics>
 
 fn backup(config::Backup { to, key_file, credentials_file, .. }: &config::Backup) -> Result<Backup> {
     let (target, keys) = open_archive("--backup-to", to, key_file.as_deref(), credentials_file.as_deref())?;
-    Ok(Backup::new(to.clone(), Objects::new(target, keys)))
+    Ok(Backup::new(to.clone(), Objects::new(target, keys))
+        .with_files(key_file.as_deref(), credentials_file.as_deref()))
 }

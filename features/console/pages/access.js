@@ -35,8 +35,11 @@ export const mayWrite = (session, range) => session.allows_changes && (range ? c
 export const mayAdminister = (session) => session.allows_changes && session.is_root;
 
 /** Returns the ranges below a prefix that the user may read. */
-export function readable(session, prefix) {
-  const [first, end] = bounds(prefixRange(prefix));
+export const readable = (session, prefix) => readableParts(session, prefixRange(prefix));
+
+/** Returns the parts of a range that the user may read. */
+export function readableParts(session, range) {
+  const [first, end] = bounds(range);
   return permitted(session, "read").map(([from, to]) => [from > first ? from : first, to < end ? to : end]).filter(([from, to]) => from < to)
     .map(([from, to]) => ({ key: btoa(from), range_end: btoa(to === LAST ? "\0" : to) }));
 }

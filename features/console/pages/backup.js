@@ -47,7 +47,7 @@ function timeline({ periods, at_ms: now }) {
     svg("text", { y: 30 }, at(from)), svg("text", { x: "100%", y: 30, "text-anchor": "end" }, at(now)));
 }
 
-/** Creates the card of the archive. Calls `named` with its address. */
+/** Creates the card of the archive. Calls `named` with the flags that open it. */
 function archive({ session, signal, fail }, named) {
   const state = h("div", null, h("p", { class: "weak" }, "Loading…"));
   const commands = h("div");
@@ -68,14 +68,16 @@ function archive({ session, signal, fail }, named) {
       const backup = await data("backup", {}, signal);
       const { level, title, text, fix } = judge(backup);
       const { to, listing, leads, verified_seconds: verified } = backup, found = listing?.periods ?? [];
-      named(to);
+      const files = Object.entries({ from: to, "key-file": backup.key_file, "credentials-file": backup.credentials_file });
+      const flags = files.filter(([, value]) => value).map(([name, value]) => flag(name, value)).join(" ");
+      named(flags);
       patch(state, h("p", { class: "verdict" }, badge(title, level), ` ${text}`), fix && remedy(session, fix, "the backup"),
         listing?.problems?.length > 0 && h("ul", { class: "error" }, listing.problems.map((problem) => h("li", null, sentence(problem)))),
         to && facts([["Archive", h("code", null, to)], ["Read back by the leader", !leads ? "shown in the leader's console" : verified === null ? "not yet" : `up to ${duration(verified)} ago`]]),
         found.length > 0 && timeline(listing));
       periods.show(found.toReversed());
-      patch(commands, to && [h("p", { class: "weak" }, "This command reads all files and tests a restore:"),
-        command(`stanchion util backup verify ${flag("from", to)} --restore`, "Command that verifies")]);
+      patch(commands, to && [h("p", { class: "weak" }, "On this member's machine, and as its user or root, this command reads all files and tests a restore:"),
+        command(`stanchion util backup verify ${flags} --restore`, "Command that verifies")]);
     } catch (error) {
       fail(error, state);
     }

@@ -6,7 +6,7 @@ import { badge, button, card, command, h, patch } from "./dom.js";
 import { counted, sentence } from "./text.js";
 
 /** A command in a remedy. It ends at a punctuation mark. */
-const COMMAND = /((?:stanchion ctl|systemctl|journalctl|chown|chmod)(?: [^\s,;().]+(?:\.[^\s,;().]+)*)+)/;
+const COMMAND = /((?:stanchion ctl|systemctl|journalctl|chown|chmod)(?: [^\s,;().]+(?:[.,][^\s,;().]+)*)+)/;
 const LEVELS = { error: "bad", warning: "warning" };
 
 /** Adds the flags of the connection to a command. One that names its endpoints keeps them. */

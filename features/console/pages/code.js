@@ -16,12 +16,12 @@ const PARTS = {
   json: new RegExp(`^( *)(?:(${STRING})(: ))?(.*?)(,?)$`, "s"),
   yaml: new RegExp(`^((?: |- )*)(?:(${STRING}|[^":]+)(: |:$))?(.*)()$`, "s"),
 };
-const UNSEEN = new RegExp(`((?![\\n\\t])[${INVISIBLE}])`);
+const UNSEEN = new RegExp(`((?![\\n\\t])[${INVISIBLE}])`, "u");
 
 /** Returns nodes with the same text, in which a label marks each invisible character. */
 export function visible(text) {
   const parts = text.split(UNSEEN);
-  const mark = (letter) => h("span", { class: "control", "data-code": letter === "\r" ? "CR" : letter.charCodeAt(0).toString(16).padStart(2, "0") }, letter);
+  const mark = (letter) => h("span", { class: "control", "data-code": letter === "\r" ? "CR" : letter.codePointAt(0).toString(16).padStart(2, "0") }, letter);
   return [parts.slice(0, 2 * MARKS_MAX).map((part, place) => place % 2 ? mark(part) : part), parts.slice(2 * MARKS_MAX).join("")];
 }
 

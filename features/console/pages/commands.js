@@ -4,7 +4,7 @@ import { INVISIBLE, encode, hex, utf8 } from "./text.js";
 
 /** Longest argument that Linux accepts, less some room. */
 const ARGUMENT_MAX = 120000;
-const HIDDEN = new RegExp(`[${INVISIBLE}]`);
+const HIDDEN = new RegExp(`[${INVISIBLE}]`, "u");
 const FILES = "stanchion-tls-files";
 
 /** Quotes an argument for a POSIX shell. Other bytes need `$'…'` of bash or zsh. Returns null if that is impossible. */

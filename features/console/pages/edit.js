@@ -2,16 +2,14 @@
 
 import { mayRead } from "./access.js";
 import { call, change } from "./api.js";
-import { affected, ask } from "./change.js";
+import { LISTED, affected, ask } from "./change.js";
 import { code } from "./code.js";
 import { etcdctl } from "./commands.js";
 import { difference } from "./diff.js";
 import { h, input, labelled } from "./dom.js";
 import { forms } from "./forms.js";
+import { keyLabel } from "./label.js";
 import { base64Of, bytesOf, counted, editable, encode, keyBytes, keyText, number, utf8 } from "./text.js";
-
-/** Number of affected keys that are listed before a deletion. */
-const LISTED = 100;
 
 /**
  * Asks before it puts `value()`. `seen` is the pair that the user has looked at, or null for a missing key. If another client changes
@@ -40,12 +38,29 @@ function replace(session, key, seen, value, { content, ...question }) {
   return ask({ ...question, content: [content, conflict], command: () => etcdctl(session, seen ? ["put", "--ignore-lease"] : ["put"], [key, value()]), act });
 }
 
+/** Returns why bytes are no JSON, or null. */
+function jsonMistake(bytes) {
+  try {
+    JSON.parse(utf8(bytes) ?? "");
+    return null;
+  } catch (error) {
+    return error.message;
+  }
+}
+
 /** Lets the user change the value of a pair, which must be UTF-8. */
 export function edit(session, key, seen) {
   const { text, read, note } = editable(utf8(bytesOf(seen.value)));
-  const field = h("textarea", { id: "value", rows: "14", spellcheck: "false" });
+  const warning = h("p", { class: "error", role: "status" });
+  // A number or a quoted word is seldom meant as JSON.
+  const wasJson = /^\s*[[{]/.test(text) && !jsonMistake(bytesOf(seen.value));
+  const warn = () => {
+    const mistake = wasJson && jsonMistake(read(field.value));
+    warning.textContent = mistake ? `The value is no longer valid JSON: ${mistake}` : "";
+  };
+  const field = h("textarea", { id: "value", rows: "14", spellcheck: "false", oninput: warn });
   field.value = text;
-  const content = [labelled(keyText(key), field), note && h("p", { class: "weak" }, note)];
+  const content = [labelled(keyLabel(key), field), warning, note && h("p", { class: "weak" }, note)];
   return replace(session, key, seen, () => read(field.value), { title: "Edit the value", content, label: "Put" });
 }
 

@@ -4,8 +4,9 @@ import { limitation, mayWrite, readable } from "./access.js";
 import { call } from "./api.js";
 import { button, h, input, labelled } from "./dom.js";
 import { create, remove } from "./edit.js";
+import { keyTitle } from "./label.js";
 import { search } from "./search.js";
-import { address, counted, keyBytes, keyText, link, prefixRange } from "./text.js";
+import { address, counted, keyBytes, link, prefixRange } from "./text.js";
 import { tree } from "./tree.js";
 import { showKey } from "./value.js";
 
@@ -62,7 +63,7 @@ export function keys(main, { argument, ...context }) {
     const page = (name, label) => h("a", { class: "button", href: address(name, prefix) }, label);
     const actions = h("div", { class: "actions" }, page("watch", "Watch"), page("space", "Measure space"), page("backup", "Find deletions"));
     const summary = h("p", { class: "empty" });
-    detail.append(h("div", { class: "head" }, h("h2", { class: prefix.length > 0 && "key" }, keyText(prefix) || "All keys"), actions), summary);
+    detail.append(h("div", { class: "head" }, prefix.length ? keyTitle(prefix) : h("h2", null, "All keys"), actions), summary);
     try {
       const answers = await Promise.all(readable(session, prefix).map((part) => call("kv/range", { ...part, count_only: true, serializable: !context.hasLeader() }, own)));
       const count = answers.reduce((sum, answer) => sum + Number(answer.count ?? 0), 0);

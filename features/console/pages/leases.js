@@ -5,6 +5,7 @@ import { call, change, data, repeat } from "./api.js";
 import { affected, ask } from "./change.js";
 import { etcdctl } from "./commands.js";
 import { bar, button, card, h, patch, weak } from "./dom.js";
+import { keyLabel } from "./label.js";
 import { table } from "./table.js";
 import { bytesOf, counted, duration, encode, keyText, leaseId, link, number } from "./text.js";
 
@@ -32,7 +33,7 @@ export function leases(main, { argument, session, signal, fail }) {
 
   function keys(lease) {
     if (lease.error) return weak(lease.error.replace(/^etcdserver: /, ""));
-    const items = lease.keys.slice(0, KEYS).map(bytesOf).map((key) => h("li", null, h("a", { href: link(key) }, keyText(key))));
+    const items = lease.keys.slice(0, KEYS).map(bytesOf).map((key) => h("li", null, h("a", { href: link(key) }, keyLabel(key))));
     return items.length ? h("ul", { class: "plain keys" }, items, lease.key_count > KEYS && h("li", { class: "weak" }, `and ${number(lease.key_count - KEYS)} more`)) : weak("no keys");
   }
 

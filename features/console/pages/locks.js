@@ -5,8 +5,9 @@
 import { limitation } from "./access.js";
 import { call, parts, repeat } from "./api.js";
 import { badge, card, h } from "./dom.js";
+import { keyLabel } from "./label.js";
 import { table } from "./table.js";
-import { address, bytesOf, counted, duration, keyText, leaseId, number } from "./text.js";
+import { address, bytesOf, counted, duration, keyText, leaseId, lineText, number } from "./text.js";
 
 /** Shortest interval between two searches, in milliseconds. */
 const INTERVAL = 5000;
@@ -33,9 +34,9 @@ export function locks(main, { session, signal, fail, hasLeader }) {
     caption: "Locks and elections",
     id: (client) => client.key,
     columns: [
-      { head: "Name", value: ({ name }) => name, cell: ({ name, prefix }) => h("a", { class: "key", href: address("keys", prefix) }, name) },
+      { head: "Name", value: ({ name }) => name, cell: ({ prefix }) => h("a", { class: "key", href: address("keys", prefix) }, keyLabel(prefix.subarray(0, -1))) },
       { head: "Client", value: ({ role }) => role, cell: ({ role, place }) => badge(role, place ? null : "good") },
-      { head: "Value", value: ({ value }) => keyText(bytesOf(value)) },
+      { head: "Value", value: ({ value }) => lineText(bytesOf(value)) },
       { head: "Lease", value: ({ lease }) => lease, cell: ({ lease }) => h("a", { class: "key", href: `#leases/${lease}` }, lease) },
       { head: "Lease ends in", isNumber: true, value: ({ seconds }) => seconds, cell: ({ seconds }) => seconds !== undefined && duration(seconds) },
       { head: "Since revision", isNumber: true, value: ({ revision }) => revision, cell: ({ revision }) => number(revision) },

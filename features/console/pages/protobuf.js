@@ -5,7 +5,7 @@
 // `*` list, `%` map, `~` absent if empty, `!` bytes, `?` boolean, `.` floating point, `@TYPE` message, otherwise text or whole number.
 
 import { Literal, parse } from "./json.js";
-import { base64Of, keyText, utf8 } from "./text.js";
+import { base64Of, lineText, utf8 } from "./text.js";
 
 const MAGIC = [107, 56, 115, 0];
 /** Deepest nesting that is decoded. */
@@ -56,7 +56,7 @@ function guess(value, depth) {
   const text = utf8(value);
   if (isText(text)) return text;
   const inner = depth < DEPTH_MAX && fields(value);
-  return inner ? generic(inner, depth + 1) : keyText(value);
+  return inner ? generic(inner, depth + 1) : lineText(value);
 }
 
 /** Adds a value under a name. Repeated fields become a list. */
@@ -72,7 +72,7 @@ function generic(found, depth) {
   return object;
 }
 
-const string = (value) => value instanceof Uint8Array ? utf8(value) ?? keyText(value) : String(value);
+const string = (value) => value instanceof Uint8Array ? utf8(value) ?? lineText(value) : String(value);
 const first = (found, number) => found?.find(([field]) => field === number)?.[1];
 
 /** Types by their full name, such as `core/v1.Pod`: a map from field numbers to descriptions. */
@@ -125,7 +125,7 @@ function convert(value, { flags, type }, depth) {
   if (!type) return string(value);
   const found = fields(value);
   const special = SPECIAL[type.split(".").at(-1)];
-  if (!found) return keyText(value);
+  if (!found) return lineText(value);
   return special && !types.has(type) ? special(found) : named(found, type, depth + 1);
 }
 

@@ -3,7 +3,8 @@
 import { limitation } from "./access.js";
 import { parts } from "./api.js";
 import { button, h, patch } from "./dom.js";
-import { base64Of, bytesOf, counted, keyText, link, number } from "./text.js";
+import { isLong, keyLabel, ordered } from "./label.js";
+import { base64Of, bytesOf, counted, keyText, lineText, link, number } from "./text.js";
 
 /** Number of matches after which the search waits for the user. */
 const MATCHES = 500;
@@ -11,13 +12,19 @@ const MATCHES = 500;
 const lower = (base64) => atob(base64).replace(/[A-Z]/g, (letter) => letter.toLowerCase());
 
 /** Shows a part of a value with a dot in place of bytes that are no text. */
-const dotted = (bytes) => keyText(bytes).replace(/(\\x[0-9a-f]{2})+/g, "·");
+const dotted = (bytes) => lineText(bytes).replace(/(\\x[0-9a-f]{2})+/g, "·");
 
 /** Shows bytes in Base64 with a mark on the text that was searched for. */
 function highlighted(base64, text, show) {
   const bytes = bytesOf(base64), from = lower(base64).indexOf(lower(text)), to = from + atob(text).length;
   if (from < 0) return show(bytes);
-  return [show(bytes.subarray(0, from)), h("mark", null, keyText(bytes.subarray(from, to))), show(bytes.subarray(to))];
+  return [show(bytes.subarray(0, from)), h("mark", null, ordered(lineText(bytes.subarray(from, to)))), show(bytes.subarray(to))];
+}
+
+/** Shows a key in Base64 with a mark on the text that was searched for. A key that needs more than `lineText` gets no mark. */
+function matched(base64, text) {
+  const key = bytesOf(base64);
+  return keyText(key) === lineText(key) && !isLong(key) ? highlighted(base64, text, (part) => ordered(lineText(part))) : keyLabel(key);
 }
 
 /** Creates the list of matches. `closed` is called when the user returns to the tree. */
@@ -63,7 +70,7 @@ export function search({ session, signal, fail, closed }) {
           [read, left] = [read + (part?.read ?? 0), part?.left ?? 0];
           list.append(...(part?.matches ?? []).map(({ key, excerpt }) => h("li", null,
             h("a", { href: link(bytesOf(key)), "data-key": key, "aria-current": key === marked && "true" },
-              highlighted(key, text, keyText), excerpt && h("small", null, highlighted(excerpt, text, dotted))))));
+              matched(key, text), excerpt && h("small", null, highlighted(excerpt, text, dotted))))));
         }
         state.textContent = isComplete ? `${found()} in ${counted(read, "key")}${place}.${limitation(session, prefix)}`
           : `Stopped: ${found()} in the first ${number(read)} keys${place}.`;

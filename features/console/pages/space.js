@@ -3,6 +3,7 @@
 import { limitation } from "./access.js";
 import { parts } from "./api.js";
 import { bar, card, h, patch } from "./dom.js";
+import { keyLabel } from "./label.js";
 import { table } from "./table.js";
 import { address, bytesOf, counted, keyBytes, keyText, link, number, size } from "./text.js";
 
@@ -27,13 +28,13 @@ export function space(main, { argument, session, signal, fail }) {
     id: ({ name }) => name,
     order: "Share",
     columns: [
-      { head: "Prefix", value: ({ text }) => text, cell: ({ name, text }) => h("a", { class: "key", href: target(bytesOf(name)) }, text) },
+      { head: "Prefix", value: ({ text }) => text, cell: ({ name }) => h("a", { class: "key", href: target(bytesOf(name)) }, keyLabel(bytesOf(name))) },
       { head: "Keys", isNumber: true, value: ({ keys }) => keys, cell: ({ keys }) => number(keys) },
       { head: "Size", isNumber: true, value: ({ bytes }) => bytes, cell: ({ bytes }) => bytes === undefined ? "–" : size(bytes) },
       { head: "Share", isNumber: true, value: weight, cell: (sum) => share(weight(sum) / total) },
     ],
   });
-  main.append(argument && h("p", { class: "up" }, h("a", { href: "#space" }, "All keys"), ` / ${keyText(prefix)}`),
+  main.append(argument && h("p", { class: "up" }, h("a", { href: "#space" }, "All keys"), " / ", keyLabel(prefix)),
     card("Largest prefixes", list.filter, h("div", { class: "progress" }, summary, controls), list.element));
 
   /** Adds a part of the children to `sums`, and shows them. The parts are in the order of their keys. */

@@ -23,17 +23,27 @@ export function utf8(bytes) {
 
 const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 export const hex = (byte) => DIGITS[byte];
-/** Control characters, and characters that change the direction or are invisible. */
-export const INVISIBLE = "\\u0000-\\u001f\\u007f-\\u009f\\u200b-\\u200f\\u2028-\\u202e\\u2060-\\u206f\\ufeff";
+/** Control characters, characters that change the direction or are invisible, and unusual blanks. Expressions need the flag `u`. */
+export const INVISIBLE = "\\p{Cc}\\p{Cf}\\p{Default_Ignorable_Code_Point}\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u2800\\u3000";
 // A backslash that looks like the start of `\x00` is written as such a code itself.
-const ESCAPED = new RegExp(`[${INVISIBLE}]|\\\\(?=x[0-9a-fA-F]{2})`, "g");
+const ESCAPED = new RegExp(`[${INVISIBLE}]|\\\\(?=x[0-9a-fA-F]{2})`, "gu");
+/** Characters that join the one before them. */
+const COMBINING = /[\p{M}\u1160-\u11ff]/u;
 const codes = (bytes) => Array.from(bytes, (byte) => `\\x${hex(byte)}`).join("");
+const coded = (text) => codes(encode(text));
 
-/** Shows a key on one line. Bytes without a visible character are written as `\x00`. */
-export function keyText(bytes) {
+/** Shows bytes on one line. Those without a visible character are written as `\x00`. */
+export function lineText(bytes) {
   const text = utf8(bytes);
-  if (text !== null) return text.replace(ESCAPED, (letter) => codes(encode(letter)));
+  if (text !== null) return text.replace(ESCAPED, coded);
   return Array.from(bytes, (byte) => byte > 31 && byte < 127 && byte !== 92 ? String.fromCharCode(byte) : codes([byte])).join("");
+}
+
+/** Shows a key like `lineText`. Also writes as codes: blanks at the ends, repeated blanks, and second spellings of a letter. */
+export function keyText(bytes) {
+  const text = lineText(bytes).replace(/ {2,}|^ | $/g, coded);
+  if (text === text.normalize()) return text;
+  return Array.from(text, (letter) => COMBINING.test(letter) || letter !== letter.normalize() ? coded(letter) : letter).join("");
 }
 
 /** Reads a key that a user has typed, in the form of `keyText`. */
@@ -52,7 +62,7 @@ export function editable(text) {
   if (!/\r(?!\n)|(?<!\r)\n/.test(text)) {
     return { text: text.replaceAll("\r", ""), read: (typed) => encode(typed.replaceAll("\n", "\r\n")), note: "Lines end with CR LF, also new ones." };
   }
-  const escaped = text.replace(/\r|\\(?=x[0-9a-fA-F]{2})/g, (letter) => codes(encode(letter)));
+  const escaped = text.replace(/\r|\\(?=x[0-9a-fA-F]{2})/g, coded);
   return { text: escaped, read: keyBytes, note: "The value has different line ends. \\x0d stands for CR, and \\x5c for a backslash." };
 }
 

@@ -3,7 +3,8 @@
 import { limitation } from "./access.js";
 import { parts } from "./api.js";
 import { button, h, patch, weak } from "./dom.js";
-import { base64Of, bytesOf, keyText, link, number } from "./text.js";
+import { keyLabel } from "./label.js";
+import { base64Of, bytesOf, link, number } from "./text.js";
 
 const SLASH = 47;
 /** Number of children that are loaded at once. */
@@ -62,7 +63,7 @@ export function tree({ session, signal, chosen }) {
     const level = levels.get(name), length = bytesOf(name).length;
     if (!level) return null;
     const item = ({ name: child, is_key: isKey, keys }) => {
-      const key = bytesOf(child), label = keyText(key.subarray(length)) || "(the prefix itself)";
+      const key = bytesOf(child), label = key.length > length ? keyLabel(key.subarray(length)) : "(the prefix itself)";
       if (isKey) return h("li", { "data-id": child }, h("a", { href: link(key), "data-key": child, "aria-current": child === marked && "true" }, label));
       return h("li", { "data-id": `${child} branch` },
         h("div", { class: "branch" }, h("button", { type: "button", "aria-expanded": String(opened.has(child)), onclick: () => toggle(child) }, label), weak(number(keys))),
@@ -80,7 +81,7 @@ export function tree({ session, signal, chosen }) {
   }
 
   function draw() {
-    patch(element, root && h("p", { class: "up" }, h("a", { href: "#keys" }, "All keys"), ` / ${keyText(bytesOf(root))}`), list(root));
+    patch(element, root && h("p", { class: "up" }, h("a", { href: "#keys" }, "All keys"), " / ", keyLabel(bytesOf(root))), list(root));
   }
 
   /** Shows the tree below a prefix. */

@@ -1,10 +1,11 @@
 // Lists deletions, and brings their keys back as `ctl undo` does. All requests are the user's own, through the JSON API.
 
-import { limitation, mayWrite, readable } from "./access.js";
+import { limitation, mayRead, mayWrite, readable, readableParts } from "./access.js";
 import { call, change, readDeletions } from "./api.js";
-import { affected, ask } from "./change.js";
-import { ctl, flag } from "./commands.js";
+import { ask, selection } from "./change.js";
+import { ctl } from "./commands.js";
 import { button, card, command, h, input, patch } from "./dom.js";
+import { keyLabel } from "./label.js";
 import { table } from "./table.js";
 import { bytesOf, counted, keyBytes, keyText, link, number, prefixRange } from "./text.js";
 
@@ -14,8 +15,6 @@ const KEPT = 1000;
 const PAGE = 2000;
 /** Most pairs and digits of Base64 in a transaction. Servers with the default limits accept them. */
 const PAIRS_MAX = 128, DIGITS_MAX = 1 << 20;
-/** Number of keys that the dialog lists. */
-const LISTED = 100;
 
 const after = (key) => btoa(`${atob(key)}\0`);
 
@@ -33,15 +32,27 @@ async function* keysAt(range, revision, signal) {
   }
 }
 
-/** Returns the keys of a range that exist at the revision `old`, but not at `seen`. */
-async function missing(range, old, seen, signal) {
-  const found = [], present = keysAt(range, seen, signal);
-  let next = await present.next();
-  for await (const key of keysAt(range, old, signal)) {
-    while (!next.done && atob(next.value) < atob(key)) next = await present.next();
-    if (next.value !== key) found.push(key);
+/** Yields those of `keys` that are not among `others`. Both yield keys in their order. */
+async function* without(keys, others) {
+  let next = await others.next();
+  for await (const key of keys) {
+    while (!next.done && atob(next.value) < atob(key)) next = await others.next();
+    if (next.value !== key) yield key;
   }
+}
+
+/** Returns the keys of a range that `revision` has deleted, that are missing at `seen`, and that the user may write. */
+async function restorable(session, range, revision, seen, signal) {
+  const found = [], at = (state) => keysAt(range, state, signal);
+  for await (const key of without(without(at(revision - 1), at(revision)), at(seen))) if (mayWrite(session, { key })) found.push(key);
   return found;
+}
+
+/** Whether `ctl undo` restores only keys of this deletion. It takes a prefix, so the deletion must have had all keys below it. */
+async function hasCommand(session, { prefix, revision, keys }, signal) {
+  const range = prefixRange(prefix);
+  if (!mayRead(session, range) || !mayWrite(session, range)) return false;
+  return Number((await call("kv/range", { ...range, revision: revision - 1, count_only: true, serializable: true }, signal)).count) === keys;
 }
 
 /** Puts the pairs whose keys are still missing, and counts the results in `outcome`. */
@@ -79,26 +90,35 @@ async function restore(range, keys, revision, outcome, report) {
 }
 
 /** Undoes a deletion after a preview. Resolves to a text about the result. */
-async function undo({ prefix, revision }, session, signal) {
-  const range = prefixRange(prefix), old = revision - 1;
-  const seen = (await call("kv/range", { ...range, count_only: true }, signal)).header.revision;
-  const keys = await missing(range, old, seen, signal);
-  if (!keys.length) return "All keys of this deletion exist again.";
+async function undo(deletion, session, signal) {
+  const { first, last, prefix, revision } = deletion, old = revision - 1;
+  const seen = (await call("kv/range", { key: first, count_only: true }, signal)).header.revision;
+  const ranges = readableParts(session, { key: first, range_end: after(last) });
+  const found = await Promise.all(ranges.map((range) => restorable(session, range, revision, seen, signal)));
+  const keys = found.flat();
+  if (!keys.length) return `All keys of this deletion${session.is_root ? "" : " that you may write"} exist again.`;
+  const line = await hasCommand(session, deletion, signal) && ctl(session, ["undo", `--to=${old}`, `--seen=${seen}`, "--yes"], [prefix]);
+  const { element, chosen } = selection(keys);
   let outcome = null;
   const isDone = await ask({
     title: `Restore ${counted(keys.length, "key")}?`,
-    text: `These keys existed at revision ${number(old)} and are missing now. They get their old values and leases. Existing keys stay as they are.`,
-    content: affected(keys.slice(0, LISTED), keys.length),
-    command: ctl(session, ["undo", `--to=${old}`, `--seen=${seen}`, "--yes"], [prefix]),
+    text: `Revision ${number(revision)} has deleted these keys, and they are still missing. They get their old values and leases. Existing keys stay as they are.`,
+    content: element,
+    command: () => chosen.size === keys.length && line,
     label: "Restore",
-    act: (report) => restore(range, keys, old, outcome = { restored: 0, exists: 0, ended: 0 }, report),
+    act: async (report) => {
+      if (!chosen.size) throw new Error("Select a key first.");
+      const wanted = found.map((part) => part.filter((key) => chosen.has(key)));
+      outcome = { restored: 0, exists: 0, ended: 0 };
+      for (const [place, range] of ranges.entries()) await restore(range, wanted[place], old, outcome, report);
+    },
   });
   if (!outcome) return "";
   return [`${counted(outcome.restored, "key")} restored${isDone ? "" : " so far"}.`, outcome.exists && `${number(outcome.exists)} skipped, because they exist again.`,
     outcome.ended && `${number(outcome.ended)} skipped, because their leases have ended.`].filter(Boolean).join(" ");
 }
 
-/** Creates the card with the deletions below the prefix `argument`. `setArchive` takes the address of the backup. */
+/** Creates the card with the deletions below the prefix `argument`. `setArchive` takes the flags that open the backup. */
 export function deletions({ argument, session, signal, fail }) {
   const prefix = keyBytes(argument);
   const state = h("p", { class: "weak", role: "status" });
@@ -122,18 +142,18 @@ export function deletions({ argument, session, signal, fail }) {
     id: ({ revision }) => revision,
     order: "Revision",
     columns: [
-      { head: "First key", value: ({ first }) => keyText(first), cell: ({ first }) => h("a", { class: "key", href: link(first) }, keyText(first)) },
+      { head: "First key", value: ({ first }) => keyText(bytesOf(first)), cell: ({ first }) => h("a", { class: "key", href: link(bytesOf(first)) }, keyLabel(bytesOf(first))) },
       { head: "Deleted keys", isNumber: true, value: ({ keys }) => keys, cell: ({ keys }) => number(keys) },
       { head: "Revision", isNumber: true, value: ({ revision }) => revision, cell: ({ revision }) => number(revision) },
-      ...mayWrite(session) ? [{ head: "Changes", cell: (deletion) => mayWrite(session, prefixRange(deletion.prefix)) && button("Undo", undoing(deletion), { class: "small" }) }] : [],
+      ...mayWrite(session) ? [{ head: "Changes", cell: (deletion) => deletion.isWritable && button("Undo", undoing(deletion), { class: "small" }) }] : [],
     ],
   });
   let searching = null, archive = null, compacted = 0;
   signal.addEventListener("abort", () => searching.abort());
 
   function drawOlder() {
-    patch(older, compacted > 0 && archive && [h("p", { class: "weak" }, "This command finds older deletions in the archive, with their times:"),
-      command(ctl(session, ["undo", flag("from", archive)], [prefix]), "Command that searches the archive")]);
+    patch(older, compacted > 0 && archive && [h("p", { class: "weak" }, "On this member's machine, this command finds older deletions in the archive, with their times:"),
+      command(ctl(session, ["undo", archive], [prefix]), "Command that searches the archive")]);
   }
 
   async function find() {
@@ -143,8 +163,16 @@ export function deletions({ argument, session, signal, fail }) {
     const add = (events) => {
       for (const { kv } of events) {
         const key = bytesOf(kv.key), revision = Number(kv.mod_revision);
-        const known = found.get(revision) ?? { revision, first: key, prefix: key, keys: 0 };
-        found.set(revision, { ...known, prefix: commonPrefix(known.prefix, key), keys: known.keys + 1 });
+        const known = found.get(revision) ?? { revision, first: kv.key, last: kv.key, prefix: key, keys: 0 };
+        found.set(revision, {
+          revision,
+          // A transaction deletes keys in any order.
+          first: atob(kv.key) < atob(known.first) ? kv.key : known.first,
+          last: atob(kv.key) > atob(known.last) ? kv.key : known.last,
+          prefix: commonPrefix(known.prefix, key),
+          keys: known.keys + 1,
+          isWritable: known.isWritable || mayWrite(session, { key: kv.key }),
+        });
       }
       if (found.size <= 4 * KEPT) return;
       const best = (field) => [...found].sort(([, a], [, b]) => b[field] - a[field]).slice(0, KEPT);
@@ -170,5 +198,5 @@ export function deletions({ argument, session, signal, fail }) {
 
   form.append(list.filter);
   find();
-  return { element: card("Undo a deletion", form, state, result, list.element, older), setArchive: (to) => drawOlder(archive = to) };
+  return { element: card("Undo a deletion", form, state, result, list.element, older), setArchive: (flags) => drawOlder(archive = flags) };
 }

@@ -5,6 +5,7 @@ import { change, data } from "./api.js";
 import { ask } from "./change.js";
 import { etcdctl } from "./commands.js";
 import { badge, button, card, h, input, labelled, weak } from "./dom.js";
+import { ordered } from "./label.js";
 import { table } from "./table.js";
 import { base64Of, bytesOf, encode, keyBytes, keyText, prefixRange } from "./text.js";
 
@@ -119,7 +120,7 @@ export function users(main, { session, signal, fail }) {
       { head: "Role", value: ({ name }) => name },
       { head: "Permissions", value: ({ permissions }) => permissions.map((one) => `${scope(one).text} ${access(one)}`).join(" "), cell: ({ name, permissions }) =>
         name === ROOT ? weak("everything") : chips(permissions.map((one) =>
-          chip([h("code", null, scope(one).text), weak(access(one))], `Revoke the permission for ${scope(one).text}`, () => open.revokePermission(name, one))), "none") },
+          chip([h("code", null, ordered(scope(one).text)), weak(access(one))], `Revoke the permission for ${scope(one).text}`, () => open.revokePermission(name, one))), "none") },
       { head: "Users", value: holders },
       ...mayChange ? [{ head: "Changes", cell: ({ name }) => [name !== ROOT && action("Grant a permission", () => open.grantPermission(name)),
         !isFixed(name) && action("Delete", () => open.deleteRole(name), { class: "small danger" })] }] : [],

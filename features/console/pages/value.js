@@ -7,8 +7,9 @@ import { button, copier, facts, h, hasSelection, patch } from "./dom.js";
 import { edit, remove, restore } from "./edit.js";
 import { forms } from "./forms.js";
 import { deletedValues, history } from "./history.js";
+import { keyLabel, keyTitle } from "./label.js";
 import { prepare } from "./protobuf.js";
-import { base64Of, bytesOf, keyText, leaseText, link, number, size, time, utf8 } from "./text.js";
+import { base64Of, bytesOf, leaseText, link, number, size, time, utf8 } from "./text.js";
 
 /** Pause before a value is loaded again after an error, in milliseconds. */
 const PAUSE = 3000;
@@ -27,7 +28,7 @@ export function showKey(element, key, { session, signal, fail, hasLeader, change
   const summary = h("div");
   const tabs = h("div", { role: "tablist", "aria-label": "Form of the value" });
   const panel = h("div", { role: "tabpanel", id: "panel" });
-  element.append(h("div", { class: "head" }, h("h2", { class: "key" }, keyText(key)), actions), body);
+  element.append(h("div", { class: "head" }, keyTitle(key), actions), body);
   if (!mayRead(session, { key: name })) return body.append(h("p", { class: "empty" }, "Permission denied: your roles do not include this key."));
   body.before(notice);
 
@@ -135,7 +136,7 @@ export function showKey(element, key, { session, signal, fail, hasLeader, change
     body.replaceChildren(h("p", null, "This key does not exist."), longer, h("h3", null, "Earlier values"), ...deletedValues(name, context));
     try {
       const { kvs = [] } = await call("kv/range", { ...readable(session, key)[0], keys_only: true, serializable: true, limit: String(SUGGESTED) }, signal);
-      const items = kvs.map((kv) => bytesOf(kv.key)).map((other) => h("li", null, h("a", { href: link(other) }, keyText(other))));
+      const items = kvs.map((kv) => bytesOf(kv.key)).map((other) => h("li", null, h("a", { href: link(other) }, keyLabel(other))));
       if (items.length) longer.append(h("h3", null, "Keys that begin with it"), h("ul", { class: "plain keys" }, items));
     } catch (error) {
       fail(error, longer);

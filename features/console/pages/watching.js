@@ -6,8 +6,9 @@ import { code, visible } from "./code.js";
 import { around, changedFields, difference } from "./diff.js";
 import { badge, button, card, h, hasSelection, input, weak } from "./dom.js";
 import { forms } from "./forms.js";
+import { keyLabel } from "./label.js";
 import { prepare } from "./protobuf.js";
-import { bytesOf, counted, keyBytes, keyText, link, number, size, time, utf8 } from "./text.js";
+import { bytesOf, counted, keyBytes, link, number, size, time, utf8 } from "./text.js";
 
 /** Number of events that stay on the page. */
 const SHOWN = 200;
@@ -46,7 +47,7 @@ function entry({ type, kv, prev_kv: old, at }, mayCompare) {
   const value = isDeleted ? before : after;
   const expand = ({ target }) => target.children.length > 1 || target.append(isChanged ? difference(before, after) : code(forms(value)[0]).element);
   const kind = isDeleted ? badge("Deleted", "bad") : Number(kv.version) === 1 ? badge("Created", "good") : badge("Changed", "accent");
-  return h("li", null, weak(time(at)), kind, h("a", { href: link(key) }, keyText(key)), weak(`revision ${number(kv.mod_revision)}`),
+  return h("li", null, weak(time(at)), kind, h("a", { href: link(key) }, keyLabel(key)), weak(`revision ${number(kv.mod_revision)}`),
     (old || !isDeleted) && h("details", { ontoggle: expand }, h("summary", null, h("span", null, !mayCompare ? size(value.length) : isChanged ? summary(before, after) : preview(value)))));
 }
 

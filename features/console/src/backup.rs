@@ -1,5 +1,6 @@
 //! State of the continuous backup: a listing of its archive, and the result of this member's checks.
 
+use std::path::{self, Path};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -28,6 +29,8 @@ const PROBLEMS_MAX: usize = 20;
 #[derive(Debug)]
 pub struct Backup {
     address: String,
+    key_file: Option<String>,
+    credentials_file: Option<String>,
     objects: Objects,
     state: Arc<Mutex<State>>,
 }
@@ -44,7 +47,15 @@ impl Backup {
     /// Takes the value of `--backup-to`, and the access to its objects.
     #[must_use]
     pub fn new(address: String, objects: Objects) -> Backup {
-        Backup { address, objects: objects.with_requests(REQUESTS), state: Arc::default() }
+        let address = if address.contains("://") { address } else { absolute(Path::new(&address)) };
+        let objects = objects.with_requests(REQUESTS);
+        Backup { address, key_file: None, credentials_file: None, objects, state: Arc::default() }
+    }
+
+    /// Names the files with keys and credentials, for the commands that the console offers.
+    #[must_use]
+    pub fn with_files(self, keys: Option<&Path>, credentials: Option<&Path>) -> Backup {
+        Backup { key_file: keys.map(absolute), credentials_file: credentials.map(absolute), ..self }
     }
 
     /// Begins a listing if one is due. Returns a receiver that is closed at its end.
@@ -68,6 +79,11 @@ impl Backup {
         state.running = Some(began);
         Ok(Some(is_done))
     }
+}
+
+/// Returns a path that a command can use in any working directory.
+fn absolute(path: &Path) -> String {
+    path::absolute(path).as_deref().unwrap_or(path).display().to_string()
 }
 
 fn list(objects: &Objects, cluster_id: u64) -> Value {
@@ -126,6 +142,8 @@ impl Shared {
         let state = backup.state.lock();
         Ok(json!({
             "to": backup.address,
+            "key_file": backup.key_file,
+            "credentials_file": backup.credentials_file,
             "listing": state.last.as_ref().map(|(listing, _)| listing),
             "listing_seconds": state.running.map(|began| began.elapsed().as_secs()),
             "leads": standing.leader == standing.member_id,

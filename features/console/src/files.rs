@@ -56,6 +56,7 @@ const FILES: &[File] = files! {
     "json.js",
     "keys.js",
     "kubernetes.js",
+    "label.js",
     "leases.js",
     "load.js",
     "locks.js",

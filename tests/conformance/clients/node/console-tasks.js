@@ -133,6 +133,38 @@ exports.judge = async (page, browser, settings, tools) => {
     same((await api(page, 'kv/range', { key: encode('/undo/72') })).kvs[0].lease, '72');
   });
 
+  await check('an undo restores only the selected keys of its deletion', async () => {
+    const names = ['db', 'db-a', 'db-b', 'db-c'];
+    for (const name of names) await put(page, `/chosen/${name}`, name);
+    await api(page, 'kv/txn', { success: ['db-c', 'db', 'db-b'].map((name) => ({ request_delete_range: { key: encode(`/chosen/${name}`) } })) });
+    await api(page, 'kv/deleterange', { key: encode('/chosen/db-a') });
+    await open(page, first, 'backup/%2Fchosen%2F');
+    await page.getByRole('row', { name: '/chosen/db 3' }).getByRole('button', { name: 'Undo' }).click();
+    await dialog.getByLabel('/chosen/db-b').uncheck();
+    await dialog.getByText('2 of 3 selected').waitFor();
+    // The command would restore all keys below the prefix.
+    same(await dialog.getByRole('region', { name: 'Command' }).count(), 0);
+    await click('Restore');
+    await page.getByText('2 keys restored.').waitFor();
+    same((await Promise.all(names.map((name) => get(page, `/chosen/${name}`)))).join(), 'db,,,db-c');
+  });
+
+  await check('a user with one key undoes its deletion', async () => {
+    await api(page, 'auth/role/add', { name: 'single' });
+    await api(page, 'auth/role/grant', { name: 'single', perm: { permType: 'READWRITE', key: encode('/chosen/db-a') } });
+    await api(page, 'auth/user/add', { name: 'single', password: settings.password });
+    await api(page, 'auth/user/grant', { user: 'single', role: 'single' });
+    const context = await browser.newContext({ ignoreHTTPSErrors: true });
+    const limited = await context.newPage();
+    await open(limited, first, 'backup', 'single');
+    for (const name of ['Undo', 'Restore']) await limited.getByRole('button', { name, exact: true }).click();
+    await limited.getByText('1 key restored.').waitFor();
+    await context.close();
+    same(await get(page, '/chosen/db-a'), 'db-a');
+    await api(page, 'auth/user/delete', { name: 'single' });
+    await api(page, 'auth/role/delete', { role: 'single' });
+  });
+
   await check('typed text survives the end of a token', async () => {
     await open(page, first, 'keys/%2Fundo%2F5');
     await click('Edit');

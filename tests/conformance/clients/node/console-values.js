@@ -68,6 +68,42 @@ exports.judge = async (page, settings, tools) => {
     });
   });
 
+  await check('keys that differ invisibly look different, and their links open them', async () => {
+    const names = ['name', 'name ', ' name', 'na\u00adme', 'name\u{e0041}', 'a b', 'a  b', 'a\u00a0b', '\u00e9', 'e\u0301'];
+    for (const [place, name] of names.entries()) await put(page, `/alike/${name}`, `value ${place}`);
+    await open(page, first, 'keys/%2Falike%2F');
+    const links = page.locator('.tree a[data-key]');
+    await until(() => links.count(), names.length);
+    same(new Set((await links.allInnerTexts()).map((text) => text.replace(/\p{Cf}/gu, '').replace(/\s+/g, ' ').trim().normalize())).size, names.length);
+    for (const [place, name] of names.entries()) {
+      await page.locator(`.tree a[data-key="${encode(`/alike/${name}`)}"]`).click();
+      await panel.getByText(`value ${place}`).waitFor();
+    }
+  });
+
+  await check('a long key leaves room for its value, and right-to-left parts keep their order', async () => {
+    await show(`/long/${'long'.repeat(600)}`, 'value');
+    for (const part of ['.detail h2', '.tree a[aria-current]']) same((await page.locator(part).boundingBox()).height < 200, true);
+    await show('/\u05d0\u05d1/\u05d2\u05d3/1', 'value');
+    const lefts = await page.locator('.detail h2').evaluate((title) => [...title.childNodes].map((node) => {
+      const range = new Range();
+      range.selectNode(node);
+      return range.getBoundingClientRect().left;
+    }));
+    same(`${lefts.length} ${lefts}`, `5 ${[...lefts].sort((a, b) => a - b)}`);
+  });
+
+  await check('Edit warns while JSON is invalid', async () => {
+    await show('/values/valid', '{"a": 1}');
+    await click('Edit');
+    const warning = dialog.getByText('no longer valid JSON');
+    await dialog.getByRole('textbox').fill('{"a": 1,}');
+    await warning.waitFor();
+    await dialog.getByRole('textbox').fill('{"a": 2}');
+    await warning.waitFor({ state: 'detached' });
+    await save();
+  });
+
   await check('Edit keeps line ends, also while the user types', async () => {
     for (const [place, value] of ['a=1\r\nb=2\r\n', 'a\r\nb\nc\r\\x0d', random.text()].entries()) {
       await show(`/values/ends${place}`, value);
