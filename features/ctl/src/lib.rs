@@ -18,6 +18,7 @@ pub(crate) mod operations;
 pub(crate) mod order;
 pub(crate) mod output;
 mod progress;
+mod reference;
 mod signals;
 mod similar;
 mod tools;
@@ -33,6 +34,7 @@ use clap::CommandFactory as _;
 
 use crate::failure::Failure;
 pub use crate::operations::import_size;
+pub use crate::reference::reference;
 use crate::tools::Tools;
 
 const TOOLS: Tools = Tools {

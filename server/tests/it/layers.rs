@@ -138,5 +138,8 @@ fn no_part_of_front_uses_a_higher_one() {
 
 #[test]
 fn the_parts_of_ctl_form_no_circle() {
-    parts_use_only_lower_ones("features/ctl", &[&["manual"], &["client", "util"], &["operations"]]);
+    parts_use_only_lower_ones(
+        "features/ctl",
+        &[&["manual", "reference"], &["client", "util"], &["operations"]],
+    );
 }

@@ -28,6 +28,12 @@ fn configuration_has_every_flag() {
 }
 
 #[test]
+fn commands_has_every_command_of_the_tools() {
+    let server = stanchion_server::manual::server();
+    check("commands.md", &stanchion_ctl::reference(server.find_subcommand("init").cloned()));
+}
+
+#[test]
 fn monitoring_has_every_metric() {
     let mut table = String::from("\n| metric | type | labels | meaning |\n|---|---|---|---|\n");
     for family in Metrics::new(true).unwrap().families() {
