@@ -52,8 +52,8 @@ fn signature(flag: &Flag) -> (String, &'static str) {
         }
         (_, Kind::Bool) => ("bool", "set(NAME, value)"),
         (_, Kind::Uint(32)) => ("u32", "set(NAME, value)"),
-        (_, Kind::Uint(_)) => ("u64", "set(NAME, value)"),
-        (_, Kind::Int) => ("i64", "set(NAME, value)"),
+        (_, Kind::Uint(_) | Kind::Size { is_signed: false }) => ("u64", "set(NAME, value)"),
+        (_, Kind::Int | Kind::Size { is_signed: true }) => ("i64", "set(NAME, value)"),
         (_, Kind::Duration | Kind::Period) => {
             (DURATION, "set(NAME, format_args!(\"{}ns\", value.as_nanos()))")
         }

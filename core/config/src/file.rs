@@ -167,6 +167,10 @@ fn convert(flag: &Flag, key: &str, json: &Json) -> Result<Value, String> {
         Kind::Int => {
             number(json).and_then(|text| Value::parse(flag.kind, &text).ok()).ok_or_else(|| mismatch("int"))
         }
+        Kind::Size { is_signed } => {
+            let go_type = if is_signed { "int" } else { "uint" };
+            number(json).and_then(|text| Value::parse(flag.kind, &text).ok()).ok_or_else(|| mismatch(go_type))
+        }
         Kind::Duration => match number(json).map(|text| (Value::parse(Kind::Int, &text), text)) {
             Some((Ok(Value::Int(nanos)), _)) => Ok(Value::Duration(nanos)),
             Some((_, text)) => Err(match duration::parse(&text) {

@@ -16,6 +16,8 @@ pub(crate) enum Kind {
     Uint(u32),
     /// Signed 64-bit integer in Go syntax.
     Int,
+    /// Number of bytes: an integer in Go syntax, or a number with a unit (`8GB`, `500Mi`).
+    Size { is_signed: bool },
     /// Duration: Go syntax on the command line (`1h30m`), integer nanoseconds in a config file.
     Duration,
     /// Duration that is not negative, also in days (`7d`). A config file has this text or nanoseconds.
@@ -92,7 +94,7 @@ const fn unkeyed(name: &'static str, kind: Kind, default: &'static str, help: &'
     Flag { name, kind, default, file_key: None, help, support: Support::Full }
 }
 
-use Kind::{Bool, Duration, Gates, Int, List, Period, Text, Uint, Urls, Word};
+use Kind::{Bool, Duration, Gates, Int, List, Period, Size, Text, Uint, Urls, Word};
 
 /// Defines the sections of the help text. The comment of a flag is its help.
 macro_rules! flags {
@@ -155,8 +157,8 @@ flags! {
         flag("max-snapshots", Uint(64), "5");
         /// WAL segment files to keep (0 keeps all).
         flag("max-wals", Uint(64), "5");
-        /// Raise an alarm above this database size (0: 2 GiB, negative: no quota).
-        flag("quota-backend-bytes", Int, "0");
+        /// Raise an alarm above this database size, such as 8GiB (0: 2 GiB, negative: no quota).
+        flag("quota-backend-bytes", Size { is_signed: true }, "0");
         /// Structure of the free pages: map or array.
         flag("backend-bbolt-freelist-type", Text, "")
             .with(Support::NoEffect("the free pages are kept in one form"));
@@ -166,8 +168,8 @@ flags! {
         flag("backend-batch-limit", Int, "0");
         /// Operations permitted in one list of a transaction.
         flag("max-txn-ops", Uint(64), "128");
-        /// Largest client request in bytes.
-        flag("max-request-bytes", Uint(64), "1572864");
+        /// Largest client request, in bytes or with a unit.
+        flag("max-request-bytes", Size { is_signed: false }, "1572864");
         /// Share of memory for the traffic of clients: messages, queues, events, log and write buffer (0: no limit).
         flag("client-memory-percent", Uint(64), "50");
         /// File with rates of clients and sizes of prefixes; changes need no restart (not in etcd).

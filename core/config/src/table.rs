@@ -39,8 +39,10 @@ fn sample(flag: &Flag) -> String {
     }
     match flag.kind {
         Kind::Bool => (flag.default != "true").to_string(),
-        Kind::Uint(_) => (flag.default.parse::<u64>().unwrap() + 1).to_string(),
-        Kind::Int => "7".to_owned(),
+        Kind::Uint(_) | Kind::Size { is_signed: false } => {
+            (flag.default.parse::<u64>().unwrap() + 1).to_string()
+        }
+        Kind::Int | Kind::Size { is_signed: true } => "7".to_owned(),
         Kind::Duration | Kind::Period => "17s".to_owned(),
         Kind::Text | Kind::List => "x".to_owned(),
         Kind::Word(words) => (*words.iter().find(|word| **word != flag.default).unwrap()).to_owned(),

@@ -1,6 +1,7 @@
 //! Parser for flag values of each kind. Error messages are those of Go.
 
 use stanchion_observe::duration::{self, Nanos};
+use stanchion_observe::size;
 use stanchion_replica::membership::parse_urls;
 
 use super::flags::Kind;
@@ -23,6 +24,8 @@ impl Value {
             Kind::Bool => Self::Bool(parse_bool(text).ok_or("parse error")?),
             Kind::Uint(bits) => Self::Uint(parse_uint(text, bits)?),
             Kind::Int => Self::Int(parse_int(text)?),
+            Kind::Size { is_signed: true } => Self::Int(parse_int(text).or_else(|e| sized(text, &e))?),
+            Kind::Size { is_signed: false } => Self::Uint(parse_uint(text, 64).or_else(|e| sized(text, &e))?),
             Kind::Duration => Self::Duration(duration::parse(text).map_err(|e| format!("parse error: {e}"))?),
             Kind::Period => Self::Duration(duration::parse_period(text)?),
             Kind::Text => Self::Text(text.to_owned()),
@@ -36,6 +39,11 @@ impl Value {
             }
         })
     }
+}
+
+/// Parses a size that is no integer. `error` is the reason for that in Go's words.
+fn sized<T: TryFrom<u64>>(text: &str, error: &str) -> Result<T, String> {
+    size::parse_as(text).map_err(|reason| format!("{error}: {reason}"))
 }
 
 fn split(text: &str) -> Vec<String> {
@@ -161,6 +169,23 @@ mod tests {
             assert_eq!(parse_uint(text, 64), Err("value out of range".to_owned()), "{text}");
         }
         assert_eq!(parse_uint("1e10", 32), Err("value out of range".to_owned()));
+    }
+
+    #[test]
+    fn sizes_take_units_in_flags_and_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("config");
+        std::fs::write(&file, "quota-backend-bytes: 1.5GB\nmax-request-bytes: 2Mi\n").unwrap();
+        let from_file = format!("--config-file={}", file.display());
+        for args in [&["--quota-backend-bytes=1.5GB", "--max-request-bytes=2Mi"][..], &[&from_file]] {
+            let (config, _) = crate::testing::run(args).unwrap();
+            assert_eq!(
+                (config.quota_backend_bytes, config.max_request_bytes),
+                (Some(1_500_000_000), 2 << 20)
+            );
+        }
+        assert_eq!(Value::parse(Kind::Size { is_signed: true }, "-1"), Ok(Value::Int(-1)));
+        assert!(Value::parse(Kind::Size { is_signed: false }, "8 gigs").unwrap_err().ends_with(size::FORMS));
     }
 
     #[test]

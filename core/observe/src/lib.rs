@@ -4,4 +4,5 @@ pub mod audit;
 pub mod duration;
 pub mod logging;
 pub mod metrics;
+pub mod size;
 pub mod trace;

@@ -28,6 +28,11 @@ pub(crate) fn flag(text: &str) -> Result<i64, String> {
     signed(text, 10)
 }
 
+/// Parses the value of a flag for a number of bytes, which may have a unit.
+pub(crate) fn size(text: &str) -> Result<i64, String> {
+    flag(text).or_else(|error| stanchion_observe::size::parse_as(text).map_err(|_| error))
+}
+
 fn explained(function: &str, text: &str, error: &std::num::ParseIntError) -> String {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     let reason = match error.kind() {
@@ -39,13 +44,14 @@ fn explained(function: &str, text: &str, error: &std::num::ParseIntError) -> Str
 
 #[cfg(test)]
 mod tests {
-    use super::{flag, signed, unsigned};
+    use super::{flag, signed, size, unsigned};
 
     #[test]
     fn numbers_are_read_as_go_does() {
         assert_eq!(flag("0x1F"), Ok(31));
         assert_eq!(flag("-0b11"), Ok(-3));
         assert_eq!(flag("007"), Ok(7));
+        assert_eq!([size("0x10"), size("2Mi")], [Ok(16), Ok(2 << 20)]);
         assert_eq!(signed("219ea1fc6d6bcf19", 16), Ok(2_422_551_755_111_517_977));
         assert_eq!(unsigned("ffffffffffffffff", 16), Ok(u64::MAX));
         for (result, reason) in [

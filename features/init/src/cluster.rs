@@ -106,9 +106,13 @@ impl Cluster {
 
     pub(crate) fn open(dir: &Path) -> Result<Cluster> {
         let admin = dir.join(ADMIN);
-        let lock = File::open(&admin).and_then(|folder| folder.lock().map(|()| folder)).with_context(|| {
-            format!("name the directory that `stanchion init` has written with --dir: {}", admin.display())
-        })?;
+        let lock =
+            File::open(&admin).and_then(|folder| folder.lock().map(|()| folder)).with_context(|| {
+                format!(
+                    "name the directory that `stanchion init` has written with --dir: {}",
+                    admin.display()
+                )
+            })?;
         let list = admin.join("members");
         Ok(Cluster {
             dir: dir.to_owned(),
@@ -160,7 +164,8 @@ impl Cluster {
         }
         let certificate = self.clients.renewed(&admin.join("browser.pem"), PERIOD)?;
         let browser = Credential { certificate, ..read_credential(&admin, "browser")? };
-        let bundle = browser.to_pkcs12().with_context(|| admin.join("browser-key.pem").display().to_string())?;
+        let bundle =
+            browser.to_pkcs12().with_context(|| admin.join("browser-key.pem").display().to_string())?;
         files.push((admin.join("browser.pem"), browser.certificate));
 
         files.iter().try_for_each(|(file, certificate)| write(file, certificate, PUBLIC))?;

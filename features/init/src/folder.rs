@@ -28,7 +28,11 @@ pub(crate) struct Draft {
 impl Draft {
     /// Begins the folder `target`, which must be missing or empty.
     pub(crate) fn new(target: &Path) -> Result<Draft> {
-        ensure!(!has_files(target), "{} exists, and its keys are never replaced; choose another name", target.display());
+        ensure!(
+            !has_files(target),
+            "{} exists, and its keys are never replaced; choose another name",
+            target.display()
+        );
         let begin = || {
             DirBuilder::new().recursive(true).mode(EXECUTABLE).create(parent(target))?;
             let private = Permissions::from_mode(EXECUTABLE);

@@ -37,12 +37,16 @@ fn host(text: &str) -> Result<String, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(address) = bare.parse::<IpAddr>().map(|address| address.to_canonical()) {
         if address.is_unspecified() || address.is_multicast() {
-            return Err(format!("{address} is no address of one machine; write the one that the others reach"));
+            return Err(format!(
+                "{address} is no address of one machine; write the one that the others reach"
+            ));
         }
         return Ok(address.to_string());
     }
     if text.contains([':', '/']) {
-        return Err(format!("write the host without scheme and port; members use {CLIENT_PORT} and {PEER_PORT}"));
+        return Err(format!(
+            "write the host without scheme and port; members use {CLIENT_PORT} and {PEER_PORT}"
+        ));
     }
     if text.contains(',') {
         return Err("write blanks between the members, not commas".to_owned());
@@ -102,8 +106,15 @@ fn url(host: &str, port: u16) -> String {
 pub(crate) fn check_distinct(members: &[Member]) -> Result<()> {
     for (place, Member { name, host }) in members.iter().enumerate() {
         for other in &members[..place] {
-            ensure!(!other.name.eq_ignore_ascii_case(name), "two members have the name {name}; choose another");
-            ensure!(other.host != *host, "{} and {name} have the host {host}; each needs its own machine", other.name);
+            ensure!(
+                !other.name.eq_ignore_ascii_case(name),
+                "two members have the name {name}; choose another"
+            );
+            ensure!(
+                other.host != *host,
+                "{} and {name} have the host {host}; each needs its own machine",
+                other.name
+            );
         }
     }
     Ok(())

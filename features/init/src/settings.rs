@@ -29,13 +29,20 @@ impl Backup {
 pub(crate) fn backup_target(text: &str) -> Result<String, String> {
     let is_bucket = |scheme: &&str| text.strip_prefix(scheme).is_some_and(|bucket| !bucket.is_empty());
     if !text.starts_with('/') && !["s3://", "gs://", "az://"].iter().any(is_bucket) {
-        return Err("expected an absolute path on the members' machines, or s3://, gs:// or az:// with a bucket".to_owned());
+        return Err(
+            "expected an absolute path on the members' machines, or s3://, gs:// or az:// with a bucket"
+                .to_owned(),
+        );
     }
     if text.contains(|letter: char| letter.is_control() || "\"'\\".contains(letter)) || text.trim() != text {
-        return Err("quotes, backslashes, control characters and a blank at the end are not allowed".to_owned());
+        return Err(
+            "quotes, backslashes, control characters and a blank at the end are not allowed".to_owned()
+        );
     }
     if ["/usr", "/boot", "/etc"].iter().any(|folder| Path::new(text).starts_with(folder)) {
-        return Err("the service cannot write below /usr, /boot and /etc; choose another directory".to_owned());
+        return Err(
+            "the service cannot write below /usr, /boot and /etc; choose another directory".to_owned()
+        );
     }
     Ok(text.to_owned())
 }
@@ -77,7 +84,8 @@ pub(crate) fn common(backup: Option<&Backup>) -> String {
 /// Returns the shell commands with which `ctl` reaches the cluster as `root`.
 pub(crate) fn variables(admin: &Path, members: &[Member]) -> Result<String> {
     let admin = std::path::absolute(admin)?;
-    let admin = admin.to_str().with_context(|| format!("{} is not UTF-8; choose another --dir", admin.display()))?;
+    let admin =
+        admin.to_str().with_context(|| format!("{} is not UTF-8; choose another --dir", admin.display()))?;
     let endpoints: Vec<String> = members.iter().map(Member::client_url).collect();
     let variables = [
         ("ENDPOINTS", endpoints.join(",")),

@@ -49,7 +49,9 @@ fn config(folder: &Path) -> Box<Config> {
     for (_, file) in variables.iter().filter(|(name, _)| name.ends_with("_FILE")) {
         assert!(Path::new(file).exists(), "{file}");
     }
-    let Command::Serve { config, notices } = stanchion_config::load(&[], &variables).unwrap() else { panic!() };
+    let Command::Serve { config, notices } = stanchion_config::load(&[], &variables).unwrap() else {
+        panic!()
+    };
     assert!(notices.iter().all(|notice| !notice.message.contains("unrecognized")), "{notices:?}");
     config
 }
@@ -98,7 +100,8 @@ async fn only_members_reach_the_peer_port_before_and_after_a_renewal() {
     let after = files(&dir);
     assert!(before.keys().eq(after.keys()));
     for (path, content) in &before {
-        let is_certificate = !is_secret(path) && path.extension().is_some_and(|end| end == "pem" || end == "p12");
+        let is_certificate =
+            !is_secret(path) && path.extension().is_some_and(|end| end == "pem" || end == "p12");
         assert_eq!(after[path] != *content, is_certificate, "{}", path.display());
     }
     // Machines get the new files one after the other.
@@ -130,7 +133,8 @@ fn secrets_are_private_and_authorities_stay_with_the_administrator() {
 fn a_further_member_gets_the_shared_settings_and_all_get_the_list() {
     let (parent, dir) = created();
     init(&parent, "member d=10.0.0.4").unwrap();
-    let list = "a=https://10.0.0.1:2380,b=https://b.example:2380,c=https://[fd00::3]:2380,d=https://10.0.0.4:2380";
+    let list =
+        "a=https://10.0.0.1:2380,b=https://b.example:2380,c=https://[fd00::3]:2380,d=https://10.0.0.4:2380";
     for name in ["a", "b", "c", "d"] {
         let config = config(&dir.join(name));
         assert_eq!((config.name.as_str(), config.initial_cluster.as_str()), (name, list));

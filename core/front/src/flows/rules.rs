@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, Visitor};
+use stanchion_observe::size;
 
 use super::rates::Rate;
 
@@ -23,7 +24,8 @@ const PLAIN_WORDS: [(&str, &str); 3] = [
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Rules {
     pub(crate) mode: Mode,
-    clients: BTreeMap<String, ClientRule>,
+    /// `None` is a name without a value, which is refused.
+    clients: BTreeMap<String, Option<ClientRule>>,
     prefixes: BTreeMap<String, PrefixRule>,
 }
 
@@ -41,8 +43,15 @@ pub(crate) enum Mode {
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ClientRule {
+    #[serde(deserialize_with = "with_value")]
     requests_per_second: Option<Amount>,
+    #[serde(deserialize_with = "with_value")]
     bytes_per_second: Option<Amount>,
+}
+
+/// Reads an optional limit. `Option` alone would take a missing value for no limit.
+fn with_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Amount>, D::Error> {
+    Amount::deserialize(deserializer).map(Some)
 }
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
@@ -67,6 +76,9 @@ impl Rules {
         // An editor empties a file before it writes it, and that must not end the limits.
         let rules = rules.filter(|_| !text.trim().is_empty()).ok_or("it is empty; write {} for no limits")?;
         rules.check_names()?;
+        if let Some((name, _)) = rules.clients.iter().find(|(_, rule)| rule.is_none()) {
+            return Err(format!("client {name:?} has no value; write its limits, or {{}} for none"));
+        }
         Ok(rules)
     }
 
@@ -88,7 +100,7 @@ impl Rules {
 
     /// Returns the rate of a client, if it has one.
     pub(crate) fn rate(&self, client: &str) -> Option<Rate> {
-        let rule = self.clients.get(client).or_else(|| self.clients.get(EACH_CLIENT))?;
+        let rule = self.clients.get(client).or_else(|| self.clients.get(EACH_CLIENT))?.as_ref()?;
         let number = |amount: Option<Amount>| amount.map(|Amount(number)| number);
         Some(Rate { requests: number(rule.requests_per_second), bytes: number(rule.bytes_per_second) })
             .filter(|rate| *rate != Rate::default())
@@ -112,7 +124,7 @@ impl Visitor<'_> for Amounts {
     type Value = Amount;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a whole number above 0, with or without a unit: kB, MB, GB, TB, KiB, MiB, GiB or TiB")
+        f.write_str(size::FORMS)
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Amount, E> {
@@ -123,24 +135,19 @@ impl Visitor<'_> for Amounts {
         self.visit_str(&number.to_string())
     }
 
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Amount, E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Amount, E> {
+        Err(E::custom("a limit has no value; write one, or omit the limit"))
+    }
+
     fn visit_str<E: Error>(self, text: &str) -> Result<Amount, E> {
-        let (digits, unit) =
-            text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()));
-        let factor: Option<u64> = match unit.trim() {
-            "" | "B" => Some(1),
-            "kB" | "KB" => Some(1_000),
-            "MB" => Some(1_000_000),
-            "GB" => Some(1_000_000_000),
-            "TB" => Some(1_000_000_000_000),
-            "KiB" => Some(1 << 10),
-            "MiB" => Some(1 << 20),
-            "GiB" => Some(1 << 30),
-            "TiB" => Some(1 << 40),
-            _ => None,
-        };
-        let number = factor.and_then(|factor| factor.checked_mul(digits.parse().ok()?));
-        let wrong = || E::custom(format_args!("{text:?} is not {}", &self as &dyn serde::de::Expected));
-        number.filter(|number| *number > 0).map(Amount).ok_or_else(wrong)
+        match size::parse(text).map_err(E::custom)? {
+            0 => Err(E::custom("a limit must be above 0; omit it for none")),
+            number => Ok(Amount(number)),
+        }
     }
 }
 
@@ -152,14 +159,14 @@ mod tests {
     fn a_client_has_its_own_rate_or_that_of_each() {
         let rules = Rules::parse(
             "mode: count\nclients:\n  '*': {requests-per-second: 100}\n  root: {}\n  \
-             10.0.0.1: {bytes-per-second: 2 MiB}\nprefixes:\n  /a/: {size: 3GB}\n  /b/: {size: 17}\n",
+             10.0.0.1: {bytes-per-second: 2 MiB}\nprefixes:\n  /a/: {size: 1.5gb}\n  /b/: {size: 17}\n",
         )
         .unwrap();
         assert_eq!(rules.mode, Mode::Count);
         assert_eq!(rules.rate("ann"), Some(Rate { requests: Some(100), bytes: None }));
         assert_eq!(rules.rate("10.0.0.1"), Some(Rate { requests: None, bytes: Some(2 << 20) }));
         assert_eq!(rules.rate("root"), None);
-        assert_eq!(rules.sizes().collect::<Vec<_>>(), [("/a/", 3_000_000_000), ("/b/", 17)]);
+        assert_eq!(rules.sizes().collect::<Vec<_>>(), [("/a/", 1_500_000_000), ("/b/", 17)]);
         assert_eq!(Rules::parse("{}"), Ok(Rules::default()));
     }
 
@@ -169,9 +176,13 @@ mod tests {
             ("mode: counting", &["counting", "line 1"][..]),
             ("clients:\n  a: {request-per-second: 1}", &["request-per-second", "line 2"]),
             ("clients:\n  a: {requests-per-second: 0}", &["above 0", "line 2"]),
-            ("prefixes:\n  /a/: {size: 1 Gb}", &["GiB", "line 2"]),
-            ("prefixes:\n  /a/: {size: 99999999999TB}", &["whole number"]),
-            ("prefixes:\n  /a/: {size: -1}", &["above 0"]),
+            ("prefixes:\n  /a/: {size: 1 gig}", &["GiB", "line 2"]),
+            ("clients:\n  a:\n    requests-per-second:\n", &["no value", "line 3"]),
+            ("clients:\n  a: {bytes-per-second: }", &["no value", "line 2"]),
+            ("clients:\n  a:\n", &["\"a\" has no value"]),
+            ("prefixes:\n  /a/: {size: }", &["no value", "line 2"]),
+            ("prefixes:\n  /a/: {size: 99999999999TB}", &["too large"]),
+            ("prefixes:\n  /a/: {size: -1}", &["whole number"]),
             ("prefixes:\n  /a/: {size: 1.5}", &["whole number"]),
             ("prefixes:\n  /a/: {}", &["size"]),
             ("\n", &["empty"]),

@@ -44,10 +44,10 @@ pub(crate) struct Global {
     #[arg(long, global = true, hide = true, value_name = "duration", value_parser = settings::time)]
     keepalive_timeout: Option<Duration>,
     /// Maximum size of a request in bytes. Default: 2 MiB
-    #[arg(long, global = true, hide = true, value_name = "int", value_parser = numbers::flag)]
+    #[arg(long, global = true, hide = true, value_name = "int", value_parser = numbers::size)]
     max_request_bytes: Option<i64>,
     /// Maximum size of a response in bytes. Default: 2 GiB
-    #[arg(long, global = true, hide = true, value_name = "int", value_parser = numbers::flag)]
+    #[arg(long, global = true, hide = true, value_name = "int", value_parser = numbers::size)]
     max_recv_bytes: Option<i64>,
     /// Connect without TLS to endpoints without a scheme. Default: true
     #[arg(long, global = true, hide = true, value_name = "bool")]

@@ -63,9 +63,10 @@ impl Setting for bool {
     }
 }
 
+/// A number of bytes.
 impl Setting for i64 {
     fn read(text: &str) -> Option<i64> {
-        numbers::flag(text).ok()
+        numbers::size(text).ok()
     }
     fn shown(&self) -> String {
         self.to_string()

@@ -113,9 +113,11 @@ pub struct Start {
     pub(super) permit_without_stream: bool,
     /// Maximum size of a request in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1_572_864)]
+    #[arg(value_parser = stanchion_observe::size::parse_as::<u32>)]
     pub(super) max_send_bytes: u32,
     /// Maximum size of a response in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 2_147_483_647)]
+    #[arg(value_parser = stanchion_observe::size::parse_as::<u32>)]
     pub(super) max_recv_bytes: u32,
 
     /// Prefix that the proxy adds to all keys

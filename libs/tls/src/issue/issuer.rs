@@ -188,7 +188,8 @@ mod tests {
     #[test]
     fn a_renewal_changes_only_period_and_serial_number() {
         let issuer = Issuer::open(&Issuer::generate("CN=ca", DAY).unwrap()).unwrap();
-        let expired = issuer.issue("CN=a", Purpose::Server(&["a.example".to_owned()]), Duration::ZERO).unwrap();
+        let expired =
+            issuer.issue("CN=a", Purpose::Server(&["a.example".to_owned()]), Duration::ZERO).unwrap();
         let renewed = parse(&issuer.renew(&expired.certificate, 9 * DAY).unwrap()).unwrap();
         let expired = parse(&expired.certificate).unwrap();
         let (old, new) = (expired.tbs_certificate(), renewed.tbs_certificate());

@@ -22,7 +22,7 @@ pub(crate) struct Compact {
     #[arg(short, long, required = true, value_name = "FILE")]
     output: OsString,
     /// Bytes to copy per transaction; 0 copies everything in one.
-    #[arg(long, default_value_t = 65536, value_name = "BYTES")]
+    #[arg(long, default_value_t = 65536, value_name = "BYTES", value_parser = stanchion_observe::size::parse)]
     tx_max_size: u64,
     /// Do not sync the copy to disk. A power failure may destroy it.
     #[arg(long)]

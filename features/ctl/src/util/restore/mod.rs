@@ -46,6 +46,7 @@ pub(super) struct Restore {
     accept_damage: bool,
     /// No effect; accepted for compatibility with scripts.
     #[arg(long, default_value_t = 10_737_418_240, hide_default_value = true, value_name = "BYTES")]
+    #[arg(value_parser = stanchion_observe::size::parse)]
     initial_memory_map_size: u64,
     /// Skip this number of revisions, so that clients that know revisions after the snapshot detect the
     /// restore.
