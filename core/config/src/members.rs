@@ -38,7 +38,7 @@ async fn confirm(
     if compare(&config.name, &own, advertised) != Match::Unresolved {
         return Ok(());
     }
-    let failed = |error: String| InvalidConfig::fatal("discovery failed").with("error", error);
+    let failed = |error: String| InvalidConfig::verify(error);
     let resolve = async |urls: &[Endpoint]| -> Result<Vec<Place>, InvalidConfig> {
         let mut all = Vec::new();
         for url in urls {

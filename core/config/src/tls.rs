@@ -1,6 +1,6 @@
 //! Converts the TLS flags to settings of `stanchion-tls`. Files are not read here.
 
-use stanchion_tls::{ConfigError, Protocol, Settings as TlsSettings};
+use stanchion_tls::{Protocol, Settings as TlsSettings};
 
 use super::InvalidConfig;
 use super::settings::Settings;
@@ -43,15 +43,9 @@ pub(super) fn of_peers(s: &Settings) -> Result<TlsSettings, InvalidConfig> {
     })
 }
 
-/// Parses cipher suites and TLS versions. As in etcd, errors of cipher suites have their own log message.
+/// Parses cipher suites and TLS versions.
 fn protocol(s: &Settings) -> Result<Protocol, InvalidConfig> {
     let suites: Vec<String> = s.list("cipher-suites").into_iter().filter(|name| !name.is_empty()).collect();
-    Protocol::new(&suites, &s.text("tls-min-version"), &s.text("tls-max-version")).map_err(
-        |error| match error {
-            ConfigError::UnknownSuite { .. } | ConfigError::WeakSuite { .. } => {
-                InvalidConfig::fatal("discovery failed").with("error", error.to_string())
-            }
-            other => InvalidConfig::verify(other.to_string()),
-        },
-    )
+    Protocol::new(&suites, &s.text("tls-min-version"), &s.text("tls-max-version"))
+        .map_err(|error| InvalidConfig::verify(error.to_string()))
 }

@@ -679,10 +679,12 @@ fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Invali
     let nanos = match (retention.parse::<i64>(), mode) {
         (Ok(n), "revision") => n,
         (Ok(hours), _) => hours.saturating_mul(3600 * duration::SECOND),
-        (Err(_), _) => duration::parse(retention).map_err(|e| {
-            InvalidConfig::fatal("discovery failed")
-                .with("error", format!("error parsing CompactionRetention: {e}"))
-        })?,
+        (Err(_), _) => {
+            duration::parse(retention).or_else(|_| duration::parse_period(retention)).map_err(|e| {
+                InvalidConfig::verify(format!("error parsing CompactionRetention: {e}"))
+                    .with("flag", "--auto-compaction-retention")
+            })?
+        }
     };
     Ok(match (u64::try_from(nanos), mode) {
         (Ok(0) | Err(_), _) => AutoCompaction::Off,
@@ -701,6 +703,21 @@ mod tests {
         let mut notices = Vec::new();
         let config = Config::from_settings(&Settings::new(set.to_vec(), true), &mut notices).unwrap();
         (config, notices.into_iter().map(|notice| notice.message).collect())
+    }
+
+    #[test]
+    fn a_mistake_in_a_flag_is_not_called_a_failed_discovery() {
+        let day = AutoCompaction::Periodic(Duration::from_secs(24 * 3600));
+        assert_eq!(auto_compaction("periodic", "1d"), Ok(day));
+        for (flag, words) in [
+            ("--auto-compaction-retention=1y", "--auto-compaction-retention"),
+            ("--cipher-suites=x", "cipher suite"),
+            ("--listen-peer-urls=https://127.0.0.1:1", "--peer-cert-file"),
+            ("--initial-cluster=other=http://localhost:2380", "local name"),
+        ] {
+            let refusal = run(&[flag]).unwrap_err().to_string();
+            assert!(refusal.starts_with("failed to verify flags") && refusal.contains(words), "{refusal}");
+        }
     }
 
     #[test]

@@ -155,7 +155,7 @@ fn initial_cluster(c: &Config) -> Result<(), InvalidConfig> {
         // The list comes from discovery later.
         return Ok(());
     }
-    let failed = |error: String| InvalidConfig::fatal("discovery failed").with("error", error);
+    let failed = |error: String| InvalidConfig::verify(error);
     let all = entries(&c.initial_cluster).map_err(failed)?;
     let own = all.iter().filter(|(name, _)| *name == c.name);
     let own: Vec<Endpoint> = own.map(|(_, url)| url.clone()).collect();
@@ -180,7 +180,7 @@ fn initial_cluster(c: &Config) -> Result<(), InvalidConfig> {
 
 /// Checks that a certificate is configured for every URL that requires TLS.
 fn tls_for_https(c: &Config) -> Result<(), InvalidConfig> {
-    let refuse = |error: String| Err(InvalidConfig::fatal("discovery failed").with("error", error));
+    let refuse = |error: String| Err(InvalidConfig::verify(error));
     if !c.client_auto_tls && c.client_tls.is_empty() {
         let mut urls = c.listen_client_urls.iter().chain(&c.listen_client_http_urls);
         if let Some(url) = urls.find(|url| url.is_tls()) {
@@ -216,12 +216,9 @@ fn console(c: &Config) -> Result<(), InvalidConfig> {
 
 fn split_http(c: &Config) -> Result<(), InvalidConfig> {
     match c.listen_client_http_urls.iter().find(|url| c.listen_client_urls.contains(url)) {
-        Some(url) => Err(InvalidConfig::fatal("discovery failed").with(
-            "error",
-            format!(
-                "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
-            ),
-        )),
+        Some(url) => Err(InvalidConfig::verify(format!(
+            "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
+        ))),
         None => Ok(()),
     }
 }
