@@ -21,6 +21,8 @@ pub enum Reason {
     OldAuthRevision,
     /// The cluster has access control, and the call names no user.
     NoUser,
+    /// No user has this name, which may be that of the client's certificate.
+    UnknownUser,
     /// The user lacks a permission.
     PermissionDenied,
     /// The cluster has no access control.
@@ -60,11 +62,12 @@ const ENDS: [(&str, Reason); 4] = [
 ];
 
 /// Parts of the other messages, which may go on with details.
-const PARTS: [(&str, Reason); 18] = [
+const PARTS: [(&str, Reason); 19] = [
     ("request timed out", Reason::TimedOut),
     ("invalid auth token", Reason::InvalidToken),
     ("revision of auth store is old", Reason::OldAuthRevision),
     ("user name is empty", Reason::NoUser),
+    ("user name not found", Reason::UnknownUser),
     ("permission denied", Reason::PermissionDenied),
     ("authentication is not enabled", Reason::AuthDisabled),
     ("root user does not have root role", Reason::NoRootRole),

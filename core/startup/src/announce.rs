@@ -1,10 +1,11 @@
 //! Log lines and gauges of a start: the settings, the member's identity, and the addresses that it serves.
 
 use std::io::IsTerminal as _;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use stanchion_config::{Config, ETCD_VERSION, Endpoint, GATES, Stage, VERSION, format_duration};
+use stanchion_front::Offer;
 use stanchion_member::MemberHandle;
 use stanchion_observe::logging::Format;
 use stanchion_observe::metrics::Metrics;
@@ -97,30 +98,45 @@ pub fn serving(config: &Config, bound: &Bound) {
     }
 }
 
-/// Logs an address and a first command for an operator who starts the member on a terminal. This is an
-/// ordinary log line, so programs can parse the output if a format is chosen.
-pub fn greeting(config: &Config, addresses: &[String]) {
+/// Returns the version, the addresses and a first command, for an operator who starts the member on a terminal.
+#[must_use]
+pub fn greeting(config: &Config, listeners: &[Bound]) -> String {
+    let program = std::env::args_os().next().unwrap_or_else(|| "stanchion".into());
+    let program = program.display();
+    let addresses: Vec<&str> = listeners.iter().map(|bound| bound.address.as_str()).collect();
+    let urls = |other: Offer| listeners.iter().filter(move |bound| bound.offer != other).filter_map(url);
+    let console = match (urls(Offer::Grpc).next(), config.enable_console) {
+        (Some(url), true) => format!("; console: {url}/console/"),
+        (Some(url), false) => format!("; with --enable-console: {url}/console/"),
+        (None, _) => String::new(),
+    };
+    let endpoint = match urls(Offer::Http).next() {
+        _ if urls(Offer::Http).any(|url| url == "http://127.0.0.1:2379") => String::new(),
+        Some(url) if url.starts_with("https") => format!(" --endpoints={url} --cacert=FILE"),
+        Some(url) => format!(" --endpoints={}", url.trim_start_matches("http://")),
+        None => String::new(),
+    };
+    format!(
+        "{VERSION} serves on {} with its data in {}{console}; try: {program} ctl put greeting hello{endpoint}",
+        addresses.join(", "),
+        config.data_dir.display()
+    )
+}
+
+/// Logs the greeting on a terminal. It is an ordinary log line, so programs can parse the output if a format is chosen.
+pub fn greet(greeting: &str) {
     if std::io::stderr().is_terminal() {
-        let program = std::env::args().next().unwrap_or_else(|| "stanchion".to_owned());
-        tracing::info!(
-            "stanchion {ETCD_VERSION} serves on {} with its data in {}; try: {program} ctl put greeting hello{}",
-            addresses.join(", "),
-            config.data_dir.display(),
-            endpoint_flag(addresses)
-        );
+        tracing::info!("{greeting}");
     }
 }
 
-/// Returns the flag that leads `ctl` to this member, or nothing if its default endpoint does.
-fn endpoint_flag(addresses: &[String]) -> String {
-    let sockets: Vec<SocketAddr> = addresses.iter().filter_map(|address| address.parse().ok()).collect();
-    let is_default = |socket: &SocketAddr| {
-        socket.port() == 2379 && (socket.ip().is_loopback() || socket.ip().is_unspecified())
-    };
-    match sockets.first() {
-        Some(first) if !sockets.iter().any(is_default) => format!(" --endpoints={first}"),
-        _ => String::new(),
+/// Returns the URL at which this machine reaches a listener, unless that is a Unix socket.
+fn url(bound: &Bound) -> Option<String> {
+    let mut socket: SocketAddr = bound.address.parse().ok()?;
+    if socket.ip().is_unspecified() {
+        socket.set_ip(Ipv4Addr::LOCALHOST.into());
     }
+    Some(format!("{}://{socket}", if bound.is_plain { "http" } else { "https" }))
 }
 
 fn list(urls: &[Endpoint]) -> String {

@@ -51,7 +51,7 @@ impl Backup {
         let trouble = if let Some(refusal) = Refusal::ALL.into_iter().find(is_set) {
             Some((format!("nothing is archived: {}", refusal.fact()), refusal.remedy()))
         } else if let Some(leader) = without.iter().find(|seen| seen.role() == "leader") {
-            let remedy = "set --backup-to on all members, or move the leadership: stanchion ctl move-leader";
+            let remedy = "set --backup-to on all members; until then, move the leadership to one that has it";
             Some((format!("nothing is archived: the leader {} has no --backup-to", leader.name()), remedy))
         } else {
             let remedy = "check the target of --backup-to: space, permissions and network; the leader's log has the error";

@@ -106,7 +106,7 @@ impl Running {
             following_limits.spawn(self.front.clone().limit_with(file).await);
         }
         tracing::info!("ready to serve client requests");
-        let addresses: Vec<String> = parts.listeners.iter().map(|bound| bound.address.clone()).collect();
+        let greeting = announce::greeting(config, &parts.listeners);
         for bound in take(&mut parts.listeners) {
             announce::serving(config, &bound);
             let security = parts.tls.for_clients(&bound)?;
@@ -114,7 +114,7 @@ impl Running {
         }
         self.for_clients.add(Listener::Local(host.clients.clone()), Security::Plain, Offer::Grpc);
         if host.owns_process() {
-            announce::greeting(config, &addresses);
+            announce::greet(&greeting);
         }
         host.report_ready(&self.member);
         let ending = self.await_end(parts).await;

@@ -1,6 +1,7 @@
 //! The commands of etcd's `etcdctl` in `stanchion ctl`, against a real member.
 
 use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use stanchion_client::sync::Mutex;
 use stanchion_client::{Client, Kv as _};
 
 use crate::ctl_more::done;
-use crate::system::process::Server;
+use crate::system::process::{Server, terminal};
 
 #[test]
 fn flags_may_precede_their_command() {
@@ -25,6 +26,35 @@ fn timeouts_of_zero_do_not_end_a_connection() {
     let server = Server::start(dir.path(), &[]);
     assert_eq!(done(&server, &["--dial-timeout=0s", "put", "a", "1"], ""), "OK\n");
     assert_eq!(done(&server, &["--keepalive-timeout=0s", "get", "a"], ""), "a\n1\n");
+}
+
+#[test]
+fn a_terminal_shows_that_the_connection_is_refused() {
+    // A socket that does not listen keeps its port closed.
+    let closed = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    closed.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+    let endpoint = format!("--endpoints={}", closed.local_addr().unwrap().as_socket().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let ctl = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+        command
+            .args(["ctl", &endpoint, "--command-timeout=2s"])
+            .args(line.split(' '))
+            .current_dir(dir.path());
+        command
+    };
+    let lines =
+        ["get a", "endpoint health", "endpoint status --cluster", "defrag", "snapshot save x", "watch a"];
+    for line in lines {
+        let (master, terminal) = terminal();
+        let mut child = ctl(line).stderr(terminal).spawn().unwrap();
+        let mut said = BufReader::new(master).lines().map_while(Result::ok);
+        let cause = said.find(|said| said.contains("Connection refused"));
+        assert!(cause.as_ref().is_some_and(|cause| !cause.contains('{')), "{line}: {cause:?}");
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+    assert!(ctl("get a").output().unwrap().stderr.ends_with(b"\nError: context deadline exceeded\n"));
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
 pub fn wants_user(error: &str) -> bool {
     matches!(
         Reason::of_message(error),
-        Some(Reason::PermissionDenied | Reason::NoUser | Reason::InvalidToken)
+        Some(Reason::PermissionDenied | Reason::NoUser | Reason::UnknownUser | Reason::InvalidToken)
     )
 }
 
@@ -180,6 +180,11 @@ mod tests {
 
         let most = Leases::check(&ids, Duration::MAX, |id| async move { Ok(id >= 1000) }).await.unwrap();
         assert_eq!((most.checked, most.without_keys), (LEASES_MAX, vec![1000]));
+    }
+
+    #[test]
+    fn a_certificate_without_a_user_gets_the_advice_to_use_root() {
+        assert!(retry("etcdserver: user name not found").contains("--user root"));
     }
 
     #[test]

@@ -93,8 +93,9 @@ async fn ask_all<C: stanchion_client::grpc::Call + Sync>(
 
 async fn healths(session: &Session, targets: Vec<String>) -> Result<(), Failure> {
     let mut checks = Vec::new();
+    let is_for_people = matches!(session.printer.format(), Format::Simple | Format::Table);
     for endpoint in targets {
-        checks.push(tokio::spawn(health(session.at(&endpoint)?, endpoint)));
+        checks.push(tokio::spawn(health(session.at(&endpoint)?, endpoint, is_for_people)));
     }
     let mut healths = Vec::new();
     for check in checks {
@@ -114,7 +115,7 @@ async fn healths(session: &Session, targets: Vec<String>) -> Result<(), Failure>
 }
 
 /// Checks one member. It is healthy if a linearizable read succeeds and it has no alarm.
-async fn health(client: Client, endpoint: String) -> Health {
+async fn health(client: Client, endpoint: String, is_for_people: bool) -> Health {
     let start = Instant::now();
     let read =
         remote::call_as("client", &client, &RangeRequest { key: "health".into(), ..Default::default() })
@@ -122,7 +123,9 @@ async fn health(client: Client, endpoint: String) -> Health {
     let took = start.elapsed();
     let error = match read {
         // The permission check needs a linearizable read, so this error proves that the read works.
-        Err(refusal) if !refusal.is(Reason::PermissionDenied) => Some(refusal.to_string()),
+        Err(refusal) if !refusal.is(Reason::PermissionDenied) => {
+            Some(if is_for_people { refusal.to_string() } else { refusal.as_in_etcd() })
+        }
         _ => alarms(&client).await,
     };
     Health { endpoint, took, error }

@@ -1,14 +1,17 @@
-//! Requests to servers. Errors have the text of etcd's client.
+//! Requests to servers. Errors have the text of etcd's client, except that a terminal shows why no server was reached.
 
 use std::fmt;
 use std::io::{self, IsTerminal as _};
 
 use serde_json::Value;
+use stanchion_checks::rules::connection_remedy;
 use stanchion_client::grpc::{Call, Method};
+use stanchion_client::proto::StatusRequest;
 use stanchion_client::{Client, Code, Error, Reason};
 
 use crate::client::log::{self, Level};
 use crate::failure::{Failure, exit_code};
+use crate::output::complain;
 use crate::progress::Progress;
 
 /// Logger name of the client in log lines.
@@ -30,6 +33,21 @@ pub(crate) async fn call_as<C: Call + Sync>(
         log_failure(client, logger, C::METHOD, &error);
         Refusal::new(error)
     })
+}
+
+/// Tells a user at a terminal if no server can be reached, for commands that go on trying without a message.
+pub(crate) fn warn_if_unreachable(client: &Client) {
+    if !io::stderr().is_terminal() {
+        return;
+    }
+    let client = client.clone();
+    tokio::spawn(async move {
+        if let Err(error @ (Error::Unreachable { .. } | Error::TimedOut { .. })) =
+            client.call(&StatusRequest {}).await
+        {
+            complain(&format!("{error}; trying again"));
+        }
+    });
 }
 
 pub(crate) fn log_failure(client: &Client, logger: &str, method: Method, error: &Error) {
@@ -76,6 +94,16 @@ impl Refusal {
         )
     }
 
+    /// Returns the text of etcd's client: etcd's errors as they are, others with their gRPC status.
+    pub(crate) fn as_in_etcd(&self) -> String {
+        match &self.0 {
+            Error::Refused { message, .. } if message.starts_with("etcdserver: ") => message.clone(),
+            Error::Refused { .. } | Error::Lost { .. } => status(&self.0),
+            Error::Unreachable { .. } | Error::TimedOut { .. } => "context deadline exceeded".to_owned(),
+            error => error.to_string(),
+        }
+    }
+
     /// Converts the error to a command failure with the exit code `code`.
     pub(crate) fn with_code(&self, code: u8) -> Failure {
         self.within(code, &self.to_string())
@@ -92,14 +120,12 @@ impl Refusal {
     /// Returns advice for the user, if there is any.
     fn remedy(&self) -> Option<String> {
         let advice = match &self.0 {
-            Error::Unreachable { reason } => {
-                return Some(format!("{reason}\nCheck that the server runs and that --endpoints names it."));
+            Error::Unreachable { .. } => {
+                return Some(format!("fix: {}", connection_remedy(&self.0.to_string())));
             }
-            Error::TimedOut { cause, .. } => {
-                let cause = cause.as_ref().map(|cause| format!("{cause}\n")).unwrap_or_default();
-                return Some(format!(
-                    "{cause}The member may have no leader: see 'endpoint status --cluster'. --command-timeout gives it more time."
-                ));
+            Error::TimedOut { .. } => {
+                let advice = "The member may have no leader: see 'endpoint status --cluster'. --command-timeout gives it more time.";
+                return Some(advice.to_owned());
             }
             refused @ Error::Refused { .. } => match refused.reason()? {
                 Reason::NoUser => "The cluster has access control: sign in with --user.",
@@ -123,14 +149,17 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// Prints the error like etcd's client: etcd errors as plain text, others with their gRPC status.
+/// Prints the error for standard error.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Error::Refused { message, .. } if message.starts_with("etcdserver: ") => f.write_str(message),
-            Error::Refused { .. } | Error::Lost { .. } => f.write_str(&status(&self.0)),
-            Error::Unreachable { .. } | Error::TimedOut { .. } => f.write_str("context deadline exceeded"),
-            error => write!(f, "{error}"),
+            // Elsewhere, the log line has the cause.
+            Error::Unreachable { .. } | Error::TimedOut { cause: Some(_), .. }
+                if io::stderr().is_terminal() =>
+            {
+                self.0.fmt(f)
+            }
+            _ => f.write_str(&self.as_in_etcd()),
         }
     }
 }
@@ -160,7 +189,7 @@ mod tests {
         let foreign = refused(Code::Unimplemented, "unknown service");
         assert_eq!(foreign.to_string(), "rpc error: code = Unimplemented desc = unknown service");
         let unreachable = Refusal::new(Error::Unreachable { reason: "refused".to_owned() });
-        assert_eq!(unreachable.to_string(), "context deadline exceeded");
+        assert_eq!(unreachable.as_in_etcd(), "context deadline exceeded");
         assert_eq!(unreachable.with_code(2).exit_code(), 2);
     }
 }

@@ -14,7 +14,7 @@ use crate::args::{self, Parsed};
 use crate::client::arguments::bad_arguments;
 use crate::client::global::Global;
 use crate::client::print::{Printer, Watched};
-use crate::client::remote::Refusal;
+use crate::client::remote::{Refusal, warn_if_unreachable};
 use crate::client::{process, words};
 use crate::failure::{Failure, exit_code};
 use crate::numbers;
@@ -76,6 +76,7 @@ impl Watch {
         let watch = self.completed(&environment)?;
         watch.interval().map_err(bad_arguments)?;
         let session = global.open().await?;
+        warn_if_unreachable(&session.client);
         let client = session.client.with_timeout(FOREVER);
         let (_keep, progress) = mpsc::unbounded_channel();
         watch.follow(&client, session.printer, progress).await?;

@@ -18,7 +18,9 @@ fn a_terminal_gets_one_more_line_and_each_is_json_if_chosen() {
     assert!(server.said.contains("listening for peer traffic insecurely"), "{}", server.said);
     let line = server.line(" ctl put greeting hello");
     let data = dir.path().join("data");
-    assert!(line.contains(&format!("serves on {}", server.address)), "{line}");
+    let version = stanchion_server::config::VERSION;
+    assert!(line.contains(&format!("{version} serves on {}", server.address)), "{line}");
+    assert!(line.contains(&format!("--enable-console: http://{}/console/", server.address)), "{line}");
     assert!(line.contains(&format!("with its data in {}", data.display())), "{line}");
     assert!(line.contains(&format!("hello --endpoints={}", server.address)), "{line}");
     let said = server.said.clone();

@@ -62,14 +62,11 @@ impl Server {
 
     /// Starts a member on its own terminal.
     pub(crate) fn start_on_terminal(mut command: Command) -> Server {
-        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("there are terminals");
-        grantpt(&master).and_then(|()| unlockpt(&master)).expect("it is ours");
-        let name = ptsname(&master, Vec::new()).expect("it has a name");
-        let terminal = OpenOptions::new().read(true).write(true).open(OsStr::from_bytes(name.as_bytes()));
-        let child = command.stderr(terminal.expect("it opens")).spawn().expect("the binary starts");
+        let (master, terminal) = terminal();
+        let child = command.stderr(terminal).spawn().expect("the binary starts");
         // Otherwise this process would keep the terminal open and never read its end.
         drop(command);
-        let served = Server::wait_until_it_serves(child, File::from(master));
+        let served = Server::wait_until_it_serves(child, master);
         served.unwrap_or_else(|refused| panic!("{refused:?}"))
     }
 
@@ -176,4 +173,13 @@ pub(crate) fn http(address: &str, method: &str, path: &str, headers: &str) -> (u
     let head = String::from_utf8_lossy(&answer[..end]).into_owned();
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     (status, head, answer.split_off(end))
+}
+
+/// Opens a pseudo-terminal. Returns the side that reads the output, and the side for a program.
+pub(crate) fn terminal() -> (File, File) {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("there are terminals");
+    grantpt(&master).and_then(|()| unlockpt(&master)).expect("it is ours");
+    let name = ptsname(&master, Vec::new()).expect("it has a name");
+    let terminal = OpenOptions::new().read(true).write(true).open(OsStr::from_bytes(name.as_bytes()));
+    (File::from(master), terminal.expect("it opens"))
 }
