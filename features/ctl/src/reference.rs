@@ -64,7 +64,8 @@ fn examples(out: &mut String, command: &Command, path: &str) {
     let _ = write!(out, "\nExample:\n\n");
     for line in examples.trim().lines().map(str::trim) {
         // Help pages may omit the program.
-        let program = if line.starts_with(words) { format!("stanchion {tool} ") } else { String::new() };
+        let is_short = line.starts_with(words) || line.starts_with("--user");
+        let program = if is_short { format!("stanchion {tool} ") } else { String::new() };
         let _ = writeln!(out, "    {program}{}", line.replace("etcdutl ", "stanchion util "));
     }
 }
@@ -74,9 +75,12 @@ fn form(arg: &Arg) -> String {
     let names = arg.get_value_names().map(|names| names.join(" "));
     let value = names.unwrap_or_else(|| arg.get_id().to_string()).to_uppercase();
     let Some(long) = arg.get_long() else {
-        let is_bare = arg.is_required_set() || value.contains(['[', '<']);
-        let more = if matches!(arg.get_action(), clap::ArgAction::Append) { "..." } else { "" };
-        return if is_bare { format!("{value}{more}") } else { format!("[{value}]{more}") };
+        // Commands of etcd's tools take an optional list, and check its length themselves.
+        return match (matches!(arg.get_action(), clap::ArgAction::Append), arg.is_required_set()) {
+            (true, true) => format!("{value}..."),
+            (false, false) if !value.contains(['[', '<']) => format!("[{value}]"),
+            _ => value,
+        };
     };
     let short = arg.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
     if arg.get_action().takes_values() {
