@@ -13,7 +13,7 @@ use stanchion_raft::{Entry, EntryType};
 use stanchion_replica::apply::{Applier, Config, Effect, Fatal};
 use stanchion_replica::membership::Change;
 
-use crate::archive::{Plan, Point, Unreachable};
+use crate::archive::{Archive, Plan, Point, Unreachable};
 use crate::format::{Batch, Damage};
 use crate::name::{Base, Name, Position, Segment};
 pub use crate::objects::Objects;
@@ -256,6 +256,8 @@ impl Replay {
     }
 
     /// Reads segments ahead and applies them up to `point`. Calls `progress` after each.
+    ///
+    /// If the leader has merged and deleted a segment since the listing, the merged one takes its place.
     pub(crate) fn follow(
         &mut self,
         objects: &Objects,
@@ -263,14 +265,27 @@ impl Replay {
         point: Point,
         mut progress: impl FnMut(Position),
     ) -> Result<(), Error> {
-        if self.has_reached(point) {
+        let Some(&Segment { history, last, .. }) = segments.last().filter(|_| !self.has_reached(point))
+        else {
             return Ok(());
+        };
+        let mut segments = segments.to_vec();
+        loop {
+            let followed = objects.segments(segments, |_, batches| {
+                let is_reached = self.apply(batches?, point, |_, _| {})?;
+                progress(self.at());
+                Ok(if is_reached { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            });
+            let Err(error @ Error::Read { .. }) = followed else { return followed };
+            let archive = Archive::read(objects)?;
+            let is_listed =
+                archive.segments(history).any(|segment| error.object() == Some(Name::Segment(segment)));
+            segments = archive.chain(history, self.at().index);
+            match segments.iter().position(|segment| segment.last.index >= last.index) {
+                Some(end) if !is_listed => segments.truncate(end + 1),
+                _ => return Err(error),
+            }
         }
-        objects.segments(segments.iter().copied(), |_, batches| {
-            let is_reached = self.apply(batches?, point, |_, _| {})?;
-            progress(self.at());
-            Ok(if is_reached { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })
     }
 
     fn apply_entry(&mut self, entry: Entry) -> Result<Option<Effect>, Error> {

@@ -84,10 +84,14 @@ pub fn trial(
     disk: &Arc<dyn Disk>,
     path: &Path,
 ) -> Result<Trial, Error> {
-    let history = archive.plan_in(only, Point::Newest)?.base.history;
-    let note = archive.notes(history).rfind(|note| note.kind == Kind::Hash).ok_or(Error::NoHash)?;
-    let name = Name::Note(note);
-    let recorded = decode_hash(objects.read(name)?).map_err(|cause| Error::damaged(name, cause))?;
+    let (history, recorded) = match newest_hash(objects, archive, only) {
+        // The leader may have replaced the hash since the listing.
+        Err(Error::Read { .. }) => {
+            *archive = Archive::read(objects)?;
+            newest_hash(objects, archive, only)?
+        }
+        read => read?,
+    };
     let point = Point::Revision(recorded.revision);
     let restored = restore_state(objects, archive, (Some(history), point), disk, path, |_| {})?;
     let mut replay = Replay::open(disk.clone(), path, restored.at.time_ms, false)?;
@@ -102,4 +106,14 @@ pub fn trial(
     }
     replay.follow(objects, &archive.chain(history, restored.at.index), Point::Newest, |_| {})?;
     Ok(Trial { hash: recorded, end: replay.at() })
+}
+
+fn newest_hash(
+    objects: &Objects,
+    archive: &Archive,
+    only: Option<History>,
+) -> Result<(History, KvHash), Error> {
+    let history = archive.plan_in(only, Point::Newest)?.base.history;
+    let name = Name::Note(archive.notes(history).rfind(|note| note.kind == Kind::Hash).ok_or(Error::NoHash)?);
+    Ok((history, decode_hash(objects.read(name)?).map_err(|cause| Error::damaged(name, cause))?))
 }

@@ -9,6 +9,8 @@ use stanchion_disk::{Disk, OpenOptions};
 
 use super::{Listed, Result, Target, TargetError};
 use crate::format::MAX_OBJECT_BYTES;
+use crate::name::{BASES, DAMAGED, SEGMENTS};
+use crate::note::NOTES;
 
 /// Only the owner may read the data.
 const DIR_MODE: u32 = 0o700;
@@ -69,23 +71,32 @@ impl Directory {
 
     /// Adds the names below `folder`, without its trailing slash, that come after `after`.
     fn walk(&self, folder: &str, after: &str, names: &mut Vec<String>) -> io::Result<()> {
-        let found = match self.disk.list(&self.root.join(folder)) {
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(()),
-            found => found?,
-        };
+        let Some(found) = unless_deleted(self.disk.list(&self.root.join(folder)))? else { return Ok(()) };
         for name in found.into_iter().filter(|name| !name.ends_with(PART)) {
-            let name = if folder.is_empty() { name } else { format!("{folder}/{name}") };
+            let name = format!("{folder}/{name}");
             // The names in a folder begin with its name, so a smaller prefix excludes all of them.
-            if name.as_str() < &after[..after.len().min(name.len())] {
+            if name.as_bytes() < &after.as_bytes()[..after.len().min(name.len())] {
                 continue;
             }
-            if self.disk.metadata(&self.root.join(&name))?.is_dir {
-                self.walk(&name, after, names)?;
-            } else if name.as_str() > after {
-                names.push(name);
+            match unless_deleted(self.disk.metadata(&self.root.join(&name)))? {
+                Some(found) if found.is_dir => self.walk(&name, after, names)?,
+                Some(_) if name.as_str() > after => names.push(name),
+                _ => {}
             }
         }
         Ok(())
+    }
+}
+
+/// Returns `None` for a missing file. The leader deletes files while others list them, and NFS then reports a stale handle.
+fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(cause)
+            if matches!(cause.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle) =>
+        {
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }
 
@@ -107,9 +118,12 @@ impl Target for Directory {
 
     fn list_part(&self, folder: &str, after: &str) -> Result<Listed> {
         let mut names = Vec::new();
-        let listed =
-            self.check_root().and_then(|()| self.walk(folder.trim_end_matches('/'), after, &mut names));
-        listed.map_err(self.error("list", folder))?;
+        // Other folders, such as `lost+found` and `.snapshot`, may be unreadable or large.
+        let folders = if folder.is_empty() { &[BASES, DAMAGED, NOTES, SEGMENTS][..] } else { &[folder] };
+        self.check_root().map_err(self.error("list", folder))?;
+        for folder in folders {
+            self.walk(folder.trim_end_matches('/'), after, &mut names).map_err(self.error("list", folder))?;
+        }
         names.sort_unstable();
         Ok(Listed { names, has_more: false })
     }
@@ -138,7 +152,7 @@ mod tests {
         let disk = SimDisk::new(1);
         disk.create_dir(Path::new("backup"), DIR_MODE).unwrap();
         let target = Directory::new(Arc::new(disk.clone()), Path::new("backup"), "a");
-        for name in ["b/2/x", "b/1/y", "b/1/x", "c/1", "b-"] {
+        for name in ["b/2/x", "b/1/y", "b/1/x", "c/1", "b-", "bases/1", "notes/1"] {
             target.put(name, Bytes::from_static(b"first")).unwrap();
         }
         target.put("c/1", Bytes::from_static(b"second")).unwrap();
@@ -146,12 +160,23 @@ mod tests {
         assert_eq!(names(&target, "b/", ""), ["b/1/x", "b/1/y", "b/2/x"]);
         assert_eq!(names(&target, "b/", "b/1/x"), ["b/1/y", "b/2/x"]);
         assert_eq!(names(&target, "b/", "b/1/x~"), ["b/1/y", "b/2/x"]);
-        assert_eq!(names(&target, "", "b/3"), ["c/1"]);
+        assert_eq!(names(&target, "", ""), ["bases/1", "notes/1"], "other folders are not opened");
+        assert_eq!(names(&target, "", "bases/1"), ["notes/1"]);
         assert_eq!(names(&target, "d/", ""), [""; 0]);
         target.delete("b/1/x").unwrap();
         target.delete("b/1/x").unwrap();
         assert_eq!(names(&target, "b/1/", ""), ["b/1/y"]);
         assert!(target.get("b/1/x").is_err());
+    }
+
+    #[test]
+    fn a_name_whose_file_is_gone_is_left_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = Directory::new(Arc::new(stanchion_disk::RealDisk), dir.path(), "a");
+        target.put("notes/2", Bytes::new()).unwrap();
+        // Like a file that is deleted during the listing, a dangling link has a name but no metadata.
+        std::os::unix::fs::symlink("gone", dir.path().join("notes/1")).unwrap();
+        assert_eq!(names(&target, "notes/", ""), ["notes/2"]);
     }
 
     #[test]

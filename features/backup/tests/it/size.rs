@@ -1,5 +1,6 @@
 //! Archives of many segments: listing in parts, merges, and reading ahead.
 
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use stanchion_backup::archiver::Next;
 use stanchion_backup::format::Keys;
 use stanchion_backup::name::{History, Position, Segment};
 use stanchion_backup::objects::Objects;
+use stanchion_backup::replay::restore;
 use stanchion_backup::target::{Listed, Result, Target};
+use stanchion_disk::{Disk, SimDisk};
 
 use crate::cluster::{Cluster, restored_state};
 use crate::target::Memory;
@@ -69,12 +72,16 @@ fn old_segments_become_one_with_the_same_states() {
     let states =
         |archive: &mut Archive| points.map(|point| restored_state(&objects, archive, point).unwrap());
     let mut old_listing = Archive::read(&objects).unwrap();
-    let expected = states(&mut old_listing);
+    let (expected, old_plan) = (states(&mut old_listing), old_listing.plan(Point::Newest).unwrap());
     cluster.now_ms += 1_000_000;
     (0..100).for_each(|_| pass_in_short_steps(&mut cluster));
     assert!(cluster.target.names("segments/").len() <= 3, "{:?}", cluster.target.names("segments/"));
     assert_eq!(states(&mut Archive::read(&objects).unwrap()), expected);
     assert_eq!(states(&mut old_listing), expected, "a restore survives a merge after its listing");
+    // A restore that began again would meet the next merge, if it takes longer than segments stay.
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+    let at = restore(&objects, &old_plan, Point::Newest, &disk, Path::new("db"), |_| {}).unwrap();
+    assert_eq!(at.revision, cluster.newest().revision);
 }
 
 /// A target that answers the read of the 50th segment only when 32 later ones have begun.
