@@ -6,7 +6,7 @@
 //! | [`name`], [`note`] | names of the objects |
 //! | [`target`], [`objects`] | places that keep objects, and verified access to them |
 //! | [`archive`] | contents of a listing: histories, restorable states, obsolete objects |
-//! | [`lineage`] | a member's relation to its archive |
+//! | [`lineage`], [`evidence`] | a member's relation to its archive, and the proof of it |
 //! | [`recent`] | entries of a running member that wait for the archive |
 //! | [`archiver`] | the leader's writes, checks and deletions |
 //! | [`service`] | the thread that runs the archiver for a member |
@@ -18,7 +18,7 @@
 //!
 //! # Invariants
 //!
-//! - Only the leader writes. A follower keeps the entries of the last minute, so that it can continue the archive as the
+//! - Only the leader writes states. A follower keeps the entries of the last minute, so that it can continue the archive as the
 //!   next leader.
 //! - `Recent::add` is the only call on the path of a write. It never waits: a full queue forgets entries. The archiver then
 //!   reads them from the member's log, and begins with a new base if the log no longer has them.
@@ -35,6 +35,7 @@
 
 pub mod archive;
 pub mod archiver;
+pub mod evidence;
 pub mod format;
 pub mod lineage;
 mod live_file;

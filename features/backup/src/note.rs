@@ -70,6 +70,10 @@ pub enum Kind {
     Hash,
     /// The entries after this time, in milliseconds since 1970, and up to the position were applied at unknown times.
     Untimed(u64),
+    /// Nothing was archived between this time and that of the position: the leader was away, or its clock has jumped ahead.
+    Silent(u64),
+    /// The process with this random id writes the term of the position, which begins at its index.
+    Writer(u64),
 }
 
 /// Name of a note.
@@ -96,6 +100,11 @@ impl Note {
         matches!(self.kind, Kind::Alive | Kind::Stopped)
     }
 
+    /// Whether the note says something about the entry at its position, and not about the history as a whole.
+    pub(crate) fn is_about_entry(&self) -> bool {
+        !matches!(self.kind, Kind::Origin(..) | Kind::Writer(_) | Kind::Silent(_))
+    }
+
     /// Parses a name without the folder of all notes.
     pub(crate) fn read(text: &str) -> Option<Note> {
         let (history, rest) = text.split_once('/')?;
@@ -105,6 +114,8 @@ impl Note {
             ["stopped"] => Kind::Stopped,
             ["hash"] => Kind::Hash,
             ["untimed", from_ms] => Kind::Untimed(from_ms.parse().ok()?),
+            ["silent", from_ms] => Kind::Silent(from_ms.parse().ok()?),
+            ["writer", id] => Kind::Writer(u64::from_str_radix(id, 16).ok()?),
             ["origin", cause, root, timeline] => Kind::Origin(
                 Cause::ALL.into_iter().find(|known| known.word() == cause)?,
                 Descent { root: root.parse().ok()?, timeline: timeline.parse().ok()? },
@@ -126,6 +137,8 @@ impl fmt::Display for Note {
             Kind::Stopped => f.write_str("stopped"),
             Kind::Hash => f.write_str("hash"),
             Kind::Untimed(from_ms) => write!(f, "untimed_{from_ms:013}"),
+            Kind::Silent(from_ms) => write!(f, "silent_{from_ms:013}"),
+            Kind::Writer(id) => write!(f, "writer_{id:016x}"),
         }?;
         write!(f, "_{}", self.at)
     }
@@ -141,7 +154,9 @@ mod tests {
         let history = History { began_ms: 1_766_387_400_123, cluster_id: 0x8e9e };
         let at = Position { index: 9, term: 2, revision: 90, time_ms: 1_766_387_400_999 };
         let origins = Cause::ALL.map(|cause| Kind::Origin(cause, Descent::of_first(history)));
-        for kind in origins.into_iter().chain([Kind::Alive, Kind::Stopped, Kind::Hash, Kind::Untimed(5)]) {
+        let others =
+            [Kind::Alive, Kind::Stopped, Kind::Hash, Kind::Untimed(5), Kind::Silent(5), Kind::Writer(0xab)];
+        for kind in origins.into_iter().chain(others) {
             let name = Name::Note(Note { history, at, kind });
             assert_eq!(Name::parse(&name.to_string()), Some(name), "{name}");
         }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use stanchion_raft::Entry;
 
+use crate::archive::JUMP_MS;
 use crate::format::Batch;
 use crate::name::Position;
 
@@ -36,12 +37,12 @@ struct Queue {
     bytes: usize,
     /// Batches before the others, of which only the log has the entries.
     forgotten: VecDeque<Forgotten>,
-    /// End of the last batch of which the queue has kept nothing.
-    dropped: Option<Position>,
-    /// Time of the first batch in milliseconds since 1970.
-    began_ms: u64,
-    /// End of the first batch, or of the last one with an entry before the newest term.
-    earlier_terms: Option<Position>,
+    /// End of the last batch that may have been committed before its time.
+    untimed: Option<Position>,
+    /// The first entry of the newest term, as far as the queue has seen it.
+    term_index: u64,
+    /// The latest time of a batch, in milliseconds since 1970.
+    latest_ms: u64,
 }
 
 #[derive(Debug)]
@@ -87,12 +88,13 @@ impl Recent {
             *queue = Queue::default();
         }
         let end = batch.end();
-        match queue.batches.back().map(Batch::end) {
-            None => (queue.began_ms, queue.earlier_terms) = (time_ms, Some(end)),
-            Some(_) if batch.entries[0].term != end.term => queue.earlier_terms = Some(end),
-            Some(last) if last.term != end.term => queue.earlier_terms = Some(last),
-            Some(_) => {}
+        let last = queue.batches.back().map(Batch::end);
+        if last.is_none_or(|last| last.term != end.term) {
+            let earlier = batch.entries.partition_point(|entry| entry.term < end.term);
+            queue.term_index = batch.first() + earlier as u64;
+            queue.untimed = last.filter(|_| earlier == 0).or(Some(end));
         }
+        queue.latest_ms = queue.latest_ms.max(time_ms);
         queue.bytes += batch.bytes();
         queue.batches.push_back(batch);
         while queue.bytes > self.max_bytes && queue.batches.len() > 1 {
@@ -127,12 +129,17 @@ impl Recent {
         batch.entries.iter().find(|entry| entry.index == index).cloned()
     }
 
-    /// The last entry without a known time, for an archive that knows all times up to `known_ms`.
+    /// The last entry whose time is only an upper limit.
     ///
-    /// A member that started later has applied the entries of earlier terms only then.
-    pub fn untimed(&self, known_ms: u64) -> Option<Position> {
-        let queue = self.queue.lock();
-        queue.earlier_terms.filter(|_| queue.began_ms > known_ms).max(queue.dropped)
+    /// A leader knows only the times of its own term. It may have applied earlier entries long after their commit: at its start,
+    /// or as a follower that caught up.
+    pub fn untimed(&self) -> Option<Position> {
+        self.queue.lock().untimed
+    }
+
+    /// Index of the first known entry of the newest term.
+    pub fn term_index(&self) -> u64 {
+        self.queue.lock().term_index
     }
 
     /// Returns entries after `index`, up to the batch that exceeds `max_bytes`.
@@ -166,16 +173,27 @@ impl Recent {
     pub fn release(&self, index: u64) {
         let mut queue = self.queue.lock();
         while queue.batches.front().is_some_and(|first| first.last() < index) {
-            queue.dropped = queue.drop_first().map(|batch| batch.end());
+            let dropped = queue.drop_first().map(|batch| batch.end());
+            queue.untimed = queue.untimed.max(dropped);
         }
         let forgotten = queue.forgotten.partition_point(|batch| batch.end.index <= index);
         let dropped = queue.forgotten.drain(..forgotten).next_back().map(|batch| batch.end);
-        queue.dropped = queue.dropped.max(dropped);
+        queue.untimed = queue.untimed.max(dropped);
     }
 
     /// Forgets entries that wait for more than a minute. The archive then reads them from the log.
+    ///
+    /// If the clock was set back, the entries lose their times.
     pub fn expire(&self, now_ms: u64) {
         let mut queue = self.queue.lock();
+        if queue.latest_ms > now_ms.saturating_add(JUMP_MS) {
+            queue.batches.iter_mut().for_each(|batch| batch.time_ms = now_ms);
+            queue
+                .forgotten
+                .iter_mut()
+                .for_each(|batch| (batch.from_ms, batch.end.time_ms) = (now_ms, now_ms));
+            (queue.latest_ms, queue.untimed) = (now_ms, queue.batches.back().map(Batch::end));
+        }
         while queue.batches.len() > 1 && queue.batches[0].time_ms + KEPT_MS < now_ms {
             queue.forget_first();
         }
@@ -195,14 +213,14 @@ impl Queue {
         let (end, bytes) = (first.end(), first.bytes());
         if let Some(last) = self.forgotten.back_mut()
             && last.bytes + bytes <= MERGED_BYTES
-            && last.from_ms + MERGED_MS > end.time_ms
+            && last.from_ms.abs_diff(end.time_ms) < MERGED_MS
         {
             (last.end, last.bytes) = (end, last.bytes + bytes);
             return;
         }
         self.forgotten.push_back(Forgotten { from_ms: end.time_ms, end, bytes });
         if self.forgotten.len() > MAX_FORGOTTEN {
-            self.dropped = self.forgotten.pop_front().map(|batch| batch.end);
+            self.untimed = self.untimed.max(self.forgotten.pop_front().map(|batch| batch.end));
         }
     }
 }
@@ -283,15 +301,18 @@ mod tests {
     }
 
     #[test]
-    fn times_before_the_start_are_unknown() {
+    fn only_the_times_of_the_newest_term_are_known() {
         let recent = Recent::default();
         recent.add(100, 7, &entries(4, 6));
         recent.add(110, 8, &entries(7, 7));
         recent.add(200, 9, &[Entry { index: 8, term: 4, ..Entry::default() }]);
         assert_eq!((recent.entry(5), recent.entry(3)), (entries(5, 5).pop(), None));
-        let untimed = |known_ms| recent.untimed(known_ms).map(|at| at.index);
-        assert_eq!((untimed(99), untimed(100)), (Some(7), None));
-        recent.release(7);
-        assert_eq!(untimed(100), Some(6), "the queue no longer has its time");
+        let untimed = || recent.untimed().map(|at| (at.index, at.time_ms));
+        assert_eq!((untimed(), recent.term_index()), (Some((7, 110)), 8));
+        recent.add(100_000, 9, &[Entry { index: 9, term: 4, ..Entry::default() }]);
+        recent.release(9);
+        assert_eq!(untimed(), Some((8, 200)), "the queue no longer has its time");
+        recent.expire(300);
+        assert_eq!(untimed(), Some((9, 300)), "the clock was set back");
     }
 }

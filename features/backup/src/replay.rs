@@ -47,6 +47,9 @@ pub enum Error {
     /// The selected entry and revision do not belong together.
     #[error("entry {} has revision {}", .0.index, .0.revision)]
     OtherRevision(Position),
+    /// The newest objects of a history have an unknown key.
+    #[error("the archive is encrypted with a key that the key file lacks")]
+    Locked,
     /// A trial restore has nothing to compare with.
     #[error(
         "the cluster has not recorded a hash in this history yet; its leader does so after each base, unless it writes format 1"

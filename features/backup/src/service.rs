@@ -4,6 +4,7 @@
 //! targets can block for a long time. A target that hangs, such as the mount of a dead server, keeps only this thread:
 //! the database image, waiting entries and the end of the process do not depend on it.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::iter;
 use std::path::{Path, PathBuf};
@@ -155,6 +156,7 @@ impl Backup {
             self.recent.clone(),
             lineage,
             retention_ms,
+            RandomState::new().hash_one(unix_ms()),
         );
         publish(&metrics, Condition::Incomplete);
         let (stop, stopped) = unbounded();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use stanchion_disk::Disk;
 use stanchion_mvcc::KvHash;
 
-use crate::archive::{Archive, Point, Pruning};
+use crate::archive::{Archive, Point, Pruning, Retention};
 use crate::format::decode_hash;
 use crate::name::{History, Name, Position};
 use crate::note::Kind;
@@ -45,16 +45,16 @@ pub fn read_all(objects: &Objects, archive: &mut Archive, only: Option<History>)
     Ok(count)
 }
 
-/// Finds the objects that no state from `from_ms` on needs. Reads the bases that replace them, and keeps an older base in the
+/// Finds the objects that no retained state needs. Reads the bases that replace them, and keeps an older base in the
 /// place of an unusable one.
 pub fn safe_pruning(
     objects: &Objects,
     archive: &mut Archive,
-    from_ms: u64,
+    retention: Retention,
     may_prune: impl Fn(History) -> bool,
 ) -> Pruning {
     loop {
-        let pruning = archive.obsolete(from_ms, &may_prune);
+        let pruning = archive.obsolete(retention, &may_prune);
         let unusable = |base| Some((base, objects.base(base, |_, _| Ok(())).err()?));
         match pruning.relies_on.iter().find_map(unusable) {
             Some((base, error)) => archive.exclude(Name::Complete(*base), error.to_string()),

@@ -136,7 +136,7 @@ struct State {
 #[derive(Clone, Debug)]
 struct Stuck {
     cause: String,
-    /// The error came from this disk. Every base can help then, not only one with later entries.
+    /// The archive itself is sound. Every base can help then, not only one with later entries.
     is_local: bool,
 }
 
@@ -327,6 +327,11 @@ impl Follower {
         (state.current_ms, state.end, state.is_stopped) =
             (current_ms, tail.end(history), tail.is_stopped(history));
         state.descent = descent(&tail, history).or(state.descent);
+        if tail.is_fenced(history, state.replay.at()) {
+            let cause = "a copy of the cluster has continued the archive with other entries".to_owned();
+            (state.stuck, self.searched_ms) = (Some(Stuck { cause, is_local: true }), None);
+            return Ok(());
+        }
         self.waiting = tail.chain(history, state.replay.at().index).into();
         // The character after the slash: all names of this history come before.
         let mut later = target.list(BASES, &format!("{BASES}{history}0"))?;

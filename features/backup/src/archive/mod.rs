@@ -5,6 +5,7 @@
 //! | `mod` | histories, their order and their relatives |
 //! | `read` | listing of a target |
 //! | `states` | which states can be restored, and from which objects |
+//! | `times` | which history has a time, and how old its states are |
 //! | `surplus` | objects that can be deleted or merged |
 
 mod read;
@@ -12,11 +13,13 @@ mod states;
 mod surplus;
 #[cfg(test)]
 mod tests;
+mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use states::{Period, Plan, Point, Unreachable};
 pub use surplus::Pruning;
+pub use times::{JUMP_MS, Retention};
 
 use crate::name::{Base, DAMAGED, History, Name, Position, Segment};
 use crate::note::{Cause, Descent, Kind, Note};
@@ -32,6 +35,10 @@ struct Contents {
     parts: BTreeMap<Base, BTreeSet<u64>>,
     segments: BTreeSet<Segment>,
     notes: BTreeSet<Note>,
+    /// Term and first index of each note about a writer.
+    terms: BTreeSet<(u64, u64)>,
+    /// Objects of another log, which the fields above lack. See [`Archive::is_fenced`].
+    fenced: BTreeSet<Name>,
 }
 
 /// The objects of an archive.
@@ -67,12 +74,34 @@ impl Archive {
     /// Adds an object.
     pub fn add(&mut self, name: Name) {
         let contents = self.histories.entry(name.history()).or_default();
-        match name {
-            Name::Part(base, part) => contents.parts.entry(base).or_default().insert(part),
-            Name::Complete(base) => contents.bases.insert(base),
-            Name::Segment(segment) => contents.segments.insert(segment),
-            Name::Note(note) => contents.notes.insert(note),
-        };
+        contents.add(name);
+        if let Name::Note(Note { kind: Kind::Writer(_), at, .. }) = name
+            && contents.terms.insert((at.term, at.index))
+        {
+            contents.fence(at);
+        }
+    }
+
+    /// Whether a writer's term contradicts an entry of an earlier term: it begins at the entry's index, or before.
+    ///
+    /// Such an entry comes from a leader that a copy of its cluster has replaced. It is not part of the history.
+    #[must_use]
+    pub fn is_fenced(&self, history: History, at: Position) -> bool {
+        self.histories.get(&history).is_some_and(|contents| contents.is_fenced(at))
+    }
+
+    /// The writers of a history, each with its term and its id.
+    pub(crate) fn writers(&self, history: History) -> impl Iterator<Item = (u64, u64)> {
+        self.notes(history).filter_map(|note| match note.kind {
+            Kind::Writer(id) => Some((note.at.term, id)),
+            _ => None,
+        })
+    }
+
+    /// Keeps only the selected histories.
+    pub fn retain(&mut self, is_selected: impl Fn(History) -> bool) {
+        self.histories.retain(|history, _| is_selected(*history));
+        self.unusable.retain(|name, _| is_selected(name.history()));
     }
 
     /// Marks an object as unusable. The states that need it are then no longer restorable.
@@ -154,10 +183,11 @@ impl Archive {
     #[must_use]
     pub fn unfinished(&self) -> Option<(History, Position)> {
         let head = self.head()?;
-        let end_ms = self.end(head)?.time_ms;
+        let last = self.end(head)?;
         let later = self.histories.range(head..).rev().filter(|(_, contents)| contents.bases.is_empty());
         let mut ends = later.filter_map(|(history, contents)| Some((*history, contents.end()?)));
-        ends.find(|(history, end)| end.time_ms > end_ms && self.is_related(*history, head))
+        let is_later = |end: &Position| end.time_ms > last.time_ms || end.revision > last.revision;
+        ends.find(|(history, end)| is_later(end) && self.is_related(*history, head))
     }
 
     /// The highest revision in any history.
@@ -208,6 +238,35 @@ impl Archive {
 }
 
 impl Contents {
+    fn add(&mut self, name: Name) {
+        match name {
+            Name::Note(note) if !note.is_about_entry() => self.notes.insert(note),
+            _ if self.is_fenced(name.at()) => self.fenced.insert(name),
+            Name::Part(base, part) => self.parts.entry(base).or_default().insert(part),
+            Name::Complete(base) => self.bases.insert(base),
+            Name::Segment(segment) => self.segments.insert(segment),
+            Name::Note(note) => self.notes.insert(note),
+        };
+    }
+
+    fn is_fenced(&self, at: Position) -> bool {
+        self.terms.range((at.term.saturating_add(1), 0)..).any(|(_, first)| *first <= at.index)
+    }
+
+    /// Sets the objects aside that a term contradicts, which begins at `first`.
+    fn fence(&mut self, first: Position) {
+        let is_fenced = |at: Position| at.term < first.term && at.index >= first.index;
+        let parts = self.parts.extract_if(.., |base, _| is_fenced(base.at));
+        self.fenced.extend(
+            parts.flat_map(|(base, parts)| parts.into_iter().map(move |part| Name::Part(base, part))),
+        );
+        self.fenced.extend(self.bases.extract_if(.., |base| is_fenced(base.at)).map(Name::Complete));
+        self.fenced
+            .extend(self.segments.extract_if(.., |segment| is_fenced(segment.last)).map(Name::Segment));
+        let notes = self.notes.extract_if(.., |note| note.is_about_entry() && is_fenced(note.at));
+        self.fenced.extend(notes.map(Name::Note));
+    }
+
     fn origin(&self) -> Option<(Cause, Descent)> {
         self.notes.iter().find_map(|note| match note.kind {
             Kind::Origin(cause, descent) => Some((cause, descent)),

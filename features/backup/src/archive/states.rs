@@ -107,6 +107,16 @@ pub enum Unreachable {
         /// The last of these entries.
         until: Position,
     },
+    /// A time does not name one state, because clocks have jumped or two clusters have written.
+    #[error(
+        "this time does not select one state, because a leader's clock has jumped or two clusters have run; select a revision, \
+         or restore with --history {}",
+        .histories.iter().map(History::to_string).collect::<Vec<_>>().join(" or ")
+    )]
+    Ambiguous {
+        /// The histories that have the time.
+        histories: Vec<History>,
+    },
 }
 
 fn state(at: &Position) -> String {
@@ -140,7 +150,7 @@ impl Archive {
     }
 
     /// The histories with a complete base: the head, then the others from the newest one.
-    fn ranked(&self) -> Vec<History> {
+    pub(super) fn ranked(&self) -> Vec<History> {
         let head = self.head();
         let others = self.histories.iter().rev().filter(|(_, contents)| !contents.bases.is_empty());
         head.into_iter()
@@ -198,7 +208,7 @@ impl Archive {
         spans.filter(|(from_ms, until)| *from_ms < period.to.time_ms && until.time_ms > period.from.time_ms)
     }
 
-    /// Selects the objects for a state. If several histories contain it, the newest one counts.
+    /// Selects the objects for a state. If several histories contain a revision, the newest one counts.
     ///
     /// # Errors
     /// [`Unreachable`].
@@ -215,6 +225,11 @@ impl Archive {
         histories.retain(|history| only.is_none_or(|only| only == *history));
         if histories.is_empty() {
             return Err(only.map_or(Unreachable::Empty, Unreachable::NoHistory));
+        }
+        if let (None, Point::Time(time_ms)) = (only, point)
+            && let Some(owner) = self.history_at(&histories, time_ms)?
+        {
+            histories = vec![owner];
         }
         let Some(owner) = histories.iter().copied().find(|history| self.spans(*history, point)) else {
             return Err(self.outside(&histories, point));

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::Archive;
+use super::{Archive, Retention};
 use crate::name::{Base, History, Name, Segment};
 use crate::note::{Kind, Note};
 
@@ -40,13 +40,14 @@ impl Pruning {
 }
 
 impl Archive {
-    /// Finds the objects that no state from `from_ms` on needs, in the histories that `may_prune` accepts.
+    /// Finds the objects that no retained state needs, in the histories that `may_prune` accepts.
     #[must_use]
-    pub fn obsolete(&self, from_ms: u64, may_prune: impl Fn(History) -> bool) -> Pruning {
+    pub fn obsolete(&self, retention: Retention, may_prune: impl Fn(History) -> bool) -> Pruning {
         let mut pruning = Pruning::default();
         // Without a newest state, every older one may be the best that is left.
         let Ok(newest) = self.plan(super::Point::Newest) else { return pruning };
-        for (&history, contents) in self.histories.iter().filter(|(history, _)| may_prune(**history)) {
+        for (history, from_ms) in self.retained_from(retention, may_prune) {
+            let contents = &self.histories[&history];
             let bases: BTreeSet<Base> = contents.bases.iter().chain(contents.parts.keys()).copied().collect();
             let times = contents.positions().chain(bases.iter().map(|base| base.at));
             let last_ms =
@@ -58,6 +59,7 @@ impl Archive {
                 names.extend(
                     self.segments(history).map(Name::Segment).chain(self.notes(history).map(Name::Note)),
                 );
+                names.extend(&contents.fenced);
             } else if let Some(first) =
                 self.usable_bases(history).rev().find(|base| base.at.time_ms <= from_ms)
             {
@@ -67,9 +69,14 @@ impl Archive {
                 let before =
                     self.segments(history).rev().skip(1).filter(|old| old.last.index <= first.at.index);
                 names.extend(before.map(Name::Segment));
-                let is_over =
-                    |note: &Note| matches!(note.kind, Kind::Untimed(_)) && note.at.time_ms < first.at.time_ms;
+                let is_over = |note: &Note| match note.kind {
+                    Kind::Untimed(_) | Kind::Silent(_) => note.at.time_ms < first.at.time_ms,
+                    // Without the note, fenced objects would be part of the history.
+                    Kind::Writer(_) => note.at.term < first.at.term && contents.fenced.is_empty(),
+                    _ => false,
+                };
                 names.extend(self.notes(history).filter(is_over).map(Name::Note));
+                names.extend(contents.fenced.iter().filter(|name| name.at().time_ms < first.at.time_ms));
             }
             if !names.is_empty() && !pruning.relies_on.contains(&kept) {
                 pruning.relies_on.push(kept);
@@ -83,11 +90,13 @@ impl Archive {
         pruning
     }
 
-    /// The heartbeats and hashes of a history that later ones have replaced.
+    /// The heartbeats, hashes and origins of a history that later ones have replaced.
     pub(crate) fn replaced_notes(&self, history: History) -> impl Iterator<Item = Note> {
         let heartbeats = self.notes(history).rev().filter(Note::is_heartbeat).skip(1);
         // A reader may just have listed the last but one.
-        heartbeats.chain(self.notes(history).rev().filter(|note| note.kind == Kind::Hash).skip(2))
+        let hashes = self.notes(history).rev().filter(|note| note.kind == Kind::Hash).skip(2);
+        let origins = self.notes(history).rev().filter(|note| matches!(note.kind, Kind::Origin(..))).skip(2);
+        heartbeats.chain(hashes).chain(origins)
     }
 
     /// Objects that have a report of damage, but no longer exist.

@@ -28,6 +28,11 @@ fn archive(bases: &[Base], segments: &[Segment]) -> Archive {
     archive
 }
 
+/// The retention that begins at `from_ms` in a history without silences that ends at `until_ms`.
+fn from(from_ms: u64, until_ms: u64) -> Retention {
+    Retention { period_ms: until_ms.saturating_sub(from_ms), until_ms }
+}
+
 fn spans(archive: &Archive) -> Vec<(u64, u64)> {
     archive.periods().iter().map(|period| (period.from.index, period.to.index)).collect()
 }
@@ -95,7 +100,9 @@ fn pruning_keeps_every_state_of_the_period() {
     let mut archive = archive(&[base(FIRST, 0), base(FIRST, 12), base(FIRST, 25)], &segments);
     let abandoned = base(FIRST, 14);
     archive.add(Name::Part(abandoned, 0));
-    let lost = |archive: &Archive, from_ms| archive.obsolete(from_ms, |_| true).names().collect::<Vec<_>>();
+    let lost = |archive: &Archive, from_ms| {
+        archive.obsolete(from(from_ms, 1290), |_| true).names().collect::<Vec<_>>()
+    };
     let first = [Name::Complete(base(FIRST, 0)), Name::Part(base(FIRST, 0), 0), Name::Part(abandoned, 0)];
     assert_eq!(lost(&archive, 1119), [first[2]]);
     assert_eq!(lost(&archive, 1120), [&first[..], &[Name::Segment(segments[0])]].concat());
@@ -115,8 +122,27 @@ fn an_ended_history_goes_as_a_whole() {
     let archive =
         archive(&[base(FIRST, 4), base(SECOND, 50)], &[segment(FIRST, 5, 30), segment(SECOND, 51, 90)]);
     assert!(matches!(archive.plan(Point::Time(1400)), Err(Unreachable::Gap { .. })), "between the histories");
-    assert_eq!(archive.obsolete(1300, |_| true), Pruning::default());
-    let pruning = archive.obsolete(1301, |_| true);
+    assert_eq!(archive.obsolete(from(1499, 1900), |_| true), Pruning::default());
+    let pruning = archive.obsolete(from(1500, 1900), |_| true);
     assert_eq!((pruning.names().count(), pruning.relies_on), (3, vec![base(SECOND, 50)]));
-    assert_eq!(archive.obsolete(1301, |history| history == SECOND), Pruning::default());
+    assert_eq!(archive.obsolete(from(1500, 1900), |history| history == SECOND), Pruning::default());
+}
+
+#[test]
+fn the_term_of_a_writer_fences_entries_of_earlier_terms_in_any_order() {
+    let of_copy = Segment { history: FIRST, first: 10, last: Position { term: 3, ..at(12) } };
+    let writer = Note { history: FIRST, at: Position { term: 3, ..at(10) }, kind: Kind::Writer(1) };
+    let segments = [segment(FIRST, 5, 9), segment(FIRST, 10, 15), segment(FIRST, 16, 20), of_copy];
+    let mut names: Vec<Name> = archive(&[base(FIRST, 4), base(FIRST, 17)], &segments).names().collect();
+    names.push(Name::Note(writer));
+    for _ in 0..2 {
+        let mut archive = Archive::default();
+        names.iter().for_each(|name| archive.add(*name));
+        assert_eq!(
+            archive.plan(Point::Newest),
+            Ok(Plan { base: base(FIRST, 4), segments: vec![segments[0], of_copy] })
+        );
+        assert_eq!(spans(&archive), [(4, 12)]);
+        names.reverse();
+    }
 }

@@ -5,25 +5,22 @@
 //! | the archive has no base | the first history begins |
 //! | the member has just started, and the last writer is neither stopped nor silent | it waits: it may be a copy of that writer |
 //! | the log has the last archived entries | the history continues |
+//! | the same, but another process has announced itself as the writer of this term | a new timeline begins when the old one is silent |
 //! | the log no longer has them, and the member remembers the history's timeline | a history of the same timeline begins |
 //! | the member was restored from the archive, or its log left the remembered timeline | a new timeline begins when the old one is silent |
 //! | anything else | refusal |
-
-use stanchion_raft::{Entry, EntryType};
+//!
+//! A member that has joined later remembers nothing. The others pass their lineage on through the archive: a follower writes the
+//! origin of the history that it would begin as the leader, and a leader without a lineage takes it from such an origin.
 
 use super::{Failure, Source};
-use crate::archive::{Archive, QUIET_MS};
+use crate::archive::{Archive, JUMP_MS, QUIET_MS};
+use crate::evidence::{Evidence, Log};
 use crate::lineage::{Lineage, LineageFile};
-use crate::name::{History, Name, Position, Segment};
-use crate::note::{Cause, Descent};
+use crate::name::{History, Position};
+use crate::note::{Cause, Descent, Kind, Note};
 use crate::objects::Objects;
 use crate::recent::Recent;
-use crate::replay::Error;
-
-/// Number of last segments that are searched for a request to compare.
-const COMPARED_SEGMENTS: usize = 8;
-/// Time by which the archive may be ahead of the leader's clock, in milliseconds. Its times cannot decrease within a history.
-pub(super) const AHEAD_MS: u64 = 60_000;
 
 /// Time after which a leader that waits for the silence of the last writer reports a refusal, in milliseconds.
 const PATIENCE_MS: u64 = 2 * QUIET_MS;
@@ -94,7 +91,7 @@ pub(super) enum Decision {
     /// It continues a history after an entry.
     Continue {
         history: History,
-        descent: Descent,
+        origin: (Cause, Descent),
         at: Position,
         base: Position,
         has_origin: bool,
@@ -116,19 +113,39 @@ pub(super) struct Beginning {
     pub(super) timeline: Option<History>,
     /// The head of the archive until the history has a base.
     pub(super) after: Option<History>,
+    /// The last history of the archive, also if it has no base.
+    pub(super) last: Option<History>,
 }
 
-/// Result of comparing the member's log with the head of the archive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Evidence {
-    /// It has the entries of the last segment, which ends here.
-    Same(Position),
-    /// It has other entries, or ends before the archive.
-    Differs,
-    /// It no longer has these entries, or they cannot be read.
-    Unknown,
-    /// The member lacks the key.
-    Locked,
+impl Beginning {
+    /// Names the history and its relatives.
+    pub(super) fn name(&self, cluster_id: u64, now_ms: u64) -> (History, Descent) {
+        // The names of histories have their order, also if clocks differ.
+        let began_ms = self.last.map_or(now_ms, |last| now_ms.max(last.began_ms.saturating_add(1)));
+        let history = History { began_ms, cluster_id };
+        (history, Descent { root: self.root.unwrap_or(history), timeline: self.timeline.unwrap_or(history) })
+    }
+
+    /// The beginning of a history that follows the head of an archive, which has this descent.
+    fn after(archive: &Archive, cause: Cause, descent: Option<Descent>) -> Beginning {
+        Beginning {
+            cause,
+            root: descent.map(|descent| descent.root),
+            timeline: descent.map(|descent| descent.timeline).filter(|_| cause == Cause::Gap),
+            after: archive.head(),
+            last: archive.histories().next_back(),
+        }
+    }
+}
+
+/// Observation of an archive whose last writer may still run.
+#[derive(Clone, Copy, Debug)]
+struct Watch {
+    end: Position,
+    /// Time of the last look, in milliseconds since 1970.
+    looked_ms: u64,
+    /// Time for which the end has not moved, in milliseconds.
+    quiet_ms: u64,
 }
 
 /// The member's knowledge about its archive.
@@ -137,8 +154,7 @@ pub(super) struct Admission {
     file: LineageFile,
     /// Content of the file, once it is read.
     known: Option<Option<Lineage>>,
-    /// End of the archive while a predecessor may write, and the time at which it was first seen.
-    watched: Option<(Position, u64)>,
+    watch: Option<Watch>,
     /// Whether this process has written the archive, or has followed the leader that did. Otherwise it may run on a copy of the
     /// data directory: the log of a copy has the last archived entries, too.
     is_insider: bool,
@@ -148,7 +164,7 @@ pub(super) struct Admission {
 
 impl Admission {
     pub(super) fn new(file: LineageFile) -> Admission {
-        Admission { file, known: None, watched: None, is_insider: false, waits_since_ms: None }
+        Admission { file, known: None, watch: None, is_insider: false, waits_since_ms: None }
     }
 
     fn known(&mut self) -> Result<Option<Lineage>, Failure> {
@@ -167,28 +183,44 @@ impl Admission {
     }
 
     /// Lets a follower remember that the archive has its log. Returns whether it has, up to the term of the present leader.
-    pub(super) fn learn(&mut self, member: &Comparison<'_>) -> Result<bool, Failure> {
+    pub(super) fn learn(&mut self, member: &Member<'_>, now_ms: u64) -> Result<bool, Failure> {
         let archive = Archive::outline(member.objects.target(), member.newest.index)?;
-        let Some(head) = archive.head() else { return Ok(false) };
-        let lineage = Lineage::Member(archive.descent(head));
-        if self.known()? != Some(lineage) && matches!(member.compare(&archive, head)?, Evidence::Same(_)) {
-            self.remember(lineage)?;
+        let Some((head, end)) = archive.head().and_then(|head| Some((head, archive.end(head)?))) else {
+            return Ok(false);
+        };
+        let (known, has_term) = (self.known()?, end.term == member.newest.term);
+        let mut descent = archive.descent(head);
+        if !has_term || known != Some(Lineage::Member(descent)) {
+            let evidence;
+            (descent, evidence) = member.relate(&archive, head, known)?;
+            // A follower has all archived entries once it has one of a later term.
+            let is_member = known == Some(Lineage::Member(descent)) && member.newest.term > end.term;
+            match evidence {
+                Evidence::Same(_) => self.remember(Lineage::Member(descent))?,
+                Evidence::Locked => {}
+                _ if known == Some(Lineage::Restored(descent)) => {
+                    member.vouch(&archive, Cause::Restore, descent, now_ms)?
+                }
+                Evidence::Unknown if is_member => member.vouch(&archive, Cause::Gap, descent, now_ms)?,
+                Evidence::Differs if is_member => member.vouch(&archive, Cause::Fork, descent, now_ms)?,
+                Evidence::Unknown | Evidence::Differs => {}
+            }
         }
-        let is_current = self.known()? == Some(lineage)
-            && archive.end(head).is_some_and(|end| end.term == member.newest.term);
         // Until their first election, the members of a copy have the archived term, too.
-        let is_current = is_current && member.source.has_leader();
+        let is_current =
+            has_term && self.known()? == Some(Lineage::Member(descent)) && member.source.has_leader();
         self.is_insider |= is_current;
         Ok(is_current)
     }
 
     /// Decides for a leader.
-    pub(super) fn decide(&mut self, member: &Comparison<'_>, now_ms: u64) -> Result<Decision, Failure> {
-        let decision = self.weigh(member, now_ms)?;
+    pub(super) fn decide(&mut self, member: &Member<'_>, now_ms: u64) -> Result<Decision, Failure> {
+        let archive = Archive::outline(member.objects.target(), member.newest.index)?;
+        let decision = self.weigh(member, &archive, now_ms)?;
         self.is_insider |= matches!(decision, Decision::Continue { .. } | Decision::Begin(_));
         if !matches!(decision, Decision::Wait) {
             self.waits_since_ms = None;
-        } else if *self.waits_since_ms.get_or_insert(now_ms) + PATIENCE_MS <= now_ms {
+        } else if self.waits_since_ms.get_or_insert(now_ms).abs_diff(now_ms) >= PATIENCE_MS {
             return Ok(Decision::Refuse(Refusal::Busy));
         }
         Ok(decision)
@@ -199,48 +231,58 @@ impl Admission {
         self.waits_since_ms.is_some()
     }
 
-    fn weigh(&mut self, member: &Comparison<'_>, now_ms: u64) -> Result<Decision, Failure> {
+    fn weigh(&mut self, member: &Member<'_>, archive: &Archive, now_ms: u64) -> Result<Decision, Failure> {
         let known = self.known()?;
-        let archive = Archive::outline(member.objects.target(), member.newest.index)?;
-        let after = archive.head();
-        let begin = |cause, root, timeline| Decision::Begin(Beginning { cause, root, timeline, after });
-        let head = after.and_then(|head| Some((head, archive.end(head)?, archive.bases(head).next_back()?)));
+        let begin = |cause, descent| Decision::Begin(Beginning::after(archive, cause, descent));
+        let head = archive
+            .head()
+            .and_then(|head| Some((head, archive.end(head)?, archive.bases(head).next_back()?)));
         let Some((history, end, base)) = head else {
             return Ok(match known {
-                Some(Lineage::Member(own)) => begin(Cause::Gap, Some(own.root), Some(own.timeline)),
-                Some(Lineage::Restored(from)) => begin(Cause::Restore, Some(from.root), None),
-                Some(Lineage::Foreign(_)) | None => begin(Cause::First, None, None),
+                Some(Lineage::Member(own)) => begin(Cause::Gap, Some(own)),
+                Some(Lineage::Restored(from)) => begin(Cause::Restore, Some(from)),
+                Some(Lineage::Foreign(_)) | None => begin(Cause::First, None),
             });
         };
-        let (descent, has_origin) = (archive.descent(history), archive.origin(history).is_some());
-        let after_gap = begin(Cause::Gap, Some(descent.root), Some(descent.timeline));
+        let (descent, evidence) = member.relate(archive, history, known)?;
+        let (origin, after_gap) = (archive.origin(history), begin(Cause::Gap, Some(descent)));
         let is_restored = known == Some(Lineage::Restored(descent));
         let is_member = known == Some(Lineage::Member(descent));
-        let is_candidate = is_restored || history.cluster_id == member.source.cluster_id();
-        let evidence = if is_candidate { member.compare(&archive, history)? } else { Evidence::Differs };
         let is_later = member.newest.term >= end.term && member.newest.revision >= end.revision;
-        let has_ended = archive.is_stopped(history) || self.is_quiet(end, now_ms);
+        let is_quiet = self.is_quiet(end, now_ms);
+        let has_ended = is_quiet || archive.is_stopped(history);
         let goes_on = matches!(evidence, Evidence::Same(_)) || evidence == Evidence::Unknown && is_member;
         Ok(match evidence {
+            _ if goes_on && member.has_rival(archive, history) => {
+                if is_quiet {
+                    begin(Cause::Fork, Some(descent))
+                } else {
+                    Decision::Wait
+                }
+            }
             _ if goes_on && !has_ended && !self.is_insider => Decision::Wait,
             Evidence::Locked => Decision::Refuse(Refusal::Key),
-            Evidence::Same(_) if end.time_ms > now_ms + AHEAD_MS => after_gap,
+            Evidence::Same(_) if end.time_ms > now_ms + JUMP_MS => after_gap,
             Evidence::Same(last) => {
                 // If the last segments are lost, the times of their entries are free again.
                 let at =
                     if end.index > last.index { last } else { Position { time_ms: end.time_ms, ..last } };
-                Decision::Continue { history, descent, at, base: base.at, has_origin }
+                let (has_origin, origin) =
+                    (origin.is_some(), origin.unwrap_or((cause(history, descent), descent)));
+                Decision::Continue { history, origin, at, base: base.at, has_origin }
             }
             Evidence::Unknown if is_member => after_gap,
+            _ if is_member && has_ended => begin(Cause::Fork, Some(descent)),
+            _ if is_restored && has_ended => begin(Cause::Restore, Some(descent)),
             _ if is_member || is_restored => {
-                if has_ended {
-                    begin(if is_member { Cause::Fork } else { Cause::Restore }, Some(descent.root), None)
-                } else {
+                if now_ms.abs_diff(end.time_ms) < QUIET_MS {
                     Decision::Refuse(Refusal::Busy)
+                } else {
+                    Decision::Wait
                 }
             }
             // The writer of format 1 left no file. A cluster that started empty has met the archive before it got so far.
-            Evidence::Unknown if !has_origin && is_later && known != Some(Lineage::Foreign(descent)) => {
+            Evidence::Unknown if origin.is_none() && is_later && known != Some(Lineage::Foreign(descent)) => {
                 after_gap
             }
             _ => match known {
@@ -249,90 +291,123 @@ impl Admission {
                 }
                 Some(Lineage::Member(_) | Lineage::Restored(_)) => Decision::Refuse(Refusal::Foreign),
                 Some(Lineage::Foreign(_)) | None => {
-                    self.remember(Lineage::Foreign(descent))?;
+                    let is_contradicted = evidence == Evidence::Differs || !is_later;
+                    match member.inherit(archive, descent, is_contradicted, known) {
+                        None => {}
+                        Some(lineage @ Lineage::Foreign(_)) => self.remember(lineage)?,
+                        Some(lineage) => {
+                            self.remember(lineage)?;
+                            return self.weigh(member, archive, now_ms);
+                        }
+                    }
                     Decision::Refuse(Refusal::Foreign)
                 }
             },
         })
     }
 
-    /// Whether the archive has not grown for a while, by its own times or by observation.
+    /// Whether this member has seen that the archive does not grow. The archive's own times come from another clock.
     fn is_quiet(&mut self, end: Position, now_ms: u64) -> bool {
-        self.watched.take_if(|(watched, _)| *watched != end);
-        let (_, since_ms) = *self.watched.get_or_insert((end, now_ms));
-        since_ms.min(end.time_ms) + QUIET_MS <= now_ms
+        self.watch.take_if(|watch| watch.end != end);
+        let watch = self.watch.get_or_insert(Watch { end, looked_ms: now_ms, quiet_ms: 0 });
+        // Neither a jump of the own clock nor an outage of the target is a silence of the writer.
+        watch.quiet_ms += now_ms.saturating_sub(watch.looked_ms).min(QUIET_MS / 4);
+        watch.looked_ms = now_ms;
+        watch.quiet_ms >= QUIET_MS
     }
 }
 
-/// Comparison of a member's log with an archive.
-pub(super) struct Comparison<'a> {
+/// The cause of a history without an origin, as far as its descent shows it.
+fn cause(history: History, descent: Descent) -> Cause {
+    if descent.root == history {
+        Cause::Upgrade
+    } else if descent.timeline != history {
+        Cause::Gap
+    } else if descent.root.cluster_id == history.cluster_id {
+        Cause::Fork
+    } else {
+        Cause::Restore
+    }
+}
+
+/// A running member with its archive.
+pub(super) struct Member<'a> {
     pub(super) objects: &'a Objects,
     pub(super) recent: &'a Recent,
     pub(super) source: &'a dyn Source,
     /// The last applied entry.
     pub(super) newest: Position,
+    /// Id of this process as a writer.
+    pub(super) writer: u64,
 }
 
-impl Comparison<'_> {
-    /// Compares the last archived entry and the last archived request with the log.
-    ///
-    /// A new cluster can have the ids, indexes, terms and empty entries of an earlier one. Requests differ, because they contain
-    /// the time.
-    fn compare(&self, archive: &Archive, history: History) -> Result<Evidence, Failure> {
-        let Some(base) = archive.bases(history).next_back() else { return Ok(Evidence::Unknown) };
-        match self.objects.read(Name::Complete(base)) {
-            Err(error) if error.lacks_key() => return Ok(Evidence::Locked),
-            Err(error @ Error::Read { .. }) => return Err(error.into()),
-            _ => {}
-        }
-        let mut segments: Vec<Segment> = archive.segments(history).collect();
-        segments.sort_by_key(|segment| std::cmp::Reverse(segment.last));
-        let is_other = history.cluster_id != self.source.cluster_id()
-            || archive.end(history).is_some_and(|end| end.index > self.newest.index);
-        let mut evidence = if is_other { Evidence::Differs } else { Evidence::Unknown };
-        for (n, segment) in segments.iter().take(COMPARED_SEGMENTS).enumerate() {
-            let batches = match self.objects.segment(segment) {
-                Ok(batches) => batches,
-                Err(error @ Error::Read { .. }) => return Err(error.into()),
-                // An old key may be gone if the base has these entries.
-                Err(error)
-                    if error.lacks_key()
-                        && (segment.last.index > base.at.index || !self.objects.has_keys()) =>
-                {
-                    return Ok(Evidence::Locked);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "one of the last segments of the backup is unusable");
-                    break;
-                }
-            };
-            if is_other {
-                break;
-            }
-            let mut entries = batches.iter().flat_map(|batch| &batch.entries);
-            if n == 0 {
-                evidence = match entries.clone().next_back().and_then(|last| self.has(last)) {
-                    Some(true) => Evidence::Same(segment.last),
-                    Some(false) => return Ok(Evidence::Differs),
-                    None => break,
-                };
-            }
-            if let Some(request) =
-                entries.rfind(|entry| entry.entry_type == EntryType::Normal && !entry.data.is_empty())
-            {
-                return Ok(if self.has(request) == Some(false) { Evidence::Differs } else { evidence });
-            }
-        }
-        Ok(evidence)
-    }
-
-    /// Whether the log has this entry. `None` if it has none at this index.
-    fn has(&self, archived: &Entry) -> Option<bool> {
-        let logged = || {
-            let read = self.source.entry(archived.index);
+impl Member<'_> {
+    fn relate(
+        &self,
+        archive: &Archive,
+        history: History,
+        lineage: Option<Lineage>,
+    ) -> Result<(Descent, Evidence), Failure> {
+        let logged = |index| {
+            let read = self.source.entry(index);
             read.inspect_err(|error| tracing::warn!(error, "the log cannot be read for the backup")).ok()?
         };
-        let own = self.recent.entry(archived.index).or_else(logged)?;
-        Some(own == *archived)
+        let entry = &|index| self.recent.entry(index).or_else(|| logged(index));
+        let log = Log { cluster_id: self.source.cluster_id(), last_index: self.newest.index, entry, lineage };
+        Ok(log.relate(self.objects, archive, history)?)
+    }
+
+    /// Whether another process has announced itself as the writer of this member's term, or of a later one.
+    pub(super) fn has_rival(&self, archive: &Archive, history: History) -> bool {
+        archive.writers(history).any(|(term, id)| term >= self.newest.term && id != self.writer)
+    }
+
+    /// The last origin that a cluster with this id has written behind the head, and whether this member's log has reached it.
+    fn pending_origin(&self, archive: &Archive) -> Option<(Cause, Descent, bool)> {
+        let (head, Position { index, term, revision, .. }) = (archive.head()?, self.newest);
+        let own =
+            archive.histories().filter(|other| *other > head && other.cluster_id == self.source.cluster_id());
+        own.flat_map(|history| archive.notes(history)).rev().find_map(|Note { kind, at, .. }| match kind {
+            // Earlier releases leave the position empty.
+            Kind::Origin(cause, descent) if at.term > 0 => {
+                Some((cause, descent, at.index <= index && at.term <= term && at.revision <= revision))
+            }
+            _ => None,
+        })
+    }
+
+    /// Writes the origin of the history that this follower would begin, so that a leader without a lineage can begin one.
+    fn vouch(&self, archive: &Archive, cause: Cause, head: Descent, now_ms: u64) -> Result<(), Failure> {
+        if self.source.has_leader() && self.pending_origin(archive).is_none_or(|(.., is_reached)| !is_reached)
+        {
+            let (history, descent) =
+                Beginning::after(archive, cause, Some(head)).name(self.source.cluster_id(), now_ms);
+            let at = Position { time_ms: now_ms, ..self.newest };
+            self.objects.write(Note { history, at, kind: Kind::Origin(cause, descent) }, &[])?;
+        }
+        Ok(())
+    }
+
+    /// The lineage of a leader that has none, for a head with this descent. `None` if nothing is certain yet.
+    ///
+    /// A cluster that has started empty meets a pending origin before its log gets so far, and remembers it as foreign.
+    fn inherit(
+        &self,
+        archive: &Archive,
+        head: Descent,
+        is_contradicted: bool,
+        known: Option<Lineage>,
+    ) -> Option<Lineage> {
+        let pending = self.pending_origin(archive).filter(|(_, descent, _)| descent.root == head.root);
+        Some(match pending {
+            None => return is_contradicted.then_some(Lineage::Foreign(head)),
+            Some((_, descent, is_reached)) if !is_reached || known == Some(Lineage::Foreign(descent)) => {
+                Lineage::Foreign(descent)
+            }
+            Some((Cause::Restore, ..)) => Lineage::Restored(head),
+            Some((Cause::Fork, ..)) => Lineage::Member(head),
+            Some((Cause::Gap, ..)) if !is_contradicted => Lineage::Member(head),
+            Some(_) => Lineage::Foreign(head),
+        })
     }
 }

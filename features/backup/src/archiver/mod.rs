@@ -24,7 +24,7 @@ use std::io;
 use std::sync::Arc;
 
 pub use admission::Refusal;
-use admission::{AHEAD_MS, Admission, Beginning, Comparison, Decision};
+use admission::{Admission, Beginning, Decision, Member};
 use hashes::Hashes;
 pub use logged::Written;
 use segments::Segments;
@@ -33,6 +33,7 @@ pub use stanchion_mvcc::KvHash;
 use upkeep::{Expected, Upkeep, Verdict};
 use upload::Upload;
 
+use crate::archive::{Archive, JUMP_MS, QUIET_MS, Retention};
 use crate::lineage::{Lineage, LineageFile};
 use crate::name::{History, Position};
 use crate::note::{Cause, Descent, Kind, Note};
@@ -115,8 +116,12 @@ struct Writing {
     cause: Cause,
     /// The head of the archive when the history began.
     after: Option<History>,
-    /// The note about the origin, until the target lists it.
-    origin: Option<Note>,
+    /// The leader's term.
+    term: u64,
+    /// The notes about the writer and the origin, until the target lists them.
+    notes: Vec<Note>,
+    /// The latest reading of the clock, in milliseconds since 1970.
+    latest_ms: u64,
     segments: Segments,
     /// Time of the newest complete base in milliseconds since 1970.
     base_ms: Option<u64>,
@@ -132,6 +137,7 @@ pub struct Archiver {
     recent: Arc<Recent>,
     admission: Admission,
     retention_ms: u64,
+    writer: u64,
     writing: Option<Writing>,
     /// The last refusal, with the time of the next attempt.
     refused: Option<(Refusal, u64)>,
@@ -144,15 +150,23 @@ pub struct Archiver {
 }
 
 impl Archiver {
-    /// Creates the writer of an archive. States of the last `retention_ms` milliseconds stay restorable.
+    /// Creates the writer of an archive. States of the last `retention_ms` milliseconds stay restorable. `writer` is a
+    /// random number, which distinguishes this process from one on a copy of its data directory.
     #[must_use]
-    pub fn new(objects: Objects, recent: Arc<Recent>, lineage: LineageFile, retention_ms: u64) -> Archiver {
+    pub fn new(
+        objects: Objects,
+        recent: Arc<Recent>,
+        lineage: LineageFile,
+        retention_ms: u64,
+        writer: u64,
+    ) -> Archiver {
         let admission = Admission::new(lineage);
         Archiver {
             objects,
             recent,
             admission,
             retention_ms,
+            writer,
             writing: None,
             refused: None,
             is_displaced: false,
@@ -205,10 +219,10 @@ impl Archiver {
             history: writing.history,
             after: writing.after,
             index: writing.segments.at.index,
-            term: newest.term,
+            term: writing.term,
+            retention: Retention { period_ms: self.retention_ms, until_ms: writing.segments.at.time_ms },
         };
-        let keeping =
-            writing.upkeep.step(&self.objects, expected, now_ms.saturating_sub(self.retention_ms), now_ms);
+        let keeping = writing.upkeep.step(&self.objects, expected, now_ms);
         if writing.upkeep.verdict == Some(Verdict::Displaced) {
             tracing::warn!("the archive has lost the history of the backup, or another one has followed it");
             (self.writing, self.is_displaced) = (None, true);
@@ -219,7 +233,12 @@ impl Archiver {
                 "a copy of this cluster writes to the same history of the backup; stop the copy. The backup begins with a new base"
             );
             let (root, after) = (Some(writing.descent.root), Some(writing.history));
-            self.begin(Beginning { cause: Cause::Fork, root, timeline: None, after }, now_ms, source);
+            self.begin(
+                Beginning { cause: Cause::Fork, root, timeline: None, after, last: after },
+                newest,
+                now_ms,
+                source,
+            );
             return Ok(Next::Now);
         }
         if writing.base_ms.is_some() {
@@ -237,6 +256,7 @@ impl Archiver {
         if !source.leads() {
             return Ok(());
         }
+        self.recent.expire(now_ms);
         loop {
             self.writing.iter_mut().for_each(|writing| writing.segments.due_ms = 0);
             if self.write_log(now_ms, source)? == Next::Later {
@@ -258,8 +278,9 @@ impl Archiver {
         if now_ms.abs_diff(last_ms) < pause_ms {
             return;
         }
-        let member = Comparison { objects: &self.objects, recent: &self.recent, source, newest };
-        let learned = self.admission.learn(&member);
+        let member =
+            Member { objects: &self.objects, recent: &self.recent, source, newest, writer: self.writer };
+        let learned = self.admission.learn(&member, now_ms);
         let learned =
             learned.inspect_err(|error| tracing::info!(%error, "this follower cannot read the backup"));
         self.misses = if learned.unwrap_or(false) { 0 } else { self.misses + 1 };
@@ -272,24 +293,34 @@ impl Archiver {
 
     /// Finds the history to write to, and writes the next segment if it is due.
     fn write_log(&mut self, now_ms: u64, source: &dyn Source) -> Result<Next, Failure> {
-        // The times of a history cannot follow a clock that was set back.
-        self.writing.take_if(|writing| writing.segments.at.time_ms > now_ms + AHEAD_MS);
+        let Some(newest) = self.recent.last() else { return Ok(Next::Later) };
+        // Neither the times of a history nor its timers can follow a clock that was set back.
+        let is_set_back =
+            |writing: &Writing| writing.latest_ms.max(writing.segments.at.time_ms) > now_ms + JUMP_MS;
+        self.writing.take_if(|writing| writing.term != newest.term || is_set_back(writing));
         if self.writing.is_none() {
-            self.admit(now_ms, source)?;
+            self.admit(newest, now_ms, source)?;
         }
         let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
-        if let Some(origin) = writing.origin {
-            let name = origin.to_string();
-            self.objects.write(&name, &[])?;
-            if !self.objects.target().list(&Note::folder(writing.history), "")?.contains(&name) {
-                return Err(Failure::Unlisted(name));
+        writing.latest_ms = writing.latest_ms.max(now_ms);
+        if !writing.notes.is_empty() {
+            let member =
+                Member { objects: &self.objects, recent: &self.recent, source, newest, writer: self.writer };
+            if !writing.announce(&member)? {
+                self.writing = None;
+                return Ok(Next::Later);
             }
-            writing.origin = None;
         }
         if !writing.segments.is_due(now_ms) {
             return Ok(Next::Later);
         }
-        match writing.segments.write(&self.objects, &self.recent, now_ms, source) {
+        let before_ms = writing.segments.written_ms;
+        let written = writing.segments.write(&self.objects, &self.recent, now_ms, source);
+        // A copy of the cluster may have taken the history over since the last write.
+        if writing.segments.written_ms >= before_ms + QUIET_MS {
+            writing.upkeep.doubt();
+        }
+        match written {
             Err(Failure::Missed(error)) => {
                 tracing::warn!(
                     error,
@@ -298,21 +329,26 @@ impl Archiver {
                 let Writing { history, descent, cause, after, base_ms, .. } = *writing;
                 let (cause, after) =
                     if base_ms.is_some() { (Cause::Gap, Some(history)) } else { (cause, after) };
-                let beginning =
-                    Beginning { cause, root: Some(descent.root), timeline: Some(descent.timeline), after };
-                self.begin(beginning, now_ms.max(history.began_ms + 1), source);
+                let (root, timeline) = (Some(descent.root), Some(descent.timeline));
+                self.begin(
+                    Beginning { cause, root, timeline, after, last: Some(history) },
+                    newest,
+                    now_ms,
+                    source,
+                );
                 self.write_log(now_ms, source)
             }
             written => written,
         }
     }
 
-    fn admit(&mut self, now_ms: u64, source: &dyn Source) -> Result<(), Failure> {
+    fn admit(&mut self, newest: Position, now_ms: u64, source: &dyn Source) -> Result<(), Failure> {
         let is_waiting = |(_, next_ms): (Refusal, u64)| now_ms < next_ms && next_ms <= now_ms + REFUSED_MS;
-        let Some(newest) = self.recent.last().filter(|_| !self.refused.is_some_and(is_waiting)) else {
+        if self.refused.is_some_and(is_waiting) {
             return Ok(());
-        };
-        let member = Comparison { objects: &self.objects, recent: &self.recent, source, newest };
+        }
+        let member =
+            Member { objects: &self.objects, recent: &self.recent, source, newest, writer: self.writer };
         let decision = self.admission.decide(&member, now_ms)?;
         let refused = self.refused.take().map(|(refusal, _)| refusal);
         self.is_displaced = false;
@@ -329,10 +365,10 @@ impl Archiver {
                 let pause_ms = if refusal == Refusal::Busy { REFUSED_MS / 10 } else { REFUSED_MS };
                 self.refused = Some((refusal, now_ms + pause_ms));
             }
-            Decision::Continue { history, descent, at, base, has_origin } => {
+            Decision::Continue { history, origin, at, base, has_origin } => {
                 tracing::info!(%history, index = at.index, revision = at.revision, "the backup continues");
-                let mut writing = Writing::new(history, (Cause::Upgrade, descent), None, at);
-                writing.origin.take_if(|_| has_origin);
+                let mut writing = self.writing(history, origin, at, Position { time_ms: now_ms, ..newest });
+                writing.notes.retain(|note| !has_origin || matches!(note.kind, Kind::Writer(_)));
                 self.writing = Some(Writing { base_ms: Some(base.time_ms), ..writing });
             }
             Decision::Begin(beginning) => {
@@ -343,51 +379,66 @@ impl Archiver {
                 } else {
                     tracing::info!("the backup begins with a base");
                 }
-                self.begin(beginning, now_ms, source);
+                self.begin(beginning, newest, now_ms, source);
             }
         }
         Ok(())
     }
 
     /// Begins a history with the entries that the queue has.
-    fn begin(
-        &mut self,
-        Beginning { cause, root, timeline, after }: Beginning,
-        now_ms: u64,
-        source: &dyn Source,
-    ) {
-        // The names of histories have their order, also if clocks differ.
-        let began_ms = after.map_or(now_ms, |after| now_ms.max(after.began_ms.saturating_add(1)));
-        let history = History { began_ms, cluster_id: source.cluster_id() };
-        let descent = Descent { root: root.unwrap_or(history), timeline: timeline.unwrap_or(history) };
+    fn begin(&mut self, beginning: Beginning, newest: Position, now_ms: u64, source: &dyn Source) {
+        let (history, descent) = beginning.name(source.cluster_id(), now_ms);
         // A segment with entries before the base connects the archive with the log of the next leader.
         let index = self.recent.first().map_or(0, |first| first - 1);
         let at = Position { index, term: 0, revision: 0, time_ms: 0 };
-        let mut writing = Writing::new(history, (cause, descent), after, at);
-        writing.origin.iter_mut().for_each(|origin| origin.at.time_ms = now_ms);
-        self.writing = Some(writing);
+        let writing =
+            self.writing(history, (beginning.cause, descent), at, Position { time_ms: now_ms, ..newest });
+        self.writing = Some(Writing { after: beginning.after, ..writing });
     }
-}
 
-impl Writing {
-    fn new(
+    /// Prepares the work on a history that ends at `at`. `now` is the last applied entry with the present time.
+    fn writing(
+        &self,
         history: History,
         (cause, descent): (Cause, Descent),
-        after: Option<History>,
         at: Position,
+        now: Position,
     ) -> Writing {
+        let first = Position { index: self.recent.term_index().min(now.index), ..now };
         Writing {
             history,
             descent,
             cause,
-            after,
-            origin: Some(Note { history, at, kind: Kind::Origin(cause, descent) }),
+            after: None,
+            term: now.term,
+            notes: vec![
+                Note { history, at: now, kind: Kind::Origin(cause, descent) },
+                Note { history, at: first, kind: Kind::Writer(self.writer) },
+            ],
+            latest_ms: now.time_ms,
             segments: Segments::new(history, at),
             base_ms: None,
             upload: None,
             hashes: Hashes::default(),
             upkeep: Upkeep::default(),
         }
+    }
+}
+
+impl Writing {
+    /// Writes the first notes, and returns whether this process is the only writer of its term.
+    ///
+    /// Each writer lists the notes after it has written its own. Of two, at least one therefore sees the other.
+    fn announce(&mut self, member: &Member<'_>) -> Result<bool, Failure> {
+        for note in &self.notes {
+            member.objects.write(note, &[])?;
+        }
+        let listed = member.objects.target().list(&Note::folder(self.history), "")?;
+        if let Some(name) = self.notes.iter().map(Note::to_string).find(|name| !listed.contains(name)) {
+            return Err(Failure::Unlisted(name));
+        }
+        self.notes.clear();
+        Ok(!member.has_rival(&Archive::new(listed.iter().map(String::as_str)), self.history))
     }
 
     /// Writes the next object of a base if one is due. The database contains the entry `newest`.
@@ -433,6 +484,14 @@ impl Writing {
         if archived.index < at.index || archived.revision < at.revision {
             self.segments.due_ms = 0;
             return Ok(Next::Later);
+        }
+        self.segments.note_silence(objects, at.time_ms)?;
+        if self.base_ms.is_some() {
+            // A lifecycle rule of the bucket would delete an origin that is older than all states.
+            objects.write(
+                Note { history: self.history, at, kind: Kind::Origin(self.cause, self.descent) },
+                &[],
+            )?;
         }
         upload.complete(objects)?;
         tracing::info!(history = %self.history, revision = at.revision, "the backup has a new base");

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::logged::Logged;
 use super::{Failure, Next, Source};
+use crate::archive::JUMP_MS;
 use crate::format::{Batch, encode};
 use crate::name::{History, Position, Segment};
 use crate::note::{Kind, Note};
@@ -27,8 +28,8 @@ const LOGGED_MS: u64 = 5000;
 struct Draft {
     segment: Segment,
     object: Bytes,
-    /// Says that the times of its first entries are unknown.
-    untimed: Option<Note>,
+    /// Notes about its times. They are written first.
+    notes: Vec<Note>,
 }
 
 /// Writer of the segments of one history.
@@ -42,11 +43,13 @@ pub(super) struct Segments {
     draft: Option<Draft>,
     /// Time of the next segment or heartbeat, in milliseconds since 1970.
     pub(super) due_ms: u64,
+    /// Time of the last one that was written, in milliseconds since 1970.
+    pub(super) written_ms: u64,
 }
 
 impl Segments {
     pub(super) fn new(history: History, at: Position) -> Segments {
-        Segments { history, at, logged: None, draft: None, due_ms: 0 }
+        Segments { history, at, logged: None, draft: None, due_ms: 0, written_ms: 0 }
     }
 
     /// Writes the entries that the archive lacks, or a heartbeat.
@@ -62,20 +65,23 @@ impl Segments {
     ) -> Result<Next, Failure> {
         if self.draft.is_none() {
             let batches = self.following(recent, now_ms, source).map_err(Failure::Missed)?;
-            self.draft = self.draft(objects, recent, batches);
+            self.draft = self.draft(objects, recent, batches, now_ms);
         }
         let has_written = self.draft.is_some();
-        if let Some(Draft { segment, object, untimed }) = &self.draft {
-            if let Some(note) = untimed {
+        if let Some(Draft { segment, object, notes }) = &self.draft {
+            for note in notes {
                 objects.write(note, &[])?;
             }
             objects.write_sealed(&segment.to_string(), object)?;
             self.at = Position { time_ms: segment.last.time_ms.max(self.at.time_ms), ..segment.last };
-            self.draft = None;
+            (self.draft, self.written_ms) = (None, now_ms);
             recent.release(self.at.index);
         }
         let is_complete = self.is_complete(recent);
-        if is_complete && self.at.time_ms + HEARTBEAT_AFTER_MS <= now_ms {
+        // The archive's time can be ahead of the clock, and must not look silent then.
+        let is_idle = self.at.time_ms + HEARTBEAT_AFTER_MS <= now_ms
+            || now_ms.abs_diff(self.written_ms) >= HEARTBEAT_AFTER_MS;
+        if is_complete && is_idle {
             self.write_heartbeat(objects, Kind::Alive, now_ms)?;
         }
         // More than one segment may be waiting after a pause of the target.
@@ -101,29 +107,62 @@ impl Segments {
         kind: Kind,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let at = Position { time_ms: now_ms.max(self.at.time_ms), ..self.at };
+        let at = Position { time_ms: now_ms.max(self.at.time_ms + 1), ..self.at };
+        self.note_silence(objects, at.time_ms)?;
         objects.write(Note { history: self.history, at, kind }, &[])?;
-        self.at = at;
+        (self.at, self.written_ms) = (at, now_ms);
         Ok(())
     }
 
+    /// Records a silence before the history gets an object with the time `to_ms`, if that is long after its end.
+    pub(super) fn note_silence(&self, objects: &Objects, to_ms: u64) -> Result<(), Failure> {
+        if let Some(note) = self.silence([to_ms]) {
+            objects.write(note, &[])?;
+        }
+        Ok(())
+    }
+
+    /// The note that covers all silences between the end of the history and these later times.
+    fn silence(&self, times: impl IntoIterator<Item = u64>) -> Option<Note> {
+        let (mut last_ms, mut span) = (self.at.time_ms, None);
+        for time_ms in times {
+            if time_ms > last_ms + JUMP_MS {
+                span = Some((span.map_or(last_ms, |(from_ms, _)| from_ms), time_ms));
+            }
+            last_ms = time_ms;
+        }
+        let (from_ms, time_ms) = span.filter(|_| self.at.term > 0)?;
+        Some(Note { history: self.history, at: Position { time_ms, ..self.at }, kind: Kind::Silent(from_ms) })
+    }
+
     /// Creates the segment with these entries, if there are any.
-    fn draft(&self, objects: &Objects, recent: &Recent, mut batches: Vec<Batch>) -> Option<Draft> {
+    fn draft(
+        &self,
+        objects: &Objects,
+        recent: &Recent,
+        mut batches: Vec<Batch>,
+        now_ms: u64,
+    ) -> Option<Draft> {
         let (history, known) = (self.history, self.at);
-        let mut earliest_ms = known.time_ms + 1;
+        let (mut earliest_ms, mut untimed) = (known.time_ms + 1, recent.untimed());
+        let last = batches.last()?.end();
         for batch in &mut batches {
+            // The clock was behind when the member applied these entries.
+            if batch.time_ms + JUMP_MS < earliest_ms {
+                (earliest_ms, untimed) = (earliest_ms.max(now_ms), Some(last));
+            }
             batch.time_ms = batch.time_ms.max(earliest_ms);
             earliest_ms = batch.time_ms;
         }
         let segment = Segment { history, first: batches.first()?.first(), last: batches.last()?.end() };
-        let untimed =
-            recent.untimed(known.time_ms).filter(|last| known.term > 0 && last.revision > known.revision);
-        let untimed = untimed.map(|last| {
+        let untimed = untimed.filter(|last| known.term > 0 && last.revision > known.revision).map(|last| {
             let at =
                 batches.iter().map(Batch::end).find(|end| end.index >= last.index).unwrap_or(segment.last);
             Note { history, at, kind: Kind::Untimed(known.time_ms) }
         });
-        Some(Draft { segment, object: objects.seal(&segment.to_string(), &encode(&batches)), untimed })
+        let notes =
+            untimed.into_iter().chain(self.silence(batches.iter().map(|batch| batch.time_ms))).collect();
+        Some(Draft { segment, object: objects.seal(&segment.to_string(), &encode(&batches)), notes })
     }
 
     /// Returns the next entries after the archived ones.
@@ -149,7 +188,9 @@ impl Segments {
             let batch = match logged.batch(&end) {
                 Ok(batch) => batch,
                 // The next call reads the log again.
-                Err(_) if !batches.is_empty() || now_ms < end.time_ms + LOGGED_MS => return Ok(batches),
+                Err(_) if !batches.is_empty() || now_ms.abs_diff(end.time_ms) < LOGGED_MS => {
+                    return Ok(batches);
+                }
                 Err(error) => return Err(error),
             };
             bytes += batch.bytes();

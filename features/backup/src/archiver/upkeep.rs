@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::merge::Merge;
 use super::{Failure, Next};
-use crate::archive::{Archive, Point};
+use crate::archive::{Archive, Point, Retention};
 use crate::format::Batch;
 use crate::name::{Base, DAMAGED, History, Name, Segment};
 use crate::objects::Objects;
@@ -48,6 +48,8 @@ pub(super) struct Expected {
     pub(super) index: u64,
     /// The leader's term.
     pub(super) term: u64,
+    /// The states that must stay.
+    pub(super) retention: Retention,
 }
 
 /// Result of a round.
@@ -64,7 +66,7 @@ pub(super) enum Verdict {
     Broken,
     /// The history is gone, or another one has followed it.
     Displaced,
-    /// The history has entries of a later term. Either this leader is deposed, or a copy of its cluster writes them.
+    /// The history has a writer of a later term. Either this leader is deposed, or a copy of its cluster writes them.
     Contested {
         /// Whether the previous round has found the same. A deposed leader does not last that long.
         is_confirmed: bool,
@@ -122,16 +124,22 @@ impl Upkeep {
         (self.listing, self.due_ms) = (None, 0);
     }
 
-    /// Does the next piece of work. States from `from_ms` on must stay.
+    /// Withdraws a good verdict until the next round, which begins at once.
+    pub(super) fn doubt(&mut self) {
+        if self.verdict.take_if(|verdict| matches!(verdict, Verdict::Sound { .. })).is_some() {
+            self.look_again();
+        }
+    }
+
+    /// Does the next piece of work.
     pub(super) fn step(
         &mut self,
         objects: &Objects,
         expected: Expected,
-        from_ms: u64,
         now_ms: u64,
     ) -> Result<Next, Failure> {
         if self.listing.is_some() || now_ms >= self.due_ms {
-            self.list(objects, expected, from_ms, now_ms)?;
+            self.list(objects, expected, now_ms)?;
         } else if let Some(mut merge) = self.merge.take() {
             match merge.step(objects) {
                 Ok(goes_on) => self.merge = goes_on.then_some(merge),
@@ -161,13 +169,7 @@ impl Upkeep {
     }
 
     /// Lists the next part. After the last one, judges the archive and plans the chores.
-    fn list(
-        &mut self,
-        objects: &Objects,
-        expected: Expected,
-        from_ms: u64,
-        now_ms: u64,
-    ) -> Result<(), Failure> {
+    fn list(&mut self, objects: &Objects, expected: Expected, now_ms: u64) -> Result<(), Failure> {
         let fresh = || Listing { archive: Archive::default(), after: String::new(), count: 0, expected };
         let listing = self.listing.get_or_insert_with(fresh);
         let Listed { mut names, has_more } = objects.target().list_part("", &listing.after)?;
@@ -198,7 +200,7 @@ impl Upkeep {
         let verdict = self.judge(objects, &archive, expected, now_ms + pause_ms + ROUND_MS)?;
         (self.verdict, self.due_ms) = (Some(verdict), now_ms + pause_ms);
         if matches!(verdict, Verdict::Sound { .. }) {
-            self.plan(&archive, expected.history, from_ms, now_ms);
+            self.plan(&archive, expected.history, expected.retention, now_ms);
         }
         Ok(())
     }
@@ -210,12 +212,14 @@ impl Upkeep {
         expected: Expected,
         until_ms: u64,
     ) -> Result<Verdict, Failure> {
-        let Expected { history, after, index, term } = expected;
+        let Expected { history, after, index, term, .. } = expected;
         let (head, has_base) = (archive.head(), archive.bases(history).next().is_some());
         if archive.origin(history).is_none() || head != if has_base { Some(history) } else { after } {
             return Ok(Verdict::Displaced);
         }
-        if has_base && archive.segments(history).any(|segment| segment.last.term > term) {
+        // Earlier releases leave no note about the writer.
+        let terms = archive.segments(history).map(|segment| segment.last.term);
+        if has_base && terms.chain(archive.writers(history).map(|(term, _)| term)).any(|other| other > term) {
             return Ok(Verdict::Contested {
                 is_confirmed: matches!(self.verdict, Some(Verdict::Contested { .. })),
             });
@@ -235,10 +239,10 @@ impl Upkeep {
     }
 
     /// Plans the chores in the histories of the own cluster and its ancestors.
-    fn plan(&mut self, archive: &Archive, own: History, from_ms: u64, now_ms: u64) {
+    fn plan(&mut self, archive: &Archive, own: History, retention: Retention, now_ms: u64) {
         let related: BTreeSet<History> =
             archive.histories().filter(|other| archive.is_related(own, *other)).collect();
-        let pruning = archive.obsolete(from_ms, |history| related.contains(&history));
+        let pruning = archive.obsolete(retention, |history| related.contains(&history));
         if self.relied_on.0 != pruning.relies_on {
             self.relied_on = (pruning.relies_on.clone(), now_ms);
         }

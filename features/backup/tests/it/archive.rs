@@ -62,8 +62,11 @@ fn run(seed: u64, keys: Keys, steps: usize) -> Cluster {
         }
     }
     cluster.target.state().failures = 0;
-    cluster.now_ms += 5000;
-    while cluster.archive() == Next::Now {}
+    // A leader that has restarted first watches the archive for 8 s.
+    for _ in 0..7 {
+        cluster.now_ms += 2000;
+        while cluster.archive() == Next::Now {}
+    }
     cluster
 }
 
@@ -212,7 +215,7 @@ fn an_upload_without_progress_lets_go_of_the_database() {
         Objects::new(target.clone(), Keys::default()),
         LineageFile::new(Arc::new(SimDisk::new(1)), &layout()),
     );
-    let mut archiver = Archiver::new(objects, recent.clone(), lineage, RETENTION_MS);
+    let mut archiver = Archiver::new(objects, recent.clone(), lineage, RETENTION_MS, 1);
     assert_eq!(archiver.step(0, &member).unwrap(), Next::Now);
     assert_eq!(Arc::strong_count(&member.0), 2, "the upload reads the database");
     target.state().failures = 100;

@@ -80,12 +80,12 @@ impl Member {
         }
     }
 
-    /// Applies the entries that the leader has applied.
-    fn follow(&mut self, log: &[Batch]) {
+    /// Applies the entries that the leader has applied. They get the present time.
+    fn follow(&mut self, log: &[Batch], now_ms: u64) {
         let applied = self.applier.applied().index;
         for batch in &log[log.partition_point(|batch| batch.last() <= applied)..] {
             self.apply(batch);
-            self.recent.add(batch.time_ms, self.applier.store().revision(), &batch.entries);
+            self.recent.add(now_ms, self.applier.store().revision(), &batch.entries);
         }
     }
 }
@@ -165,7 +165,11 @@ pub(crate) struct Cluster {
     pub(crate) truncated: u64,
     members: Vec<Member>,
     pub(crate) leader: usize,
+    /// A follower that applies nothing while time passes.
+    pub(crate) cut_off: Option<usize>,
     term: u64,
+    /// Ids of all processes that have run.
+    pub(crate) writers: Vec<u64>,
     /// States after each entry, by revision. Some entries do not change the revision.
     pub(crate) states: BTreeMap<i64, Vec<State>>,
     /// Writes up to this time were reported as archived.
@@ -209,7 +213,9 @@ impl Cluster {
             log: Vec::new(),
             truncated: 0,
             leader: 0,
+            cut_off: None,
             term: 1,
+            writers: vec![Xoshiro256PlusPlus::seed_from_u64(!seed).next_u64() >> 1],
             states: BTreeMap::new(),
             archived_until_ms: 0,
         };
@@ -230,7 +236,8 @@ impl Cluster {
         let mut copy =
             Cluster::on(&leader.disk, (seed, self.id), self.target.clone(), self.keys.clone(), self.now_ms);
         // The first entry of the copy follows the copied log, in a later term.
-        (copy.log, copy.term) = (self.log.clone(), self.term);
+        (copy.log, copy.term, copy.states) = (self.log.clone(), self.term, self.states.clone());
+        copy.retention_ms = self.retention_ms;
         for (member, disk) in copy.members.iter_mut().zip((0..).map(|n| leader.disk.after_power_cut(n))) {
             (member.applier, member.disk) = (open(disk.clone()), disk);
         }
@@ -262,10 +269,12 @@ impl Cluster {
         Objects::new(self.target.clone(), self.keys.clone()).with_requests(1)
     }
 
-    fn archiver(&self, disk: &SimDisk) -> (Arc<Recent>, Archiver) {
+    fn archiver(&mut self, disk: &SimDisk) -> (Arc<Recent>, Archiver) {
+        let writer = self.writers[0] + self.writers.len() as u64;
+        self.writers.push(writer);
         let recent = Arc::new(Recent::new(20_000));
         let lineage = LineageFile::new(Arc::new(disk.clone()), &layout());
-        (recent.clone(), Archiver::new(self.objects(), recent, lineage, self.retention_ms))
+        (recent.clone(), Archiver::new(self.objects(), recent, lineage, self.retention_ms, writer))
     }
 
     /// The leader's verified state of the archive.
@@ -285,7 +294,8 @@ impl Cluster {
             if writes {
                 self.write();
             }
-            (0..3).for_each(|member| self.catch_up(member));
+            let cut_off = self.cut_off;
+            (0..3).filter(|member| Some(*member) != cut_off).for_each(|member| self.catch_up(member));
             while self.archive() == Next::Now {}
         }
     }
@@ -322,7 +332,7 @@ impl Cluster {
         let entry = |(n, data)| Entry { index: next + n, term: self.term, ..Entry::normal(data) };
         let entries: Vec<Entry> = (0..).zip(requests).map(entry).collect();
         let member = &mut self.members[self.leader];
-        member.follow(&self.log);
+        member.follow(&self.log, self.now_ms);
         let mut batch = Batch { time_ms: self.now_ms, revision: 0, entries };
         for entry in &batch.entries {
             member.apply(&Batch { entries: vec![entry.clone()], ..batch });
@@ -370,19 +380,31 @@ impl Cluster {
 
     /// Lets a member apply the entries that it lacks.
     pub(crate) fn catch_up(&mut self, member: usize) {
-        self.members[member].follow(&self.log);
+        self.members[member].follow(&self.log, self.now_ms);
     }
 
     /// Restarts a member. Its queue is empty then, except for the entries of its log.
     pub(crate) fn restart(&mut self, member: usize) {
         let kept = usize::try_from(self.draw(20)).unwrap();
-        let (recent, archiver) = self.archiver(&self.members[member].disk);
+        let (recent, archiver) = self.archiver(&self.members[member].disk.clone());
         let member = &mut self.members[member];
         (member.recent, member.archiver) = (recent, archiver);
         let (applied, revision) = (member.applier.applied().index, member.applier.store().revision());
         let entries = self.log.iter().flat_map(|batch| &batch.entries).filter(|entry| entry.index <= applied);
         let entries: Vec<Entry> = entries.cloned().collect();
         member.recent.add(self.now_ms, revision, &entries[entries.len().saturating_sub(kept)..]);
+    }
+
+    /// Replaces a member by one that joins with a snapshot. It has no lineage, and the logs begin behind the present entries.
+    pub(crate) fn join(&mut self, member: usize) {
+        self.catch_up(member);
+        let disk = self.members[member].disk.clone();
+        let lineage = layout().snap.with_file_name("lineage");
+        if disk.exists(&lineage).unwrap() {
+            disk.remove_file(&lineage).unwrap();
+        }
+        (self.members[member].recent, self.members[member].archiver) = self.archiver(&disk);
+        self.truncated = self.log.last().map_or(0, Batch::last);
     }
 
     /// Lets the archivers of all members work.

@@ -161,6 +161,14 @@ fn a_leader_leaves_a_history_that_a_copy_has_continued_during_its_pause() {
     for second in 0..40 {
         original.pass(1, second < 35);
         copy.pass(1, true);
+        // The history stays that of the copy, and the original is green only with its own one.
+        let newest = newest_archived(&original);
+        let is_forked = causes(&original).len() > 1;
+        assert!(
+            if is_forked { &original } else { &copy }.states[&newest.revision].contains(&newest),
+            "{second}"
+        );
+        assert!(is_forked || !original.is_green(), "{second}");
     }
     assert_eq!(copy.condition(), Condition::Refused(Refusal::Replaced));
     assert!(original.is_green());
@@ -176,4 +184,91 @@ fn a_follower_with_another_target_reports_it() {
     cluster.pass(40, true);
     assert!(cluster.is_green());
     assert_eq!([1, 2].map(|member| cluster.condition_of(member)), [Condition::Elsewhere, Condition::Unknown]);
+}
+
+#[test]
+fn of_two_copies_that_start_together_one_writes() {
+    let original = archived(Keys::default());
+    let (mut first, mut second) = (original.copy(2), original.copy(3));
+    // The second one has decided to continue the history, but has not written yet.
+    second.target.state().lost_writes = u64::MAX;
+    second.pass(10, true);
+    second.target.state().lost_writes = 0;
+    first.pass(10, true);
+    for _ in 0..30 {
+        second.pass(1, true);
+        first.pass(1, true);
+        assert!(first.is_green() && !second.is_green());
+    }
+    first.pass(3, false);
+    assert_eq!(second.condition(), Condition::Refused(Refusal::Busy));
+    assert_eq!(newest_archived(&first), first.newest());
+}
+
+#[test]
+fn a_restored_copy_with_a_clock_that_is_ahead_does_not_replace_a_running_cluster() {
+    let mut old = archived(Keys::default());
+    let mut new = successor(&old, 8);
+    for _ in 0..30 {
+        new.now_ms += 3_600_000 * u64::from(new.now_ms <= old.now_ms);
+        new.pass(1, true);
+        old.pass(1, false);
+    }
+    assert!(old.is_green());
+    assert_eq!(new.condition(), Condition::Refused(Refusal::Busy));
+}
+
+#[test]
+fn a_member_that_joins_and_leads_at_once_inherits_the_lineage() {
+    for cause in [Cause::Gap, Cause::Restore, Cause::Fork] {
+        let mut old = archived(Keys::default());
+        let mut copy = old.copy(2);
+        old.pass(3, true);
+        copy.now_ms = old.now_ms;
+        let mut cluster = match cause {
+            Cause::Gap => old,
+            Cause::Restore => successor(&old, 8),
+            _ => copy,
+        };
+        cluster.target.state().failures = 100;
+        cluster.pass(if cause == Cause::Gap { 80 } else { 1 }, true);
+        cluster.join(1);
+        cluster.elect(1);
+        cluster.target.state().failures = 0;
+        cluster.pass(90, false);
+        assert!(cluster.is_green(), "{cause:?}: {:?}", cluster.condition());
+        assert_eq!(causes(&cluster), [Cause::First, cause]);
+    }
+}
+
+#[test]
+fn an_empty_start_inherits_nothing_from_an_unfinished_history() {
+    let mut new = successor(&archived(Keys::default()), 8);
+    let bases = new.target.names("bases/");
+    new.pass(12, true);
+    new.target.state().objects.retain(|name, _| !name.starts_with("bases/") || bases.contains(name));
+    let mut empty = Cluster::on(&empty_disk(2), (2, 8), new.target.clone(), Keys::default(), new.now_ms);
+    assert_refused(&mut empty, Refusal::Foreign);
+}
+
+#[test]
+fn the_origin_is_never_older_than_the_last_base_and_comes_back() {
+    let mut cluster = successor(&archived(Keys::default()), 8);
+    cluster.pass(12, true);
+    let origin = |cluster: &Cluster| {
+        let archive = Archive::read(&cluster.objects()).unwrap();
+        archive.origin(archive.head().unwrap())
+    };
+    let (expected, first) = (origin(&cluster), cluster.target.names("/origin_"));
+    cluster.pass(cluster.retention_ms / 2000, false);
+    cluster.target.state().objects.retain(|name, _| !first.contains(name));
+    assert_eq!(origin(&cluster), expected);
+    for restarts in [false, true] {
+        cluster.target.state().objects.retain(|name, _| !name.contains("/origin_"));
+        if restarts {
+            cluster.restart_all();
+        }
+        cluster.pass(15, false);
+        assert_eq!(origin(&cluster), expected);
+    }
 }

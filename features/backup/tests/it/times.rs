@@ -3,7 +3,9 @@
 use stanchion_backup::archive::{Archive, Point, Unreachable};
 use stanchion_backup::format::Keys;
 
-use crate::cluster::{Cluster, restored_state};
+use crate::cluster::{Cluster, State, restored_state};
+
+const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1000;
 
 fn archive(cluster: &Cluster) -> Archive {
     Archive::read(&cluster.objects()).unwrap()
@@ -25,21 +27,25 @@ fn later_writes_do_not_change_the_state_of_a_time() {
     let mut cluster = Cluster::new(1, Keys::default());
     cluster.pass(5, true);
     let mut states = Vec::new();
-    let state = |cluster: &Cluster, time_ms| {
-        restored_state(&cluster.objects(), &mut archive(cluster), (None, Point::Time(time_ms))).unwrap()
+    let state = |cluster: &Cluster, only, time_ms| {
+        restored_state(&cluster.objects(), &mut archive(cluster), (only, Point::Time(time_ms))).unwrap()
     };
     // The clocks of the next leaders are behind.
     for behind_ms in [0, 20_000, 3_600_000] {
         let end_ms = archive(&cluster).periods().last().unwrap().to.time_ms;
-        states.push((end_ms, state(&cluster, end_ms)));
+        states.push((end_ms, state(&cluster, None, end_ms)));
+        states.iter().for_each(|(time_ms, expected)| assert_eq!(state(&cluster, None, *time_ms), *expected));
         cluster.now_ms -= behind_ms.min(cluster.now_ms - 1);
         cluster.elect((cluster.leader + 1) % 3);
         cluster.write();
         cluster.pass(25, true);
         assert!(cluster.is_green());
     }
+    // The last clock will show these times again, so only their history selects them.
     for (time_ms, expected) in states {
-        assert_eq!(state(&cluster, time_ms), expected);
+        let histories = vec![expected.1.history];
+        assert_eq!(archive(&cluster).plan(Point::Time(time_ms)), Err(Unreachable::Ambiguous { histories }));
+        assert_eq!(state(&cluster, Some(expected.1.history), time_ms), expected);
     }
 }
 
@@ -52,7 +58,7 @@ fn writes_without_a_known_time_have_only_revisions() {
     let (time_ms, revision) = (cluster.now_ms - 15_000, cluster.log[20].revision);
     cluster.restart_all();
     cluster.target.state().failures = 0;
-    cluster.pass(8, true);
+    cluster.pass(16, true);
     let archive = archive(&cluster);
     assert_eq!(archive.periods().len(), 1);
     assert!(matches!(archive.plan(Point::Time(time_ms)), Err(Unreachable::Untimed { .. })));
@@ -60,4 +66,100 @@ fn writes_without_a_known_time_have_only_revisions() {
         archive.plan(Point::Revision(revision)).is_ok()
             && archive.plan(Point::Time(cluster.now_ms - 5000)).is_ok()
     );
+}
+
+/// A cluster whose clock can go back by a year.
+fn in_1972() -> Cluster {
+    let mut cluster = Cluster::new(1, Keys::default());
+    cluster.now_ms += 2 * YEAR_MS;
+    cluster.restart_all();
+    cluster
+}
+
+/// Lets seconds pass with writes, and returns a time and the state at it.
+fn mark(cluster: &mut Cluster, seconds: u64) -> (u64, State) {
+    cluster.pass(seconds - 5, true);
+    let marked = (cluster.now_ms + 500, cluster.newest());
+    cluster.pass(5, true);
+    marked
+}
+
+fn state_at(cluster: &Cluster, time_ms: u64) -> Result<State, String> {
+    let restored = restored_state(&cluster.objects(), &mut archive(cluster), (None, Point::Time(time_ms)));
+    restored.map(|(state, _)| state).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_clock_that_is_wrong_for_a_while_costs_no_state() {
+    for (jump_ms, restarts) in
+        [(YEAR_MS.cast_signed(), false), (YEAR_MS.cast_signed(), true), (-YEAR_MS.cast_signed(), false)]
+    {
+        let mut cluster = in_1972();
+        let early = mark(&mut cluster, 10);
+        cluster.pass(210, false);
+        let (late, hidden_ms) = (mark(&mut cluster, 10), cluster.now_ms + 15_000);
+        cluster.now_ms = cluster.now_ms.strict_add_signed(jump_ms);
+        if restarts {
+            cluster.restart_all();
+        }
+        cluster.pass(40, true);
+        cluster.now_ms = cluster.now_ms.strict_sub_signed(jump_ms);
+        let after = mark(&mut cluster, 30);
+        assert!(cluster.is_green());
+        for (time_ms, state) in [early, late, after] {
+            assert_eq!(state_at(&cluster, time_ms), Ok(state), "{jump_ms}");
+        }
+        for unknown_ms in [hidden_ms, cluster.now_ms + 1] {
+            assert!(state_at(&cluster, unknown_ms).is_err(), "{jump_ms}");
+        }
+        cluster.pass(cluster.retention_ms / 1000, false);
+        assert_eq!(archive(&cluster).histories().count(), 1, "{jump_ms}: the old history goes in its time");
+    }
+}
+
+#[test]
+fn a_clock_that_is_set_back_begins_one_history_and_repeats_no_time() {
+    let mut cluster = in_1972();
+    let once = mark(&mut cluster, 10);
+    cluster.pass(100, false);
+    let (twice_ms, _) = mark(&mut cluster, 10);
+    cluster.now_ms -= 90_000;
+    cluster.pass(3, false);
+    assert!(cluster.is_green());
+    // First the new history has not reached the time, and then both have it.
+    for _ in 0..2 {
+        let refused = archive(&cluster).plan(Point::Time(twice_ms));
+        assert!(matches!(refused, Err(Unreachable::Ambiguous { .. })), "{refused:?}");
+        cluster.pass(100, false);
+    }
+    assert_eq!(state_at(&cluster, once.0), Ok(once.1));
+    assert_eq!(archive(&cluster).histories().count(), 2);
+}
+
+#[test]
+fn a_follower_that_catches_up_gives_no_times() {
+    let mut cluster = Cluster::new(1, Keys::default());
+    cluster.pass(10, true);
+    (cluster.target.state().failures, cluster.cut_off) = (100, Some(1));
+    let (time_ms, _) = mark(&mut cluster, 10);
+    cluster.elect(1);
+    cluster.target.state().failures = 0;
+    let later = mark(&mut cluster, 10);
+    assert!(matches!(archive(&cluster).plan(Point::Time(time_ms)), Err(Unreachable::Untimed { .. })));
+    assert_eq!(state_at(&cluster, later.0), Ok(later.1));
+}
+
+#[test]
+fn an_idle_leader_does_not_look_silent_while_its_clock_is_a_little_behind() {
+    let mut cluster = Cluster::new(1, Keys::default());
+    cluster.pass(10, true);
+    let mut copy = cluster.copy(2);
+    cluster.pass(3, true);
+    cluster.now_ms -= 50_000;
+    for _ in 0..30 {
+        cluster.pass(1, false);
+        copy.pass(1, false);
+    }
+    assert!(cluster.is_green() && !copy.is_green());
+    assert_eq!(archive(&cluster).periods().len(), 1);
 }

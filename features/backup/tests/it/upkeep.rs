@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_backup::archive::{Archive, Point, Unreachable};
+use stanchion_backup::archive::{Archive, Point, Retention, Unreachable};
 use stanchion_backup::archiver::KvHash;
 use stanchion_backup::format::{Keys, decode_hash, encode_hash, open, seal};
 use stanchion_backup::replay::Error;
@@ -86,8 +86,9 @@ fn an_older_base_replaces_a_damaged_one() {
     cluster.target.damage(&complete.replace("complete", "00000000"));
     assert_eq!(restored(&cluster, Point::Newest).unwrap(), cluster.newest());
     let mut archive = Archive::read(&cluster.objects()).unwrap();
-    assert!(archive.obsolete(cluster.now_ms, |_| true).names().count() > 2);
-    let pruning = safe_pruning(&cluster.objects(), &mut archive, cluster.now_ms, |_| true);
+    let nothing = Retention { period_ms: 0, until_ms: cluster.now_ms };
+    assert!(archive.obsolete(nothing, |_| true).names().count() > 2);
+    let pruning = safe_pruning(&cluster.objects(), &mut archive, nothing, |_| true);
     assert!(pruning.groups[0].is_empty(), "{pruning:?}");
 }
 
@@ -96,12 +97,10 @@ fn the_leader_keeps_the_older_base_of_a_damaged_one() {
     let mut cluster = with_two_bases();
     let bases = cluster.target.names("/complete");
     cluster.target.damage(&bases[1].replace("complete", "00000000"));
-    cluster.now_ms += cluster.retention_ms;
-    cluster.pass(40, false);
+    cluster.pass(cluster.retention_ms / 1000 + 40, false);
     assert!(cluster.target.names("/complete").contains(&bases[0]));
     assert_eq!(cluster.target.names("damaged/").len(), 1);
-    cluster.now_ms += cluster.retention_ms;
-    cluster.pass(40, false);
+    cluster.pass(cluster.retention_ms / 1000 + 40, false);
     assert!(
         !cluster.target.names("/complete").contains(&bases[0]) && cluster.target.names("damaged/").is_empty()
     );

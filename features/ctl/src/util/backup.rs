@@ -5,7 +5,7 @@ use std::{env, process};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use stanchion_backup::archive::{Archive, Period, Point};
+use stanchion_backup::archive::{Archive, Period, Point, Retention};
 use stanchion_backup::name::{History, Position};
 use stanchion_backup::objects::Objects;
 use stanchion_backup::verify::{Trial, read_all, safe_pruning, trial};
@@ -63,8 +63,8 @@ pub(super) fn run(context: &mut Context, command: &Command) -> Result<(), Failur
             archive
                 .plan(Point::Newest)
                 .map_err(|cause| error(format_args!("nothing is deleted: {cause}")))?;
-            let from_ms = now_ms().saturating_sub(retention.unsigned_abs() / 1_000_000);
-            let pruning = safe_pruning(&objects, &mut archive, from_ms, |_| true);
+            let retention = Retention { period_ms: retention.unsigned_abs() / 1_000_000, until_ms: now_ms() };
+            let pruning = safe_pruning(&objects, &mut archive, retention, |_| true);
             warn_of_problems(&archive);
             for group in &pruning.groups {
                 objects.delete(group.iter().map(ToString::to_string)).map_err(error)?;

@@ -22,7 +22,9 @@ fn rest(standby: &mut Standby, cluster: &Cluster) -> Result<(), Error> {
 
 fn successor(old: &Cluster) -> Cluster {
     let (disk, id) = (Cluster::restored(&old.objects(), Point::Newest).unwrap(), old.id + 1);
-    let mut new = Cluster::on(&disk, (id, id), old.target.clone(), Keys::default(), old.now_ms + 9000);
+    let mut new = Cluster::on(&disk, (id, id), old.target.clone(), Keys::default(), old.now_ms);
+    // It waits for the silence of the old cluster.
+    new.pass(9, false);
     new.pass(3, true);
     new.pass(3, false);
     new
@@ -93,4 +95,19 @@ fn a_standby_goes_around_damaged_objects() {
         // The same bit again.
         cluster.target.damage(&damaged);
     }
+}
+
+#[test]
+fn a_standby_drops_entries_that_a_copy_of_the_cluster_has_replaced() {
+    let (mut original, mut standby) = followed();
+    let mut copy = original.copy(2);
+    // The copy decides to continue the history, and the original writes once more before the copy does.
+    copy.target.state().lost_writes = u64::MAX;
+    copy.pass(10, true);
+    copy.target.state().lost_writes = 0;
+    original.pass(2, true);
+    standby.catch_up(&original);
+    copy.pass(3, false);
+    standby.catch_up(&copy);
+    assert_eq!(standby.seen.state, Some(copy.newest()));
 }

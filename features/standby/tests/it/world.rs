@@ -1,9 +1,10 @@
 //! Two clusters and a standby share one archive, through empty starts, restores, promotions, pruning, changes of keys, damage and a
-//! failing target. The rule: whenever a leader is green, every listed state restores exactly.
+//! failing target. Disks return to earlier states or are absent for one start, members join and fall behind, and clocks jump both
+//! ways. The rule: whenever a leader is green, every listed state restores exactly, and no recent state is pruned.
 //!
 //! `STANCHION_FIRST_SEED` selects other seeds, and `STANCHION_SECONDS` runs further ones for this time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 use stanchion_backup::archive::{Archive, Period, Point, Unreachable};
 use stanchion_backup::archiver::Condition;
 use stanchion_backup::format::{Batch, Keys};
-use stanchion_backup::name::{History, Name};
+use stanchion_backup::name::{Base, History, Name, Position};
+use stanchion_backup::note::{Kind, Note};
 use stanchion_backup::objects::Objects;
 use stanchion_backup::replay::Error;
 use stanchion_disk::{Disk, SimDisk};
@@ -25,13 +27,18 @@ use crate::follow::{Standby, new_cluster, places, wal_options};
 use crate::target::Memory;
 
 const SEEDS: u64 = 3;
-const EVENTS: usize = 40;
+const EVENTS: usize = 60;
 /// Seconds within which a working leader notices lost objects, or another history.
 const ROUND_SECONDS: u64 = 14;
 /// Seconds within which a new leader has read all objects of these small archives.
 const READING_SECONDS: u64 = 400;
 /// The queue merges the times of forgotten entries within this time, in milliseconds.
 const PRECISION_MS: u64 = 1100;
+/// Retention of the two running clusters, in milliseconds.
+const RETENTION_MS: [u64; 2] = [200_000, 60_000];
+const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1000;
+/// Steps of a clock, in milliseconds.
+const JUMPS_MS: [i64; 4] = [YEAR_MS, -YEAR_MS, 300_000, -300_000];
 
 struct World {
     seed: u64,
@@ -44,8 +51,16 @@ struct World {
     clusters: Vec<(Cluster, usize)>,
     /// The two that run now.
     running: [usize; 2],
-    /// The cluster that began each history.
-    writers: BTreeMap<History, usize>,
+    /// Difference between the clock at each of the two places and the true time, in milliseconds.
+    ahead_ms: [i64; 2],
+    /// For each cluster, the lengths of its log at which its clock was set back.
+    set_back: BTreeMap<usize, Vec<usize>>,
+    /// Clusters on earlier states of disks, which have not started yet.
+    images: Vec<usize>,
+    /// The clusters that have announced themselves as writers of each history.
+    writers: BTreeMap<History, BTreeSet<usize>>,
+    /// Bases with the last true time at which they had the newest state, since the last loss of objects.
+    needed: BTreeMap<Base, u64>,
     standby: Standby,
     /// Number of the empty cluster that the standby's data comes from.
     standby_root: Option<usize>,
@@ -59,11 +74,15 @@ impl World {
             seed,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             target: Arc::new(Memory::new(seed)),
-            now_ms: 1_000_000,
+            now_ms: 50 * YEAR_MS.cast_unsigned(),
             digits: vec!["10".to_owned()],
             clusters: Vec::new(),
             running: [0; 2],
+            ahead_ms: [0; 2],
+            set_back: BTreeMap::new(),
+            images: Vec::new(),
             writers: BTreeMap::new(),
+            needed: BTreeMap::new(),
             standby: Standby::new(seed),
             standby_root: None,
             counts: BTreeMap::new(),
@@ -97,26 +116,59 @@ impl World {
     /// Replaces a running cluster.
     fn start(&mut self, place: usize, disk: &SimDisk, id: u64, root: Option<usize>) {
         let seed = self.random.next_u64();
-        let mut cluster = Cluster::on(disk, (seed, id), self.target.clone(), self.keys(), self.now_ms);
-        cluster.retention_ms = [200_000, 60_000][place];
-        cluster.restart_all();
-        self.running[place] = self.clusters.len();
+        let mut cluster =
+            Cluster::on(disk, (seed, id), self.target.clone(), self.keys(), self.clock_ms(place));
+        if root.is_none() {
+            // The first request of a real cluster publishes the attributes of a member.
+            cluster.write();
+        }
         self.clusters.push((cluster, root.unwrap_or(self.clusters.len())));
+        self.run(place, self.clusters.len() - 1);
+    }
+
+    /// Starts a cluster in the place of a running one.
+    fn run(&mut self, place: usize, number: usize) {
+        self.running[place] = number;
+        self.set_clock(place);
+        (self.cluster(place).retention_ms, self.cluster(place).keys) = (RETENTION_MS[place], self.keys());
+        self.cluster(place).restart_all();
+    }
+
+    fn clock_ms(&self, place: usize) -> u64 {
+        self.now_ms.strict_add_signed(self.ahead_ms[place])
+    }
+
+    fn set_clock(&mut self, place: usize) {
+        let (number, clock_ms) = (self.running[place], self.clock_ms(place));
+        let cluster = &mut self.clusters[number].0;
+        if clock_ms < std::mem::replace(&mut cluster.now_ms, clock_ms) {
+            self.set_back.entry(number).or_default().push(cluster.log.len());
+        }
     }
 
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            for number in self.running {
-                let writes = self.draw(4) == 0;
-                let cluster = &mut self.clusters[number].0;
-                cluster.now_ms = self.now_ms;
-                cluster.pass(1, writes);
-                for name in self.target.names("/origin_").iter().filter_map(|name| Name::parse(name)) {
-                    self.writers.entry(name.history()).or_insert(number);
+            for place in 0..2 {
+                let (number, writes) = (self.running[place], self.draw(4) == 0);
+                self.clusters[number].0.pass(1, writes);
+                for name in self.target.names("/writer_").iter().filter_map(|name| Name::parse(name)) {
+                    let Name::Note(Note { history, kind: Kind::Writer(id), .. }) = name else { continue };
+                    if self.clusters[number].0.writers.contains(&id) {
+                        self.writers.entry(history).or_default().insert(number);
+                    }
                 }
             }
             self.now_ms += 1000;
         }
+    }
+
+    /// Keeps the present state of a cluster's disks.
+    fn take_image(&mut self, place: usize) {
+        let (number, seed) = (self.running[place], self.random.next_u64());
+        let (cluster, root) = &self.clusters[number];
+        self.images.push(self.clusters.len());
+        self.set_back.insert(self.clusters.len(), self.set_back.get(&number).cloned().unwrap_or_default());
+        self.clusters.push((cluster.copy(seed), *root));
     }
 
     /// Lets the leaders work with a healthy target until they have looked at the archive.
@@ -127,7 +179,12 @@ impl World {
 
     fn event(&mut self) {
         let (place, member) = (self.draw(2), self.draw(3));
-        match self.draw(16) {
+        // The operator follows the advice of the refusals.
+        if (0..2).all(|place| matches!(self.cluster(place).condition(), Condition::Refused(_))) {
+            self.restore(place);
+            self.settle();
+        }
+        match self.draw(26) {
             0 => {
                 let id = self.cluster(place).id;
                 self.start(place, &empty_disk(1), id, None);
@@ -153,13 +210,47 @@ impl World {
             }
             12 if member == 0 => {
                 self.target.state().objects.clear();
+                self.needed.clear();
                 self.count("emptied targets");
                 self.settle();
                 self.settle();
             }
             12..14 => self.harm(member == 1),
+            14..17 => {
+                self.ahead_ms[place] += JUMPS_MS[self.draw(JUMPS_MS.len())];
+                self.set_clock(place);
+                self.count("jumps of clocks");
+            }
+            17..19 => self.take_image(place),
+            // In the place of its original, this is a rollback. In the other place, both run.
+            19..21 if !self.images.is_empty() => {
+                let image = self.draw(self.images.len());
+                let number = self.images.swap_remove(image);
+                self.run(place, number);
+                self.count("earlier disks");
+            }
+            21 => {
+                let (number, id) = (self.running[place], self.cluster(place).id);
+                self.start(place, &empty_disk(1), id, None);
+                self.pass(12);
+                self.run(place, number);
+                self.count("absent disks");
+            }
+            22 => self.cluster(place).cut_off = Some(member),
+            23 => {
+                self.cluster(place).join(member);
+                self.cluster(place).elect(member);
+            }
             _ => self.pass(40),
         }
+    }
+
+    /// Number of the empty cluster that the data of a history comes from.
+    fn root(&self, history: History) -> usize {
+        let roots: BTreeSet<usize> =
+            self.writers[&history].iter().map(|number| self.clusters[*number].1).collect();
+        assert_eq!(roots.len(), 1, "seed {}: unrelated clusters write {history}", self.seed);
+        roots.into_iter().sum()
     }
 
     fn restore(&mut self, place: usize) {
@@ -167,7 +258,7 @@ impl World {
         let Some(period) = archive.periods().pop() else { return };
         let point = [Point::Newest, Point::Revision(period.from.revision)][self.draw(2)];
         let Ok(disk) = Cluster::restored(&self.objects(), point) else { return };
-        let (id, root) = (self.random.next_u64(), self.clusters[self.writers[&period.history]].1);
+        let (id, root) = (self.random.next_u64(), self.root(period.history));
         self.start(place, &disk, id, Some(root));
         assert!(self.cluster(place).newest().revision > archive.highest_revision(), "seed {}", self.seed);
         self.count("restores");
@@ -250,13 +341,13 @@ impl World {
             }
             self.pass(2);
         }
+        self.needed.clear();
         self.settle();
     }
 
     /// The standby has only states of clusters, and never changes to the data of an unrelated one.
     fn follow(&mut self) {
         let number = self.running[0];
-        self.clusters[number].0.now_ms = self.now_ms;
         while self.standby.step(&self.clusters[number].0).is_ok_and(|next| next == Next::Now) {}
         let Some(state) = &self.standby.seen.state else { return };
         let has = |cluster: &Cluster| {
@@ -292,12 +383,18 @@ impl World {
         // The reported time is restorable, and so is the newest state.
         let cluster = &self.clusters[number].0;
         let Condition::Restorable(time_ms) = cluster.condition() else { unreachable!("it is green") };
-        let own = archive.periods().into_iter().rfind(|period| self.writers[&period.history] == number);
+        let own =
+            archive.periods().into_iter().rfind(|period| self.writers[&period.history].contains(&number));
         assert!(
             own.is_some_and(|own| own.to.time_ms >= time_ms),
             "seed {seed}: {own:?} ends before {time_ms}"
         );
         assert!(archive.plan(Point::Newest).is_ok(), "seed {seed}");
+        self.needed.retain(|_, needed_ms| *needed_ms + RETENTION_MS[1] > self.now_ms + ROUND_SECONDS * 1000);
+        for base in self.needed.keys() {
+            assert!(archive.bases(base.history).any(|kept| kept == *base), "seed {seed}: {base:?} is pruned");
+        }
+        self.needed.insert(archive.plan(Point::Newest).unwrap().base, self.now_ms);
         // Byte 9 tells the encryption.
         assert!(self.target.state().objects.values().all(|object| object[9] == 1), "seed {seed}");
         self.target.state().failures = failures;
@@ -313,7 +410,7 @@ impl World {
         let time_ms = from.time_ms + random % (to.time_ms - from.time_ms + 1);
         let ends = [Point::Time(from.time_ms), Point::Time(to.time_ms), Point::Revision(to.revision)];
         let (objects, end) = (self.objects(), ends[self.draw(3)]);
-        let cluster = &self.clusters[self.writers[&history]].0;
+        self.root(history);
         for point in
             [end, [Point::Revision(revision), Point::Time(time_ms)][usize::from(random.is_multiple_of(2))]]
         {
@@ -326,24 +423,34 @@ impl World {
                 }
                 restored => restored.unwrap_or_else(|error| panic!("{context}: {error}")),
             };
-            assert!(
-                cluster.states.get(&state.revision).is_some_and(|known| known.contains(&state)),
-                "{context}"
-            );
-            match point {
-                Point::Time(time_ms) => {
-                    // Entries without a revision may have no exact time.
-                    let earliest = cluster.log.iter().rfind(|batch| batch.time_ms + PRECISION_MS <= time_ms);
-                    assert!(
-                        earliest.is_none_or(|batch| batch.revision <= state.revision),
-                        "{context}: {restored:?}"
-                    );
-                    assert!(restored.at.index <= cluster.index_at(time_ms), "{context}: {restored:?}");
-                }
-                _ => assert_eq!(Point::Revision(state.revision), point, "{context}"),
-            }
+            let has = |number: &usize| {
+                let known = self.clusters[*number].0.states.get(&state.revision);
+                known.is_some_and(|known| known.contains(&state))
+                    && match point {
+                        Point::Time(time_ms) => self.had(*number, restored.at, time_ms),
+                        _ => Point::Revision(state.revision) == point,
+                    }
+            };
+            assert!(self.writers[&history].iter().any(has), "{context}: {restored:?}");
         }
         self.count("periods");
+    }
+
+    /// Whether a cluster had the state at `at` when its clock showed a time. A clock that was set back shows times twice.
+    fn had(&self, number: usize, at: Position, time_ms: u64) -> bool {
+        let log = &self.clusters[number].0.log;
+        let set_back = self.set_back.get(&number).into_iter().flatten().copied();
+        let bounds: Vec<usize> = [0].into_iter().chain(set_back).chain([log.len()]).collect();
+        bounds.windows(2).any(|bounds| {
+            let last = |time_ms| {
+                let count =
+                    bounds[0] + log[bounds[0]..bounds[1]].partition_point(|batch| batch.time_ms <= time_ms);
+                log[..count].last()
+            };
+            // Entries without a revision may have no exact time.
+            last(time_ms - PRECISION_MS).is_none_or(|batch| batch.revision <= at.revision)
+                && at.index <= last(time_ms).map_or(0, Batch::last)
+        })
     }
 }
 
@@ -366,5 +473,5 @@ fn whenever_a_leader_is_green_every_listed_state_restores_exactly() {
         println!("seed {seed}: {:?}", world.counts);
         world.counts.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
     }
-    assert!(first > 0 || counts.len() == 9 && counts["green checks"] > 30, "{counts:?}");
+    assert!(first > 0 || counts.len() == 12 && counts["green checks"] > 30, "{counts:?}");
 }
