@@ -8,6 +8,7 @@ pub(crate) mod websocket;
 
 use std::io::Write as _;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -233,17 +234,25 @@ fn metrics(front: &Front, headers: &HeaderMap) -> HttpResponse {
     let plain = front.metrics_text();
     let accepted = headers.get_all("accept-encoding").iter().filter_map(|value| value.to_str().ok());
     if !accepted.flat_map(|value| value.split(',')).any(|coding| coding.trim() == "gzip") {
-        return text(StatusCode::OK, METRICS, plain);
+        return dated(text(StatusCode::OK, METRICS, plain));
     }
     let mut packed = GzEncoder::new(Vec::with_capacity(plain.len() / 8), Compression::fast());
     match packed.write_all(&plain).and_then(|()| packed.finish()) {
         Ok(packed) => {
-            let mut response = text(StatusCode::OK, METRICS, packed);
+            let mut response = dated(text(StatusCode::OK, METRICS, packed));
             response.headers_mut().insert("content-encoding", HeaderValue::from_static("gzip"));
             response
         }
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, format!("{error}\n")),
     }
+}
+
+/// Adds the present time, with which tools compare the times in metrics. hyper's own header stands still after the clock is
+/// set back.
+fn dated(mut response: HttpResponse) -> HttpResponse {
+    let date = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()));
+    response.headers_mut().extend(date.ok().map(|date| (http::header::DATE, date)));
+    response
 }
 
 pub(crate) fn method_not_allowed(allowed: &'static str) -> HttpResponse {
