@@ -1,5 +1,6 @@
 //! `promote`: makes a standby a cluster.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
@@ -9,8 +10,9 @@ use http::header::AUTHORIZATION;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use stanchion_api::url::split_scheme;
-use stanchion_client::proto::StatusRequest;
+use stanchion_client::proto::{StatusRequest, StatusResponse};
 use stanchion_http::Http;
+use stanchion_member::condition::{alarm_name, of_status};
 use stanchion_tls::Connector;
 
 use crate::client::arguments::bad_arguments;
@@ -47,6 +49,9 @@ struct Promoted {
     /// Sign that the old cluster still runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
+    /// Alarms that the new cluster has inherited.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    alarms: Vec<String>,
     #[serde(skip_serializing)]
     error: Option<String>,
 }
@@ -64,16 +69,30 @@ impl Promote {
         let body = json!({ "bump_revision": self.bump_revision, "force": self.force }).to_string();
         let answer =
             send(&session, endpoint, token, body).await.map_err(|error| failed(error.to_string()))?;
-        let Promoted { revision: Some(revision), time: Some(time), error: None, warning } = &answer else {
+        let Promoted { revision: Some(revision), time: Some(time), error: None, warning, .. } = &answer
+        else {
             return Err(failed(answer.error.unwrap_or_else(|| "the answer has no revision".to_owned())));
         };
         if let Some(warning) = warning {
             // The promotion is done, so the command succeeds also with a closed stream.
             let _ = writeln!(std::io::stderr(), "Warning: {warning}");
         }
-        await_leader(&session).await?;
+        let alarms = of_status(&await_leader(&session).await?).alarms;
+        let alarms: BTreeSet<&str> = alarms.iter().map(alarm_name).collect();
+        for alarm in &alarms {
+            let check = if *alarm == "NOSPACE" {
+                "its --quota-backend-bytes is large enough"
+            } else {
+                "its data is right"
+            };
+            let _ = writeln!(
+                std::io::stderr(),
+                "Warning: the new cluster has inherited the alarm {alarm} and refuses writes. If {check}, run: stanchion ctl alarm disarm"
+            );
+        }
+        let alarms = alarms.into_iter().map(str::to_owned).collect();
         super::print(&match session.printer.format() {
-            Format::Json => format!("{}\n", json!(answer)),
+            Format::Json => format!("{}\n", json!(Promoted { alarms, ..answer })),
             _ => format!(
                 "{endpoint} is a cluster with all writes up to revision {revision}, the last at {time}\n"
             ),
@@ -81,13 +100,13 @@ impl Promote {
     }
 }
 
-/// Waits until the new cluster accepts writes.
-async fn await_leader(session: &Session) -> Result<(), Failure> {
+/// Waits until the new cluster has a leader, and returns its status.
+async fn await_leader(session: &Session) -> Result<StatusResponse, Failure> {
     let began = Instant::now();
     let client = session.client.with_timeout(ANSWER_TIMEOUT);
     loop {
-        if client.call(&StatusRequest {}).await.is_ok_and(|status| status.leader != 0) {
-            return Ok(());
+        if let Ok(status @ StatusResponse { leader: 1.., .. }) = client.call(&StatusRequest {}).await {
+            return Ok(status);
         }
         if began.elapsed() > START_TIMEOUT {
             let reason = "the standby is promoted, but does not serve writes yet; its log has the reason";

@@ -170,6 +170,29 @@ async fn a_standby_follows_and_replaces_a_lost_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_names_an_inherited_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("archive")).unwrap();
+    let archive = dir.path().join("archive").display().to_string();
+    let mut members = founders(1, dir.path(), &[("backup-to", &archive), ("quota-backend-bytes", "100000")]);
+    members[0].until_said("the backup has a new base").await;
+    let large = ["put", "key", &"v".repeat(50_000)];
+    let is_full = async || text(&ctl(&members[0], &large).await).contains("space exceeded").then_some(());
+    eventually("the alarm", is_full).await;
+    members[0].stop().await;
+    let mut standby = standby(dir.path(), &archive);
+    standby.start();
+    standby.until_said("serving reads of the standby").await;
+    let promoted = done(&standby, &["promote", "-w", "json"]).await;
+    assert!(
+        promoted.contains(r#""alarms":["NOSPACE"]"#) && promoted.contains("ctl alarm disarm"),
+        "{promoted}"
+    );
+    done(&standby, &["alarm", "disarm"]).await;
+    put(&standby, "key", "value").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_archive_needs_a_decision() {
     let dir = tempfile::tempdir().unwrap();
     let (archive, moved) = (dir.path().join("archive"), dir.path().join("moved"));
