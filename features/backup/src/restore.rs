@@ -1,5 +1,6 @@
 //! Restore of any state of an archive, also around damaged objects, and the revisions and identity of the new cluster.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,8 +8,10 @@ use ring::digest::{Context, SHA256};
 use stanchion_disk::Disk;
 use stanchion_mvcc::RecordEditor;
 use stanchion_mvcc::schema::{self, ReadRecords as _, Table};
+use stanchion_raft::{Entry, EntryType};
+use stanchion_replica::membership::Change;
 
-use crate::archive::{Archive, Point};
+use crate::archive::{Archive, Plan, Point};
 use crate::name::{History, Name, Position};
 use crate::objects::Objects;
 use crate::replay::{Error, Progress, restore};
@@ -61,6 +64,29 @@ pub fn restore_state(
         }
         progress(Progress::Unusable(error.to_string()));
     }
+}
+
+/// The parts of a plan that end before a request to add a learner, shortest first.
+///
+/// The log does not show whether the cluster has refused such a request: that depends on `--max-learners`. A restore accepts it.
+///
+/// # Errors
+/// A segment cannot be read.
+pub fn before_learners(objects: &Objects, plan: &Plan) -> Result<Vec<Plan>, Error> {
+    let adds_learner = |entry: &Entry| {
+        entry.index > plan.base.at.index
+            && entry.entry_type != EntryType::Normal
+            && matches!(Change::read(entry.data.clone()), Ok((_, Change::Add(member))) if member.is_learner)
+    };
+    let (mut parts, mut count) = (Vec::new(), 0);
+    objects.segments(plan.segments.iter().copied(), |_, batches| {
+        if batches?.iter().flat_map(|batch| &batch.entries).any(adds_learner) {
+            parts.push(Plan { base: plan.base, segments: plan.segments[..count].to_vec() });
+        }
+        count += 1;
+        Ok::<_, Error>(ControlFlow::Continue(()))
+    })?;
+    Ok(parts)
 }
 
 /// Number of revisions to skip after `revision`, so that the new cluster begins far above all revisions up to `highest`.

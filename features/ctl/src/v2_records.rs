@@ -18,7 +18,7 @@ use crate::v2_target::Target;
 /// Prefix of all records.
 pub(crate) const RESERVED: &[u8] = b".etcd-v2/";
 /// Prefix of the record of a node. Its path follows.
-const NODE: &[u8] = b".etcd-v2/node";
+pub(crate) const NODE: &[u8] = b".etcd-v2/node";
 /// TTL in seconds for an expired node. Its removal or its next TTL is still to be copied.
 const OVERDUE_TTL: u64 = 60;
 
@@ -67,16 +67,16 @@ impl RecordFilter<'_> {
 
 /// The fields of a node's record that are valid in every cluster.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct Record {
+pub(crate) struct Record {
     #[prost(bool, tag = "1")]
-    dir: bool,
+    pub(crate) dir: bool,
     /// Time of expiry in nanoseconds since 1970; 0 = never.
     #[prost(uint64, tag = "4")]
-    expires: u64,
+    pub(crate) expires: u64,
 }
 
 impl Record {
-    fn of(kv: Option<&KeyValue>) -> Option<Record> {
+    pub(crate) fn of(kv: Option<&KeyValue>) -> Option<Record> {
         Record::decode(kv?.value.clone()).ok()
     }
 

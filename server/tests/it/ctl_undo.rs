@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -191,6 +192,8 @@ fn compacted_keys_come_back_from_the_archive() {
     let from = format!("--from {}", archive.display());
     let server = Server::start(dir.path(), &["--backup-to=archive"]);
     server.line("the backup has a new base");
+    // After the compaction, this key shows that the archive belongs to the cluster.
+    run(&server, "put /lasting 1");
     fill(&server, 1100);
     let (before, to) = (pairs(&server), revision(&server));
     run(&server, "del --prefix /app/");
@@ -243,6 +246,94 @@ fn a_list_says_what_it_cannot_search() {
         let text = run(&server, &format!("undo /app/ {flags}"));
         assert!(text.contains("Revisions 2 to 4 are not searched") && !text.contains("No key"), "{text}");
     }
+}
+
+#[test]
+fn undo_and_rebuild_refuse_the_archive_from_before_an_empty_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let (archive, data) = (dir.path().join("archive"), dir.path().join("data"));
+    std::fs::create_dir(&archive).unwrap();
+    let start = |flags: &[&str], value: &str, keys| {
+        let server = Server::start(dir.path(), flags);
+        (0..keys).for_each(|key| _ = run(&server, &format!("put /app/{key} {value}")));
+        server
+    };
+    let server = start(&["--backup-to=archive"], "old", 3);
+    server.line("the backup has a new base");
+    server.stop(Signal::TERM);
+    std::fs::remove_dir_all(&data).unwrap();
+    let server = start(&[], "new", 6);
+    for command in ["get /", "compaction 7"] {
+        run(&server, command);
+        let refused = fails(&server, &format!("undo /app/ --from {}", archive.display()));
+        assert!(refused.contains("has other data than this cluster at revision 4"), "{refused}");
+    }
+    server.stop(Signal::TERM);
+    let refused = util(dir.path(), "rebuild --data-dir data --from archive").unwrap_err();
+    assert!(refused.contains("the member's log lacks its last entries"), "{refused}");
+}
+
+/// Runs `stanchion util`, and returns its errors if it fails.
+fn util(dir: &Path, command: &str) -> Result<(), String> {
+    let mut util = Command::new(env!("CARGO_BIN_EXE_stanchion"));
+    let output = util.current_dir(dir).arg("util").args(command.split(' ')).output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+#[test]
+fn a_rebuild_adds_no_refused_learner() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("archive")).unwrap();
+    let flags = ["--backup-to=archive", "--max-learners=2"];
+    let server = Server::start(dir.path(), &flags);
+    server.line("the backup has a new base");
+    let add = |port| format!("member add m{port} --learner --peer-urls http://127.0.0.1:{port}");
+    (1..3).for_each(|port| _ = run(&server, &add(port)));
+    assert!(fails(&server, &add(3)).contains("too many learner"));
+    let learners = |server: &Server| run(server, "member list").matches("true").count();
+    server.stop(Signal::TERM);
+    util(dir.path(), "rebuild --data-dir data --from archive").unwrap();
+    assert_eq!(learners(&Server::start(dir.path(), &flags)), 2);
+}
+
+#[test]
+fn the_list_omits_deletions_whose_revisions_the_cluster_has_used_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let server = Server::start(dir.path(), &["--backup-to=archive"]);
+    server.line("the backup has a new base");
+    run(&server, "put /lasting 1");
+    for command in ["put /app/early 1", "del /app/early", "put /app/abandoned 1", "del /app/abandoned"] {
+        run(&server, command);
+    }
+    server.stop(Signal::TERM);
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
+    util(dir.path(), "restore --from archive --at 4 --bump-revision 0 --data-dir data").unwrap();
+    let server = Server::start(dir.path(), &["--backup-to=archive"]);
+    server.line("the backup has a new base");
+    for command in ["put /app/new 1", "put /app/new 2", "compaction 6"] {
+        run(&server, command);
+        let listed = undo(&server, &format!("--from {}", archive.display()));
+        let [deletion] = &listed["deletions"].as_array().unwrap()[..] else { panic!("{listed}") };
+        assert_eq!(deletion["first_key"], "/app/early");
+    }
+}
+
+#[test]
+fn keys_with_a_ttl_of_v2_stay_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["--enable-v2"]);
+    for request in
+        ["config?value=1", "lock?value=1&ttl=600", "session?dir=true&ttl=600", "session/key?value=1"]
+    {
+        assert_eq!(server.send("PUT", &format!("/v2/keys/app/{request}"), "").0, 201, "{request}");
+    }
+    let to = revision(&server);
+    assert_eq!(server.send("DELETE", "/v2/keys/app?recursive=true", "").0, 200);
+    let report = undo(&server, &format!("--to {to} --yes"));
+    assert_eq!(report["had_ttl"]["keys"], json!(["/app/lock", "/app/session/key"]));
+    assert_eq!(run(&server, "get --prefix /app/"), "/app/config\n1\n");
 }
 
 /// Puts a relay in front of the server that changes its version to 3.3. The client then ignores its progress reports.

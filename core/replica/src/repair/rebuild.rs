@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use stanchion_disk::Disk;
 use stanchion_mvcc::Applied;
-use stanchion_wal::{Options, Prepare, Wal, newest_snapshot};
+use stanchion_raft::Entry;
+use stanchion_wal::{Options, Prepare, Wal, newest_snapshot, read_entry};
 
 use super::{Event, Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, ignore_missing, set_database_aside};
 use crate::boot::{BootError, Identity, Layout, identity, log_continues};
@@ -53,18 +54,33 @@ impl Rebuild {
         self.layout.db.with_extension("rebuilt")
     }
 
+    /// Reads the entry at an index, if the log still has it.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn entry(&self, index: u64) -> Result<Option<Entry>, BootError> {
+        Ok(read_entry(self.disk.clone(), &self.layout.wal, index)?.as_ref().map(Entry::from))
+    }
+
+    /// Whether the log has all entries after `applied`.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn continues(&self, applied: Applied) -> Result<bool, BootError> {
+        if applied.index < self.log[0].index {
+            log_continues(&self.disk, &self.layout, applied.index)
+        } else {
+            Ok(self.log.contains(&applied))
+        }
+    }
+
     /// Installs the new database, which has the entries up to `applied`. Returns the number of later entries in the log.
     ///
     /// # Errors
     /// After [`RepairError::Unfit`], the member is unchanged.
     pub fn install(self, applied: Applied, now: Now) -> Result<u64, RepairError> {
         let Self { disk, layout, log, .. } = &self;
-        let fits = if applied.index < log[0].index {
-            log_continues(disk, layout, applied.index)?
-        } else {
-            log.contains(&applied)
-        };
-        if !fits {
+        if !self.continues(applied)? {
             let _ = disk.remove_file(&self.path());
             let Applied { index, term } = applied;
             return Err(RepairError::Unfit(format!(

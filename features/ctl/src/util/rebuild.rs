@@ -4,8 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use stanchion_backup::archive::{Archive, Point};
+use stanchion_backup::evidence::Log;
+use stanchion_backup::lineage::LineageFile;
+use stanchion_backup::name::{History, Position};
 use stanchion_backup::objects::Objects;
-use stanchion_backup::restore::restore_state;
+use stanchion_backup::replay::restore;
+use stanchion_backup::restore::{before_learners, restore_state};
 use stanchion_mvcc::Applied;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::repair::{self, Now};
@@ -14,6 +18,8 @@ use super::backup::now_ms;
 use super::{Context, log};
 use crate::archive_flags::Place;
 use crate::failure::{Failure, error};
+
+type AnyError = Box<dyn std::error::Error>;
 
 #[derive(Debug, Args)]
 pub(super) struct Rebuild {
@@ -28,7 +34,9 @@ pub(super) struct Rebuild {
 }
 
 pub(super) fn run(context: &Context, Rebuild { data_dir, wal_dir, place }: &Rebuild) -> Result<(), Failure> {
-    let member = repair::Rebuild::open(context.disk.clone(), Layout::new(data_dir, wal_dir.as_deref()));
+    let layout = Layout::new(data_dir, wal_dir.as_deref());
+    let lineage = LineageFile::new(context.disk.clone(), &layout);
+    let member = repair::Rebuild::open(context.disk.clone(), layout);
     let member = member.map_err(|cause| {
         error(format_args!(
             "{cause}; a rebuild needs a stopped member with a sound log. Without one, use `util restore`"
@@ -38,22 +46,72 @@ pub(super) fn run(context: &Context, Rebuild { data_dir, wal_dir, place }: &Rebu
     let (from, objects) = (&place.from, Objects::new(target, keys));
     let refused = |cause: &dyn std::fmt::Display| error(format_args!("{from}: {cause}"));
     let mut archive = Archive::read(&objects).map_err(error)?;
-    let cluster_id = member.identity().cluster_id;
-    let is_usable = |history: &_| archive.plan_in(Some(*history), Point::Newest).is_ok();
-    let history =
-        archive.histories().filter(|history| history.cluster_id == cluster_id).filter(is_usable).max();
-    let history =
-        history.ok_or_else(|| refused(&format_args!("it has no state of the cluster {cluster_id:x}")))?;
-    let selected = (Some(history), Point::Newest);
-    let restored = restore_state(&objects, &mut archive, selected, &context.disk, &member.path(), |_| {});
-    let at = restored.map_err(|cause| refused(&cause))?.at;
+    let history = own_history(&objects, &archive, &member, &lineage).map_err(|cause| refused(&cause))?;
+    let at = write(context, &objects, (&mut archive, history), &member).map_err(|cause| refused(&cause))?;
     // Both databases had room, so the damaged one is kept.
     let now = Now { seconds: now_ms() / 1000, free: u64::MAX };
-    let entries =
-        member.install(Applied { index: at.index, term: at.term }, now).map_err(|cause| refused(&cause))?;
+    let entries = member.install(applied(at), now).map_err(|cause| refused(&cause))?;
     log::info(
         "rebuilt the database; the next start applies the rest of the log",
         &[("revision", at.revision.into()), ("later-entries", entries.into())],
     );
     Ok(())
+}
+
+fn applied(at: Position) -> Applied {
+    Applied { index: at.index, term: at.term }
+}
+
+/// Finds the newest restorable history that has the member's log.
+fn own_history(
+    objects: &Objects,
+    archive: &Archive,
+    member: &repair::Rebuild,
+    lineage: &LineageFile,
+) -> Result<History, AnyError> {
+    let cluster_id = member.identity().cluster_id;
+    let unreadable = |cause: &_| log::warn("the log cannot be read", &[("error", format!("{cause}").into())]);
+    let entry = &|index| member.entry(index).inspect_err(unreadable).ok()?;
+    // The installation refuses a log that ends before the archive.
+    let log = Log { cluster_id, last_index: u64::MAX, entry, lineage: lineage.read()? };
+    let is_usable = |history: &History| {
+        history.cluster_id == cluster_id && archive.plan_in(Some(*history), Point::Newest).is_ok()
+    };
+    let usable: Vec<History> = archive.histories().rev().filter(is_usable).collect();
+    for history in &usable {
+        if log.continues(objects, archive, *history)? {
+            return Ok(*history);
+        }
+    }
+    Err(if usable.is_empty() {
+        format!("it has no state of the cluster {cluster_id:x}").into()
+    } else {
+        "the member's log lacks its last entries: it belongs to a copy of the cluster, or to the cluster before an empty start. \
+         Set --from to the member's --backup-to"
+            .into()
+    })
+}
+
+/// Writes the new database, and returns its last entry.
+///
+/// It ends before the first request to add a learner. The member then accepts or refuses this request as it did before.
+fn write(
+    context: &Context,
+    objects: &Objects,
+    (archive, history): (&mut Archive, History),
+    member: &repair::Rebuild,
+) -> Result<Position, AnyError> {
+    let (disk, path) = (&context.disk, member.path());
+    let newest = restore_state(objects, archive, (Some(history), Point::Newest), disk, &path, |_| {})?.at;
+    for plan in before_learners(objects, &archive.plan_in(Some(history), Point::Newest)?)? {
+        if member.continues(applied(plan.end()))? {
+            disk.remove_file(&path)?;
+            return Ok(restore(objects, &plan, Point::Newest, disk, &path, |_| {})?);
+        }
+        log::warn(
+            "the log no longer has a request to add a learner, which counts as accepted; check `ctl member list` after the start",
+            &[("after-index", plan.end().index.into())],
+        );
+    }
+    Ok(newest)
 }

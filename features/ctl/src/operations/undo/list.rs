@@ -81,6 +81,11 @@ impl Deletions {
         }
     }
 
+    /// Forgets the deletions after a revision.
+    pub(super) fn truncate(&mut self, last: i64) {
+        self.by_revision.retain(|revision, _| *revision <= last);
+    }
+
     /// Adds the deletions of the archive, which have times.
     pub(super) fn join(&mut self, archived: Deletions) {
         self.after = self.after.min(archived.after);

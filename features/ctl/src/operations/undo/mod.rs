@@ -5,6 +5,8 @@
 
 mod archive;
 mod compare;
+mod descent;
+mod expiring;
 mod history;
 mod list;
 mod report;
@@ -25,8 +27,10 @@ use stanchion_client::proto::{KeyValue, ResponseHeader};
 use stanchion_client::{Client, Error, Kv as _, Reason};
 use tokio::signal::unix::SignalKind;
 
-use self::archive::{Backup, State};
+use self::archive::{Backup, OTHER_CLUSTER, State};
 use self::compare::{Comparison, Rule};
+use self::descent::Match;
+use self::expiring::Expiring;
 use self::history::is_compacted;
 use self::list::Deletions;
 use self::report::{Outcome, Report};
@@ -34,6 +38,7 @@ use super::pages::Pages;
 use super::print::print;
 use crate::archive_flags::Place;
 use crate::failure::{Failure, error, exit_code};
+use crate::output::complain;
 use crate::progress::Progress;
 use crate::signals::Listener;
 use crate::v2_records::RecordFilter;
@@ -205,8 +210,26 @@ impl<'a> Run<'a> {
             error(format_args!("{cause}; TMPDIR selects the place for a copy of the database"))
         })?;
         let (cluster_id, prefix, path) = (self.now.cluster_id, self.prefix().to_vec(), dir.path().to_owned());
-        let reading =
-            tokio::task::spawn_blocking(move || read(&mut Backup::open(&place, cluster_id)?, &prefix, &path));
+        let last = path.join("last");
+        let opening = tokio::task::spawn_blocking(move || Backup::open(&place, cluster_id, &last));
+        let (mut backup, last) = Progress::of(from, opening).await.map_err(error)??;
+        match descent::compare(self.client, &last, &prefix).await? {
+            Match::Same => {}
+            Match::Unknown => complain(&format!(
+                "{from} may belong to an earlier cluster with the same id: it ends at revision {}, of which this cluster has \
+                 nothing left to compare",
+                last.revision
+            )),
+            Match::Differs => {
+                return Err(error(format_args!(
+                    "{from} has other data than this cluster at revision {}: it belongs to a copy, or to the cluster before an \
+                     empty start. {OTHER_CLUSTER}",
+                    last.revision
+                )));
+            }
+        }
+        drop(last);
+        let reading = tokio::task::spawn_blocking(move || read(&mut backup, &prefix, &path));
         Progress::of(from, reading).await.map_err(error)?.map(Some)
     }
 
@@ -214,8 +237,10 @@ impl<'a> Run<'a> {
         let mut all =
             Deletions::of_cluster(self.client, self.prefix(), self.now.revision).await.map_err(refused)?;
         let since_ms = self.undo.since.map_or_else(|| past_time("24h ago"), Ok).map_err(error)?;
-        if let Some(archived) =
-            self.with_backup(move |backup, prefix, dir| backup.deletions(since_ms, prefix, dir)).await?
+        let compacted = all.after;
+        if let Some(archived) = self
+            .with_backup(move |backup, prefix, dir| backup.deletions((since_ms, compacted), prefix, dir))
+            .await?
         {
             all.join(archived);
         }
@@ -340,10 +365,13 @@ impl<'a> Run<'a> {
         let mut comparison = Comparison::new(self.client, rule, present);
         let mut progress = Progress::new();
         let mut records = RecordFilter::new(self.client);
+        let expiring = Expiring::read(self.client, past, self.prefix()).await?;
         while let Some(old) = past.next().await? {
             let mut writes = Vec::new();
             for write in comparison.next(old, report).await.map_err(refused)? {
-                if !records.leaves_out(&write.old.key).await.map_err(refused)? {
+                if expiring.has(&write.old) {
+                    report.add(Outcome::HadTtl, &write.old.key);
+                } else if !records.leaves_out(&write.old.key).await.map_err(refused)? {
                     writes.push(write);
                 }
             }

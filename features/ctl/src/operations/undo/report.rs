@@ -22,6 +22,8 @@ pub(super) enum Outcome {
     /// The key was written or deleted after the preview.
     ChangedAgain,
     LeaseEnded,
+    /// The key had a TTL of the v2 API, which a put cannot set.
+    HadTtl,
     /// The server refuses a transaction with only this key.
     TooLarge,
     /// The key did not exist in the old state.
@@ -37,6 +39,7 @@ impl Outcome {
             Outcome::Different => "different",
             Outcome::ChangedAgain => "changed_again",
             Outcome::LeaseEnded => "lease_ended",
+            Outcome::HadTtl => "had_ttl",
             Outcome::TooLarge => "too_large",
             Outcome::Created => "created",
             Outcome::Unchanged => "unchanged",
@@ -52,6 +55,7 @@ impl Outcome {
             Outcome::Different => "kept with a newer value (--overwrite replaces it)",
             Outcome::ChangedAgain => "skipped because of a change after the preview",
             Outcome::LeaseEnded => "skipped because the lease has ended",
+            Outcome::HadTtl => "skipped because a TTL of the v2 API cannot be restored",
             Outcome::TooLarge => "skipped because the request is too large",
             Outcome::Created => "created later and kept",
             Outcome::Unchanged => "unchanged",
