@@ -31,6 +31,8 @@ pub enum Reason {
     NoRootRole,
     /// A compaction has removed the revision.
     Compacted,
+    /// The cluster has not reached the requested revision.
+    FutureRevision,
     /// The alarm `NOSPACE` is active.
     NoSpace,
     /// The request exceeds the server's `--max-request-bytes`.
@@ -72,6 +74,7 @@ const PARTS: [(&str, Reason); 19] = [
     ("authentication is not enabled", Reason::AuthDisabled),
     ("root user does not have root role", Reason::NoRootRole),
     ("has been compacted", Reason::Compacted),
+    ("is a future revision", Reason::FutureRevision),
     ("database space exceeded", Reason::NoSpace),
     ("request is too large", Reason::RequestTooLarge),
     ("larger than max", Reason::MessageTooLarge),

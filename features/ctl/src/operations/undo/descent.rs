@@ -2,7 +2,7 @@
 //!
 //! Cluster ids prove nothing: a cluster that starts empty with its old flags has its old id.
 
-use stanchion_client::{Client, Error, Kv as _, prefix_end};
+use stanchion_client::{Client, Kv as _, Reason, prefix_end};
 
 use super::archive::State;
 use super::history::is_compacted;
@@ -32,12 +32,11 @@ pub(super) async fn compare(client: &Client, state: &State, prefix: &[u8]) -> Re
         let read = |revision| {
             client.get(first.clone()).range_end(end.clone()).limit(PAIRS.into()).revision(revision)
         };
-        let says = |error: &Error, words| error.to_string().contains(words);
         match read(state.revision).await {
             Ok(then) if then.kvs == state.pairs(&first, &end, PAIRS.into())?.0 => found = Match::Same,
             Ok(_) => return Ok(Match::Differs),
-            Err(error) if says(&error, "future revision") => return Ok(Match::Differs),
-            Err(error) if says(&error, "permission denied") => {}
+            Err(error) if error.reason() == Some(Reason::FutureRevision) => return Ok(Match::Differs),
+            Err(error) if error.reason() == Some(Reason::PermissionDenied) => {}
             Err(error) if is_compacted(&error) => {
                 let present = read(0).await.map_err(refused)?.kvs;
                 for pair in present.iter().filter(|pair| pair.create_revision <= state.revision) {

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use stanchion_client::proto::KeyValue;
-use stanchion_client::{Client, Error, prefix_end};
+use stanchion_client::{Client, Error, Reason, prefix_end};
 
 use super::{Past, refused};
 use crate::failure::Failure;
@@ -65,7 +65,7 @@ async fn each(mut pages: Pages<'_>, mut take: impl FnMut(&KeyValue)) -> Result<(
     loop {
         match pages.next().await {
             Ok(Some(page)) => page.pairs.iter().for_each(&mut take),
-            Err(error) if !error.to_string().contains("permission denied") => return Err(error),
+            Err(error) if error.reason() != Some(Reason::PermissionDenied) => return Err(error),
             _ => return Ok(()),
         }
     }
