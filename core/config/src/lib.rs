@@ -236,11 +236,14 @@ fn config_file(parsed: &args::Args, vars: &[(String, String)]) -> Option<String>
 }
 
 fn read_file(path: &Path) -> Result<file::File, InvalidConfig> {
-    let bytes =
-        std::fs::read(path).map_err(|e| InvalidConfig::verify(format!("open {}: {e}", path.display())))?;
-    text::decode(&bytes)
-        .and_then(|text| file::parse(&text))
-        .map_err(|e| InvalidConfig::verify(format!("{}: {e}", path.display())))
+    /// Maximum size of the config file in bytes.
+    const BYTES_MAX: u64 = 16 << 20;
+    let place = path.display();
+    let parsed = match stanchion_text::read(path, BYTES_MAX) {
+        Err(stanchion_text::Error::Io(e)) => return Err(InvalidConfig::verify(format!("open {place}: {e}"))),
+        read => read.map_err(|e| e.to_string()).and_then(|text| file::parse(&text)),
+    };
+    parsed.map_err(|e| InvalidConfig::verify(format!("{place}: {e}")))
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! `--root-password-file`: enables access control before a member serves its first client.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -30,10 +28,9 @@ impl RootPassword {
     /// Reads a file with one line.
     pub fn read(path: &Path, bcrypt_cost: u32) -> Result<RootPassword> {
         let place = format!("--root-password-file: {}", path.display());
-        let mut text = String::new();
-        let read = File::open(path).and_then(|file| file.take(4096).read_to_string(&mut text));
-        read.with_context(|| format!("{place} must be a readable text file in UTF-8"))?;
-        let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+        let text = stanchion_text::read(path, 4096)
+            .with_context(|| format!("{place} must be a readable text file"))?;
+        let password = text.trim_end_matches(['\r', '\n']);
         ensure!(
             (1..=PASSWORD_MAX).contains(&password.len()) && !password.contains(['\r', '\n']),
             "{place} must have one line with a password of 1 to {PASSWORD_MAX} bytes"

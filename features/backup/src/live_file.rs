@@ -1,8 +1,7 @@
 //! A small file with secrets that may be replaced while the process runs.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,16 +12,7 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// Reads the text of a file.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
-    match read {
-        Ok(length) if length as u64 > BYTES_MAX => Err("it is longer than 1 MiB".to_owned()),
-        Ok(_) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
-        Err(cause) if cause.kind() == ErrorKind::InvalidData => {
-            Err("it is not text in UTF-8; save it in this encoding".to_owned())
-        }
-        Err(cause) => Err(cause.to_string()),
-    }
+    stanchion_text::read(path, BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// The value that was built from the last valid text of a file.

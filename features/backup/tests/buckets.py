@@ -237,8 +237,8 @@ def test_a_wrong_service_or_file_gets_one_line_with_a_remedy() -> None:
         is_done, text = program.util("backup", "list")
         assert not is_done and remedy in text and text.count("\n") == 1 and len(text) < 1200, text
     program.files = ["credentials-file=credentials"]
-    (program.folder / "credentials").write_text("AWS_ACCESS_KEY_ID=id", encoding="utf-16")
-    assert "not text in UTF-8" in program.util("backup", "list")[1]
+    (program.folder / "credentials").write_text("AWS_ACCESS_KEY_ID=\xe9", encoding="latin-1")
+    assert "byte 0xe9 is not UTF-8" in program.util("backup", "list")[1]
 
 
 def main() -> None:

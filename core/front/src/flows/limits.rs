@@ -2,7 +2,7 @@
 //! proposal. All members therefore apply the same entries, also those that run etcd.
 
 use std::collections::HashMap;
-use std::io::Read as _;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,13 +47,7 @@ impl LimitsFile {
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let read =
-        std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    match read.map_err(|error| error.to_string())? as u64 {
-        ..=FILE_BYTES_MAX => Ok(text),
-        _ => Err("it is larger than 1 MiB".to_owned()),
-    }
+    stanchion_text::read(path, FILE_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// The rules in force, with the use of their limits.
