@@ -1,7 +1,5 @@
 //! Settings of `--auto-join`: the flags that contradict it, and the file with the list of members.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use stanchion_replica::membership::auto::List;
@@ -20,13 +18,7 @@ const LIST_BYTES_MAX: u64 = 64 << 10;
 /// The file cannot be read or has no valid list. The text names flag, file and cause.
 pub fn read_member_list(path: &Path) -> Result<String, String> {
     let read = || {
-        let mut text = String::new();
-        let file = File::open(path).map_err(|error| error.to_string())?;
-        let size =
-            file.take(LIST_BYTES_MAX + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
-        if size as u64 > LIST_BYTES_MAX {
-            return Err(format!("it is larger than {LIST_BYTES_MAX} bytes"));
-        }
+        let text = stanchion_text::read(path, LIST_BYTES_MAX).map_err(|error| error.to_string())?;
         let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
         let list = lines.join(",");
         List::parse(&list).map(|_| initial::normalize(&list))
@@ -50,7 +42,7 @@ pub(super) fn check(c: &Config, s: &Settings) -> Result<(), InvalidConfig> {
             .to_owned()
     } else if c.max_learners == 0 {
         "--auto-join adds members as learners; set --max-learners to at least 1".to_owned()
-    } else if let Err(cause) = List::parse(&c.initial_cluster) {
+    } else if let (Err(cause), false) = (List::parse(&c.initial_cluster), has_file) {
         format!("--auto-join cannot use --initial-cluster: {cause}")
     } else {
         return Ok(());
@@ -77,8 +69,11 @@ mod tests {
         let path = dir.path().join("members");
         let flags = format!("--auto-join --initial-cluster-file={}", path.display());
         assert!(list(&flags).unwrap_err().contains("members: No such file"));
-        std::fs::write(&path, "default=http://localhost:2380\r\nb=http://b:1, c=http://c:1\n#d=http://d:1\n")
-            .unwrap();
+        std::fs::write(
+            &path,
+            "\u{feff}default=http://localhost:2380\r\nb=http://b:1, c=http://c:1\n#d=http://d:1\n",
+        )
+        .unwrap();
         assert_eq!(list(&flags).unwrap(), "default=http://localhost:2380,b=http://b:1,c=http://c:1");
         let both = list(&format!("{flags} --initial-cluster=default=http://localhost:2380"));
         assert!(both.unwrap_err().contains("choose one"));
@@ -92,6 +87,20 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             assert!(list(&flags).unwrap_err().contains(words), "{words}");
         }
+    }
+
+    #[test]
+    fn only_a_member_with_a_log_starts_with_an_invalid_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, wal) = (dir.path().join("members"), dir.path().join("wal"));
+        let flags =
+            format!("--auto-join --initial-cluster-file={} --wal-dir={}", path.display(), wal.display());
+        std::fs::write(&path, "").unwrap();
+        assert!(list(&flags).unwrap_err().contains("it names no member"));
+        let options = stanchion_wal::Options::default().segment_size(4096);
+        stanchion_wal::Wal::create(std::sync::Arc::new(stanchion_disk::RealDisk), &wal, b"", options)
+            .unwrap();
+        assert_eq!(list(&flags).unwrap(), "");
     }
 
     #[test]

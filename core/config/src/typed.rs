@@ -138,7 +138,7 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// Whether the members found, join and resize their cluster by themselves.
     pub auto_join: bool,
-    /// File from which `initial_cluster` was read.
+    /// File from which `initial_cluster` was read. That is empty if the file is invalid and the member has a log.
     pub initial_cluster_file: Option<PathBuf>,
     /// Priority of this member as the leader.
     pub leader_priority: u32,
@@ -300,7 +300,12 @@ impl Config {
         let advertised_peers = advertised_peers(s, &name, notices)?;
         let initial_cluster_file = path(s, "initial-cluster-file");
         let initial_cluster = if let Some(file) = &initial_cluster_file {
-            super::read_member_list(file).map_err(InvalidConfig::verify)?
+            let wal_dir = wal_dir.clone().unwrap_or_else(|| data_dir.join("member/wal"));
+            match super::read_member_list(file) {
+                // The log has the members. The member reports the file, and changes nothing until it is valid.
+                Err(_) if super::validate::has_log(&wal_dir) => String::new(),
+                read => read.map_err(InvalidConfig::verify)?,
+            }
         } else if s.is_set("initial-cluster") {
             initial::normalize(&s.text("initial-cluster"))
         } else {
