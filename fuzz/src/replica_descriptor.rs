@@ -36,6 +36,8 @@ pub(crate) fn run(input: &[u8]) {
         leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
         is_current: true,
         connected: Vec::new(),
+        revision: 5,
+        in_use: 0,
     };
     let mut reconciler = Reconciler::new(settings);
     for seconds in [0, 10] {

@@ -18,6 +18,8 @@ pub struct Condition {
     pub disk: Disk,
     /// The worst damage that it has found in its files since its start.
     pub damage: Option<Damage>,
+    /// It refuses all keys, because a second cluster runs on the machines of its list.
+    pub yields: bool,
     /// The active alarms of all members.
     pub alarms: Vec<AlarmMember>,
 }
@@ -94,7 +96,7 @@ impl Condition {
     /// Whether the member refuses all requests for keys, so that clients need another one.
     #[must_use]
     pub fn refuses_keys(&self) -> bool {
-        self.damage.is_some_and(Damage::affects_all_keys)
+        self.yields || self.damage.is_some_and(Damage::affects_all_keys)
     }
 
     /// Whether the member serves keys, and intends to go on.
@@ -124,6 +126,7 @@ impl Condition {
             (self.is_learner, "learner"),
             (self.has_full_disk(), "full-disk"),
             (!self.alarms.is_empty(), "alarm"),
+            (self.yields, "second-cluster"),
         ];
         let names = flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name));
         names.chain(self.damage.map(Damage::name))

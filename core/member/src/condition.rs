@@ -6,7 +6,7 @@
 use stanchion_api::etcdserverpb::{AlarmMember, AlarmType, StatusResponse};
 pub use stanchion_condition::{Condition, Damage, Disk, Phase};
 
-use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER};
+use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER};
 
 /// The text for each kind of damage. That of a damaged database follows [`DAMAGED`], which is all that older releases know.
 const DAMAGE_TEXTS: [(Damage, &str); 3] = [
@@ -23,6 +23,7 @@ pub fn to_errors(condition: &Condition) -> Vec<String> {
         (condition.disk == Disk::Unwritable, DISK_FULL),
         (condition.disk == Disk::Full, DISK_RESERVE),
         (condition.has_damaged_database(), DAMAGED),
+        (condition.yields, SECOND_CLUSTER),
     ];
     let refusals =
         refusals.into_iter().filter(|(applies, _)| *applies).map(|(_, it)| it.message.into_owned());
@@ -48,6 +49,7 @@ pub fn of_status(status: &StatusResponse) -> Condition {
             () => Disk::Usable,
         },
         damage: named.or(says(&DAMAGED.message).then_some(Damage::Rows)),
+        yields: says(&SECOND_CLUSTER.message),
         alarms: status.errors.iter().filter_map(|text| parse_alarm(text)).collect(),
     }
 }

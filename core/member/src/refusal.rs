@@ -287,6 +287,9 @@ catalogue! {
     /// The disk of the only voting member is full. etcd has no such refusal.
     DISK_FULL = ResourceExhausted "etcdserver: the disk is full, only reads are served",
         "Free some disk space. The member then stops; start it again unless a service manager does.";
+    /// With `--auto-join`, a second cluster runs on the machines of the list, and this one yields to it. etcd has no such refusal.
+    SECOND_CLUSTER = Unavailable "etcdserver: a second cluster has the same list of members",
+        "Run `stanchion ctl status`. It describes both clusters, and prints the command that keeps one.";
     /// The database is damaged, and no majority of other members can repair it now. With three or more voters, the code is `Unavailable`. etcd has no such refusal.
     DAMAGED = DataLoss "etcdserver: the database is damaged",
         "Use another member, and start the missing ones. Rebuild one of fewer than three with `stanchion util rebuild`.";

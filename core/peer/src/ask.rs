@@ -16,7 +16,7 @@ use crate::client::{Connection, Waits, Whole, empty, read_whole, timed_out};
 use crate::database::{self, Download};
 use crate::dialler::Dialler;
 use crate::handler::{HashKv, MemberInfo, VersionInfo};
-use crate::identity::CLUSTER_ID;
+use crate::identity::{CLUSTER_ID, PEER_URLS};
 use crate::idle::{Idle, Question};
 use crate::serve::{CARD, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
 use crate::url::{PeerUrl, PeerUrlError};
@@ -127,11 +127,13 @@ impl Asker {
     }
 
     /// The card of the process at `url`; see [`Endpoints::card`](crate::Endpoints::card). `None` for a member without one.
+    /// A member passes its peer URLs, which tell a waiting process that a cluster exists.
     ///
     /// # Errors
     /// [`AskError`].
-    pub async fn card(&self, url: &str) -> Result<Option<Bytes>, AskError> {
-        self.optional(url, CARD).await
+    pub async fn card(&self, url: &str, own_urls: &[String]) -> Result<Option<Bytes>, AskError> {
+        let own = HeaderValue::from_str(&own_urls.join(",")).ok().filter(|own| !own.is_empty());
+        self.optional(url, CARD, own.into_iter().map(|own| (PEER_URLS, own)).collect()).await
     }
 
     /// The load of the clients at `url`; see [`Endpoints::flows`](crate::Endpoints::flows). `None` for a member that runs etcd.
@@ -139,11 +141,16 @@ impl Asker {
     /// # Errors
     /// [`AskError`].
     pub async fn flows(&self, url: &str) -> Result<Option<Bytes>, AskError> {
-        self.optional(url, "/members/flows").await
+        self.optional(url, "/members/flows", HeaderMap::new()).await
     }
 
-    async fn optional(&self, url: &str, path: &'static str) -> Result<Option<Bytes>, AskError> {
-        match self.ask(url, Method::GET, path, path, None, HeaderMap::new()).await {
+    async fn optional(
+        &self,
+        url: &str,
+        path: &'static str,
+        headers: HeaderMap,
+    ) -> Result<Option<Bytes>, AskError> {
+        match self.ask(url, Method::GET, path, path, None, headers).await {
             Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
             asked => Ok(Some(asked?.body)),
         }

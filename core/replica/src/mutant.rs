@@ -45,10 +45,10 @@ stanchion_mutants::mutants! {
     FoundedWithoutAgreement,
     /// An empty process takes the id of the member that had its URL.
     FormerIdTaken,
-    /// The nonce stays next to the log, and gives the same id after the loss of the log.
-    NonceKept,
-    /// Each start of an empty process draws a new nonce.
-    NonceForgotten,
+    /// An empty process takes the id of an agreement on its disk, although that member may have voted.
+    OldAgreementTrusted,
+    /// An empty process forgets its agreements at each start.
+    AgreementsForgotten,
     /// A listed member that does not answer is removed.
     SilenceRemoves,
     /// One shorter list removes a member.

@@ -18,8 +18,8 @@ use stanchion_node::peers::{Admission, MemberList, round_limit};
 use stanchion_node::runtime::ReconcilerConfig;
 use stanchion_observe::metrics::Metrics;
 use stanchion_peer::{PeerListener, WaitingPort};
-use stanchion_replica::boot::{Bootstrap, Identity, Layout};
-use stanchion_replica::membership::auto::{List, Newcomer, Settings, set_aside, unfinished_founding};
+use stanchion_replica::boot::{Bootstrap, Layout};
+use stanchion_replica::membership::auto::{List, Newcomer, Settings, bootstrap_of_log, set_aside};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -58,6 +58,10 @@ impl<'a> AutoJoin<'a> {
         } else if let Some(path) = config.initial_cluster_file.clone() {
             let read =
                 move || std::future::ready(config::read_member_list(&path).and_then(|it| List::parse(&it)));
+            if config.initial_cluster.is_empty() {
+                // A member with a log starts without a valid file.
+                drop(sender.send_replace(read().into_inner()));
+            }
             following.spawn(async move { follow(&sender, FILE_PAUSE, read).await });
         }
         Ok(Some(AutoJoin { config, list, _following: following }))
@@ -73,17 +77,14 @@ impl<'a> AutoJoin<'a> {
         archived: impl Fn() -> F,
     ) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>)> {
         let (config, layout) = (self.config, layout(self.config));
-        let has_log = stanchion_wal::exists(&RealDisk, &layout.wal);
-        if has_log.with_context(|| format!("the log {} cannot be read", layout.wal.display()))? {
-            // No log has these ids, so this start founds nothing.
-            let none = Bootstrap::Join(Identity { member_id: 0, cluster_id: 0 });
-            return Ok((unfinished_founding(&RealDisk, &layout)?.map_or(none, Bootstrap::New), Vec::new()));
+        let unreadable = || format!("the log {} cannot be read", layout.wal.display());
+        if let Some(bootstrap) = bootstrap_of_log(&RealDisk, &layout).with_context(unreadable)? {
+            return Ok((bootstrap, Vec::new()));
         }
         let random = RandomState::new().hash_one(std::time::SystemTime::now());
         let port = WaitingPort::default();
         let admission = Admission {
             newcomer: Newcomer::open(Arc::new(RealDisk), layout, settings(config), random)?,
-            name: config.name.clone(),
             list: self.list.clone(),
             port: port.clone(),
             asker: tls.asker(round_limit(config.election_timeout)),

@@ -74,8 +74,7 @@ impl<'a> Parts<'a> {
         let backup = Backup::open(config)?;
         let tls = Tls::load(config, &metrics)?;
         let asker = tls.asker(config.request_timeout());
-        #[cfg(feature = "tools")]
-        crate::features::refuse_v2_keys(config)?;
+
         let auto_join = AutoJoin::start(config)?;
         Ok(Parts {
             config,
@@ -102,6 +101,9 @@ impl<'a> Parts<'a> {
             () = self.host.ordered_to_stop() => return Err(Ok(Ending::Stopped)),
             never = self.serve_probes(self.config.auto_join) => match never.map_err(failed)? {},
         };
+        // The log may have appeared during the wait.
+        #[cfg(feature = "tools")]
+        crate::features::refuse_v2_keys(self.config).map_err(failed)?;
         let settings = self.runtime_config(bootstrap, initial_peers).map_err(failed)?;
         tokio::select! {
             biased;

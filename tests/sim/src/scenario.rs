@@ -79,6 +79,8 @@ faults! {
     Etcd = "etcd",
     /// A member loses power while it writes a membership change to its log.
     TornChange = "torn-change",
+    /// With `--auto-join`, a disk returns to an earlier state, or is absent at a start.
+    Rollback = "rollback",
 }
 
 /// Kinds of faults that have their own random generator. They do not change the rest of a seed's scenario.
@@ -232,6 +234,7 @@ impl Scenario {
         let density = random.between(10, 60) as f64 / 100.0;
         let mut separate = Random::of(seed, "faults", 0);
         let mut is_drawn = |fault: &Fault| match SEPARATE_FAULTS.contains(fault) {
+            _ if *fault == Fault::Rollback => false,
             true => separate.chance(density),
             false => random.chance(density),
         };
@@ -295,6 +298,7 @@ impl Scenario {
         self.think_us = self.think_us.max(*random.pick(&[100_000, 400_000]));
         self.commit_us = self.commit_us.max(100_000);
         self.intervention_us = *random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000]);
+        self.faults.extend(random.chance(0.5).then_some(Fault::Rollback));
         Scenario { auto_join: true, ..self }
     }
 
@@ -309,9 +313,9 @@ impl Scenario {
         let mut random = Random::of(self.seed, "damage", u64::MAX);
         let mut scenario = if random.chance(0.5) && !self.auto_join { self.with_auto_join() } else { self };
         // With another lost member, no majority would remain.
-        scenario
-            .faults
-            .retain(|fault| !matches!(fault, Fault::BitFlip | Fault::DiskLoss | Fault::Membership));
+        scenario.faults.retain(|fault| {
+            !matches!(fault, Fault::BitFlip | Fault::DiskLoss | Fault::Membership | Fault::Rollback)
+        });
         if !scenario.has(Fault::PowerCut) {
             scenario.faults.retain(|fault| !matches!(fault, Fault::TornChange | Fault::DiskError));
         }

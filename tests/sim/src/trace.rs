@@ -40,6 +40,8 @@ pub enum What {
     Paused(u64),
     /// The disk was lost permanently, and with it the member.
     DiskLost,
+    /// The disk has returned to an earlier state of this kind.
+    RolledBack(&'static str),
     /// The member detected damaged files and refused to start. It needs a new disk.
     Damaged,
     /// A bit flipped: kind of file (0 for the log, 1 for snapshots) and byte offset.
@@ -93,6 +95,7 @@ impl fmt::Display for What {
             What::DiskFailed => f.write_str("STOPPED: disk failed"),
             What::Paused(until) => write!(f, "PAUSED until {}", Seconds(*until)),
             What::DiskLost => f.write_str("DISK LOST"),
+            What::RolledBack(state) => write!(f, "DISK ROLLED BACK to {state}"),
             What::Damaged => f.write_str("DAMAGE FOUND, not started"),
             What::BitFlipped(0, offset) => write!(f, "BIT FLIPPED in the log at {offset}"),
             What::BitFlipped(_, offset) => write!(f, "BIT FLIPPED in a snapshot at {offset}"),

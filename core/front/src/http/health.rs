@@ -5,8 +5,9 @@ use stanchion_api::etcdserverpb as pb;
 
 use crate::http::{PLAIN, refusal, text};
 use crate::{Front, HttpRequest, HttpResponse};
+use stanchion_member::Caller;
 use stanchion_member::condition::{Condition, Phase};
-use stanchion_member::{Caller, refusal::DAMAGED};
+use stanchion_member::refusal::{DAMAGED, SECOND_CLUSTER};
 
 /// Query parameters of the health endpoints.
 pub(crate) struct Query {
@@ -151,6 +152,7 @@ async fn check(front: &Front, condition: &Condition, name: &str) -> Result<(), S
         "data_corruption" if condition.has_alarm(pb::AlarmType::Corrupt) => {
             Err("alarm activated: CORRUPT".into())
         }
+        "data_corruption" if condition.yields => Err(SECOND_CLUSTER.to_string()),
         "data_corruption" if condition.refuses_keys() => Err(DAMAGED.to_string()),
         "non_learner" if condition.is_learner => Err("not supported for learner".into()),
         "data_corruption" | "non_learner" => Ok(()),

@@ -10,26 +10,30 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_peer::{Asker, MemberInfo, WaitingPort};
 use stanchion_replica::boot::{BootError, Bootstrap};
 use stanchion_replica::membership::Member;
-use stanchion_replica::membership::auto::{Answer, Answers, List, NEWCOMER_PAUSE, Newcomer, Next, Wait};
+use stanchion_replica::membership::auto::{
+    Answer, Answers, List, Membership, NEWCOMER_PAUSE, Newcomer, Next, Wait,
+};
 use tokio::sync::watch;
 
 use super::compatibility;
 use super::join_error::JoinError;
+use super::probe;
 
 /// Time after which the log repeats a wait as a warning.
 const REMINDER: Duration = Duration::from_secs(30);
-/// Time for which no member of a cluster may have called before a new one is founded. Members call at least once a second.
-const QUIET: Duration = Duration::from_millis(1500);
+/// Time for which a process listens for the calls of a cluster before it agrees to a new one. It covers a round of a member that
+/// waits for a silent peer.
+const QUIET: Duration = Duration::from_secs(2);
 /// Pause between two listings of the archive. Buckets charge for them.
 const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The newest list of members, or the reason why it is unknown.
 pub type MemberList = watch::Receiver<Result<List, String>>;
 
-/// Requests the descriptors at all URLs at the same time.
-pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>) -> Answers {
+/// Requests the descriptors at all URLs at the same time. `own` are the peer URLs of a member; a process without a log has none.
+pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>, own: &[String]) -> Answers {
     let ask = async |url: String| {
-        let answer = match asker.card(&url).await {
+        let answer = match asker.card(&url, own).await {
             Ok(Some(descriptor)) => Answer::from_json(&descriptor),
             Ok(None) => Answer::Plain,
             Err(error) => Answer::Silent(error.to_string()),
@@ -98,8 +102,7 @@ pub enum AdmissionError {
 pub struct Admission {
     /// Its decisions.
     pub newcomer: Newcomer,
-    /// Its name.
-    pub name: String,
+
     /// The list of members.
     pub list: MemberList,
     /// Its peer port.
@@ -121,26 +124,34 @@ impl Admission {
         archived: impl Fn() -> F,
     ) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>), AdmissionError> {
         let mut waits = Waits::new(self.metrics.clone());
-        let mut traces = Traces { port: self.port.clone(), began: Instant::now(), archived, archive: None };
+        let mut traces = Traces { began: Instant::now(), archived, archive: None };
         loop {
             let list = self.list.borrow().clone();
             let next = match list {
                 Ok(list) => {
                     self.port.show(self.newcomer.descriptor(&list).to_json().into());
-                    let answers = ask_descriptors(&self.asker, self.newcomer.urls(&list)).await;
+                    let mut answers = ask_descriptors(&self.asker, self.newcomer.urls(&list), &[]).await;
+                    if self.newcomer.needs_operator(&list, &answers) {
+                        self.add_memberships(&mut answers).await;
+                    }
                     let found = if self.newcomer.finds_all_empty(&list, &answers) {
                         traces.find().await
                     } else {
                         None
                     };
+                    self.port.take_callers().into_iter().for_each(|urls| self.newcomer.handle_call(urls));
                     let next = self.newcomer.decide(&list, &answers, found)?;
                     self.port.show(self.newcomer.descriptor(&list).to_json().into());
                     next
                 }
-                Err(cause) => Next::Wait(vec![Wait::new(&self.name, cause)]),
+                Err(cause) => self.newcomer.decide_without_list(cause)?,
             };
             match next {
                 Next::Wait(current) => waits.show(&current),
+                Next::Open(bootstrap) => {
+                    tracing::info!("the data directory has a log now; starting from it");
+                    return Ok((bootstrap, Vec::new()));
+                }
                 Next::Found(founding) => {
                     tracing::info!(
                         members = founding.members.len(),
@@ -169,6 +180,19 @@ impl Admission {
         }
     }
 
+    /// Asks the members without a descriptor for their cluster.
+    async fn add_memberships(&self, answers: &mut Answers) {
+        let ask = async |url: String| {
+            let report = probe(&self.asker, &url).await?;
+            let (cluster_id, members, is_current) = (report.cluster_id, report.members, report.is_current);
+            Some((url, Membership { cluster_id, members, is_current }))
+        };
+        let urls: Vec<String> = answers.plain_urls().cloned().collect();
+        for (url, membership) in join_all(urls.into_iter().map(ask)).await.into_iter().flatten() {
+            answers.add_membership(url, membership);
+        }
+    }
+
     /// A cluster without a version is new, so its members have the same settings as this one.
     async fn check_version(&self, others: &[Member]) -> Result<(), JoinError> {
         let info =
@@ -183,7 +207,6 @@ impl Admission {
 
 /// Evidence of a cluster that no listed process belongs to.
 struct Traces<A> {
-    port: WaitingPort,
     began: Instant,
     archived: A,
     /// The last result of `archived`, with its time.
@@ -192,12 +215,6 @@ struct Traces<A> {
 
 impl<A: Fn() -> F, F: Future<Output = Option<String>>> Traces<A> {
     async fn find(&mut self) -> Option<String> {
-        if let Some((_, urls)) = self.port.last_caller().filter(|(time, _)| time.elapsed() < QUIET) {
-            let urls = urls.join(",");
-            return Some(format!(
-                "a member of a cluster calls it from {urls}; add this member to the list, or stop it for a new cluster"
-            ));
-        }
         if self.began.elapsed() < QUIET {
             return Some("it listens for calls of an existing cluster".to_owned());
         }

@@ -24,6 +24,7 @@ pub(crate) struct Supervision {
     /// Copies of its decisions for the paths of requests, which take no lock.
     refuses_keys: AtomicBool,
     is_stalled: AtomicBool,
+    yields: AtomicBool,
     changed: Notify,
     pub(crate) journal: SharedJournal,
     /// The condition after the last turn of the driver.
@@ -39,6 +40,7 @@ impl Supervision {
             clock: Instant::now(),
             refuses_keys: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
+            yields: AtomicBool::new(false),
             changed: Notify::new(),
             journal,
             conditions: watch::Sender::new(Condition { phase: Phase::Starting, ..Condition::default() }),
@@ -62,6 +64,7 @@ impl Supervision {
         let result = call(&mut supervisor);
         let damage = supervisor.damage();
         self.refuses_keys.store(damage.is_some_and(Damage::affects_all_keys), Ordering::SeqCst);
+        self.yields.store(supervisor.yields(), Ordering::SeqCst);
         self.is_stalled.store(damage == Some(Damage::Stalled), Ordering::SeqCst);
         result
     }
@@ -95,9 +98,14 @@ impl Supervision {
         damage.is_some_and(Damage::is_in_database)
     }
 
-    /// See [`Condition::refuses_keys`].
+    /// See [`Damage::affects_all_keys`].
     pub(crate) fn refuses_keys(&self) -> bool {
         self.refuses_keys.load(Ordering::SeqCst)
+    }
+
+    /// See [`Condition::yields`].
+    pub(crate) fn yields(&self) -> bool {
+        self.yields.load(Ordering::SeqCst)
     }
 
     /// See [`Damage::Stalled`].

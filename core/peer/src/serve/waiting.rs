@@ -1,10 +1,11 @@
 //! The peer port of a process that waits to become a member. It serves only the card of this process.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -22,6 +23,9 @@ use crate::client::Body;
 use crate::identity::sender_urls;
 use crate::io::{Stream, WriteTimeout};
 
+/// Number of callers that the port keeps between two calls of [`WaitingPort::take_callers`].
+const CALLERS_MAX: usize = 16;
+
 /// State of the peer port of a process that waits to become a member. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct WaitingPort(Arc<Mutex<Waiting>>);
@@ -29,7 +33,7 @@ pub struct WaitingPort(Arc<Mutex<Waiting>>);
 #[derive(Debug, Default)]
 struct Waiting {
     card: Option<Bytes>,
-    caller: Option<(Instant, Vec<String>)>,
+    callers: BTreeSet<Vec<String>>,
 }
 
 impl WaitingPort {
@@ -38,16 +42,16 @@ impl WaitingPort {
         self.0.lock().card = Some(card);
     }
 
-    /// Time of the last request for raft, and the peer URLs of its sender. That member expects another one at this port.
+    /// The peer URLs of each member that has sent a request since the last call. It expects another member at this port.
     #[must_use]
-    pub fn last_caller(&self) -> Option<(Instant, Vec<String>)> {
-        self.0.lock().caller.clone()
+    pub fn take_callers(&self) -> BTreeSet<Vec<String>> {
+        std::mem::take(&mut self.0.lock().callers)
     }
 
     fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
         let mut waiting = self.0.lock();
-        if let Some(urls) = sender_urls(request.headers()) {
-            waiting.caller = Some((Instant::now(), urls));
+        if waiting.callers.len() < CALLERS_MAX {
+            waiting.callers.extend(sender_urls(request.headers()));
         }
         match waiting.card.clone().filter(|_| request.method() == Method::GET && request.uri().path() == CARD)
         {

@@ -64,8 +64,8 @@ pub struct Layout {
     pub checkpoint: PathBuf,
     /// Path of an empty file that exists while `--force-new-cluster` changes the log.
     pub forcing: PathBuf,
-    /// Path of the file from which `--auto-join` derives the id of a member that has no log yet.
-    pub nonce: PathBuf,
+    /// Path of the file with the new clusters to which a process of `--auto-join` has agreed.
+    pub agreements: PathBuf,
     /// Directory to which `--auto-join` moves the files of a member after the end of its id.
     pub former: PathBuf,
 }
@@ -86,7 +86,7 @@ impl Layout {
             snap,
             checkpoint: member.join("index-checkpoint"),
             forcing: member.join("force-new-cluster"),
-            nonce: data_dir.join("join-ticket"),
+            agreements: data_dir.join("join-ticket"),
             former: data_dir.join("member.former"),
             member,
         }

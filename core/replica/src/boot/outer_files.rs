@@ -26,7 +26,7 @@ impl Layout {
     #[must_use]
     pub fn is_remnant(&self, name: &str) -> bool {
         let name = name.strip_suffix(".tmp").unwrap_or(name);
-        self.own_files().into_iter().chain([&*self.nonce, &self.former]).any(|path| path.ends_with(name))
+        self.own_files().into_iter().chain([&*self.agreements, &self.former]).any(|path| path.ends_with(name))
     }
 
     /// Moves the files of an earlier release into `member/`. They replace the files there, which that release has not renewed.

@@ -10,9 +10,11 @@
 //! | `confirmation` | the time in which a leader renews leases without a read barrier |
 //! | `work` | data that other threads get and return; a disk that hangs |
 //! | `truncation` | truncation of the log |
+//! | `rollback` | a log that has gone back in time |
 
 mod confirmation;
 mod requests;
+mod rollback;
 #[cfg(test)]
 mod tests;
 mod truncation;
@@ -31,6 +33,8 @@ use crate::boot::RaftStart;
 pub use confirmation::Confirmation;
 use confirmation::Confirmations;
 use requests::{Proposals, Reads};
+pub use rollback::LogState;
+use rollback::Rollback;
 use truncation::CatchingUp;
 pub use truncation::TruncationPolicy;
 use work::{Acknowledged, Stall};
@@ -59,6 +63,8 @@ pub struct ConsensusConfig {
     /// Unique number of this start, such as the time. It separates read requests from those of an earlier
     /// start.
     pub start_id: u64,
+    /// Whether the member can take a new id by itself. It then reports a [`LogState`], and goes on after a loss of entries.
+    pub rejoins: bool,
 }
 
 /// A contradiction in the member's log or storage, or an invalid message of a peer. The methods of [`Consensus`]
@@ -115,6 +121,8 @@ pub struct Consensus<R> {
     catching_up: BTreeMap<u64, CatchingUp>,
     /// A damaged member that fetches a database, and the remaining ticks in which the log keeps its next entries.
     repairing: Option<(u64, u32)>,
+    rejoins: bool,
+    rollback: Rollback,
     outputs: Outputs<R>,
 }
 
@@ -164,6 +172,8 @@ impl<R> Consensus<R> {
             truncating: 0,
             catching_up: BTreeMap::new(),
             repairing: None,
+            rejoins: config.rejoins,
+            rollback: Rollback::default(),
             outputs: Outputs::default(),
         })
     }
@@ -200,6 +210,10 @@ impl<R> Consensus<R> {
         self.request_confirmation(now)?;
         self.proposals.handle_tick(now);
         self.writes_are_due = true;
+        if self.rejoins {
+            self.rollback.tick();
+            self.notice_leadership();
+        }
         Ok(())
     }
 
@@ -216,6 +230,9 @@ impl<R> Consensus<R> {
 
     /// Processes a message of another member. Returns the error of an invalid message, which has no effect.
     pub fn handle_message(&mut self, message: Message) -> Result<Option<ConsensusError>, ConsensusError> {
+        if self.rejoins && self.ignores(&message) {
+            return Ok(None);
+        }
         if message.msg_type == MessageType::Prop && self.is_transferring() && self.proposals.keep(&message) {
             return Ok(None);
         }
@@ -225,8 +242,13 @@ impl<R> Consensus<R> {
             return Ok(None);
         }
         use stanchion_raft::Error;
+        let term = message.term;
         match self.node.step(message) {
             Ok(()) => Ok(None),
+            Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {
+                self.rollback.note_loss(term, commit);
+                Ok(Some(error.into()))
+            }
             // The member's own log is inconsistent.
             Err(
                 error @ (Error::Storage(_)
@@ -369,6 +391,7 @@ impl<R> Consensus<R> {
             leader: status.soft_state.leader,
             role: status.soft_state.role,
             term: status.hard_state.term,
+            log: self.log_state(),
         };
         if now == self.leadership {
             return;

@@ -6,7 +6,9 @@ use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_raft::{ConfChange, ConfChangeType, Entry, Message, MessageType, Role};
 use stanchion_wal::HardState;
 
-use super::{ApplyWork, Confirmation, Consensus, ConsensusConfig, Outputs, Report, TruncationPolicy};
+use super::{
+    ApplyWork, Confirmation, Consensus, ConsensusConfig, LogState, Outputs, Report, TruncationPolicy,
+};
 use crate::boot::RaftStart;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
@@ -18,6 +20,10 @@ fn only_voter() -> Consensus<u32> {
 
 /// Member 1 of a new cluster.
 fn first_of(voters: Vec<u64>) -> Consensus<u32> {
+    member(voters, false)
+}
+
+fn member(voters: Vec<u64>, rejoins: bool) -> Consensus<u32> {
     let start = RaftStart { voters, hard_state: HardState::default(), ..RaftStart::default() };
     let config = ConsensusConfig {
         election_ticks: 10,
@@ -29,6 +35,7 @@ fn first_of(voters: Vec<u64>) -> Consensus<u32> {
         catch_up_bytes: 0,
         seed: 1,
         start_id: 1,
+        rejoins,
     };
     Consensus::new(1, &start, &config).unwrap()
 }
@@ -346,4 +353,48 @@ fn a_confirmation_does_not_cover_a_lease_until_its_revocation_is_applied() {
         raft.handle_applied(Report { work, changes: Vec::new(), opened_term: None }).unwrap();
     }
     assert_eq!(outputs(&mut raft).confirmation.map(covered), Some([true, true]));
+}
+
+/// Passes a message of member 2 to member 1. Returns the types of the responses, and the state of the log after a tick.
+fn responses(raft: &mut Consensus<u32>, message: Message) -> (Vec<MessageType>, LogState) {
+    raft.handle_message(Message { from: 2, to: 1, ..message }).unwrap();
+    raft.handle_tick(Duration::ZERO).unwrap();
+    let Outputs { mut messages, writes, .. } = outputs(raft);
+    raft.handle_written(writes).unwrap();
+    messages.extend(outputs(raft).messages);
+    (messages.iter().map(|message| message.msg_type).collect(), raft.leadership().log)
+}
+
+#[test]
+fn a_member_with_a_short_log_ignores_that_leader_and_votes_only_for_the_lost_entries() {
+    use MessageType::{App, AppResp, Heartbeat, Vote, VoteResp};
+    let message = |msg_type, term| Message { msg_type, term, ..Message::default() };
+    let heartbeat = Message { commit: 2, ..message(Heartbeat, 2) };
+    assert!(first_of(vec![1, 2, 3]).handle_message(Message { from: 2, to: 1, ..heartbeat.clone() }).is_err());
+
+    let mut raft = member(vec![1, 2, 3], true);
+    assert_eq!(responses(&mut raft, heartbeat), (vec![], LogState::Short));
+    assert_eq!(responses(&mut raft, Message { index: 2, log_term: 2, ..message(App, 2) }).0, []);
+    raft.handle_leader_ended(2, 2);
+    let votes = |raft: &mut Consensus<u32>, index| {
+        responses(raft, Message { index, log_term: 2, ..message(Vote, 3) }).0.contains(&VoteResp)
+    };
+    assert!(!votes(&mut raft, 1) && votes(&mut raft, 2));
+    let entries = (1..=2).map(|index| Entry { index, term: 2, ..Entry::default() }).collect();
+    assert_eq!(
+        responses(&mut raft, Message { entries, ..message(App, 3) }),
+        (vec![AppResp], LogState::Sound)
+    );
+}
+
+#[test]
+fn the_only_voter_does_not_follow_a_leader_that_its_log_lacks() {
+    let mut raft = member(vec![1], true);
+    raft.start().unwrap();
+    settle(&mut raft);
+    let heartbeat = Message { msg_type: MessageType::Heartbeat, term: 5, ..Message::default() };
+    assert_eq!(responses(&mut raft, heartbeat), (vec![], LogState::Forked));
+    assert_eq!(raft.leadership().role, Role::Leader);
+    (0..20).for_each(|_| raft.handle_tick(Duration::ZERO).unwrap());
+    assert_ne!(raft.leadership().log, LogState::Forked);
 }

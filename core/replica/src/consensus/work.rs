@@ -116,6 +116,8 @@ pub struct Leadership {
     pub role: Role,
     /// Current term.
     pub term: u64,
+    /// The state of the log of this member.
+    pub log: super::LogState,
 }
 
 /// Results of the inputs since the last call. Process them in the order of the fields.
@@ -126,7 +128,7 @@ pub struct Outputs<R> {
     pub reads_are_free: bool,
     /// The new confirmation, if it has changed. Publish this, too, before any message leaves.
     pub confirmation: Option<Confirmation>,
-    /// The new leader, role or term, if one of them has changed.
+    /// The new leadership, if it has changed.
     pub leadership: Option<Leadership>,
     /// Messages to other members.
     pub messages: Vec<Message>,

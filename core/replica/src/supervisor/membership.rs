@@ -7,8 +7,10 @@ use std::time::Duration;
 use stanchion_condition::Disk;
 
 use super::duty::{Context, Next, Task};
-use super::{Action, Exit, Job, Outcome};
+use super::peers::Absence;
+use super::{Action, Exit, Job, Local, Outcome};
 use crate::apply::CORRUPT;
+use crate::consensus::LogState;
 use crate::membership::Change;
 use crate::membership::auto::{Answers, List, Reconciler, Settings, Step, View, Wait, round_limit};
 
@@ -74,14 +76,42 @@ impl Rounds {
         Rounds { name, reconciler: Reconciler::new(settings), running: Running::Barrier, has_begun: false }
     }
 
+    /// See [`Reconciler::yields`].
+    pub(super) fn yields(&self) -> bool {
+        self.reconciler.yields()
+    }
+
+    /// See [`Reconciler::delays_start`].
+    pub(super) fn delays_start(&self, local: &Local) -> bool {
+        matches!(&local.list, Some(Ok(list)) if self.reconciler.delays_start(&local.cluster, list))
+    }
+
+    /// See [`Reconciler::remove_second_cluster`].
+    pub(super) fn remove_second_cluster(&mut self, id: u64) -> bool {
+        self.reconciler.remove_second_cluster(id)
+    }
+
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
         let step = self.reconciler.decide(cx.now, view, known(list), answers);
         self.show(cx, view, list);
+        if has_short_log(cx) && cx.state.peers.may_leave(cx.now, Absence::Ongoing).is_ok() {
+            tracing::warn!(
+                "the log lacks entries that this member has acknowledged; its disk has gone back in time"
+            );
+            return cx.exit(Exit::Removed);
+        }
         match step {
             None => Next::Sleep(PAUSE),
             // A member that has applied its removal stops by itself, when the others know it too.
             Some(Step::Leave) if cx.local.cluster.is_removed(cx.id()) => Next::Sleep(PAUSE),
             Some(Step::Leave) => cx.exit(Exit::Removed),
+            Some(Step::Rejoin) => {
+                tracing::warn!(
+                    revision = view.revision,
+                    "another cluster of the same list replaces that of this member"
+                );
+                cx.exit(Exit::Removed)
+            }
             Some(Step::Transfer { to, reason }) => {
                 cx.transfer_leader(to, reason);
                 Next::Sleep(STEP_PAUSE)
@@ -99,6 +129,11 @@ impl Rounds {
         let waits = [self.reconciler.waits(), unknown.as_slice()].concat();
         cx.act(Action::Show(Box::new(self.reconciler.descriptor(view, known(list))), waits));
     }
+}
+
+/// Whether the member takes a new id as soon as the others serve without it.
+pub(super) fn has_short_log(cx: &Context<'_>) -> bool {
+    cx.local.leadership.log == LogState::Short
 }
 
 /// The list of members, if `--auto-join` is on, or the reason why it is unknown.
@@ -121,6 +156,8 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         leadership: local.leadership,
         is_current: has_passed_barrier && is_sound && local.disk == Disk::Usable,
         connected: local.connected.clone(),
+        revision: local.database.revision,
+        in_use: local.database.in_use,
     }
 }
 

@@ -154,6 +154,18 @@ impl Supervisor {
         self.state.is_published = true;
     }
 
+    /// Takes an operator's order to remove the member `id`. Returns true if `id` names a second cluster of the same list. The order
+    /// is then done, and needs no change of the membership.
+    pub fn handle_removal(&mut self, id: u64) -> bool {
+        self.tasks.membership.remove_second_cluster(id)
+    }
+
+    /// See [`Condition::yields`].
+    #[must_use]
+    pub fn yields(&self) -> bool {
+        self.tasks.membership.yields()
+    }
+
     /// Returns the next action for the driver.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
@@ -184,6 +196,7 @@ impl Supervisor {
             is_learner: local.is_learner(self.state.identity.member_id),
             disk: local.disk,
             damage: self.damage(),
+            yields: self.yields(),
             alarms: local.alarms.clone(),
         }
     }
@@ -208,6 +221,7 @@ impl Supervisor {
         let awaits_vote = local.list.is_some() && local.is_learner(self.state.identity.member_id);
         loop {
             self.state.stage = match self.state.stage {
+                Stage::Opened if self.tasks.membership.delays_start(local) => return,
                 Stage::Opened if self.state.is_published && !awaits_vote => Stage::Joined,
                 Stage::Joined if self.tasks.comparison.allows_start() => Stage::Compared,
                 Stage::Compared if self.tasks.versions.has_run() || self.config.version_check.is_none() => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use stanchion_condition::Disk;
 
 use super::duty::{Context, Next, Task};
-use super::{Action, damage};
+use super::{Action, damage, membership};
 use crate::apply::NO_SPACE;
 
 /// Pause between two probes of a peer that answers at once.
@@ -19,7 +19,10 @@ impl Task for Survey {
         let ends_alarms = cx.config.freed_quota.is_some()
             && cx.leads()
             && cx.local.alarms.iter().any(|alarm| alarm.alarm == NO_SPACE);
-        let is_needed = damage::wants_repair(cx) || cx.local.disk != Disk::Usable || ends_alarms;
+        let is_needed = damage::wants_repair(cx)
+            || cx.local.disk != Disk::Usable
+            || ends_alarms
+            || membership::has_short_log(cx);
         let peers = &mut cx.state.peers;
         if !is_needed {
             peers.forget();

@@ -80,7 +80,7 @@ impl Driver {
         adjust(&mut config);
         let local = Local {
             cluster: cluster(voters, 0),
-            leadership: Leadership { leader: 2, role: Role::Follower, term: 1 },
+            leadership: Leadership { leader: 2, role: Role::Follower, term: 1, ..Leadership::default() },
             connected: (2..=voters).collect(),
             ..Local::default()
         };
@@ -218,7 +218,7 @@ fn a_probe_from_before_the_finding_does_not_let_a_member_leave() {
 #[test]
 fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
     let mut driver = Driver::serving(3);
-    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1 };
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
     driver.find(Damage::Stalled);
     driver.answer(&[Peer::Damaged, Peer::Follows]);
     assert_eq!(driver.take(), [Action::TransferLeader(3)]);

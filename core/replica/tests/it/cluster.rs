@@ -71,6 +71,7 @@ impl Member {
                 .expect("it starts");
         let id = booted.identity.member_id;
         let consensus_config = ConsensusConfig {
+            rejoins: false,
             election_ticks: 10,
             election_timeout: Duration::from_secs(1),
             pre_vote: true,

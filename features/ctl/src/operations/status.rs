@@ -74,6 +74,9 @@ struct Report {
     full_disks: Vec<String>,
     #[serde(skip)]
     has_quorum: bool,
+    /// The cluster refuses all keys in favour of a second one.
+    #[serde(skip)]
+    yields: bool,
     leader: Option<String>,
     alarms: Vec<String>,
     members: Vec<Line>,
@@ -144,14 +147,16 @@ impl Report {
         let with_space = names(&|line| !fails(line) && line.space != FreeSpace::Full).len();
         let unknown = names(&|line| line.role == "unknown").len();
         let alarms = cluster.alarms();
+        let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
         Report {
-            accepts_writes: has_quorum && with_space >= majority && alarms.is_empty(),
+            accepts_writes: has_quorum && with_space >= majority && alarms.is_empty() && !yields,
             may_fail: if has_quorum { with_space.saturating_sub(unknown + majority) } else { 0 },
             voters,
             failed: names(&fails),
             not_reached: names(&|line| matches!(line.role, "connected" | "unknown")),
             full_disks: names(&|line| line.space == FreeSpace::Full),
             has_quorum,
+            yields,
             leader: leader.map(|id| cluster.name(id)),
             alarms,
             members,
@@ -193,6 +198,11 @@ impl Report {
             let may_elect = self.leader.is_none() && self.voters - self.failed.len() > self.voters / 2;
             let lack = if may_elect { "leader" } else { "majority" };
             return format!("DOWN: the cluster has no {lack} and refuses writes; {failed}");
+        }
+        if self.yields {
+            return format!(
+                "DOWN: the cluster refuses all keys, because a second one has its list; {failed}"
+            );
         }
         if self.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
             return format!("DOWN: the cluster refuses writes because of the alarm CORRUPT; {failed}");

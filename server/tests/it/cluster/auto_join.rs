@@ -201,6 +201,117 @@ async fn the_status_names_voters_that_differ_from_their_entries() {
     members[0].until_said(&format!("it runs with the id {:x} of another member", ids[2])).await;
 }
 
+/// Replaces the directory of a stopped member with `from`.
+fn put_back(member: &Member, from: &Path) {
+    let to = flag(member, "data-dir");
+    fs::remove_dir_all(&to).unwrap();
+    fs::rename(from, to).unwrap();
+}
+
+fn copy(member: &Member, to: &Path) {
+    assert!(Command::new("cp").arg("-r").arg(flag(member, "data-dir")).arg(to).status().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_goes_back_in_time_gets_a_new_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, earlier) = (machines(3, 1, dir.path(), "http"), dir.path().join("earlier"));
+    members[0].start();
+    whole(&members[..1]).await;
+    members[0].stop().await;
+    copy(&members[0], &earlier);
+    write_list(&dir.path().join("members"), &members);
+    members.iter_mut().for_each(Member::start);
+    let first = whole(&members).await;
+    put(&members[0], "k", "v").await;
+
+    // The first member goes back to its time alone.
+    members[0].stop().await;
+    put_back(&members[0], &earlier);
+    members[0].start();
+    let second = whole(&members).await;
+    assert!(second[0] != first[0] && second[1..] == first[1..], "{first:x?} {second:x?}");
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
+    assert!(dir.path().join("m0/member.former/snap/db").exists());
+
+    // A follower forgets entries that it has acknowledged.
+    let n = (agreed_leader(&members).await + 1) % 3;
+    members[n].kill();
+    copy(&members[n], &earlier);
+    members[n].start();
+    whole(&members).await;
+    put(&members[n], "k", "w").await;
+    members[n].kill();
+    put_back(&members[n], &earlier);
+    members[n].start();
+    whole(&members).await;
+    assert_eq!(get(&members[n], "k").await.as_deref(), Some("w"));
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_second_cluster_yields_and_the_operator_keeps_the_first() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, volume) = (machines(3, 1, dir.path(), "http"), dir.path().join("volume"));
+    members[0].start();
+    whole(&members[..1]).await;
+    put(&members[0], "k", "v").await;
+    members[0].stop().await;
+    fs::rename(dir.path().join("m0"), &volume).unwrap();
+    write_list(&dir.path().join("members"), &members);
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    members[0].stop().await;
+    put_back(&members[0], &volume);
+    members[0].start();
+
+    for member in &members[1..] {
+        eventually("the refusal", async || (probe(member, "/readyz")? == 503).then_some(())).await;
+        assert_eq!(probe(member, "/livez"), Some(200));
+        let (_, text) = ctl(member, "put k other");
+        assert!(text.contains("a second cluster has the same list"), "{text}");
+    }
+    let describes = |status: &String| status.contains("that of m0, m1, m2 has never had a key");
+    let status =
+        eventually("both sides", async || Some(ctl(&members[0], "status").1).filter(describes)).await;
+    let command = &status[status.find("member remove ").unwrap()..];
+    ctl(&members[0], command.split('\'').next().unwrap());
+    whole(&members).await;
+    assert_eq!(get(&members[2], "k").await.as_deref(), Some("v"));
+    assert!(dir.path().join("m2/member.former/snap/db").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_moves_to_a_new_machine_and_survives_a_late_volume_and_an_empty_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, list) = (machines(3, 1, dir.path(), "http"), dir.path().join("members"));
+    members[0].start();
+    whole(&members[..1]).await;
+    put(&members[0], "k", "v").await;
+    write_list(&list, &members[1..2]);
+    members[0].until_said("it is no member yet").await;
+    members[1].start();
+    let ids = whole(&members[1..2]).await;
+    assert!(members[0].ended().await.success());
+
+    // The absent third machine prevents a founding.
+    let (data, volume) = (dir.path().join("m1"), dir.path().join("volume"));
+    members[1].stop().await;
+    fs::rename(&data, &volume).unwrap();
+    write_list(&list, &members[1..]);
+    members[1].start();
+    status_says(&members[1], "a new cluster needs all initial members").await;
+    fs::rename(volume.join("member"), data.join("member")).unwrap();
+    assert_eq!(whole(&members[1..2]).await, ids);
+
+    members[1].stop().await;
+    fs::write(&list, "").unwrap();
+    members[1].start();
+    assert_eq!(whole(&members[1..2]).await, ids);
+    status_says(&members[1], "it names no member").await;
+    assert_eq!(get(&members[1], "k").await.as_deref(), Some("v"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
     let dir = tempfile::tempdir().unwrap();

@@ -85,6 +85,7 @@ impl World {
             }
             Fault::Membership if self.scenario.auto_join => self.resize(random),
             Fault::DiskLoss if self.scenario.auto_join => self.wipe_some(random),
+            Fault::Rollback => self.roll_back_some(random),
             Fault::Membership => return self.change_membership(random),
             Fault::DiskLoss => self.lose_disk(slot),
             Fault::Transfer => {
@@ -225,7 +226,9 @@ impl World {
 
     pub(super) fn is_gone(&self, id: u64) -> bool {
         let state = self.by_id.get(&id).map(|&slot| self.slots[slot].state);
-        matches!(state, Some(State::Lost | State::Removed))
+        // After the first election, a founder that has restarted without a log cannot prove that its id is unused.
+        let is_late = state.is_none() && self.scenario.auto_join && self.elections.newest_term() > 0;
+        is_late || matches!(state, Some(State::Lost | State::Removed))
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {

@@ -11,6 +11,7 @@ use stanchion_replica::membership::auto::{List, Settings, set_aside};
 
 use super::node::layout;
 use super::queue::Event;
+use super::rollback::Earlier;
 use super::rounds::Process;
 use super::{State, World, url};
 use crate::random::Random;
@@ -19,9 +20,9 @@ use crate::trace::What;
 /// Sizes that a list can get.
 const SIZES: [usize; 8] = [1, 2, 3, 3, 3, 4, 5, 5];
 /// Number of slots after which no further disk is lost.
-const SLOTS_MAX: usize = 32;
-/// Input for a start that has a log and founds nothing.
-pub(super) const NO_BOOTSTRAP: Bootstrap = Bootstrap::Join(Identity { member_id: 0, cluster_id: 0 });
+pub(super) const SLOTS_MAX: usize = 32;
+/// Input for a slot before its process has decided how to start.
+const NO_BOOTSTRAP: Bootstrap = Bootstrap::Join(Identity { member_id: 0, cluster_id: 0 });
 
 /// All machines. Empty in runs without `--auto-join`.
 #[derive(Debug, Default)]
@@ -45,6 +46,10 @@ pub(super) struct Machine {
     /// The operator has stopped it, because it has left the list.
     pub(super) is_off: bool,
     pub(super) has_lost_log: bool,
+    /// Copies of its disk.
+    pub(super) earlier: Vec<Earlier>,
+    /// Its own disk, while it runs on another one.
+    pub(super) absent: Option<Earlier>,
     pub(super) life: Life,
 }
 
@@ -52,12 +57,14 @@ pub(super) struct Machine {
 #[derive(Debug, Default)]
 pub(super) struct Life {
     pub(super) process: Option<Process>,
-    /// The ids that its nonce allows.
+    /// The ids that its process may take.
     pub(super) claims: Vec<u64>,
     /// The next start creates the log.
     pub(super) is_admitted: bool,
     /// It has run with its log.
     pub(super) has_run: bool,
+    /// Its log has returned, so decisions from the time of its absence are right.
+    pub(super) has_returned: bool,
     /// Number of its rounds with a successful barrier.
     pub(super) current_rounds: u64,
 }
@@ -179,7 +186,7 @@ impl World {
     }
 
     /// Whether a majority of the voters keeps its disks, in the view of each running member.
-    fn may_wipe(&self, slot: usize) -> bool {
+    pub(super) fn may_wipe(&self, slot: usize) -> bool {
         let machine = self.machine_of(slot).map(|n| &self.machines.all[n]);
         let claims = machine.map_or(&[][..], |machine| &machine.life.claims);
         let is_damaged = |id| self.by_id.get(&id).is_some_and(|&slot| self.slots[slot].damaged);
@@ -193,7 +200,7 @@ impl World {
     }
 
     /// Restarts a machine with an empty disk, or with its database and without its log.
-    fn wipe(&mut self, n: usize, keeps_database: bool) {
+    pub(super) fn wipe(&mut self, n: usize, keeps_database: bool) {
         let old = self.machines.all[n].slot;
         self.trace.add(self.now, Some(old), What::DiskLost);
         (self.slots[old].state, self.slots[old].node) = (State::Lost, None);
@@ -224,6 +231,7 @@ impl World {
     /// and starts removed members again.
     pub(super) fn tend_machines(&mut self) {
         for n in 0..self.machines.all.len() {
+            self.return_disk(n);
             let (size, is_over) = (self.machines.size, self.finish.is_some());
             if is_over || self.work_random.chance(if n < size { 0.5 } else { 0.1 }) {
                 self.machines.all[n].set_size(size);

@@ -11,6 +11,7 @@
 //! - `leases`: renewals and expiry.
 //! - `supervisor`: executes the decisions of the members' supervisors.
 //! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for descriptors.
+//! - `rollback`: disks of such a run that return to an earlier state.
 //! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: a wrong value without checksums.
 //! - `finish`: inspections and the end of a run.
 
@@ -26,6 +27,7 @@ mod machines;
 mod network;
 mod node;
 mod queue;
+mod rollback;
 mod rounds;
 mod steps;
 mod supervisor;

@@ -225,6 +225,7 @@ impl Node {
             catch_up_bytes: scenario.catch_up_bytes,
             seed: with.seed,
             start_id: with.start,
+            rejoins: scenario.auto_join,
         };
         let mut consensus = or_stop!(Consensus::new(id, &booted.start, &consensus_config), "log");
         or_stop!(consensus.start(), "raft");

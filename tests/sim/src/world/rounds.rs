@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use stanchion_replica::boot::{BootError, Bootstrap};
 use stanchion_replica::membership::auto::{
-    Answer, Descriptor, NEWCOMER_PAUSE, Newcomer, Next, Wait, delete_nonce, unfinished_founding,
+    Answer, Descriptor, NEWCOMER_PAUSE, Newcomer, Next, Wait, bootstrap_of_log, delete_agreements,
 };
 use stanchion_replica::membership::{Change, Cluster};
 use stanchion_replica::supervisor::{self, Duty};
 
-use super::machines::{Machine, NO_BOOTSTRAP, list};
+use super::machines::{Machine, list};
 use super::node::{LEAST_TTL, Node, Trouble, layout};
 use super::queue::Event;
 use super::{Outcome, State, World, url};
@@ -60,9 +60,8 @@ impl World {
         }
         let (disk, random) = (self.slots[slot].disk.clone(), self.work_random.number());
         let mut prepare = || -> Result<bool, BootError> {
-            if stanchion_wal::exists(&disk, &layout().wal)? {
-                let founding = unfinished_founding(&disk, &layout())?;
-                self.slots[slot].bootstrap = founding.map_or(NO_BOOTSTRAP, Bootstrap::New);
+            if let Some(bootstrap) = bootstrap_of_log(&disk, &layout())? {
+                self.slots[slot].bootstrap = bootstrap;
                 return Ok(true);
             }
             let newcomer = Newcomer::open(Arc::new(disk.clone()), layout(), self.settings_of(n), random)?;
@@ -80,7 +79,7 @@ impl World {
     /// Finishes the start of a member. Returns `false` if it has stopped.
     pub(super) fn finish_start(&mut self, slot: usize, node: &Node) -> Result<bool, String> {
         let Some(n) = self.machine_of(slot) else { return Ok(true) };
-        if let Err(error) = delete_nonce(&self.slots[slot].disk, &layout()) {
+        if let Err(error) = delete_agreements(&self.slots[slot].disk, &layout()) {
             return self.stopped(slot, &error.to_string(), true).map(|()| false);
         }
         if *self.by_id.entry(node.id).or_insert(slot) != slot {
@@ -139,6 +138,9 @@ impl World {
             }
             Phase::Arrive(url) => {
                 let answer = self.answer_at(slot, &url);
+                if matches!(answer, Answer::Descriptor(_)) && self.slots[slot].node.is_some() {
+                    self.call(n, self.slot_at(&url).expect("it has answered"));
+                }
                 self.process_of(slot).expect("its round is due").answers.push((url, answer));
             }
             Phase::Decide => return self.decide(n),
@@ -178,7 +180,8 @@ impl World {
     }
 
     fn decide(&mut self, n: usize) -> Result<Option<Outcome>, String> {
-        let (slot, caller) = (self.machines.all[n].slot, self.caller_of(n));
+        let slot = self.machines.all[n].slot;
+        self.callers_of(n).into_iter().for_each(|caller| self.call(caller, slot));
         let life = &mut self.machines.all[n].life;
         let process = life.process.as_mut().expect("its round is due");
         let (size, answers) = (process.size, std::mem::take(&mut process.answers).into_iter().collect());
@@ -189,7 +192,7 @@ impl World {
             return Ok(None);
         };
         let list = list(size);
-        let next = newcomer.decide(&list, &answers, caller);
+        let next = newcomer.decide(&list, &answers, None);
         (process.descriptor, life.claims) = (Some(newcomer.descriptor(&list)), newcomer.ids(&list));
         let bootstrap = match next {
             Ok(Next::Wait(waits)) => {
@@ -197,6 +200,7 @@ impl World {
                 self.plan_newcomer(n, NEWCOMER_PAUSE);
                 return Ok(None);
             }
+            Ok(Next::Open(_)) => unreachable!("a disk changes only between two starts"),
             Ok(Next::Found(founding)) => Ok(Bootstrap::New(founding)),
             Ok(Next::Join { identity, .. }) => Ok(Bootstrap::Join(identity)),
             Err(error) => Err(error),
@@ -208,15 +212,22 @@ impl World {
         }
     }
 
-    /// Returns a running member that reaches the peer port of a machine, because it knows a member at this URL.
-    fn caller_of(&self, n: usize) -> Option<String> {
-        let calls = |slot: &usize| {
+    /// Passes a request of the member on machine `caller` to the process in `slot`.
+    fn call(&mut self, caller: usize, slot: usize) {
+        if let Some(newcomer) = self.process_of(slot).and_then(|process| process.newcomer.as_mut()) {
+            newcomer.handle_call(vec![url(caller as u64)]);
+        }
+    }
+
+    /// Returns the machines that call the peer port of machine `n`, because they know a member at this URL.
+    fn callers_of(&self, n: usize) -> Vec<usize> {
+        let calls = |caller: &usize| {
+            let slot = self.machines.all[*caller].slot;
             let mut members =
-                self.slots[*slot].node.iter().flat_map(|node| node.applier().cluster().members());
-            !self.is_cut(*slot, self.machines.all[n].slot)
-                && members.any(|it| it.peer_urls == [url(n as u64)])
+                self.slots[slot].node.iter().flat_map(|node| node.applier().cluster().members());
+            !self.is_cut(slot, self.machines.all[n].slot) && members.any(|it| it.peer_urls == [url(n as u64)])
         };
-        (0..self.slots.len()).find(calls).map(|slot| format!("member {:x} calls it", self.slots[slot].id))
+        (0..self.machines.all.len()).filter(calls).collect()
     }
 
     /// Starts a member with a new log.
@@ -242,6 +253,7 @@ impl World {
             // The first founders have lost their disks before they had a leader.
             self.ledger = Ledger::new(LEAST_TTL);
         }
+        self.copy_empty_disk(n);
         let life = &mut self.machines.all[n].life;
         (life.is_admitted, self.slots[slot].state, self.slots[slot].bootstrap) =
             (true, State::Down, bootstrap);
@@ -278,7 +290,11 @@ impl World {
         let has_had_list = |machine: &&Machine| machine.sizes.contains(&size);
         let voters = cluster.voters().count();
         let votes = cluster.voters().any(|voter| voter.id == id);
+        // A learner may lose its place to a listed machine that waits.
+        let is_awaited = (0..size).any(|n| cluster.members().all(|it| it.peer_urls != [url(n as u64)]));
         let wrong = match change {
+            Change::Remove(_) if n < size && all[n].life.has_returned => return Ok(()),
+            Change::Remove(_) if n < size && !votes && is_awaited => return Ok(()),
             Change::Remove(_) if n < size => "removed, although it is listed and has its disk",
             Change::Remove(_) if votes && all.iter().take(size).filter(has_had_list).count() < size => {
                 "removed, although a remaining member has never had the shorter list"

@@ -157,7 +157,8 @@ impl World {
     }
 
     fn lead(&mut self, slot: usize, node: &mut Node, leadership: Leadership) -> Result<(), Trouble> {
-        let Leadership { leader, role, term } = leadership;
+        let Leadership { leader, role, term, log } = leadership;
+        self.check_log_state(slot, log)?;
         if role == Role::Leader {
             self.elections.leads(node.id, term)?;
             self.trace.add(self.now, Some(slot), What::Leads(term));

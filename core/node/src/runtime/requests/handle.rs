@@ -319,6 +319,9 @@ impl Writes for Handle {
         if self.shared.disk_is_full.load(Ordering::Relaxed) && needs_space(kind) {
             return refused(refusal::DISK_FULL);
         }
+        if self.shared.supervision.yields() && has_queue(kind) {
+            return refused(refusal::SECOND_CLUSTER);
+        }
         match self.shared.supervision.refuses_keys() {
             true if self.shared.supervision.is_stalled() => return refused(UNTRUSTED),
             // The response could show the different data.

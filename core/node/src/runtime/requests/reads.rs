@@ -15,7 +15,7 @@ use crate::runtime::requests::deferred;
 use crate::runtime::requests::replies::{encode, error_of};
 use crate::shared::{Shared, StoreCell, Trace, UNTRUSTED};
 use stanchion_member::flows::ROW_COST;
-use stanchion_member::refusal::RpcError;
+use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Answer, Caller, Encoded, Identity};
 
 /// Maximum number of pairs in a short read, which takes some tenths of a millisecond.
@@ -200,6 +200,9 @@ async fn begin_read(
         barrier.await?;
         // etcd's name of the step.
         trace.step("agreement among raft nodes before linearized reading");
+    }
+    if shared.supervision.yields() {
+        return Err(refusal::SECOND_CLUSTER);
     }
     if shared.supervision.refuses_keys() {
         return Err(UNTRUSTED);

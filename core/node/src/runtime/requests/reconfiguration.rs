@@ -83,6 +83,9 @@ impl Reconfiguration {
     }
 
     pub(crate) fn remove_member(&self, id: u64) -> Answer<Vec<pb::Member>> {
+        if self.shared.supervision.with(|supervisor| supervisor.handle_removal(id)) {
+            return Box::pin(std::future::ready(Ok(self.shared.members())));
+        }
         if let Err(refusal) = self.may_remove(id) {
             return refused(refusal);
         }

@@ -156,6 +156,7 @@ fn consensus(booted: &Booted, config: &RuntimeConfig) -> Result<Consensus<Reader
         catch_up_bytes: catch_up_bytes(config.tick),
         seed: identity.member_id ^ start_ms,
         start_id: start_ms,
+        rejoins: config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()),
     };
     Consensus::new(identity.member_id, &booted.start, &consensus_config)
 }

@@ -9,7 +9,7 @@ use stanchion_replica::apply;
 use stanchion_replica::boot::{Booted, Layout, boot_alone};
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
-use stanchion_replica::membership::auto::delete_nonce;
+use stanchion_replica::membership::auto::delete_agreements;
 use stanchion_replica::repair::{Journal, Part, Remedy, Start};
 use stanchion_replica::version::Version;
 
@@ -80,7 +80,7 @@ pub(crate) async fn open(
         let _ = disk.remove_file(&layout.log_end);
     }
     if config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()) {
-        delete_nonce(&*disk, &layout)?;
+        delete_agreements(&*disk, &layout)?;
     }
     if let Some(repair) = booted.recovery.as_ref().and_then(|recovery| recovery.repair.as_ref()) {
         tracing::warn!(?repair, "the log's torn end was cut off");

@@ -46,9 +46,9 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             on_disk(move || mark_verified(&member, generation)).await
         }
         Job::Defragment => member.defragment().await.into(),
-        Job::AskDescriptors(urls, limit) => {
-            Outcome::Descriptors(ask_descriptors(&asker.within(limit), urls).await)
-        }
+        Job::AskDescriptors(urls, limit) => Outcome::Descriptors(
+            ask_descriptors(&asker.within(limit), urls, &member.config.peers.advertised).await,
+        ),
         Job::AskReleases => Outcome::Releases(member.peers.ask_releases().await),
         Job::ReadStorageVersion => Outcome::of_storage_version(&shared.store.now()),
         Job::SetStorageVersion(version) => set_storage_version(member, version).await.into(),

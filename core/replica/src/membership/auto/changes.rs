@@ -2,13 +2,15 @@
 //!
 //! The order keeps the number of members that may fail as high as possible:
 //!
-//! 1. Remove an id that has lost its log. It can never vote again.
+//! 1. Remove an id that has lost its log. It can never vote again. Remove a silent learner if another process needs its place.
 //! 2. Promote a learner that has been current for some seconds.
 //! 3. Add a listed process as a learner.
 //! 4. Remove members that are not listed, those that do not run first.
 //!
 //! An addition needs more voters with the process in their list than without it. A removal needs a majority with the same
 //! list. Different lists therefore never add and remove a member in turn.
+
+use std::time::Duration;
 
 use super::descriptor::Empty;
 use super::list::Listed;
@@ -18,6 +20,12 @@ use crate::corruption::Compared;
 use crate::is_mutant;
 use crate::membership::replacement::{Evidence, Plan, Replacement, called, overlap};
 use crate::membership::{Change, Member};
+
+/// Time after which a learner that does not run loses its place to a waiting process. It has no vote, and only a copy of the data.
+const LEARNER_PATIENCE: Duration = Duration::from_secs(10);
+/// Pause per removed id before a learner that has never started is replaced. A process that fails at each start has a new id each
+/// time, and the cluster keeps all removed ids.
+const PAUSE_PER_REMOVED: Duration = Duration::from_millis(100);
 
 /// A list, with the member that each of its entries is.
 pub(super) struct Changes<'a> {
@@ -52,18 +60,27 @@ impl<'a> Changes<'a> {
         let mut possible = Vec::new();
         for (listed, member) in &self.entries {
             match self.towards_voter(listed, *member) {
-                Ok(change) => possible.extend(change.map(|change| (change, listed.called()))),
+                Ok(change) => possible.extend(change.map(|change| self.step(change, listed, *member))),
+                // A second cluster has its wait already.
+                Err(_) if waits.iter().any(|wait| wait.member == listed.name) => {}
                 Err(reason) => waits.push(Wait::new(listed.called(), reason)),
             }
         }
-        let order = |(change, name): (Change, String)| match change {
-            Change::Remove(_) => (1, Step::Change { change, name, reason: "it has lost its log" }),
-            Change::Promote(_) => (2, Step::Change { change, name, reason: "it has caught up" }),
-            _ => (3, Step::Change { change, name, reason: "it is listed and empty" }),
-        };
-        let first = possible.into_iter().map(order).min_by_key(|(order, _)| *order).map(|(_, step)| step);
+        let first = possible.into_iter().min_by_key(|(order, _)| *order).map(|(_, step)| step);
         let step = first.or_else(|| self.shrink(waits));
         step.filter(|_| self.acts())
+    }
+
+    /// Returns the step for a change that an entry needs, with its place in the order.
+    fn step(&self, change: Change, listed: &Listed, member: Option<&Member>) -> (u8, Step) {
+        let other = self.round.view.cluster.member(change.id()).filter(|it| Some(*it) != member);
+        let (order, reason) = match change {
+            Change::Remove(_) if other.is_some() => (1, "it is a silent learner, and another one waits"),
+            Change::Remove(_) => (1, "it has lost its log"),
+            Change::Promote(_) => (2, "it has caught up"),
+            _ => (3, "it is listed and empty"),
+        };
+        (order, Step::Change { change, name: other.map_or_else(|| listed.called(), called), reason })
     }
 
     fn listed(&self) -> impl Iterator<Item = &'a Member> {
@@ -133,7 +150,7 @@ impl<'a> Changes<'a> {
             Some((descriptor, _)) if !listed.is(&descriptor.name, &descriptor.peer_urls) => {
                 Err(format!("it calls itself {}; correct the list or its --name", descriptor.name))
             }
-            Some(_) if has_other_url && answers.is_silent(&voter.peer_urls) => Err(format!(
+            Some(_) if has_other_url && answers.misses(&voter.peer_urls, voter.id) => Err(format!(
                 "the cluster still calls it at {stored}; run 'stanchion ctl member update {:x} --peer-urls={wanted}'",
                 voter.id
             )),
@@ -168,12 +185,20 @@ impl<'a> Changes<'a> {
         let evidence = Evidence { running, alarmed: Vec::new(), data: Compared::Incomplete };
         let plan = Replacement::of_former_self(&descriptor.name, &descriptor.peer_urls, &members, &evidence);
         if let Some(Plan::RemoveFirst { old }) = plan.map_err(|error| format!("it is refused: {error}"))? {
+            let has_not_started = cluster.member(old).is_some_and(|it| it.is_learner && it.name.is_empty());
+            let pause = PAUSE_PER_REMOVED.saturating_mul(cluster.removed().count() as u32);
+            if has_not_started && self.round.absence(old) < pause {
+                return Err("it has ended before its first start, and gets another id soon".to_owned());
+            }
             return Ok(Change::Remove(old));
         }
-        let learners: Vec<String> = members.iter().filter(|member| member.is_learner).map(called).collect();
-        match learners.first() {
+        let learners: Vec<&Member> = members.iter().filter(|member| member.is_learner).collect();
+        match learners.iter().max_by_key(|learner| self.round.absence(learner.id)) {
             Some(other) if learners.len() >= self.max_learners => {
-                Err(format!("it joins after the learner {other}"))
+                match self.round.absence(other.id) >= LEARNER_PATIENCE {
+                    true => Ok(Change::Remove(other.id)),
+                    false => Err(format!("it joins after the learner {}", called(other))),
+                }
             }
             _ => {
                 let peer_urls = listed.peer_urls.clone();

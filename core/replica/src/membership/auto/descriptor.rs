@@ -1,12 +1,12 @@
 //! The descriptor that a process shows on its peer port, and the answers that it gets in one round.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::{List, Wait};
-use crate::membership::Member;
 use crate::membership::replacement::overlap;
+use crate::membership::{Cluster, Member};
 
 /// Maximum size of a descriptor in bytes. Each removed member adds 21.
 const SIZE_MAX: usize = 1 << 20;
@@ -31,9 +31,9 @@ pub(super) enum State {
 /// A process without a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Empty {
-    /// The id that it takes if a cluster adds it.
+    /// The id that it takes if a cluster adds it. Each process has another one.
     pub(super) id: u64,
-    /// Its ids in the new clusters to which it has ever agreed.
+    /// The ids that it may still take in the new clusters to which it has agreed.
     pub(super) founder_ids: Vec<u64>,
     /// Id of the new cluster to which it has agreed in its last round.
     pub(super) agreed: Option<u64>,
@@ -54,6 +54,35 @@ pub(super) struct Running {
     pub(super) current_rounds: u32,
     pub(super) priority: u32,
     pub(super) waits: Vec<Wait>,
+    /// See [`LogState::Founding`](crate::consensus::LogState::Founding).
+    #[serde(default)]
+    pub(super) is_founding: bool,
+    /// The revision of its store.
+    #[serde(default)]
+    pub(super) revision: i64,
+    /// Bytes of its database that are in use.
+    #[serde(default)]
+    pub(super) in_use: u64,
+    /// The [sides](Self::side) that the operator has removed.
+    #[serde(default)]
+    pub(super) removed_sides: Vec<u64>,
+}
+
+impl Running {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !member.is_learner)
+    }
+
+    /// Whether the id is or was that of a member.
+    pub(super) fn knows(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id) || self.removed.contains(&id)
+    }
+
+    /// An id for the cluster with its voters. The two sides of a fork have one cluster id, and differ in this one.
+    pub(super) fn side(&self) -> u64 {
+        let ids: Vec<u64> = self.voters().map(|voter| voter.id).chain([self.cluster_id]).collect();
+        crate::membership::cluster_id(&ids)
+    }
 }
 
 impl Descriptor {
@@ -101,17 +130,50 @@ impl Answer {
     }
 }
 
+/// The members according to a process without a descriptor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Membership {
+    /// The id of its cluster.
+    pub cluster_id: u64,
+    /// Its members.
+    pub members: Cluster,
+    /// Whether it has passed a read barrier in this round, before it has listed them.
+    pub is_current: bool,
+}
+
 /// The answers of one round, by URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answers(BTreeMap<String, Answer>);
+pub struct Answers(BTreeMap<String, Answer>, BTreeMap<String, Membership>);
 
 impl FromIterator<(String, Answer)> for Answers {
     fn from_iter<I: IntoIterator<Item = (String, Answer)>>(answers: I) -> Answers {
-        Answers(answers.into_iter().collect())
+        Answers(answers.into_iter().collect(), BTreeMap::new())
     }
 }
 
 impl Answers {
+    /// The URLs of the members without a descriptor.
+    pub fn plain_urls(&self) -> impl Iterator<Item = &String> {
+        self.0.iter().filter(|(_, answer)| **answer == Answer::Plain).map(|(url, _)| url)
+    }
+
+    /// Adds the membership according to one of the [`plain_urls`](Self::plain_urls).
+    pub fn add_membership(&mut self, url: String, membership: Membership) {
+        self.1.insert(url, membership);
+    }
+
+    pub(super) fn memberships(&self) -> &BTreeMap<String, Membership> {
+        &self.1
+    }
+
+    /// The answers at `urls`, and the descriptors at other URLs that have this list.
+    pub(super) fn concerning(&self, urls: &BTreeSet<String>, list: &List) -> Answers {
+        let mut answers = self.clone();
+        answers.0.retain(|url, it| urls.contains(url) || descriptor(it).is_some_and(|it| it.has_list(list)));
+        answers.1.retain(|url, _| urls.contains(url));
+        answers
+    }
+
     fn at<'a>(&'a self, urls: &[String]) -> impl Iterator<Item = &'a Answer> {
         urls.iter().filter_map(|url| self.0.get(url))
     }
@@ -125,9 +187,10 @@ impl Answers {
         self.at(urls).any(|answer| *answer == Answer::Plain)
     }
 
-    /// Whether one of the URLs was asked, and none has answered.
-    pub(super) fn is_silent(&self, urls: &[String]) -> bool {
-        self.at(urls).next().is_some() && self.at(urls).all(|answer| matches!(answer, Answer::Silent(_)))
+    /// Whether one of the URLs was asked, and none has led to this member.
+    pub(super) fn misses(&self, urls: &[String], member_id: u64) -> bool {
+        let mut found = self.at(urls).filter_map(descriptor).filter_map(Descriptor::running);
+        self.at(urls).next().is_some() && !found.any(|running| running.member_id == member_id)
     }
 
     /// The processes that have a log.

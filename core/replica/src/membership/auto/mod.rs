@@ -8,24 +8,27 @@
 //! | `list` | the members that a cluster should have |
 //! | `descriptor` | the state that a process shows, and the answers of one round |
 //! | `newcomer` | a process without a log: it founds a cluster, or takes the id that a cluster has added for it |
-//! | `nonce` | the files of such a process |
+//! | `agreements` | the files of such a process |
 //! | `reconciler` | a running member: it follows the descriptors of the others, and takes the next step |
+//! | `rivals` | a second cluster on the machines of one list |
 //! | `changes` | the next change of the membership |
 //! | `placement` | the next transfer of leadership |
 //!
 //! Invariants:
 //!
-//! - An id belongs to one log. It derives from a random nonce, which is deleted before the member sends a message.
-//! - A cluster is founded only after all initial members have agreed to the same nonces.
-//! - A listed member is removed only if another process answers at its URL. Silence proves nothing.
+//! - An id belongs to one log. It derives from a random number of the process that creates this log.
+//! - A cluster is founded only after all initial members have agreed to the same ids, and while no cluster has called one of them.
+//! - A listed voter is removed only if another process answers at its URL. Silence proves nothing.
+//! - Of two clusters that list each other and get answers, at most one serves keys.
 
+mod agreements;
 mod changes;
 mod descriptor;
 mod list;
 mod newcomer;
-mod nonce;
 mod placement;
 mod reconciler;
+mod rivals;
 #[cfg(test)]
 mod tests;
 
@@ -34,10 +37,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use descriptor::{Answer, Answers, Descriptor};
+pub use agreements::{bootstrap_of_log, delete_agreements, set_aside};
+pub use descriptor::{Answer, Answers, Descriptor, Membership};
 pub use list::List;
 pub use newcomer::{Newcomer, Next};
-pub use nonce::{delete_nonce, set_aside, unfinished_founding};
 pub use reconciler::{Reconciler, Step, View};
 
 /// Pause between two rounds of a process without a log.

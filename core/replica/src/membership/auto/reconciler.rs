@@ -9,9 +9,11 @@ use std::time::Duration;
 use super::changes::Changes;
 use super::descriptor::{Running, State};
 use super::placement::Placement;
+use super::rivals::Rivals;
 use super::{Answers, Descriptor, List, STEADY, STEADY_ROUNDS, Settings, Wait};
 use crate::boot::Identity;
-use crate::consensus::Leadership;
+use crate::consensus::{Leadership, LogState};
+use crate::membership::replacement::overlap;
 use crate::membership::{Change, Cluster, Member};
 
 /// The own state of a member.
@@ -30,6 +32,10 @@ pub struct View {
     pub is_current: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,
+    /// The revision of the store.
+    pub revision: i64,
+    /// Bytes of the database that are in use.
+    pub in_use: u64,
 }
 
 /// Action of a [`Reconciler`].
@@ -53,6 +59,8 @@ pub enum Step {
     },
     /// Stop, because the cluster has removed this member.
     Leave,
+    /// Stop and set the files aside, because another cluster of the same list replaces this one.
+    Rejoin,
 }
 
 /// State of a running member with `--auto-join` or `--leader-priority`.
@@ -65,7 +73,12 @@ pub struct Reconciler {
     current_since: BTreeMap<u64, Duration>,
     /// Number of the last rounds in which this member was current.
     pub(super) current_rounds: u32,
+    /// Learners that have not run in any round since some time, with that time.
+    absent_since: BTreeMap<u64, Duration>,
     placement: Placement,
+    rivals: Rivals,
+    /// See [`LogState::Forked`].
+    is_forked: bool,
     waits: Vec<Wait>,
 }
 
@@ -73,8 +86,19 @@ impl Reconciler {
     /// Creates the state of a member that starts.
     #[must_use]
     pub fn new(settings: Settings) -> Reconciler {
-        let (current_since, placement, waits) = Default::default();
-        Reconciler { settings, term: 0, current_since, current_rounds: 0, placement, waits }
+        let (current_since, absent_since, placement, rivals, waits) = Default::default();
+        let (term, current_rounds, is_forked) = (0, 0, false);
+        Reconciler {
+            settings,
+            term,
+            current_since,
+            current_rounds,
+            absent_since,
+            placement,
+            rivals,
+            is_forked,
+            waits,
+        }
     }
 
     /// The descriptor to show. `list` is `None` without `--auto-join`.
@@ -89,6 +113,10 @@ impl Reconciler {
             current_rounds: self.current_rounds,
             priority: self.settings.priority,
             waits: self.waits.clone(),
+            is_founding: view.leadership.log == LogState::Founding,
+            revision: view.revision,
+            in_use: view.in_use,
+            removed_sides: self.rivals.removed_sides().to_vec(),
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
         Descriptor { name, peer_urls, list: list.cloned(), state: State::Running(running) }
@@ -109,6 +137,25 @@ impl Reconciler {
         &self.waits
     }
 
+    /// Whether this member must refuse all keys, because a second cluster serves the same clients.
+    #[must_use]
+    pub fn yields(&self) -> bool {
+        self.is_forked || self.rivals.yields()
+    }
+
+    /// Whether a start must wait for more rounds. Listed processes that are no members may have a cluster of their own.
+    #[must_use]
+    pub fn delays_start(&self, cluster: &Cluster, list: &List) -> bool {
+        let is_member = |urls: &[String]| cluster.members().any(|member| overlap(&member.peer_urls, urls));
+        !self.rivals.are_known() && !list.members().all(|listed| is_member(&listed.peer_urls))
+    }
+
+    /// Takes an operator's order to remove the member `id`. Returns whether this is the id of a second cluster instead. Its
+    /// members then set their files aside, and join this one.
+    pub fn remove_second_cluster(&mut self, id: u64) -> bool {
+        self.current_rounds > 0 && self.rivals.remove_side(id)
+    }
+
     /// Ends a round. `now` is the time since any fixed moment.
     pub fn decide(
         &mut self,
@@ -127,9 +174,24 @@ impl Reconciler {
         if descriptors.values().any(|(_, running)| running.removed.contains(&view.identity.member_id)) {
             return Some(Step::Leave);
         }
+        let is_replaced = list.is_some_and(|list| self.rivals.update(&own, list, answers));
+        self.is_forked = view.leadership.log == LogState::Forked;
+        self.waits.extend(self.rivals.waits().cloned());
+        if is_replaced {
+            return Some(Step::Rejoin);
+        }
+        if self.is_forked && self.waits.is_empty() {
+            let reason = "its disk has gone back to a time when it was the only voter, so it refuses all keys; give it the \
+                          current list of members";
+            self.waits.push(Wait::new(&self.settings.name, reason));
+        }
         if std::mem::replace(&mut self.term, view.leadership.term) != view.leadership.term || !view.is_current
         {
             self.current_since.clear();
+            self.absent_since.clear();
+        }
+        if self.yields() {
+            return None;
         }
         if !view.is_current {
             let reason = "it is not current: it catches up, reaches no majority, or cannot write";
@@ -140,7 +202,13 @@ impl Reconciler {
         let since = |id| self.current_since.get(id).copied().unwrap_or(now);
         self.current_since = current.map(|(id, _)| (*id, since(id))).collect();
 
-        let round = Round { now, view, answers, own: &own, descriptors, current_since: &self.current_since };
+        let (current_since, absent_since) = (&self.current_since, BTreeMap::new());
+        let mut round = Round { now, view, answers, own: &own, descriptors, current_since, absent_since };
+        let absent = view.cluster.members().filter(|member| member.is_learner && !round.runs(member));
+        let since = |id| self.absent_since.get(&id).copied().unwrap_or(now);
+        self.absent_since = absent.map(|learner| (learner.id, since(learner.id))).collect();
+        round.absent_since.clone_from(&self.absent_since);
+
         let changes = list.map(|list| Changes::new(&round, list, self.settings.max_learners));
         let step = changes.as_ref().and_then(|changes| changes.next(&mut self.waits));
         let stays = |member: &Member| changes.as_ref().is_none_or(|changes| changes.is_listed(member));
@@ -157,6 +225,7 @@ pub(super) struct Round<'a> {
     /// Descriptors of the processes of this cluster by member id, the own one included.
     descriptors: BTreeMap<u64, (&'a Descriptor, &'a Running)>,
     current_since: &'a BTreeMap<u64, Duration>,
+    absent_since: BTreeMap<u64, Duration>,
 }
 
 impl<'a> Round<'a> {
@@ -178,6 +247,11 @@ impl<'a> Round<'a> {
     pub(super) fn is_steady(&self, id: u64) -> bool {
         self.current_since(id).is_some_and(|since| self.now >= since + STEADY)
             && self.descriptor(id).is_some_and(|(_, running)| running.current_rounds >= STEADY_ROUNDS)
+    }
+
+    /// Time for which a learner has not run; zero for other members.
+    pub(super) fn absence(&self, id: u64) -> Duration {
+        self.absent_since.get(&id).map_or(Duration::ZERO, |since| self.now.saturating_sub(*since))
     }
 
     /// Whether a member answers or is connected.

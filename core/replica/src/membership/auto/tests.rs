@@ -1,5 +1,7 @@
 //! Tests of single decisions. The simulator runs them together, under faults.
 
+mod origin;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +9,8 @@ use std::time::Duration;
 use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
 
 use super::*;
-use crate::boot::{Identity, Layout};
-use crate::consensus::Leadership;
+use crate::boot::{Identity, Layout, NewCluster};
+use crate::consensus::{Leadership, LogState};
 use crate::membership::{Change, Cluster, Member};
 
 fn url(n: u64) -> String {
@@ -65,7 +67,7 @@ fn a_founding_needs_the_agreement_of_all() {
         reasons(round(&mut all, &list, None).remove(0)).ends_with("m3: an archive"),
         "from its last descriptor"
     );
-    // Another nonce needs another agreement.
+    // Another process needs another agreement.
     all[2] = newcomer(3, &SimDisk::new(4), 4);
     assert!(reasons(round(&mut all, &list, None).remove(0)).contains("has not agreed"));
     let id = |next| {
@@ -96,7 +98,7 @@ fn data_without_a_log_prevents_a_founding_and_is_set_aside_for_a_join() {
         assert!(reasons(round(&mut all, &list(&[4]), None).remove(0)).contains("/data/member/snap has data"));
     }
     let (mut cluster, list) = (Running::new(&[1]), list(&[1, 4]));
-    cluster.members.push(member(all[0].ids(&list)[0], 4, true));
+    cluster.members.push(unstarted(all[0].ids(&list)[0], 4, true));
     let next = all[0].decide(&list, &answers([cluster.descriptor(1)]), None).unwrap();
     assert!(matches!(next, Next::Join { has_set_aside: true, .. }), "{next:?}");
     assert!(disk.exists(&layout.former.join("snap/db")).unwrap() && !disk.exists(&layout.db).unwrap());
@@ -157,6 +159,10 @@ fn member(id: u64, n: u64, is_learner: bool) -> Member {
     Member { id, name: format!("m{n}"), peer_urls: vec![url(n)], is_learner, ..Member::default() }
 }
 
+fn unstarted(id: u64, n: u64, is_learner: bool) -> Member {
+    Member { name: String::new(), ..member(id, n, is_learner) }
+}
+
 /// A running cluster, as the member 1 sees it.
 struct Running {
     members: Vec<Member>,
@@ -170,6 +176,9 @@ struct Running {
     leadership: Leadership,
     reconciler: Reconciler,
     now: Duration,
+    cluster_id: u64,
+    revision: i64,
+    removed: Vec<u64>,
 }
 
 impl Running {
@@ -184,6 +193,9 @@ impl Running {
             leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
             reconciler: Reconciler::new(settings(1)),
             now: Duration::ZERO,
+            cluster_id: 7,
+            revision: 10,
+            removed: Vec::new(),
         }
     }
 
@@ -205,11 +217,13 @@ impl Running {
 
     fn view(&self, member_id: u64) -> View {
         View {
-            identity: Identity { member_id, cluster_id: 7 },
-            cluster: Cluster::new(self.members.clone(), []),
+            identity: Identity { member_id, cluster_id: self.cluster_id },
+            cluster: Cluster::new(self.members.clone(), self.removed.clone()),
             leadership: self.leadership,
             is_current: !self.lagging.contains(&member_id),
             connected: self.connected.clone(),
+            revision: self.revision,
+            in_use: 20_000,
         }
     }
 
@@ -278,6 +292,47 @@ fn most_lists_decide_about_an_addition_and_a_learner_must_be_steady() {
     assert!(cluster.waits().starts_with("m4: it joins after the learner m5\nm5: it is a learner"));
     cluster.lagging.clear();
     assert!(matches!(cluster.run(60), Some((Step::Change { change: Change::Promote(5), .. }, 3))));
+}
+
+#[test]
+fn a_silent_learner_loses_its_place_only_to_a_waiting_process() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.give(&[1, 2, 3], &list(&[1, 2, 3, 4, 5]));
+    cluster.members.push(member(4, 4, true));
+    assert!(cluster.waits().starts_with("m4: it is a learner, and it does not answer"));
+    cluster.start_empty(5);
+    cluster.connected = vec![4];
+    assert!(cluster.waits().ends_with("m5: it joins after the learner m4"));
+    cluster.connected.clear();
+    let step = cluster.run(60);
+    assert!(
+        matches!(&step, Some((Step::Change { change: Change::Remove(4), name, .. }, 10)) if name == "m4"),
+        "{step:?}"
+    );
+}
+
+#[test]
+fn a_process_that_fails_at_each_start_gets_its_ids_ever_more_slowly() {
+    for (removed, seconds) in [(0, 0), (200, 20)] {
+        let mut cluster = Running::new(&[1, 2, 3]);
+        cluster.give(&[1, 2, 3], &list(&[1, 2, 3, 4]));
+        cluster.members.push(unstarted(4, 4, true));
+        cluster.removed = (100..100 + removed).collect();
+        cluster.start_empty(4);
+        assert!(
+            matches!(cluster.run(60), Some((Step::Change { change: Change::Remove(4), .. }, it)) if it == seconds)
+        );
+    }
+}
+
+#[test]
+fn a_stored_url_that_leads_to_another_member_is_reported() {
+    let (mut cluster, stored) = (Running::new(&[1, 2, 3]), "http://localhost:2380".to_owned());
+    cluster.members[1].peer_urls = vec![stored.clone()];
+    cluster.others = vec![(stored.clone(), Answer::Descriptor(Box::new(cluster.descriptor(2))))];
+    assert_eq!(cluster.waits(), "", "another spelling of its host");
+    cluster.others = vec![(stored, Answer::Descriptor(Box::new(cluster.descriptor(1))))];
+    assert!(cluster.waits().ends_with("member update 2 --peer-urls=http://h2:2380'"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Files of a process without a log: its nonce, and the remains of a former member in its directory.
+//! Files of a process without a log: its agreements to new clusters, and the remains of a former member in its directory.
 //!
-//! The nonce outlasts a restart, because a cluster may already count on the ids that derive from it. It never
-//! outlasts the first message of the member. A process that has a nonce and no log has therefore never voted.
+//! An agreement outlasts a restart, because the other founders may already count on it. The member deletes the file before its
+//! first message. The file still proves nothing, because a disk can go back in time.
 
 use std::io;
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
@@ -11,26 +11,24 @@ use serde::{Deserialize, Serialize};
 use stanchion_disk::Disk;
 use stanchion_snap::DIR_MODE;
 
-use crate::boot::{BootError, Layout, NewCluster, move_log};
-use crate::is_mutant;
+use crate::boot::{BootError, Bootstrap, Identity, Layout, NewCluster, move_log};
+
 use crate::small_file::{self, parent};
 
 /// Maximum size of the file in bytes.
 const SIZE_MAX: u64 = 1 << 20;
 
-/// Content of the file [`Layout::nonce`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Nonce {
-    /// A random number.
-    pub(super) number: u64,
+/// Content of the file [`Layout::agreements`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Agreements {
     /// The new clusters to which the process has agreed. The last one is the one that it founds.
     pub(super) foundings: Vec<NewCluster>,
 }
 
-impl Nonce {
-    /// Reads the nonce. A damaged one counts as missing, so its ids are never used.
-    pub(super) fn read(disk: &dyn Disk, layout: &Layout) -> Result<Option<Nonce>, BootError> {
-        let path = &layout.nonce;
+impl Agreements {
+    /// Reads the file. A damaged one counts as missing.
+    pub(super) fn read(disk: &dyn Disk, layout: &Layout) -> Result<Option<Agreements>, BootError> {
+        let path = &layout.agreements;
         if !disk.exists(path).map_err(at(path))? || disk.metadata(path).map_err(at(path))?.len > SIZE_MAX {
             return Ok(None);
         }
@@ -39,7 +37,7 @@ impl Nonce {
 
     /// Replaces the file atomically and durably.
     pub(super) fn save(&self, disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
-        let path = &layout.nonce;
+        let path = &layout.agreements;
         let saved = || {
             disk.create_dir_all(parent(path), DIR_MODE)?;
             small_file::write(disk, path, &serde_json::to_vec(self)?)
@@ -48,21 +46,27 @@ impl Nonce {
     }
 }
 
-/// Returns the cluster that an interrupted start was founding. Its log may still lack the first entries.
+/// Returns the input for a start if the directory has a log. It names a cluster only after an interrupted founding. The log may then
+/// still lack the first entries.
 ///
 /// # Errors
-/// The nonce cannot be read.
-pub fn unfinished_founding(disk: &dyn Disk, layout: &Layout) -> Result<Option<NewCluster>, BootError> {
-    Ok(Nonce::read(disk, layout)?.and_then(|mut nonce| nonce.foundings.pop()))
+/// The directory cannot be read.
+pub fn bootstrap_of_log(disk: &dyn Disk, layout: &Layout) -> Result<Option<Bootstrap>, BootError> {
+    if !stanchion_wal::exists(disk, &layout.wal)? {
+        return Ok(None);
+    }
+    let founding = Agreements::read(disk, layout)?.and_then(|mut agreements| agreements.foundings.pop());
+    // No log has these ids.
+    Ok(Some(founding.map_or(Bootstrap::Join(Identity { member_id: 0, cluster_id: 0 }), Bootstrap::New)))
 }
 
-/// Deletes the nonce durably. Call it after [`boot`](crate::boot::boot), before the member sends a message.
+/// Deletes the agreements durably. Call it after [`boot`](crate::boot::boot), before the member sends a message.
 ///
 /// # Errors
 /// Errors of the file system.
-pub fn delete_nonce(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
-    let path = &layout.nonce;
-    if disk.exists(path).map_err(at(path))? && !is_mutant!(NonceKept) {
+pub fn delete_agreements(disk: &dyn Disk, layout: &Layout) -> Result<(), BootError> {
+    let path = &layout.agreements;
+    if disk.exists(path).map_err(at(path))? {
         // An interrupted start may have created these directories without a sync.
         for dir in [parent(&layout.wal), parent(&layout.snap), parent(path), parent(parent(path))] {
             match disk.sync_dir(dir) {

@@ -1,0 +1,173 @@
+//! A second cluster on the machines of one list. Clients reach both sides, so at most one of them may serve keys.
+//!
+//! A rival is a process that lists this member, is listed by it, and has another history:
+//!
+//! - It has another cluster id, for example after a founding while a volume was missing.
+//! - Or it has the same cluster id, and a member id that this member does not know after a later read barrier. The disk of this
+//!   member has then gone back to a time before that id, and has continued from there.
+//!
+//! Both sides compute the same [`rank`] from the descriptors, and the lower one yields: it refuses all keys, and keeps its files.
+//! The operator chooses the side that stays. Only a member that was set back to an earlier membership of its rival leaves by itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::descriptor::Running;
+use super::{Answers, Descriptor, List, Wait};
+use crate::membership::replacement::called;
+
+/// Maximum number of rounds for which a start waits to know its rivals.
+const START_ROUNDS: u32 = 3;
+
+/// The rivals of a running member.
+#[derive(Debug, Default)]
+pub(super) struct Rivals {
+    /// The rivals by their peer URLs. Silence does not end one, or the sides would serve in turns.
+    known: BTreeMap<Vec<String>, Rival>,
+    /// Unknown ids of the own cluster in the last round. A new member may have been added after the barrier.
+    suspects: BTreeSet<u64>,
+    /// See [`Running::removed_sides`].
+    removed_sides: Vec<u64>,
+    rounds: u32,
+    yields: bool,
+}
+
+#[derive(Debug)]
+struct Rival {
+    /// Its last state.
+    running: Running,
+    /// It has been current, so its side has had a quorum.
+    has_served: bool,
+    /// The text for the operator, with the side and the decision that it describes. It does not follow each write.
+    shown: Option<((u64, bool), Wait)>,
+    name: String,
+}
+
+impl Rivals {
+    /// Ends a round. Returns whether this member must set its files aside and join the other side.
+    pub(super) fn update(&mut self, own: &Descriptor, list: &List, answers: &Answers) -> bool {
+        let ours = own.running().expect("a member has a log");
+        let is_stranger = |it: &Running| it.cluster_id != ours.cluster_id || !ours.knows(it.member_id);
+        let is_mutual = |other: &Descriptor| {
+            list.covers(&other.peer_urls) && other.list.as_ref().is_some_and(|it| it.covers(&own.peer_urls))
+        };
+        let neighbours = || answers.running().filter(|(other, _)| is_mutual(other));
+        let (mut before, suspects) = (std::mem::take(&mut self.known), std::mem::take(&mut self.suspects));
+        for (other, running) in neighbours().filter(|(_, running)| is_stranger(running)) {
+            if self.known.contains_key(&other.peer_urls) {
+                continue;
+            }
+            let former =
+                before.remove(&other.peer_urls).filter(|it| it.running.member_id == running.member_id);
+            let is_proven = running.cluster_id != ours.cluster_id
+                || former.is_some()
+                || ours.is_current && suspects.contains(&running.member_id);
+            if is_proven {
+                let has_served = running.is_current || former.as_ref().is_some_and(|it| it.has_served);
+                let (shown, name) = (former.and_then(|it| it.shown), other.name.clone());
+                let rival = Rival { running: running.clone(), has_served, shown, name };
+                self.known.insert(other.peer_urls.clone(), rival);
+            } else {
+                self.suspects.insert(running.member_id);
+            }
+        }
+        before.retain(|urls, rival| {
+            let is_silent = answers.descriptor_at(urls).is_none() && !answers.is_plain(urls);
+            is_silent && list.covers(urls) && !self.removed_sides.contains(&rival.running.side())
+        });
+        self.known.append(&mut before);
+        if self.known.is_empty() {
+            self.removed_sides.clear();
+        }
+        self.rounds = self.rounds.saturating_add(1);
+        self.yields = self.known.values().any(|rival| rival.prevails(ours, list));
+        for rival in self.known.values_mut() {
+            let state = (rival.running.side(), self.yields);
+            if rival.shown.as_ref().is_none_or(|(shown, _)| *shown != state) {
+                let reason = describe(ours, &rival.running, self.yields);
+                rival.shown = Some((state, Wait::new(&rival.name, reason)));
+            }
+        }
+
+        let current: Vec<&Running> = neighbours().map(|(_, it)| it).filter(|it| it.is_current).collect();
+        let serves_without_us = |theirs: &Running| {
+            let is_current = |id| current.iter().any(|it| it.member_id == id && it.side() == theirs.side());
+            theirs.voters().filter(|voter| is_current(voter.id)).count() > theirs.voters().count() / 2
+        };
+        current.iter().any(|it| it.removed_sides.contains(&ours.side()))
+            || self.known.values().any(|it| continues(&it.running, ours) && serves_without_us(&it.running))
+    }
+
+    /// Whether this member must refuse all keys.
+    pub(super) fn yields(&self) -> bool {
+        self.yields
+    }
+
+    /// Whether a start has looked for rivals long enough.
+    pub(super) fn are_known(&self) -> bool {
+        self.rounds >= if self.suspects.is_empty() { 1 } else { START_ROUNDS }
+    }
+
+    pub(super) fn waits(&self) -> impl Iterator<Item = &Wait> {
+        self.known.values().filter_map(|rival| Some(&rival.shown.as_ref()?.1))
+    }
+
+    pub(super) fn removed_sides(&self) -> &[u64] {
+        &self.removed_sides
+    }
+
+    /// Tells the members of a side to join this one. Returns false if no rival belongs to it.
+    pub(super) fn remove_side(&mut self, side: u64) -> bool {
+        let exists = self.known.values().any(|rival| rival.running.side() == side);
+        if exists && !self.removed_sides.contains(&side) {
+            self.removed_sides.push(side);
+        }
+        exists
+    }
+}
+
+impl Rival {
+    /// Whether the side of `ours` yields to this one. A side without a quorum never stops a majority of the list.
+    fn prevails(&self, ours: &Running, list: &List) -> bool {
+        if continues(&self.running, ours) {
+            return self.has_served || ours.voters().count() <= list.members().count() / 2;
+        }
+        self.has_served && rank(&self.running) > rank(ours)
+    }
+}
+
+/// Whether `theirs` is the same cluster, and has had all members of `ours`.
+fn continues(theirs: &Running, ours: &Running) -> bool {
+    theirs.cluster_id == ours.cluster_id && ours.members.iter().all(|member| theirs.knows(member.id))
+}
+
+/// The side with the higher rank serves. A store that has never had a key ranks lowest, because clients take it for a deletion of
+/// all their data.
+fn rank(running: &Running) -> (bool, usize, i64, u64) {
+    (running.revision > 1, running.voters().count(), running.revision, running.side())
+}
+
+/// Describes the data of each side, and the command that keeps the own one.
+fn describe(ours: &Running, theirs: &Running, yields: bool) -> String {
+    let side = |it: &Running| {
+        let mut names: Vec<String> = it.voters().map(called).collect();
+        names.sort_unstable();
+        match it.revision {
+            ..=1 => format!("that of {} has never had a key", names.join(", ")),
+            revision => {
+                format!("that of {} has {} kB at revision {revision}", names.join(", "), it.in_use / 1000)
+            }
+        }
+    };
+    let member = ours.members.iter().find(|member| member.id == ours.member_id);
+    let (name, endpoint) =
+        (member.map(called).unwrap_or_default(), member.and_then(|it| it.client_urls.first()));
+    format!(
+        "it has the data of another cluster: {}; {}{}. To keep the data of {name}, run 'stanchion ctl --endpoints={} member \
+         remove {:x}'; the files of the other cluster then move to member.former",
+        side(theirs),
+        side(ours),
+        if yields { ", and refuses all keys" } else { "" },
+        endpoint.map_or("URL", String::as_str),
+        theirs.side()
+    )
+}

@@ -1,0 +1,187 @@
+//! Tests of disks that go back in time or come late, and of second clusters.
+
+use super::*;
+
+fn answer(n: u64, descriptor: Descriptor) -> (String, Answer) {
+    (url(n), Answer::from_json(&descriptor.to_json()))
+}
+
+/// Lets three processes agree. Returns the disk of the third one, the process, and their cluster as the first one runs it.
+fn agreed() -> (SimDisk, Newcomer, Running) {
+    let (disk, mut all, list) = (SimDisk::new(3), three(), list(&[1, 2, 3]));
+    all[2] = newcomer(3, &disk, 3);
+    round(&mut all, &list, None);
+    let Next::Found(founding) = round(&mut all, &list, None).remove(0) else { panic!("no agreement") };
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.cluster_id = NewCluster::identity(&founding).unwrap().cluster_id;
+    (disk, all.remove(2), cluster)
+}
+
+#[test]
+fn an_agreement_on_the_disk_counts_only_while_no_founder_has_had_a_leader() {
+    let ((disk, mut process, mut cluster), list) = (agreed(), list(&[1, 2, 3]));
+    let founds = |process: &mut Newcomer, cluster: &Running, answering: &[u64]| {
+        let answers = answers(answering.iter().map(|n| cluster.descriptor(*n)));
+        matches!(process.decide(&list, &answers, None).unwrap(), Next::Found(_))
+    };
+    assert!(founds(&mut process, &cluster, &[1]), "this process knows that it has not used the id");
+    let mut restarted = newcomer(3, &disk, 9);
+    assert!(!founds(&mut restarted, &cluster, &[1, 2]));
+    assert_eq!(restarted.ids(&list).len(), 1, "the cluster may replace the id");
+
+    let mut restarted = newcomer(3, &disk, 9);
+    cluster.lagging = vec![1, 2];
+    assert!(!founds(&mut restarted, &cluster, &[1, 2]));
+    cluster.leadership.log = LogState::Founding;
+    assert!(!founds(&mut restarted, &cluster, &[1]), "the other two may have committed entries");
+    assert!(founds(&mut restarted, &cluster, &[1, 2]));
+}
+
+#[test]
+fn no_process_takes_an_id_that_has_started() {
+    let (disk, mut cluster, list) = (SimDisk::new(1), Running::new(&[1, 2]), list(&[1, 2, 3]));
+    let mut first = newcomer(3, &disk, 1);
+    let id = first.ids(&list)[0];
+    let joins = |process: &mut Newcomer, cluster: &Running| {
+        matches!(process.decide(&list, &answers([cluster.descriptor(1)]), None).unwrap(), Next::Join { .. })
+    };
+    cluster.members.push(unstarted(id, 3, true));
+    assert!(joins(&mut first, &cluster));
+    assert!(!joins(&mut newcomer(3, &disk, 2), &cluster), "the member that answers may lag");
+    cluster.members[2] = member(id, 3, false);
+    assert!(!joins(&mut first, &cluster) && first.ids(&list) != [id]);
+}
+
+#[test]
+fn a_waiting_process_starts_from_a_log_that_appears() {
+    let (disk, list) = (SimDisk::new(1), list(&[1, 2]));
+    let mut all = [newcomer(1, &disk, 1)];
+    assert!(matches!(round(&mut all, &list, None)[..], [Next::Wait(_)]));
+    disk.create_dir_all(&layout().member, 0o700).unwrap();
+    let options = stanchion_wal::Options::default().segment_size(4096);
+    stanchion_wal::Wal::create(Arc::new(disk), &layout().wal, b"", options).unwrap();
+    assert!(matches!(round(&mut all, &list, None)[..], [Next::Open(_)]));
+    assert!(matches!(all[0].decide_without_list(String::new()), Ok(Next::Open(_))));
+}
+
+#[test]
+fn a_call_of_a_cluster_forbids_a_founding_and_its_list_decides_about_a_move() {
+    let (mut all, mut cluster, new) = ([newcomer(4, &SimDisk::new(1), 1)], Running::new(&[1]), list(&[4]));
+    all[0].handle_call(vec![url(1)]);
+    assert!(all[0].urls(&new).contains(&url(1)));
+    for _ in 0..3 {
+        assert!(
+            reasons(round(&mut all, &new, None).remove(0)).contains("calls it"),
+            "silence proves nothing"
+        );
+    }
+    cluster.members.push(unstarted(all[0].ids(&new)[0], 4, true));
+    let mut decide = |descriptor| all[0].decide(&new, &answers([descriptor]), None).unwrap();
+    assert!(reasons(decide(cluster.descriptor(1))).contains("give both the same list"));
+    cluster.give(&[1], &new);
+    assert!(matches!(decide(cluster.descriptor(1)), Next::Join { .. }));
+    let emptied = newcomer(1, &SimDisk::new(1), 1).descriptor(&new);
+    assert!(reasons(decide(emptied)).contains("has not agreed"));
+}
+
+#[test]
+fn next_to_etcd_a_process_takes_the_unstarted_id_at_its_url() {
+    let taken = |third: Member, answering: &[(u64, bool)]| {
+        let members = Cluster::new([member(1, 1, false), member(2, 2, false), third], []);
+        let mut answers: Answers = answering.iter().map(|(n, _)| (url(*n), Answer::Plain)).collect();
+        for &(n, is_current) in answering {
+            answers
+                .add_membership(url(n), Membership { cluster_id: 7, members: members.clone(), is_current });
+        }
+        match newcomer(3, &SimDisk::new(1), 1).decide(&list(&[1, 2, 3]), &answers, None).unwrap() {
+            Next::Join { identity, .. } => Some(identity.member_id),
+            _ => None,
+        }
+    };
+    assert_eq!(taken(unstarted(9, 3, false), &[(1, true)]), Some(9));
+    assert_eq!(taken(unstarted(9, 3, false), &[(1, false), (2, false)]), Some(9));
+    assert_eq!(taken(unstarted(9, 3, false), &[(1, false)]), None);
+    assert_eq!(taken(member(9, 3, false), &[(1, true), (2, true)]), None);
+    assert_eq!(taken(unstarted(9, 4, true), &[(1, true)]), None);
+}
+
+/// Member 1 alone, and a cluster of three on the machines of the same list.
+fn two_sides(cluster_id: u64) -> (Running, Running) {
+    let (mut alone, mut three) = (Running::new(&[1]), Running::new(&[1, 2, 3]));
+    alone.give(&[1], &list(&[1, 2, 3]));
+    three.cluster_id = cluster_id;
+    (alone, three)
+}
+
+/// Runs a round of member 1 in which these members of another side answer.
+fn meet(own: &mut Running, other: &Running, answering: &[u64]) -> Option<Step> {
+    own.others = answering.iter().map(|n| answer(*n, other.descriptor(*n))).collect();
+    own.run(0).map(|(step, _)| step)
+}
+
+#[test]
+fn the_smaller_cluster_yields_unless_the_larger_one_is_empty_or_has_no_quorum() {
+    for (revision, lagging, yields) in [(5, vec![], true), (1, vec![], false), (5, vec![2], false)] {
+        let (mut alone, mut three) = two_sides(8);
+        (three.revision, three.lagging) = (revision, lagging);
+        assert!(alone.reconciler.delays_start(&alone.view(1).cluster, &list(&[1, 2, 3])));
+        assert_eq!((meet(&mut alone, &three, &[2]), alone.reconciler.yields()), (None, yields));
+        assert!(!alone.reconciler.delays_start(&alone.view(1).cluster, &list(&[1, 2, 3])));
+        assert_eq!((meet(&mut alone, &three, &[]), alone.reconciler.yields()), (None, yields), "silence");
+        alone.start_empty(2);
+        assert!(matches!(alone.change(), Change::Add(_)) && !alone.reconciler.yields());
+    }
+    for (revision, yields) in [(5, false), (1, true)] {
+        let (mut three, mut alone) = (Running::new(&[1, 2, 3]), Running::new(&[3]));
+        (three.revision, alone.cluster_id) = (revision, 8);
+        meet(&mut three, &alone, &[3]);
+        assert!(!three.reconciler.yields(), "a cluster with a list of its own stops no other");
+        alone.give(&[3], &list(&[1, 2, 3]));
+        assert_eq!((meet(&mut three, &alone, &[3]), three.reconciler.yields()), (None, yields));
+    }
+}
+
+#[test]
+fn the_printed_command_makes_the_other_cluster_join() {
+    let (mut kept, mut other) = (Running::new(&[1]), Running::new(&[2]));
+    kept.give(&[1], &list(&[1, 2]));
+    other.give(&[2], &list(&[1, 2]));
+    (other.cluster_id, other.revision) = (8, 1);
+    meet(&mut kept, &other, &[2]);
+    let waits = kept.waits();
+    assert!(
+        waits.contains("that of m2 has never had a key; that of m1 has 20 kB at revision 10."),
+        "{waits}"
+    );
+    let side =
+        u64::from_str_radix(waits.split("remove ").nth(1).unwrap().split('\'').next().unwrap(), 16).unwrap();
+    let decide = |kept: &Running| {
+        let answers = answers([kept.reconciler.descriptor(&kept.view(1), kept.list(1))]);
+        Reconciler::new(settings(2)).decide(Duration::ZERO, &other.view(2), other.list(2), &answers)
+    };
+    assert!(!kept.reconciler.remove_second_cluster(2) && decide(&kept).is_none());
+    assert!(kept.reconciler.remove_second_cluster(side));
+    assert_eq!(decide(&kept), Some(Step::Rejoin));
+}
+
+#[test]
+fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_the_others_serve() {
+    let (mut alone, mut three) = two_sides(7);
+    assert_eq!(
+        (meet(&mut alone, &three, &[2, 3]), alone.reconciler.yields()),
+        (None, false),
+        "they may be new"
+    );
+    assert!(alone.reconciler.delays_start(&alone.view(1).cluster, &list(&[1, 2, 3])));
+    three.lagging = vec![2];
+    for _ in 0..3 {
+        assert_eq!((meet(&mut alone, &three, &[2]), alone.reconciler.yields()), (None, true));
+    }
+    three.lagging.clear();
+    assert_eq!(meet(&mut alone, &three, &[2]), None);
+    assert_eq!(meet(&mut alone, &three, &[2, 3]), Some(Step::Rejoin));
+
+    let mut unaware = Running::new(&[1]);
+    unaware.leadership.log = LogState::Forked;
+    assert!(unaware.waits().contains("its disk has gone back") && unaware.reconciler.yields());
+}
