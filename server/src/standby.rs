@@ -103,6 +103,7 @@ fn settings(from: &str, config: &Config, places: Places, cluster: &NewCluster) -
         address: from.to_owned(),
         target,
         keys,
+        scrub_interval: Some(config.scrub_interval).filter(|interval| !interval.is_zero()),
         replica: ReadReplicaConfig {
             identity: cluster.identity()?,
             token_provider: token_provider(config)?,

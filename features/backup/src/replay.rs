@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stanchion_disk::{Disk, OpenOptions};
-use stanchion_mvcc::{KvHash, Store, StoreOptions};
+use stanchion_mvcc::{KvHash, Store, StoreOptions, StoreSettings};
 use stanchion_raft::{Entry, EntryType};
 use stanchion_replica::apply::{Applier, Config, Effect, Fatal};
 use stanchion_replica::membership::Change;
@@ -169,13 +169,20 @@ impl Replay {
     /// # Errors
     /// [`Error`].
     pub fn begin(disk: Arc<dyn Disk>, path: &Path, base: &Base, sync: bool) -> Result<Replay, Error> {
-        let replay = Replay::open(disk, path, base.at.time_ms, sync)?;
-        let applied = replay.applier.applied().index;
+        Replay::open(disk, path, base.at.time_ms, sync)?.of_base(base)
+    }
+
+    /// Checks that a database that has just been opened has the entries of its base.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn of_base(self, base: &Base) -> Result<Replay, Error> {
+        let applied = self.applier.applied().index;
         if applied < base.at.index {
             let cause = format!("its database ends at entry {applied}");
             return Err(Error::damaged(Name::Complete(*base), Damage::Content(cause)));
         }
-        Ok(replay)
+        Ok(self)
     }
 
     /// Opens a database that follows an archive. `time_ms` is the time of its state.
@@ -183,7 +190,20 @@ impl Replay {
     /// # Errors
     /// [`Error`].
     pub fn open(disk: Arc<dyn Disk>, path: &Path, time_ms: u64, sync: bool) -> Result<Replay, Error> {
-        let (store, recovered) = Store::open(disk, path, &StoreOptions { sync, ..StoreOptions::default() })?;
+        Replay::open_with(disk, path, time_ms, &StoreOptions { sync, ..StoreOptions::default() }.into())
+    }
+
+    /// Same as [`open`](Self::open), with all settings of the store.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn open_with(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        time_ms: u64,
+        settings: &StoreSettings,
+    ) -> Result<Replay, Error> {
+        let (store, recovered) = Store::open_with(disk, path, settings)?;
         let config = Config {
             // The leader has decided about quota and learners, and the log contains the results.
             quota_bytes: None,

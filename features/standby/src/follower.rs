@@ -2,12 +2,14 @@
 //!
 //! [`Follower::step`] does a limited piece of work: a new base, or some segments. After a crash between any two changes of
 //! the disk, the next start continues from the last committed state.
+//!
+//! The store checks each row against its checksum, like that of a member. A base replaces a damaged database.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use stanchion_backup::archive::{Archive, Plan, Point, QUIET_MS, Unreachable};
 use stanchion_backup::name::{BASES, Base, History, Name, Position, Segment};
@@ -16,6 +18,7 @@ use stanchion_backup::objects::Objects;
 use stanchion_backup::replay::{self, Replay, write_base};
 use stanchion_backup::target::TargetError;
 use stanchion_disk::Disk;
+use stanchion_mvcc::{DamageHandler, StoreSettings};
 use stanchion_replica::apply::{Applier, Effect, Fatal};
 use stanchion_snap::DIR_MODE;
 
@@ -74,6 +77,12 @@ pub enum Error {
     /// The data directory belongs to a member.
     #[error("{0} belongs to a member; choose another --data-dir for the standby")]
     Member(String),
+    /// The database is damaged, and no base has replaced it.
+    #[error(
+        "{0}; the standby needs a base from its archive. Without one, `stanchion util snapshot restore --skip-hash-check \
+         --accept-damage` keeps the readable rows of its database"
+    )]
+    Damaged(String),
     /// The database has no state yet.
     #[error("the standby has no data yet")]
     Empty,
@@ -131,6 +140,8 @@ struct State {
     committed: Position,
     /// Set after an error that makes the store unusable. The database file then keeps the last committed state.
     stuck: Option<Stuck>,
+    /// The first damage that a reader of the store has found.
+    damage: Arc<OnceLock<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -197,9 +208,9 @@ impl Follower {
         match record {
             Some(Record::Installing(origin)) => {
                 follower.install(origin)?;
-                follower.resume(origin, None, readers)?;
+                follower.reopen(origin, readers)?;
             }
-            Some(Record::Following(origin)) => follower.resume(origin, None, readers)?,
+            Some(Record::Following(origin)) => follower.reopen(origin, readers)?,
             Some(Record::Promoting(_) | Record::Promoted(_)) => {
                 return Err(Error::Member(path.display().to_string()));
             }
@@ -215,6 +226,17 @@ impl Follower {
         Ok(follower)
     }
 
+    /// Opens the database of an earlier run. If it is damaged, the standby has no state until it has read a base.
+    fn reopen(&mut self, origin: Origin, readers: &mut dyn Readers) -> Result<(), Error> {
+        match self.resume(origin, None, readers) {
+            Err(Error::Replay(replay::Error::Store(error))) if error.is_damage() => {
+                tracing::error!(damage = %error, repair = "reads a base", "found damage");
+                Ok(())
+            }
+            resumed => resumed,
+        }
+    }
+
     /// Opens the database. A new one must have the entries of its base.
     fn resume(
         &mut self,
@@ -223,10 +245,19 @@ impl Follower {
         readers: &mut dyn Readers,
     ) -> Result<(), Error> {
         let (disk, path) = (self.disk.clone(), &self.places.layout.db);
+        let damage = Arc::new(OnceLock::new());
+        let found = Arc::clone(&damage);
+        let settings = StoreSettings::default()
+            .with_checksums(DamageHandler::new(move |error| _ = found.set(error.to_string())));
+        let replay = Replay::open_with(disk, path, origin.time_ms, &settings)?;
         let replay = match base {
-            Some(base) => Replay::begin(disk, path, base, true)?,
-            None => Replay::open(disk, path, origin.time_ms, true)?,
+            Some(base) => replay.of_base(base)?,
+            None => replay,
         };
+        if !replay.applier().store().is_verified() {
+            // The source had no checksums, and the standby has no peers for a comparison.
+            replay.applier().store().mark_verified().map_err(replay::Error::from)?;
+        }
         readers.begin(replay.applier()).map_err(file(&self.places.layout.db))?;
         let committed = replay.at();
         let (history, after, descent) = (origin.history(), origin.after, origin.relatives.map(Descent::from));
@@ -240,6 +271,7 @@ impl Follower {
             after,
             committed,
             stuck: None,
+            damage,
         });
         Ok(())
     }
@@ -264,11 +296,34 @@ impl Follower {
             .max(at.time_ms)
     }
 
+    /// Reads the whole database and checks it. The next step replaces it if it is damaged.
+    pub fn scrub(&mut self) {
+        if let Some(state) = &self.state {
+            // The store reports damage itself.
+            let _ = state.replay.applier().store().read().verify(&mut || true);
+        }
+        self.notice_damage();
+    }
+
+    /// Stops using a store in which a reader has found damage.
+    fn notice_damage(&mut self) {
+        let Some(state) = &mut self.state else { return };
+        if let Some(cause) = state.damage.get()
+            && state.stuck.as_ref().is_none_or(|stuck| stuck.cause != *cause)
+        {
+            tracing::error!(damage = cause, repair = "reads a base", "found damage");
+            state.stuck = Some(Stuck { cause: cause.clone(), is_local: true });
+            self.waiting.clear();
+            self.searched_ms = None;
+        }
+    }
+
     /// Does the next piece of work.
     ///
     /// # Errors
     /// [`Error`]. A later step tries again.
     pub fn step(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<Next, Error> {
+        self.notice_damage();
         if self.waiting.is_empty() {
             self.list()?;
         }
@@ -286,11 +341,12 @@ impl Follower {
         next
     }
 
-    /// Applies everything that the archive has now.
+    /// Checks the database, and applies everything that the archive has now.
     ///
     /// # Errors
     /// The state lacks writes of the archive, or the archive cannot be read.
     pub fn catch_up(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<(), Error> {
+        self.scrub();
         self.searched_ms = None;
         // A cluster that still runs adds segments all the time, so the first complete listing sets the goal.
         while self.searched_ms.is_none() || !self.waiting.is_empty() {
@@ -470,7 +526,7 @@ impl Follower {
     fn commit(&mut self) -> Result<(), Error> {
         let Some(state) = &mut self.state else { return Ok(()) };
         let at = state.replay.at();
-        if state.stuck.is_some() || at == state.committed {
+        if state.stuck.is_some() || state.damage.get().is_some() || at == state.committed {
             return Ok(());
         }
         if let Err(error) = state.replay.commit() {
@@ -485,7 +541,7 @@ impl Follower {
     /// Ends the standby, so that [`promotion::finish`](crate::promotion::finish) can make it a cluster after the next start.
     ///
     /// # Errors
-    /// [`Error::Empty`], [`Error::Replay`], [`Error::File`]. Without an error, the decision is final.
+    /// [`Error::Empty`], [`Error::Damaged`], [`Error::Replay`], [`Error::File`]. Without an error, the decision is final.
     pub fn promote(
         mut self,
         skipped_revisions: i64,
@@ -493,6 +549,8 @@ impl Follower {
     ) -> Result<Promotion, (Box<Follower>, Error)> {
         let promoted = self.commit().and_then(|()| {
             let state = self.state.as_ref().ok_or(Error::Empty)?;
+            // The new member would compute new checksums, and serve the damage.
+            state.damage.get().map_or(Ok(()), |damage| Err(Error::Damaged(damage.clone())))?;
             let last_ms = self
                 .unfinished
                 .map(|(_, end)| end)

@@ -41,6 +41,8 @@ pub struct Settings {
     pub target: Arc<dyn Target>,
     /// Keys of the archive.
     pub keys: Keys,
+    /// Time between two checks of the whole database; `None` turns them off.
+    pub scrub_interval: Option<Duration>,
     /// Settings for the readers of the state.
     pub replica: ReadReplicaConfig,
 }
@@ -99,8 +101,9 @@ impl Standby {
             started: Instant::now(),
             errors: Logged::default(),
         };
-        let started =
-            Builder::new().name("standby".to_owned()).spawn(move || worker.run(follower, &requests));
+        let started = Builder::new()
+            .name("standby".to_owned())
+            .spawn(move || worker.run(follower, &requests, settings.scrub_interval));
         started.map_err(crate::follower::file(&settings.places.data_dir))?;
         Ok(Standby { commands, address: settings.address, condition: shown, member: served })
     }
@@ -191,8 +194,14 @@ struct Worker {
 }
 
 impl Worker {
-    fn run(mut self, mut follower: Follower, requests: &Receiver<Promote>) {
+    fn run(mut self, mut follower: Follower, requests: &Receiver<Promote>, scrub_interval: Option<Duration>) {
+        // The start has read all rows.
+        let mut scrubbed = Instant::now();
         loop {
+            if scrub_interval.is_some_and(|interval| scrubbed.elapsed() >= interval) {
+                follower.scrub();
+                scrubbed = Instant::now();
+            }
             let pause = match self.step(&mut follower) {
                 Ok(Next::Now) => Duration::ZERO,
                 Ok(Next::Later) | Err(_) => PAUSE,

@@ -9,7 +9,7 @@ use stanchion_backup::archiver::Next as Archiving;
 use stanchion_backup::format::{Batch, Keys};
 use stanchion_backup::replay;
 use stanchion_disk::{Disk, SimDisk};
-use stanchion_mvcc::StoreSettings;
+use stanchion_mvcc::{KeyRange, RangeOptions, Store, StoreOptions, StoreSettings};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, NewCluster, boot};
 use stanchion_standby::follower::{Error, Follower, Next, Readers};
@@ -186,6 +186,36 @@ fn a_killed_standby_has_the_states_of_the_cluster() {
         assert_eq!(Some(finish_with_kills(&mut standby)), newest, "seed {seed}: the same history");
     }
     assert!(kills > 40 && bases > 10, "{kills} kills, {bases} bases");
+}
+
+/// Changes one bit in each copy of the value of a key.
+fn damage_a_value(standby: &Standby) {
+    let db = places().layout.db;
+    let (copy, options) = (Arc::new(standby.disk.fork(0).unwrap()), StoreOptions::default());
+    let (store, _) = Store::open(copy, &db, &options).unwrap();
+    let rows = store.read().range(KeyRange::ALL, &RangeOptions::default()).unwrap().rows;
+    let (row, bytes) = (rows.iter().next().unwrap(), standby.disk.read(&db).unwrap());
+    for (at, _) in bytes.windows(row.len()).enumerate().filter(|(_, window)| *window == row) {
+        standby.disk.flip_bit(&db, (at + row.len() - 1) as u64, 0).unwrap();
+    }
+}
+
+#[test]
+fn a_base_replaces_a_damaged_database_and_only_a_sound_one_is_promoted() {
+    let (cluster, mut standby) = run(20);
+    let (newest, begun) = (standby.seen.state.clone(), standby.seen.begun);
+    // The damage is found by a start, and then by the check before a promotion.
+    standby.follower = None;
+    damage_a_value(&standby);
+    standby.catch_up(&cluster);
+    damage_a_value(&standby);
+    let mut follower = standby.follower.take().unwrap();
+    follower.scrub();
+    let (mut follower, refusal) = follower.promote(0, cluster.now_ms).unwrap_err();
+    assert!(matches!(refusal, Error::Damaged(_)), "{refusal}");
+    follower.catch_up(cluster.now_ms, &mut standby.seen).unwrap();
+    follower.promote(0, cluster.now_ms).unwrap();
+    assert_eq!((Some(finish_with_kills(&mut standby)), standby.seen.begun), (newest, begun + 2));
 }
 
 #[test]
