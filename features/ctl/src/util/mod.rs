@@ -6,6 +6,7 @@ mod backup;
 mod bbolt;
 mod completion;
 mod defrag;
+mod diff;
 mod draft;
 mod file;
 mod hashkv;
@@ -126,6 +127,14 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum Snapshot {
+    /// Lists the keys, users, roles and leases in which two snapshots differ. The exit code is 1 if there are some.
+    #[command(after_help = "Example:\n  etcdutl snapshot diff a.db b.db")]
+    Diff {
+        /// A snapshot, or the database of a stopped member.
+        first: OsString,
+        /// Another one.
+        second: OsString,
+    },
     /// Creates the data directory of a new member from a snapshot.
     #[command(after_help = "Example:\n  etcdutl snapshot restore backup.db --data-dir restored")]
     Restore(restore::Restore),
@@ -182,6 +191,7 @@ pub(crate) fn run(program: &'static str, args: &[OsString], tools: Tools) -> Res
         Command::Migrate(migrate) => migrate::run(&context, migrate),
         Command::Rebuild(rebuild) => rebuild::run(&context, rebuild),
         Command::Restore(restore) => restore::archived::run(&context, restore),
+        Command::Snapshot(Snapshot::Diff { first, second }) => diff::run(&mut context, [first, second]),
         Command::Snapshot(Snapshot::Restore(restore)) => restore::run(&context, restore),
         Command::Snapshot(Snapshot::Status { file }) => status::run(&mut context, file),
         Command::Version => {

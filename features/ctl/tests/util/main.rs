@@ -3,6 +3,7 @@
 mod bbolt;
 mod damage;
 mod directory;
+mod salvage;
 mod snapshot;
 mod wal;
 

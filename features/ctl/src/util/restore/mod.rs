@@ -5,6 +5,7 @@
 pub(super) mod archived;
 mod cluster;
 mod image;
+mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -24,13 +25,14 @@ use stanchion_snap::DIR_MODE;
 use stanchion_wal::{Options, Prepare};
 
 use super::draft::Draft;
-use super::file::{check_is_store, stat};
+use super::file::{check_is_store, open_for_reading, stat};
 use super::{Context, error, log};
 use crate::failure::{Failure, exit_code};
 use crate::output::go_text;
 use crate::progress::Ticker;
 use archived::{Archived, Founding};
 use image::Check;
+use salvage::Salvage;
 
 #[derive(Debug, Args)]
 pub(super) struct Restore {
@@ -41,7 +43,7 @@ pub(super) struct Restore {
     /// Accept a file with a missing or wrong checksum, such as the database of a stopped member.
     #[arg(long)]
     skip_hash_check: bool,
-    /// With --skip-hash-check, also accept a database that differs from the checksums of its rows.
+    /// With --skip-hash-check, also accept a damaged database: keep all readable keys, and list the lost revisions.
     #[arg(long, requires = "skip_hash_check")]
     accept_damage: bool,
     /// No effect; accepted for compatibility with scripts.
@@ -114,6 +116,8 @@ impl NewMember {
 enum Source {
     /// A snapshot file.
     Snapshot { file: PathBuf, check_hash: bool },
+    /// The readable contents of a damaged file.
+    Damaged { file: PathBuf, salvage: Box<Salvage> },
     /// A continuous backup.
     Archive(Box<Archived>),
 }
@@ -121,7 +125,7 @@ enum Source {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::Snapshot { file, .. } => file.display().fmt(f),
+            Source::Snapshot { file, .. } | Source::Damaged { file, .. } => file.display().fmt(f),
             Source::Archive(archived) => archived.fmt(f),
         }
     }
@@ -150,7 +154,7 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
         return Ok(());
     }
     let source = Source::Snapshot { file: file.into(), check_hash: !restore.skip_hash_check };
-    let plan = plan(&restore.member, source, restore.bump_revision)?;
+    let mut plan = plan(&restore.member, source, restore.bump_revision)?;
     check_places(&*context.disk, &plan)?;
     let layout = Layout::new(&plan.data_dir, plan.wal_dir.as_deref());
     let fields: [(&str, Value); 5] = [
@@ -163,7 +167,14 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     log::info("restoring snapshot", &fields);
     stat(&*context.disk, Path::new(file)).map_err(|_| missing(Path::new(file)))?;
     check_is_store(context, Path::new(file))?;
-    if restore.skip_hash_check && !restore.accept_damage {
+    if restore.accept_damage {
+        let _progress = Ticker::show("checking all pages", 0, || 0);
+        let read =
+            Salvage::read(&*context.disk, Path::new(file), &open_for_reading(context, Path::new(file))?);
+        if let Some(salvage) = read.map_err(|cause| error(format_args!("{}: {cause}", plan.source)))? {
+            plan.source = Source::Damaged { file: file.into(), salvage: Box::new(salvage) };
+        }
+    } else if restore.skip_hash_check {
         check_rows(context, Path::new(file))?;
     }
     make(&context.disk, &plan, Options::default().prepare(Prepare::OnDemand))?;
@@ -178,7 +189,7 @@ fn check_rows(context: &Context, path: &Path) -> Result<(), Failure> {
     let settings = StoreSettings::from(options).with_checksums(DamageHandler::new(|_| {}));
     match Store::open_with(context.disk.clone(), path, &settings) {
         Err(cause) if cause.is_damage() => Err(error(format_args!(
-            "{}: {cause}; use another copy or a backup, or add --accept-damage to keep the wrong data",
+            "{}: {cause}; use another copy or a backup, or add --accept-damage to keep what is readable, even if it is wrong",
             path.display()
         ))),
         // The restore reports other errors if they concern it.
@@ -332,6 +343,13 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
     let (check, cluster, skip_revisions) = match &plan.source {
         Source::Snapshot { file, check_hash } => {
             (image::copy(disk, file, &layout.db, *check_hash)?, plan.cluster.clone(), plan.skip_revisions)
+        }
+        Source::Damaged { salvage, .. } => {
+            disk.create_dir_all(&layout.snap, DIR_MODE).map_err(|cause| error(go_text(&cause)))?;
+            salvage
+                .write(disk, &layout.db)
+                .map_err(|cause| error(format_args!("{}: {cause}", plan.source)))?;
+            (Check::none(), plan.cluster.clone(), plan.skip_revisions)
         }
         Source::Archive(archived) => {
             let Founding { fingerprint, skip_revisions } =

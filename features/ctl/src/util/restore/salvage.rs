@@ -1,0 +1,218 @@
+//! Copies the readable keys and records out of a database with damaged pages.
+//!
+//! A row never changes, so each copy of it is right, also on a page that the tree no longer reaches. The new database has only
+//! the newest row of each key. Its history counts as compacted, so that watchers learn of the gap.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use stanchion_bolt::{Db, Options, RawContent, RawFile, ReadTx};
+use stanchion_disk::Disk;
+use stanchion_mvcc::schema::Table;
+use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey};
+
+use crate::util::log;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+/// Key and value.
+type Record = (Vec<u8>, Vec<u8>);
+
+/// All revisions that a store can have.
+const REVISIONS: Range<Revision> = Revision::new(1, 0)..Revision::new(1 << 62, 0);
+/// The root of a bucket that has no page of its own.
+const INLINE: u64 = 0;
+/// Size of the rows in one transaction, in bytes.
+const TRANSACTION_BYTES: usize = 64 << 20;
+
+/// The readable contents of a database.
+#[derive(Debug)]
+pub(super) struct Salvage {
+    tx: ReadTx,
+    file: RawFile,
+    /// The newest row of each key, and its page.
+    newest: HashMap<Vec<u8>, (RowKey, u64)>,
+    /// The revisions of the pages that cannot be read, each with the cause.
+    gaps: Vec<(Range<Revision>, String)>,
+}
+
+impl Salvage {
+    /// Reads all rows. Returns `None` if the store can use the file as it is.
+    pub(super) fn read(disk: &dyn Disk, path: &Path, db: &Db) -> Result<Option<Salvage>> {
+        let (tx, file) = (db.begin_read()?, RawFile::open(disk, path, false)?);
+        let mut salvage = Salvage { tx, file, newest: HashMap::new(), gaps: Vec::new() };
+        salvage.walk()?;
+        if salvage.gaps.is_empty() {
+            return Ok((!salvage.tx.check().is_empty()).then_some(salvage));
+        }
+        let pages = disk.metadata(path)?.len / u64::from(salvage.file.page_size());
+        for page in 2..pages {
+            for (key, value) in salvage.leaf(page).unwrap_or_default() {
+                let is_missing =
+                    |(row, _): &(RowKey, _)| salvage.gaps.iter().any(|(gap, _)| gap.contains(&row.revision));
+                if let Some((row, key)) = decode(&key, &value).filter(is_missing) {
+                    salvage.add(key, row, page);
+                }
+            }
+        }
+        Ok(Some(salvage))
+    }
+
+    /// Visits the tree of rows in the order of the revisions.
+    fn walk(&mut self) -> Result<()> {
+        let root = self.tx.bucket(Table::Key.name())?.map_or(INLINE, |bucket| bucket.root_page());
+        let (mut todo, mut seen) = (vec![(root, REVISIONS)], BTreeSet::new());
+        while let Some((page, revisions)) = todo.pop() {
+            let visited = match seen.insert(page) {
+                true => self.visit(page, &revisions),
+                false => Err(format!("page {page} is in the tree twice").into()),
+            };
+            match visited {
+                Ok(children) => todo.extend(children.into_iter().rev()),
+                Err(cause) => self.gaps.push((revisions, cause.to_string())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the rows of a leaf, or returns the children of a branch with their revisions.
+    fn visit(&mut self, page: u64, revisions: &Range<Revision>) -> Result<Vec<(u64, Range<Revision>)>> {
+        let invalid = || format!("page {page} has an invalid element");
+        if page == INLINE && *revisions != REVISIONS {
+            return Err(invalid().into());
+        }
+        let mut children: Vec<(u64, Range<Revision>)> = Vec::new();
+        let stored = (page != INLINE).then(|| self.file.page(page)).transpose()?;
+        for element in stored.as_ref().map_or(Ok(Vec::new()), |stored| stored.elements())? {
+            let RawContent::Page(child) = element.content else { break };
+            let from = match children.last_mut() {
+                None => revisions.start,
+                Some((_, before)) => {
+                    let from = RowKey::decode(element.key).map(|row| row.revision);
+                    before.end = from.filter(|from| before.contains(from)).ok_or_else(invalid)?;
+                    before.end
+                }
+            };
+            children.push((child, from..revisions.end));
+        }
+        if children.is_empty() {
+            let rows = self.leaf(page)?;
+            let mut is_whole = !rows.is_empty() || *revisions == REVISIONS;
+            for (key, value) in &rows {
+                match decode(key, value).filter(|(row, _)| revisions.contains(&row.revision)) {
+                    Some((row, key)) => self.add(key, row, page),
+                    None => is_whole = false,
+                }
+            }
+            if !is_whole {
+                return Err(invalid().into());
+            }
+        }
+        Ok(children)
+    }
+
+    /// The records of a leaf.
+    fn leaf(&self, page: u64) -> Result<Vec<Record>> {
+        if page == INLINE {
+            return Ok(self.records(Table::Key));
+        }
+        let page = self.file.page(page)?;
+        let records = page.elements()?.into_iter().map(|element| match element.content {
+            RawContent::Value(value) => (element.key.to_vec(), value.to_vec()),
+            _ => Record::default(),
+        });
+        Ok(records.collect())
+    }
+
+    fn add(&mut self, key: &[u8], row: RowKey, page: u64) {
+        if self.newest.get(key).is_none_or(|(known, _)| known.revision < row.revision) {
+            self.newest.insert(key.to_vec(), (row, page));
+        }
+    }
+
+    /// The records of a bucket before and after its damage, which it logs.
+    fn records(&self, table: Table) -> Vec<Record> {
+        let bucket = self.tx.bucket(table.name());
+        let entries = || bucket.iter().flatten().flat_map(|bucket| bucket.iter());
+        let record = |(key, value): (&[u8], Option<&[u8]>)| Some((key.to_vec(), value?.to_vec()));
+        let mut records: Vec<Record> = entries().flatten().filter_map(record).collect();
+        let fault = entries().find_map(|entry| entry.err()).map(|cause| cause.to_string());
+        if let Some(cause) = fault.or(bucket.as_ref().err().map(ToString::to_string)) {
+            log::warn("records are lost", &[("bucket", table.name().into()), ("cause", cause.into())]);
+            records.extend(entries().rev().flatten().filter_map(record));
+        }
+        records
+    }
+
+    /// Writes the new database, and logs its gaps.
+    pub(super) fn write(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<()> {
+        let db = Db::open(disk.clone(), path, Options::default())?;
+        let mut tx = db.begin_write()?;
+        for table in Table::ALL {
+            let mut bucket = tx.create_bucket(table.name())?;
+            let records = if table == Table::Key { Vec::new() } else { self.records(table) };
+            records.into_iter().try_for_each(|(key, value)| bucket.put(key, value))?;
+        }
+        let mut live: Vec<(RowKey, u64)> =
+            self.newest.values().copied().filter(|(row, _)| !row.tombstone).collect();
+        live.sort_unstable_by_key(|(row, _)| row.revision);
+        let mut bytes = 0;
+        for rows in live.chunk_by(|a, b| a.1 == b.1) {
+            let wanted: BTreeSet<Revision> = rows.iter().map(|(row, _)| row.revision).collect();
+            let mut bucket = tx.bucket_mut(Table::Key.name())?;
+            for (key, value) in self.leaf(rows[0].1)? {
+                if decode(&key, &value).is_some_and(|(row, _)| wanted.contains(&row.revision)) {
+                    bytes += value.len();
+                    bucket.put(key, value)?;
+                }
+            }
+            if bytes >= TRANSACTION_BYTES {
+                tx.commit()?;
+                (tx, bytes) = (db.begin_write()?, 0);
+            }
+        }
+        tx.commit()?;
+        drop(db);
+
+        let mut editor = RecordEditor::open(disk.clone(), path, None)?;
+        let known = self
+            .newest
+            .values()
+            .map(|(row, _)| row.revision)
+            .chain(self.gaps.iter().map(|(gap, _)| gap.start));
+        let compacted = stanchion_mvcc::schema::scheduled_compaction(&editor)?;
+        let revision = known.map(|revision| revision.main).chain(compacted).max().unwrap_or(1) + 1;
+        editor.skip_to_revision(revision)?;
+        editor.commit()?;
+        self.gaps.iter().for_each(|(gap, cause)| log_gap(gap, cause));
+        log::warn(
+            "salvaged the database without its history",
+            &[("keys", live.len().into()), ("revision", revision.into())],
+        );
+        Ok(())
+    }
+}
+
+fn log_gap(gap: &Range<Revision>, cause: &str) {
+    let (from, cause) = (("from-revision", gap.start.main.into()), ("cause", cause.into()));
+    if gap.end == REVISIONS.end {
+        log::warn(
+            "the newest writes may be lost; use --bump-revision if clients know their revisions",
+            &[from, cause],
+        );
+    } else {
+        let to = ("to-revision", (gap.end.main - i64::from(gap.end.sub == 0)).into());
+        log::warn("writes may be lost: their keys are missing, older or not deleted", &[from, to, cause]);
+    }
+}
+
+/// Returns the revision and the user's key of a row that the store accepts.
+fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(RowKey, &'a [u8])> {
+    let (row, pair) = (RowKey::decode(key)?, KeyValueRef::decode(value).ok()?);
+    // A restore that skips revisions writes a row without a value.
+    let fits = row.tombstone || value.is_empty() || pair.mod_revision == row.revision.main;
+    let are_in_range =
+        [pair.create_revision, pair.version].iter().all(|it| (0..REVISIONS.end.main).contains(it));
+    (fits && are_in_range && u32::try_from(row.revision.sub).is_ok()).then_some((row, pair.key))
+}

@@ -1,0 +1,95 @@
+//! Tests of `snapshot restore --accept-damage` and `snapshot diff`.
+
+use stanchion_bolt::{Db, Options};
+use stanchion_mvcc::{KeyValueRef, RecordEditor};
+
+use super::*;
+
+const KEYS: usize = 300;
+const PAGE: usize = 4096;
+
+fn value(n: usize) -> String {
+    format!("value-{n:03}{}", "x".repeat(200))
+}
+
+/// Creates `db`. The key `n` has the revision `n + 2`. The last two writes change key 0 and delete key 1.
+fn with_keys() -> Place {
+    let place = Place::new();
+    let (store, _) = Store::open(Arc::new(RealDisk), &place.path("db"), &StoreOptions::default()).unwrap();
+    for (key, value) in (0..KEYS).map(|n| (n, value(n))).chain([(0, "changed".to_owned())]) {
+        let mut txn = store.write();
+        txn.put(Put::new(format!("{key:03}").as_bytes(), value.as_bytes())).unwrap();
+        let _ = txn.end();
+    }
+    let mut txn = store.write();
+    txn.delete_range(KeyRange::single(b"001"), false).unwrap();
+    schema::put_lease(&mut txn, schema::LeaseRecord { id: 7, ttl: 60, remaining_ttl: 0 });
+    let _ = txn.end();
+    store.commit().unwrap();
+    place
+}
+
+fn offset(bytes: &[u8], text: &str) -> usize {
+    bytes.windows(text.len()).position(|window| window == text.as_bytes()).unwrap()
+}
+
+/// Zeroes a page and restores the file. Returns the log, and the keys from 2 on that are lost.
+fn salvage(place: &Place, page: usize) -> (String, Vec<usize>) {
+    let mut bytes = place.read("db");
+    bytes[page * PAGE..][..PAGE].fill(0);
+    fs::write(place.path("db"), &bytes).unwrap();
+    let done = place.run("snapshot restore db --skip-hash-check --accept-damage --data-dir data");
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert_eq!(place.read("db"), bytes);
+
+    let db = place.path("data/member/snap/db");
+    let (store, recovered) = Store::open(Arc::new(RealDisk), &db, &StoreOptions::default()).unwrap();
+    assert!(store.read().verify(&mut || true).unwrap());
+    assert_eq!((recovered.revision, recovered.compact_revision), (304, 304));
+    assert_eq!(schema::leases(&store.read()).unwrap().len(), 1);
+    let get = |n: usize| {
+        let row = store.get(format!("{n:03}").as_bytes(), 0).unwrap()?;
+        Some(String::from_utf8(KeyValueRef::decode(&row).unwrap().value.to_vec()).unwrap())
+    };
+    assert_eq!((get(0).as_deref(), get(1)), (Some("changed"), None));
+    assert!((2..KEYS).all(|n| get(n).is_none_or(|found| found == value(n))));
+    (done.err, (2..KEYS).filter(|n| get(*n).is_none()).collect())
+}
+
+#[test]
+fn a_zeroed_leaf_costs_only_its_keys_and_their_revisions_are_listed() {
+    let place = with_keys();
+    let (log, lost) = salvage(&place, offset(&place.read("db"), "value-150") / PAGE);
+    assert!(lost.contains(&150) && lost.len() < 20, "{lost:?}");
+    let range = format!("\"from-revision\": {}, \"to-revision\": {}", lost[0] + 2, lost[lost.len() - 1] + 2);
+    assert!(log.contains(&range), "{range} is not in {log}");
+}
+
+#[test]
+fn a_zeroed_branch_costs_no_key() {
+    let place = with_keys();
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
+    let root = db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page();
+    drop(db);
+    assert_eq!(salvage(&place, root as usize).1, [0; 0]);
+}
+
+#[test]
+fn the_differences_of_two_databases_are_listed() {
+    let place = with_keys();
+    let mut bytes = place.read("db");
+    fs::write(place.path("other"), &bytes).unwrap();
+    assert_eq!(place.succeed("snapshot diff db other").lines().count(), 2);
+
+    let at = offset(&bytes, "value-150");
+    bytes[at] = b'V';
+    fs::write(place.path("other"), &bytes).unwrap();
+    let mut editor = RecordEditor::open(Arc::new(RealDisk), &place.path("other"), None).unwrap();
+    schema::put_role(&mut editor, &schema::RoleRecord { name: "app".into(), permissions: Vec::new() });
+    schema::delete_lease(&mut editor, 7);
+    editor.commit().unwrap();
+    let done = place.run("snapshot diff db other");
+    let items: Vec<&str> = done.out.lines().skip(2).step_by(3).collect();
+    assert_eq!((done.code, items), (Some(1), vec!["key \"150\"", "lease \"7\"", "role \"app\""]), "{done:?}");
+    assert!(done.out.contains("  other: missing") && !done.out.contains("value-150"), "{}", done.out);
+}
