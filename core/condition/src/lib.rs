@@ -51,11 +51,13 @@ pub enum Disk {
 /// Damage to the files of a running member, from the mildest to the worst. The member votes and stores the log with each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Damage {
+    /// Members have different data, and nothing shows that this one is wrong. It serves all requests.
+    Disputed,
     /// A file of the log is damaged. The member serves all requests.
     Log,
     /// Rows of the database are damaged. The member refuses the requests that need them.
     Rows,
-    /// The majority of the voters has other data. The member refuses all requests for keys.
+    /// The majority of the voters has other data. The member keeps its own, and refuses all requests for keys.
     Diverged,
     /// The member cannot apply or commit entries. It refuses all requests for keys, and all proposals.
     Stalled,
@@ -65,7 +67,7 @@ impl Damage {
     /// Whether the damage is in the database.
     #[must_use]
     pub fn is_in_database(self) -> bool {
-        self != Damage::Log
+        self >= Damage::Rows
     }
 
     /// Whether it makes all keys of the member untrustworthy.
@@ -78,6 +80,7 @@ impl Damage {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
+            Damage::Disputed => "disputed",
             Damage::Log => "damaged-log",
             Damage::Rows => "damaged-rows",
             Damage::Diverged => "diverged",

@@ -9,7 +9,8 @@ pub use stanchion_condition::{Condition, Damage, Disk, Phase};
 use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER};
 
 /// The text for each kind of damage. That of a damaged database follows [`DAMAGED`], which is all that older releases know.
-const DAMAGE_TEXTS: [(Damage, &str); 3] = [
+const DAMAGE_TEXTS: [(Damage, &str); 4] = [
+    (Damage::Disputed, "etcdserver: the members have different data"),
     (Damage::Log, "etcdserver: the log is damaged"),
     (Damage::Diverged, "etcdserver: the majority of the members has other data"),
     (Damage::Stalled, "etcdserver: committed entries cannot be applied"),
@@ -85,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_status_keeps_each_condition() {
-        let damages = [Damage::Log, Damage::Rows, Damage::Diverged, Damage::Stalled];
+        let damages = [Damage::Disputed, Damage::Log, Damage::Rows, Damage::Diverged, Damage::Stalled];
         for damage in damages.map(Some).into_iter().chain([None]) {
             for disk in [Disk::Usable, Disk::Full, Disk::Unwritable] {
                 let alarms = vec![AlarmMember { member_id: 7, alarm: AlarmType::Nospace.into() }];

@@ -14,6 +14,7 @@ use stanchion_member::refusal::RpcError;
 use stanchion_mvcc::Store;
 use stanchion_raft::{ConfChange, Message};
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Leadership, Report, Truncation};
+use stanchion_replica::member::Digest;
 use stanchion_sync::Queue;
 use stanchion_sync::pipeline::Inbox;
 use tokio::sync::{Notify, oneshot};
@@ -237,6 +238,8 @@ pub(crate) enum ToApplier {
     TimeToLive(i64, bool, oneshot::Sender<Found>),
     /// List all leases.
     Leases(oneshot::Sender<Vec<i64>>),
+    /// Look up the digest at an index, or the current one.
+    Digest(Option<u64>, oneshot::Sender<Option<Digest>>),
     /// Check that a user may renew a lease.
     MayRenew(Identity, i64, oneshot::Sender<Result<(), RpcError>>),
     /// Check that a user may list all leases.

@@ -144,6 +144,14 @@ impl Asker {
         self.optional(url, "/members/flows", HeaderMap::new()).await
     }
 
+    /// The digest of the state at `url`; see [`Endpoints::digest`](crate::Endpoints::digest). `None` for a member that runs etcd.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn digest(&self, url: &str) -> Result<Option<Bytes>, AskError> {
+        self.optional(url, "/members/digest", HeaderMap::new()).await
+    }
+
     async fn optional(
         &self,
         url: &str,

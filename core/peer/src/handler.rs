@@ -245,6 +245,10 @@ pub trait Endpoints: Send + Sync + 'static {
     fn report(&self) -> Answer<MemberReport, String> {
         Box::pin(std::future::ready(Err("not supported".to_owned())))
     }
+    /// The JSON with the digest of this member's applied state. Without it, other members get status 404, as from etcd.
+    fn digest(&self) -> Option<Answer<Bytes, String>> {
+        None
+    }
     /// The JSON that this member shows for automatic membership. Without it, other members get status 404, as from etcd.
     fn card(&self) -> Option<Bytes> {
         None

@@ -1,7 +1,6 @@
-//! Detects members with different data by comparing hashes of their stores.
+//! etcd's corruption checks: they compare hashes of the keys, and name the members that differ from the majority.
 //!
-//! The hash of a majority of the voters is the right one, whichever member leads. The [supervisor](crate::supervisor)
-//! schedules the checks.
+//! The result stops a start, raises an alarm, or advises an operator. It replaces no data, because a majority can be wrong.
 
 use std::collections::BTreeMap;
 
@@ -40,8 +39,8 @@ pub enum Compared {
 /// Learners do not count for the majority, because a new learner has a copy of the leader's data. One member alone is no
 /// majority either.
 #[must_use]
-pub fn compare(cluster: &Cluster, hashes: &BTreeMap<u64, u32>) -> Compared {
-    let mut by_hash: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+pub fn compare<H: Copy + Ord>(cluster: &Cluster, hashes: &BTreeMap<u64, H>) -> Compared {
+    let mut by_hash: BTreeMap<H, Vec<u64>> = BTreeMap::new();
     for member in cluster.members() {
         if let Some(hash) = hashes.get(&member.id) {
             by_hash.entry(*hash).or_default().push(member.id);
@@ -66,39 +65,6 @@ pub fn compare_with_peers(cluster: &Cluster, member_id: u64, own: KvHash, peers:
     let comparable = peers.iter().filter(|peer| peer.compact_revision == own.compact_revision);
     let hashes = comparable.map(|peer| (peer.member_id, peer.hash)).chain([(member_id, own.hash)]);
     compare(cluster, &hashes.collect())
-}
-
-/// The result of a comparison for the own store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// A majority of the voters has the same data. These members have other data.
-    Confirmed(Vec<u64>),
-    /// A majority has other data.
-    Damaged,
-    /// Members differ, and no data has a majority.
-    Disputed,
-    /// Too few members have answered with a comparable hash.
-    Unknown,
-}
-
-/// Compares the hash of the member `own` with the responses of its peers for the same revision.
-#[must_use]
-pub fn judge(cluster: &Cluster, own: u64, hash: KvHash, peers: &[PeerHash]) -> Verdict {
-    match compare_with_peers(cluster, own, hash, peers) {
-        Compared::Minority(wrong) if wrong.contains(&own) => Verdict::Damaged,
-        Compared::Minority(wrong) => Verdict::Confirmed(wrong),
-        Compared::NoMajority => Verdict::Disputed,
-        Compared::Same | Compared::Incomplete => {
-            let agrees = |id: u64| {
-                id == own
-                    || peers
-                        .iter()
-                        .any(|peer| (peer.member_id, peer.compact_revision) == (id, hash.compact_revision))
-            };
-            let votes = cluster.voters().filter(|voter| agrees(voter.id)).count();
-            if cluster.is_majority(votes) { Verdict::Confirmed(Vec::new()) } else { Verdict::Unknown }
-        }
-    }
 }
 
 /// Members whose different store keeps the member `member_id` from serving. None does if the majority agrees with it.
@@ -259,30 +225,6 @@ mod tests {
             assert_eq!(find(&[answer, peer(3, 7, 3, 12)]), alarm(2), "{answer:?}");
             assert_eq!(find(&[answer, PeerHash { member_id: 3, ..answer }]), alarm(1), "{answer:?}");
             assert_eq!(find(&[answer]), alarm(0), "{answer:?}");
-        }
-    }
-
-    #[test]
-    fn only_a_majority_confirms_or_condemns() {
-        let own = KvHash { hash: 7, compact_revision: 3, revision: 9 };
-        for (voters, hashes, expected) in [
-            (1, &[][..], Verdict::Confirmed(vec![])),
-            (3, &[], Verdict::Unknown),
-            (3, &[(7, 3)], Verdict::Confirmed(vec![])),
-            (3, &[(7, 4), (8, 4)], Verdict::Unknown),
-            (3, &[(7, 3), (8, 3)], Verdict::Confirmed(vec![3])),
-            (3, &[(8, 3)], Verdict::Disputed),
-            (3, &[(8, 3), (8, 3)], Verdict::Damaged),
-            (5, &[(7, 3)], Verdict::Unknown),
-        ] {
-            let peer = |(member_id, &(hash, compact_revision))| PeerHash {
-                member_id,
-                current_revision: 9,
-                hash,
-                compact_revision,
-            };
-            let peers: Vec<PeerHash> = (2..).zip(hashes).map(peer).collect();
-            assert_eq!(judge(&cluster(voters, 0), 1, own, &peers), expected, "{voters} voters, {hashes:?}");
         }
     }
 }

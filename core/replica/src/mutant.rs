@@ -11,6 +11,10 @@ stanchion_mutants::mutants! {
     LeavesWithoutSpareVoter,
     /// With one of etcd's periodic checks, a member ignores that the majority has other data.
     DivergenceIgnored,
+    /// A member that the majority has outvoted replaces its database.
+    OutvotedIsReplaced,
+    /// Members compare only their keys.
+    OnlyKeysCompared,
     /// A fetched database is installed without a snapshot record in the log.
     FetchedWithoutRecord,
     /// A member forgets its term and vote when it installs a fetched database.

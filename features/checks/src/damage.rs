@@ -5,18 +5,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use stanchion_member::condition;
 use stanchion_replica::repair::{PENDING, Remedy};
+use stanchion_replica::supervisor::Finding;
 
 use crate::survey::Cluster;
 
 /// Time for which a repair is shown, in seconds.
-const SHOWN_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
+const SHOWN_SECONDS: u64 = 7 * 24 * 3600;
 
 /// The last damage of one kind on a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Damage {
     /// Name of the member.
     pub member: String,
-    /// `database`, `log`, `checkpoint` or `snapshot`.
+    /// `database`, `log`, `checkpoint`, `snapshot` or `journal`.
     pub part: String,
     /// The response of the member.
     pub repair: String,
@@ -35,23 +36,37 @@ impl Damage {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let mut all = Vec::new();
         for (seen, answer) in cluster.answers() {
-            let Ok(metrics) = &answer.metrics else { continue };
-            let labels = |label| metrics.by_label("stanchion_damage_timestamp_seconds", label);
-            for ((part, at), (repair, _)) in labels("part").zip(labels("repair")) {
-                let is_repaired = repair != Remedy::None.to_string() && repair != PENDING;
-                let effect = answer.condition().damage;
-                if if is_repaired { now - at < SHOWN_SECONDS } else { effect.is_some() } {
-                    let (member, part, repair) = (seen.name(), part.to_owned(), repair.to_owned());
-                    all.push(Damage {
-                        member,
-                        part,
-                        repair,
-                        age_seconds: (now - at) as u64,
-                        is_repaired,
-                        effect,
-                    });
-                }
+            let effect = answer.condition().damage;
+            let damage = |part: &str, repair: &str, at: f64| Damage {
+                member: seen.name(),
+                part: part.to_owned(),
+                repair: repair.to_owned(),
+                age_seconds: (now - at) as u64,
+                is_repaired: repair != Remedy::None.to_string() && repair != PENDING,
+                effect,
+            };
+            let labels = |label| {
+                answer
+                    .metrics
+                    .iter()
+                    .flat_map(move |it| it.by_label("stanchion_damage_timestamp_seconds", label))
+            };
+            let recorded = labels("part")
+                .zip(labels("repair"))
+                .map(|((part, at), (repair, _))| damage(part, repair, at));
+            let has_finding = effect.is_some_and(|effect| effect != condition::Damage::Disputed);
+            let mut own: Vec<Damage> = recorded
+                .filter(|it| if it.is_repaired { it.age_seconds < SHOWN_SECONDS } else { has_finding })
+                .collect();
+            // A dispute is not in the journal, and the metrics may be out of reach.
+            if let Some(effect) = effect.filter(|_| own.iter().all(|it| it.is_repaired)) {
+                own.push(damage(
+                    &Finding::new(effect, "").part().to_string(),
+                    &Remedy::None.to_string(),
+                    now,
+                ));
             }
+            all.extend(own);
         }
         all
     }
@@ -61,11 +76,22 @@ impl Damage {
         let Damage { part, age_seconds, .. } = self;
         let repair = match self.effect.filter(|_| !self.is_repaired) {
             None | Some(condition::Damage::Rows) => &self.repair,
+            Some(condition::Damage::Disputed) => {
+                return "has other data than some members, and serves it".to_owned();
+            }
             Some(condition::Damage::Log) => "waits for its repair",
-            Some(condition::Damage::Diverged) => "refuses all keys, because the majority has other data",
+            Some(condition::Damage::Diverged) => {
+                return "keeps its data and refuses all keys, because the majority has other data".to_owned();
+            }
             Some(condition::Damage::Stalled) => "refuses all keys, because it cannot apply entries",
         };
         format!("found its {part} damaged {} min ago, and {repair}", age_seconds / 60)
+    }
+
+    /// Whether the member only knows that members differ. Its own data may be the right one.
+    pub fn is_difference(&self) -> bool {
+        !self.is_repaired
+            && matches!(self.effect, Some(condition::Damage::Disputed | condition::Damage::Diverged))
     }
 
     /// The line of `status`.

@@ -1,10 +1,11 @@
-//! Compares the data of all members that answer, by their hashes at one revision.
+//! Compares the data of all members that answer, by their hashes at one revision, and by their revisions at one index of the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use stanchion_client::proto::{HashKvRequest, HashKvResponse};
+use stanchion_client::proto::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Code, Error, Reason};
+use stanchion_member::condition::Damage;
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
@@ -26,6 +27,8 @@ pub struct Data {
     pub hashes: BTreeMap<u64, u32>,
     /// Members that answer but were not compared, with the reason.
     pub skipped: BTreeMap<u64, String>,
+    /// The revisions by member id, if they differ at the same index of the log. They then decide instead of the hashes.
+    pub revisions: BTreeMap<u64, i64>,
 }
 
 type Answers = Vec<(u64, Result<HashKvResponse, Error>)>;
@@ -33,6 +36,25 @@ type Answers = Vec<(u64, Result<HashKvResponse, Error>)>;
 impl Data {
     /// Requests the hashes. Each member reads its whole database for this, so there is no time limit.
     pub async fn compare(client: &Client, cluster: &Cluster) -> Data {
+        let revisions = different_revisions(client, cluster).await;
+        Data::compare_hashes(client, cluster).await.weigh(cluster, revisions)
+    }
+
+    /// Adds different revisions. A majority does not decide against a member with more writes or with valid checksums.
+    pub(crate) fn weigh(mut self, cluster: &Cluster, revisions: BTreeMap<u64, i64>) -> Data {
+        if !revisions.is_empty() {
+            self.compared = compare(&cluster.membership(), &revisions);
+        }
+        let of_majority = revisions.iter().find(|(id, _)| !self.damaged().contains(id)).map(|(_, it)| it);
+        let may_be_right = cluster.answers().any(|(seen, answer)| {
+            let is_ahead = revisions.get(&seen.member.id) > of_majority;
+            self.damaged().contains(&seen.member.id)
+                && (is_ahead || answer.condition().damage == Some(Damage::Disputed))
+        });
+        Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }
+    }
+
+    async fn compare_hashes(client: &Client, cluster: &Cluster) -> Data {
         let headers = cluster.answers().filter_map(|(_, answer)| answer.status.header);
         let mut revision = common_revision(headers.map(|header| header.revision).collect());
         if cluster.answers().count() < 2 {
@@ -77,13 +99,44 @@ impl Data {
             (*id, answer.as_ref().err().map_or(elsewhere, Error::to_string))
         });
         let skipped = skipped.collect();
-        Data { compared: compare(&cluster.membership(), &hashes), revision, hashes, skipped }
+        Data {
+            compared: compare(&cluster.membership(), &hashes),
+            revision,
+            hashes,
+            skipped,
+            revisions: BTreeMap::new(),
+        }
     }
 
     /// Ids of the members that differ from the majority.
     pub fn damaged(&self) -> &[u64] {
         if let Compared::Minority(ids) = &self.compared { ids } else { &[] }
     }
+}
+
+/// Returns the revisions of the members at the newest index, if they differ.
+///
+/// A status reads the index and the revision one after the other, so only values that stay the same for a while count. While
+/// clients write, the hashes reveal different revisions.
+async fn different_revisions(client: &Client, cluster: &Cluster) -> BTreeMap<u64, i64> {
+    let place =
+        |status: &StatusResponse| (status.raft_applied_index, status.header.unwrap_or_default().revision);
+    let newest = cluster.answers().map(|(_, answer)| answer.status.raft_applied_index).max();
+    let at_newest =
+        || cluster.answers().filter(|(_, answer)| Some(answer.status.raft_applied_index) == newest);
+    let revisions: BTreeMap<u64, i64> =
+        at_newest().map(|(seen, answer)| (seen.member.id, place(&answer.status).1)).collect();
+    if revisions.values().min() == revisions.values().max() {
+        return BTreeMap::new();
+    }
+    tokio::time::sleep(PAUSE).await;
+    for (_, answer) in at_newest() {
+        let again = async { client.at(&answer.endpoint)?.call(&StatusRequest {}).await }.await;
+        if !again.is_ok_and(|status| place(&status) == place(&answer.status)) {
+            return BTreeMap::new();
+        }
+    }
+    revisions
 }
 
 /// Returns a revision that most members have reached, or 0 for the current one if they all have the same. For the

@@ -21,6 +21,7 @@ export function condition(member, cluster) {
   if (!member.is_connected) return { level: "bad", text: member.name ? "Not connected" : "Not started" };
   if (alarm) return { level: "bad", text: `Alarm ${alarm.type}` };
   if (isDamaged(member)) return { level: "bad", text: "Damaged" };
+  if (reports(member, "disputed")) return { level: "bad", text: "Data differs" };
   if (reports(member, "damaged-log")) return { level: "warning", text: "Damaged log" };
   if (hasFullDisk(member)) return { level: "bad", text: "Disk full" };
   if (member.is_leader) return { level: "accent", text: "Leader" };

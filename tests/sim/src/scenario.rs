@@ -303,11 +303,13 @@ impl Scenario {
     }
 
     /// Damages the files of one member at a time. Half of these runs use `--auto-join`. Some have hardly any damage, so
-    /// that they show false alarms. One in ten has a wrong value in a directory of etcd, and no other fault.
+    /// that they show false alarms. One in ten has wrong data in directories of etcd, and no other fault.
     #[must_use]
     pub fn with_damage(self) -> Scenario {
         if !self.auto_join && Random::of(self.seed, "wrong value", 0).chance(0.1) {
             let calm = Scenario { members: 3, faults: Vec::new(), quota_bytes: None, ..self };
+            // A member can then rebuild its database from its log, and gets no copy of another one.
+            let calm = Scenario { snapshot_count: 1_000_000, ..calm };
             return Scenario { damage_us: Some(300_000), wrong_value: true, think_us: 20_000, ..calm };
         }
         let mut random = Random::of(self.seed, "damage", u64::MAX);

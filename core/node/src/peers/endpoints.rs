@@ -144,6 +144,14 @@ impl Endpoints for Questions {
         self.shared.flows.get().map(|flows| prost::Message::encode_to_vec(&flows.0()).into())
     }
 
+    fn digest(&self) -> Option<Answer<Bytes, String>> {
+        let leases = self.leases.clone();
+        Some(Box::pin(async move {
+            let digest = leases.digest(None).await.ok_or_else(|| refusal::STOPPED.to_string())?;
+            Ok(digest.to_json().into())
+        }))
+    }
+
     fn card(&self) -> Option<Bytes> {
         self.shared.descriptor.lock().clone()
     }

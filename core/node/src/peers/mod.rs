@@ -18,6 +18,7 @@ mod probe;
 mod questions;
 mod renewals;
 mod snapshots;
+mod states;
 
 pub use crate::inboxes::PeerMessage;
 pub use descriptors::{Admission, AdmissionError, MemberList};
@@ -31,3 +32,4 @@ pub use other_clusters::report_other_clusters;
 pub(crate) use probe::{probe, search_round};
 pub(crate) use questions::{ask_hashes, others};
 pub use stanchion_replica::membership::auto::round_limit;
+pub(crate) use states::ask_states;

@@ -158,6 +158,7 @@ impl ApplierLoop {
             ToApplier::Leases(reply) => {
                 let _ = reply.send(self.machine.applier().lessor().list());
             }
+            ToApplier::Digest(index, reply) => _ = reply.send(self.machine.digest(index)),
             ToApplier::MayRenew(user, id, reply) => {
                 let _ =
                     reply.send(self.machine.applier().check_renewal(user.info(), id).map_err(RpcError::from));

@@ -3,7 +3,7 @@
 //! The thread first finishes the opening of the store: it loads the index, and finds the free pages of the file. Then it
 //! writes a checkpoint whenever one is due. The checkpoint also has the checksums of the rows.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,8 @@ const KEY_BYTES: u64 = 64;
 
 pub(crate) struct Checkpoints {
     pub(crate) shared: Arc<Shared>,
+    /// Path of the checkpoint.
+    pub(crate) path: PathBuf,
     /// This thread measures it while the committer sleeps.
     pub(crate) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
@@ -68,7 +70,8 @@ impl Checkpoints {
         if disk_space::free(store.path()).is_some_and(|free| free < needed) {
             return Ok(());
         }
-        let damage = store.checkpoint_damage();
+        // The file may be deleted at any time.
+        let damage = store.checkpoint_damage().filter(|_| self.path.exists());
         *last = Some((Instant::now(), store.revision()));
         match store.checkpoint(CheckpointExtent::Usual, &mut self.paced(store)) {
             // The last checkpoint stays, and a single member goes on with its other rows.

@@ -87,7 +87,11 @@ impl Supervision {
 
     /// Reports damage. It takes effect before this call returns.
     pub(crate) fn report(&self, damage: Damage, what: &dyn Display) {
-        let finding = Finding::new(damage, what);
+        self.report_finding(Finding::new(damage, what));
+    }
+
+    /// Same as [`report`](Self::report).
+    pub(crate) fn report_finding(&self, finding: Finding) {
         if self.supervisor.get().is_some() && self.with(|supervisor| supervisor.handle_damage(finding)) {
             self.wake();
         }

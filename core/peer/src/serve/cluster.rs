@@ -46,6 +46,13 @@ pub(super) async fn answer(
             if answered { reply::of_cluster(response, identity) } else { response }
         }
         "/members/status" => reply::of_cluster(report(endpoints).await, identity),
+        "/members/digest" => match endpoints.digest() {
+            Some(digest) => match digest.await {
+                Ok(digest) => reply::with_type(StatusCode::OK, JSON, digest),
+                Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error),
+            },
+            None => reply::not_found(),
+        },
         "/members/flows" => endpoints
             .flows()
             .map_or_else(reply::not_found, |flows| reply::with_type(StatusCode::OK, PROTOBUF, flows)),

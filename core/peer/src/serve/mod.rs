@@ -206,7 +206,7 @@ impl PeerServer {
             "/raft/probing" => reply::with_type(StatusCode::OK, "text/plain; charset=utf-8", probe::answer()),
             "/raft/stream" => reply::redirect("/raft/stream/"),
             "/version" | "/members" | CARD | "/members/status" | "/members/flows" | "/members/hashkv"
-            | "/downgrade/enabled"
+            | "/members/digest" | "/downgrade/enabled"
                 if !is(&Method::GET) =>
             {
                 reply::not_allowed(Some("GET"))

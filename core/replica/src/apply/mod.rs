@@ -36,6 +36,7 @@ pub use error::{ApplyError, Fatal};
 pub use kv::range_options;
 pub use txn::{ReadFailure, fails, read_txn};
 
+use crate::member::lease_hash;
 use crate::membership::{Change, Cluster};
 use auth::AuthRequest;
 use error::Failure;
@@ -71,6 +72,8 @@ pub struct Applier {
     auth: Arc<AuthStore>,
     applied: Applied,
     settings_changed: u64,
+    /// See [`Digest::leases`](crate::member::Digest::leases).
+    lease_sum: u64,
     deferral: Deferral,
 }
 
@@ -418,6 +421,7 @@ impl Applier {
         request: &pb::LeaseGrantRequest,
     ) -> Result<Reply, Failure> {
         let stored = self.lessor.grant(now_ms, request.id, request.ttl)?;
+        self.lease_sum = self.lease_sum.wrapping_add(lease_hash(stored.id, stored.ttl_seconds));
         schema::put_lease(txn, lease_record(stored));
         Ok(Reply::LeaseGrant(pb::LeaseGrantResponse {
             header: kv::header(txn.revision()),
@@ -429,7 +433,9 @@ impl Applier {
 
     /// Deletes a lease and its keys in one revision and one commit.
     fn revoke(&mut self, txn: &mut WriteTxn<'_>, request: &pb::LeaseRevokeRequest) -> Result<Reply, Failure> {
+        let ttl_seconds = self.lessor.time_to_live(0, request.id).map_or(0, |ttl| ttl.granted_seconds);
         let keys = self.lessor.revoke(request.id)?;
+        self.lease_sum = self.lease_sum.wrapping_sub(lease_hash(request.id, ttl_seconds));
         for key in &keys {
             txn.delete_range(KeyRange::single(key), false)?;
         }
@@ -531,6 +537,10 @@ impl Applier {
     #[must_use]
     pub fn settings_changed(&self) -> u64 {
         self.settings_changed
+    }
+
+    pub(crate) fn lease_sum(&self) -> u64 {
+        self.lease_sum
     }
 
     /// Members at the applied entry.

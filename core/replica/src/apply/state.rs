@@ -9,6 +9,7 @@ use stanchion_mvcc::{Recovered, Store};
 
 use super::auth::stored_auth;
 use super::{Applier, Config, Fatal};
+use crate::member::lease_hash;
 use crate::membership::Cluster;
 
 impl Applier {
@@ -21,6 +22,7 @@ impl Applier {
         let from = store.read();
         let mut auth = stored_auth(&from).map_err(load)?;
         let leases = schema::leases(&from).map_err(load)?;
+        let lease_sum = leases.iter().map(|lease| lease_hash(lease.id, lease.ttl)).fold(0, u64::wrapping_add);
         let mut lessor =
             Lessor::recover(config.lease.clone(), leases.into_iter().map(stored_lease)).map_err(load)?;
         for attached in &recovered.lease_keys {
@@ -45,6 +47,7 @@ impl Applier {
             applied: recovered.applied,
             auth: Arc::new(auth),
             settings_changed: 0,
+            lease_sum,
             deferral: super::Deferral::beyond(usize::MAX),
             config,
             store,

@@ -118,6 +118,12 @@ pub struct Booted {
 }
 
 impl Booted {
+    /// Whether this start has created an initial member of a cluster.
+    #[must_use]
+    pub fn is_founder(&self) -> bool {
+        self.recovery.is_none() && !self.start.entries.is_empty()
+    }
+
     /// Members as of the last committed entry. Raft sends messages to them before the applier reaches that entry.
     #[must_use]
     pub fn committed_members(&self) -> Cluster {

@@ -22,10 +22,13 @@
 //! [`Consensus::handle_written`]: crate::consensus::Consensus::handle_written
 //! [`Consensus::handle_applied`]: crate::consensus::Consensus::handle_applied
 
+mod digest;
 mod log_writer;
 mod request;
 mod state_machine;
 
+pub use digest::Digest;
+pub(crate) use digest::lease_hash;
 pub use log_writer::{LogError, LogWriter, Retention};
 pub use request::OwnRequest;
 pub use state_machine::{AppliedBatch, DatabaseFiles, StateMachine};

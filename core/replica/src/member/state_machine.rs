@@ -13,6 +13,7 @@ use stanchion_mvcc::{Store, StoreSettings};
 use stanchion_raft::{ConfChange, Entry, EntryType, Role};
 use stanchion_snap::Snapshotter;
 
+use super::digest::{Digest, Digests};
 use super::request::OwnRequest;
 use crate::apply::{Applier, Effect, Fatal, NO_SPACE, Reply};
 use crate::boot::{BootError, Layout, install_database};
@@ -49,6 +50,7 @@ pub struct DatabaseFiles {
 #[derive(Debug)]
 pub struct StateMachine {
     applier: Applier,
+    digests: Digests,
     member_id: u64,
     /// Election timeout in milliseconds.
     election_ms: u64,
@@ -64,8 +66,16 @@ impl StateMachine {
     /// Creates the state machine of a member.
     #[must_use]
     pub fn new(applier: Applier, member_id: u64, election_ms: u64) -> StateMachine {
-        let pending_checkpoints = BTreeMap::new();
-        StateMachine { applier, member_id, election_ms, leads: None, opened_term: 0, pending_checkpoints }
+        let (digests, pending_checkpoints) = (Digests::new(&applier), BTreeMap::new());
+        StateMachine {
+            applier,
+            digests,
+            member_id,
+            election_ms,
+            leads: None,
+            opened_term: 0,
+            pending_checkpoints,
+        }
     }
 
     /// Applies a batch. Calls `applied` after each entry with the new state and the entry's effect, if any.
@@ -104,6 +114,7 @@ impl StateMachine {
             if effect.as_ref().is_some_and(|effect| effect.kind == Some(RequestKind::LeaseCheckpoint)) {
                 self.count_checkpoints(entry);
             }
+            self.digests.note(&self.applier);
             applied(&self.applier, entry, effect.as_ref());
             effects.extend(effect);
         }
@@ -165,6 +176,7 @@ impl StateMachine {
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;
         let store = Arc::new(store);
         self.applier.install(store.clone(), &recovered)?;
+        self.digests = Digests::new(&self.applier);
         self.settle_primary(now_ms);
         Ok(store)
     }
@@ -220,6 +232,12 @@ impl StateMachine {
     #[must_use]
     pub fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    /// The digest after the entry `index`, or after the last applied one. `None` if the entry is too old, or not applied yet.
+    #[must_use]
+    pub fn digest(&self, index: Option<u64>) -> Option<Digest> {
+        self.digests.at(&self.applier, index.unwrap_or(self.applier.applied().index))
     }
 
     /// Term in which this member is leader.

@@ -1,9 +1,11 @@
 //! The journal of a member's damage and repairs: a file that survives them, also a change of the id.
 //!
-//! The file has one line of JSON and one with its SHA-1. A damaged journal counts as empty, because the checks find
+//! The file has one line of JSON and one with its SHA-1. If it is damaged, a new one begins with that finding. The checks find
 //! unrepaired damage again.
 
 use std::fmt;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,9 @@ const DAY_SECONDS: u64 = 24 * 60 * 60;
 /// The word in logs and metrics for an event without a [`Remedy`].
 pub const PENDING: &str = "pending";
 
+/// The beginning of the description with which a member records that it is outvoted.
+pub(crate) const OUTVOTED: &str = "the majority of the members has other data";
+
 /// A part of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -40,6 +45,8 @@ pub enum Part {
     Checkpoint,
     /// A snapshot file.
     Snapshot,
+    /// The journal itself.
+    Journal,
 }
 
 impl fmt::Display for Part {
@@ -49,6 +56,7 @@ impl fmt::Display for Part {
             Part::Database => "database",
             Part::Checkpoint => "checkpoint",
             Part::Snapshot => "snapshot",
+            Part::Journal => "journal",
         })
     }
 }
@@ -106,6 +114,10 @@ impl Event {
     pub fn new(at: u64, part: Part, what: impl fmt::Display) -> Event {
         Event { at, part, what: what.to_string().chars().take(WHAT_MAX).collect(), remedy: None }
     }
+
+    fn is_outvote(&self) -> bool {
+        self.remedy == Some(Remedy::None) && self.what.starts_with(OUTVOTED)
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -126,24 +138,44 @@ struct Contents {
 pub struct Journal {
     files: Option<(Arc<dyn Disk>, Layout)>,
     contents: Contents,
+    /// Why the file could not be read, until that is recorded.
+    fault: Option<String>,
 }
 
 fn checksum(json: &str) -> String {
     Sha1::digest(json).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+fn read(disk: &dyn Disk, path: &Path) -> io::Result<Contents> {
+    if disk.metadata(path)?.len > FILE_MAX {
+        return Err(io::Error::other("it is too large"));
+    }
+    let text = String::from_utf8(disk.read(path)?).unwrap_or_default();
+    let checked = text.split_once('\n').filter(|(json, sum)| sum.trim_end() == checksum(json));
+    let (json, _) = checked.ok_or_else(|| io::Error::other("its checksum is wrong"))?;
+    let contents = serde_json::from_str(json).ok().filter(|contents: &Contents| contents.format == FORMAT);
+    contents.ok_or_else(|| io::Error::other("it has an unknown format"))
+}
+
 impl Journal {
     /// Reads the journal. A member without damage has no file.
     #[must_use]
     pub fn open(disk: Arc<dyn Disk>, layout: &Layout) -> Journal {
-        let read = || {
-            disk.metadata(&layout.repairs).ok().filter(|file| file.len <= FILE_MAX)?;
-            let text = String::from_utf8(disk.read(&layout.repairs).ok()?).ok()?;
-            let (json, _) = text.split_once('\n').filter(|(json, sum)| sum.trim_end() == checksum(json))?;
-            serde_json::from_str(json).ok().filter(|contents: &Contents| contents.format == FORMAT)
+        let empty = Contents { format: FORMAT, ..Contents::default() };
+        let (contents, fault) = match read(&*disk, &layout.repairs) {
+            Ok(contents) => (contents, None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (empty, None),
+            Err(error) => (empty, Some(format!("{}: {error}", layout.repairs.display()))),
         };
-        let contents = read().unwrap_or(Contents { format: FORMAT, ..Contents::default() });
-        Journal { files: Some((disk, layout.clone())), contents }
+        Journal { files: Some((disk, layout.clone())), contents, fault }
+    }
+
+    /// Replaces a file that could not be read by one with that finding.
+    pub(super) fn renew(&mut self, seconds: u64) -> Result<(), BootError> {
+        let Some(fault) = self.fault.take() else { return Ok(()) };
+        let what =
+            format!("{fault}; earlier findings are lost, and a rebuild may apply writes that were refused");
+        self.record(Event { remedy: Some(Remedy::Rewritten), ..Event::new(seconds, Part::Journal, what) })
     }
 
     /// The last events, oldest first.
@@ -195,14 +227,41 @@ impl Journal {
     ) -> Result<(), BootError> {
         let remedy = (!is_pending).then_some(Remedy::None);
         let event = Event { remedy, ..Event::new(seconds, finding.part(), &finding.what) };
-        self.contents.events.pop_if(|last| last.part == event.part && last.remedy == Some(Remedy::None));
+        self.contents.events.pop_if(|last| {
+            last.part == event.part
+                && last.remedy == Some(Remedy::None)
+                && (!last.is_outvote() || event.is_outvote())
+        });
         self.record(event)
     }
 
-    /// Whether the last finding has had no repair.
+    /// Whether the last finding has had no repair, or may have been lost with the file.
     #[must_use]
     pub fn has_tolerated_damage(&self) -> bool {
-        self.events().last().is_some_and(|last| last.remedy == Some(Remedy::None))
+        self.events()
+            .last()
+            .is_some_and(|last| last.remedy == Some(Remedy::None) || last.part == Part::Journal)
+    }
+
+    /// Whether a majority has had other data than this database. It then needs a comparison before it is served.
+    #[must_use]
+    pub fn was_outvoted(&self) -> bool {
+        let is_replaced = |event: &Event| {
+            matches!(
+                event.remedy,
+                Some(Remedy::Fetched | Remedy::Replayed | Remedy::Restored | Remedy::NewId)
+            )
+        };
+        self.events().iter().rev().take_while(|event| !is_replaced(event)).any(Event::is_outvote)
+    }
+
+    /// Removes that finding, because a comparison has confirmed the database, or because the member has another one.
+    pub fn end_outvote(&mut self) -> Result<(), BootError> {
+        if !self.was_outvoted() {
+            return Ok(());
+        }
+        self.contents.events.retain(|event| !event.is_outvote());
+        self.save()
     }
 
     /// Ends the pending repair of a part.
@@ -214,7 +273,7 @@ impl Journal {
     }
 
     /// Removes the pending damage of the log, because the member continues with this log as it is.
-    pub fn withdraw_log_damage(&mut self) -> Result<(), BootError> {
+    pub(super) fn withdraw_log_damage(&mut self) -> Result<(), BootError> {
         let is_pending = |event: &Event| event.part == Part::Log && event.remedy.is_none();
         let Some(at) = self.events().iter().position(is_pending) else { return Ok(()) };
         self.contents.events.remove(at);
@@ -249,6 +308,7 @@ impl Journal {
         while let Some(part) = self.pending().map(|event| event.part) {
             self.close(part, Remedy::NewId)?;
         }
+        self.end_outvote()?;
         self.forget_refused()
     }
 
@@ -258,5 +318,49 @@ impl Journal {
         let text = format!("{json}\n{}\n", checksum(&json));
         small_file::write(&**disk, path, text.as_bytes())
             .map_err(|source| BootError::Io { path: path.clone(), source })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stanchion_disk::SimDisk;
+
+    use super::*;
+    use crate::supervisor::Damage;
+
+    fn opener() -> (SimDisk, Layout, impl Fn() -> Journal) {
+        let (disk, layout) = (SimDisk::new(1), Layout::new(Path::new("/data"), None));
+        disk.create_dir_all(&layout.member, 0o700).unwrap();
+        (disk.clone(), layout.clone(), move || Journal::open(Arc::new(disk.clone()), &layout))
+    }
+
+    #[test]
+    fn a_damaged_journal_is_a_finding_and_a_missing_one_is_not() {
+        let (disk, layout, open) = opener();
+        open().renew(5).unwrap();
+        assert_eq!(open().events(), []);
+        open().refuse(7).unwrap();
+        disk.flip_bit(&layout.repairs, 20, 0).unwrap();
+        open().renew(5).unwrap();
+        let journal = open();
+        let [Event { at: 5, part: Part::Journal, what, .. }] = journal.events() else {
+            panic!("{journal:?}")
+        };
+        assert!(what.contains("its checksum is wrong") && journal.has_tolerated_damage(), "{what}");
+    }
+
+    #[test]
+    fn an_outvote_lasts_until_the_database_is_confirmed_or_replaced() {
+        let (_, _, open) = opener();
+        let outvote = || open().record_finding(1, &Finding::new(Damage::Diverged, OUTVOTED), false).unwrap();
+        outvote();
+        open().record_finding(2, &Finding::new(Damage::Stalled, "page 7"), false).unwrap();
+        assert!(open().was_outvoted());
+        open().end_outvote().unwrap();
+        assert!(!open().was_outvoted());
+        outvote();
+        open().record(Event::new(3, Part::Database, "it is missing")).unwrap();
+        open().close(Part::Database, Remedy::Fetched).unwrap();
+        assert!(!open().was_outvoted());
     }
 }

@@ -12,30 +12,32 @@
 //! | log | it has lost only entries that the database has | the log drops them |
 //! | log | otherwise | the member may have voted or acknowledged, so it needs a new id |
 //!
-//! The running member writes a damaged checkpoint or snapshot file again.
+//! The running member writes a damaged checkpoint or snapshot file again. With `--force-new-cluster`, the member has no peers.
 
 mod fetch;
 mod journal;
 mod log_end;
 mod rebuild;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::{Store, StoreSettings};
+use stanchion_mvcc::{FileError, Store, StoreSettings};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark, Wal, newest_snapshot};
 
 pub use fetch::Recipient;
+pub(crate) use journal::OUTVOTED;
 pub use journal::{Event, Journal, PENDING, Part, Remedy};
 pub use log_end::{LogEnd, read_log_end};
 pub use rebuild::Rebuild;
 
 use crate::apply::Config;
-use crate::boot::{BootError, Booted, Bootstrap, Layout, boot};
+use crate::boot::{BootError, Booted, Bootstrap, Layout, boot, boot_alone};
 use crate::membership::Cluster;
 use crate::snapshot::of_image;
+use crate::supervisor::{Damage, Finding};
 
 /// Free space in bytes that damaged files leave, if they are kept.
 const SPACE_LEFT: u64 = 4 * SEGMENT_SIZE;
@@ -84,7 +86,7 @@ pub enum RepairError {
     #[error(
         "{what}; no majority of other members can replace the database. With an archive, `stanchion util rebuild --data-dir \
          {0} --from ARCHIVE` loses no write. Otherwise restore a snapshot. `stanchion util snapshot restore \
-         {0}/member/snap/db --skip-hash-check --accept-damage` accepts the damaged data",
+         {0}/member/snap/db --skip-hash-check --accept-damage` keeps all readable rows",
         data_dir.display()
     )]
     Alone {
@@ -92,6 +94,18 @@ pub enum RepairError {
         what: String,
         /// The data directory.
         data_dir: PathBuf,
+    },
+    /// The log of a member with `--force-new-cluster` is damaged.
+    #[error(
+        "{what}; no other member has the log. `stanchion util snapshot restore {} --skip-hash-check` makes a new member \
+         from the database",
+        db.display()
+    )]
+    LogLost {
+        /// The damage.
+        what: String,
+        /// Path of the database.
+        db: PathBuf,
     },
     /// A received database does not fit. Another attempt may succeed.
     #[error("the new database is refused: {0}")]
@@ -115,6 +129,8 @@ pub struct Start {
     pub bootstrap: Bootstrap,
     /// Number of repairs within a day after which the member stops; 0 = no repairs.
     pub repairs_per_day: usize,
+    /// The member leaves its cluster with [`force_new_cluster`](crate::force::force_new_cluster), so no peer can repair it.
+    pub is_forced: bool,
 }
 
 /// The time and the free space at a step of a repair.
@@ -141,6 +157,7 @@ impl Start {
     /// # Errors
     /// [`RepairError`].
     pub fn open(&self, journal: &mut Journal, now: Now) -> Result<Opened, RepairError> {
+        journal.renew(now.seconds)?;
         if !stanchion_wal::exists(&*self.disk, &self.layout.wal).map_err(BootError::from)? {
             let booted = self.boot()?;
             journal.begin_member()?;
@@ -149,6 +166,10 @@ impl Start {
         if journal.pending().is_some() && self.is_restored() {
             // The damage concerns files that an operator has replaced.
             journal.begin_member()?;
+        }
+        if self.is_forced {
+            // An earlier start may have refused the same log as too short.
+            journal.withdraw_log_damage()?;
         }
         // Each part is repaired at most once, so the loop ends.
         let mut repaired = Vec::new();
@@ -160,6 +181,9 @@ impl Start {
                         if last < journal.last_refused() {
                             // A restored member has replaced the former one.
                             journal.forget_refused()?;
+                        }
+                        if booted.rebuilt_after == Some(0) {
+                            journal.end_outvote()?;
                         }
                         journal.blank_refused(&mut booted.start.entries);
                         return Ok(Opened::Sound(Box::new(booted)));
@@ -176,8 +200,15 @@ impl Start {
             }
             if part == Part::Log {
                 self.allow(journal, &what, now)?;
-                self.salvage_log(what, now)?;
+                self.salvage_log(what, now).map_err(|error| match error {
+                    RepairError::NeedsNewId { what } if self.is_forced => {
+                        RepairError::LogLost { what, db: self.layout.db.clone() }
+                    }
+                    error => error,
+                })?;
                 journal.close(Part::Log, Remedy::DroppedEntries)?;
+            } else if self.is_forced {
+                self.repair_alone(journal, what, now)?;
             } else {
                 let recipient = match Recipient::open(self, journal) {
                     Ok(recipient) => recipient,
@@ -206,6 +237,7 @@ impl Start {
     }
 
     fn boot(&self) -> Result<Booted, BootError> {
+        let boot = if self.is_forced { boot_alone } else { boot };
         boot(
             self.disk.clone(),
             &self.layout,
@@ -267,7 +299,7 @@ impl Start {
         });
         let (snapshot, is_own) = match opened {
             Some(Ok(opened)) => opened,
-            Some(Err(error)) if !error.is_damage() => return Err(BootError::from(error).into()),
+            Some(Err(error)) if !is_damage(&error) => return Err(BootError::from(error).into()),
             _ => return Err(RepairError::NeedsNewId { what }),
         };
         let (mark, end) =
@@ -311,6 +343,16 @@ pub fn peers_can_repair(cluster: &Cluster, own: u64) -> bool {
     cluster.is_majority(cluster.voters().filter(|voter| voter.id != own).count())
 }
 
+/// Returns the findings about a deleted database or log. A running member still has both open, but its next
+/// start would not find them.
+pub fn deleted_files(disk: &dyn Disk, layout: &Layout) -> impl Iterator<Item = Finding> + use<> {
+    let finding = |damage, path: &Path| Finding::new(damage, format!("{} has been deleted", path.display()));
+    let database = matches!(disk.exists(&layout.db), Ok(false)).then(|| finding(Damage::Rows, &layout.db));
+    let log = matches!(stanchion_wal::exists(disk, &layout.wal), Ok(false))
+        .then(|| Finding { needs_new_id: true, ..finding(Damage::Log, &layout.wal) });
+    database.into_iter().chain(log)
+}
+
 /// Removes the database. If `keep` is set, it replaces the last damaged one as `db.broken`.
 fn set_database_aside(disk: &dyn Disk, layout: &Layout, keep: bool) -> Result<(), BootError> {
     let broken = layout.db.with_extension("broken");
@@ -324,6 +366,13 @@ fn set_database_aside(disk: &dyn Disk, layout: &Layout, keep: bool) -> Result<()
         .map_err(|source| BootError::Io { path: layout.db.clone(), source })
 }
 
+/// Whether an error of a member's database is damage. No release writes another version of the file format.
+fn is_damage(error: &stanchion_mvcc::Error) -> bool {
+    use stanchion_bolt::Error::Version;
+    error.is_damage()
+        || matches!(error, stanchion_mvcc::Error::File(FileError::Bolt { source: Version { .. }, .. }))
+}
+
 fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
     result.or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
@@ -335,7 +384,7 @@ impl BootError {
         match self {
             BootError::Wal(error) => error.is_damage().then_some(Part::Log),
             BootError::IncompleteLog { .. } => Some(Part::Log),
-            BootError::Store(error) => error.is_damage().then_some(Part::Database),
+            BootError::Store(error) => is_damage(error).then_some(Part::Database),
             BootError::MissingDatabase { .. } | BootError::DatabaseTooOld { .. } => Some(Part::Database),
             _ => None,
         }
@@ -347,5 +396,27 @@ impl BootError {
         text.strip_suffix(crate::boot::WAYS_BACK)
             .map_or(&*text, |text| text.trim_end_matches([' ', ':', ';']))
             .to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stanchion_disk::SimDisk;
+    use stanchion_mvcc::StoreOptions;
+
+    use super::*;
+
+    #[test]
+    fn a_changed_format_version_is_damage() {
+        let (disk, path) = (SimDisk::new(1), Path::new("db"));
+        let open = || Store::open(Arc::new(disk.clone()), path, &StoreOptions::default());
+        drop(open().unwrap());
+        let page_size = stanchion_bolt::RawFile::open(&disk, path, false).unwrap().page_size();
+        for meta in [0, u64::from(page_size)] {
+            disk.flip_bit(path, meta + 20, 0).unwrap();
+        }
+        let error = BootError::from(open().unwrap_err());
+        assert!(error.to_string().contains("format version 3"), "{error}");
+        assert_eq!(error.damaged_part(), Some(Part::Database));
     }
 }

@@ -88,6 +88,7 @@ impl Rebuild {
             )));
         }
         let mut journal = Journal::open(disk.clone(), layout);
+        journal.renew(now.seconds)?;
         journal.record(Event::new(now.seconds, Part::Database, "an operator has ordered a rebuild"))?;
         set_database_aside(&**disk, layout, now.free >= SPACE_LEFT)?;
         let renamed = disk.rename(&self.path(), &layout.db).and_then(|()| disk.sync_dir(&layout.snap));

@@ -1,4 +1,7 @@
-//! Compares the own store with those of the peers: after each pass of the scrubber, and while it has no checksums of its own.
+//! Compares the own state with those of the peers: after each pass of the scrubber, and while it is not confirmed.
+//!
+//! The member hashes its keys, asks the peers for their hashes at that revision and for their digests, and then looks up its
+//! own digests at their indexes. A read barrier before each step keeps the three in the order of the log.
 
 use std::time::Duration;
 
@@ -6,9 +9,11 @@ use stanchion_condition::Damage;
 use stanchion_mvcc::KvHash;
 
 use super::duty::{Context, Next, Task};
-use super::{Finding, Job, Outcome};
-use crate::corruption::{PeerHash, Verdict, judge};
+use super::verdict::{OwnState, PeerState, Verdict, judge};
+use super::{Finding, Job, Local, Memory, Outcome};
 use crate::is_mutant;
+use crate::member::Digest;
+use crate::repair::OUTVOTED;
 
 /// Number of comparisons without a result after which a starting member serves clients.
 const ATTEMPTS_AT_START: u32 = 5;
@@ -24,38 +29,46 @@ pub(super) struct Comparison {
     step: Step,
     /// The generation of the database, and the number of scrubs, at the beginning of the current comparison.
     subject: (u64, u64),
-    /// Number of scrubs before the last comparison that has confirmed the store.
-    confirmed_scrubs: u64,
+    /// Number of scrubs before the last comparison that has confirmed the store. `None` if one is due without a scrub.
+    confirmed_scrubs: Option<u64>,
     /// Number of comparisons without a result since then.
     failures: u32,
+    /// The members and the connections at the last tick of a dispute.
+    witnesses: (Vec<u64>, Vec<u64>),
+    /// The last process was outvoted, and no comparison has confirmed the state since.
+    was_outvoted: bool,
     allows_start: bool,
 }
 
 /// The job that runs.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 enum Step {
     #[default]
-    Barrier,
+    FirstBarrier,
     Hashing {
         since: Duration,
     },
-    Asking {
-        hash: KvHash,
-        has_keys: bool,
-    },
+    Asking(Evidence),
+    SecondBarrier(Evidence),
+    Digesting(Evidence),
     Marking,
+}
+
+#[derive(Debug)]
+struct Evidence {
+    keys: KvHash,
+    has_keys: bool,
+    peers: Vec<PeerState>,
 }
 
 impl Task for Comparison {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.state.findings.has_damaged_database() {
-            // A member that is about to replace its different data need not serve before.
-            let is_diverged = cx.state.findings.worst() == Some(Damage::Diverged);
-            self.allows_start |= !is_diverged || cx.config.alarms_on_divergence();
+            self.allows_start = true;
             return Next::Idle;
         }
-        self.allows_start |= cx.local.database.is_verified;
-        if cx.local.database.is_verified && self.confirmed_scrubs == cx.state.scrubs {
+        self.allows_start |= cx.local.database.is_verified && !self.was_outvoted;
+        if cx.local.database.is_verified && self.confirmed_scrubs == Some(cx.state.scrubs) {
             self.failures = 0;
             return Next::Idle;
         }
@@ -63,85 +76,121 @@ impl Task for Comparison {
         if cx.is_only_voter() {
             return self.confirm(cx);
         }
-        self.step = Step::Barrier;
+        self.step = Step::FirstBarrier;
         cx.barrier()
     }
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
-        match (self.step, outcome) {
-            (_, Outcome::Failed(_)) => self.retry(),
-            (Step::Barrier, Outcome::Done) => {
-                self.step = Step::Hashing { since: cx.now };
-                Next::Run(Job::Hash)
-            }
-            (Step::Hashing { since }, Outcome::Hash { hash, has_keys }) => {
-                self.step = Step::Asking { hash, has_keys };
+        let (step, next) = match (std::mem::take(&mut self.step), outcome) {
+            (_, Outcome::Failed(_)) => return self.retry(),
+            (Step::FirstBarrier, Outcome::Done) => (Step::Hashing { since: cx.now }, Next::Run(Job::Hash)),
+            (Step::Hashing { since }, Outcome::Hash { hash: keys, has_keys }) => {
                 // A peer needs about as long as this member.
                 let limit = cx.config.request_timeout + 4 * (cx.now - since);
-                Next::Run(Job::AskHashes {
-                    revision: if is_compacted(hash) { 0 } else { hash.revision },
-                    limit,
-                })
+                let revision = if is_compacted(keys) { 0 } else { keys.revision };
+                let evidence = Evidence { keys, has_keys, peers: Vec::new() };
+                (Step::Asking(evidence), Next::Run(Job::AskStates { revision, limit }))
             }
-            (Step::Asking { hash, has_keys }, Outcome::Hashes(peers)) => {
-                self.conclude(cx, hash, has_keys, peers)
+            (Step::Asking(evidence), Outcome::States(peers)) => {
+                (Step::SecondBarrier(Evidence { peers, ..evidence }), cx.barrier())
             }
-            (Step::Marking, Outcome::Done) => Next::Idle,
+            (Step::SecondBarrier(evidence), Outcome::Done) => {
+                let indexes = evidence.peers.iter().filter_map(|peer| Some(peer.digest?.index)).collect();
+                (Step::Digesting(evidence), Next::Run(Job::Digests(indexes)))
+            }
+            (Step::Digesting(evidence), Outcome::Digests(own)) => return self.conclude(cx, &evidence, &own),
+            (Step::Marking, Outcome::Done) => {
+                self.was_outvoted = false;
+                return self.begin(cx);
+            }
             (step, outcome) => unreachable!("{step:?} ends with {outcome:?}"),
-        }
+        };
+        self.step = step;
+        next
     }
 }
 
 impl Comparison {
+    pub(super) fn new(memory: Memory) -> Comparison {
+        let confirmed_scrubs = (!memory.is_founder && !memory.was_outvoted).then_some(0);
+        Comparison { confirmed_scrubs, was_outvoted: memory.was_outvoted, ..Comparison::default() }
+    }
+
     /// Whether the start may go on.
     pub(super) fn allows_start(&self) -> bool {
         self.allows_start
     }
 
-    fn conclude(
-        &mut self,
-        cx: &mut Context<'_>,
-        hash: KvHash,
-        has_keys: bool,
-        mut peers: Vec<PeerHash>,
-    ) -> Next {
-        if cx.local.database.generation != self.subject.0 {
+    /// Notes the members and the connections during a dispute. Returns whether they have changed, which may have ended it.
+    pub(super) fn has_new_witnesses(&mut self, local: &Local) -> bool {
+        let witnesses = (local.cluster.members().map(|member| member.id).collect(), local.connected.clone());
+        let is_new = std::mem::replace(&mut self.witnesses, witnesses) != self.witnesses;
+        if is_new {
+            self.failures = 0;
+        }
+        is_new
+    }
+
+    fn conclude(&mut self, cx: &mut Context<'_>, evidence: &Evidence, digests: &[Digest]) -> Next {
+        let Evidence { keys, has_keys, ref peers } = *evidence;
+        let (cluster, database) = (&cx.local.cluster, &cx.local.database);
+        if database.generation != self.subject.0 {
             return self.begin(cx);
         }
-        peers.retain(|peer| !is_compacted(hash) || peer.current_revision == hash.revision);
-        match judge(&cx.local.cluster, cx.id(), hash, &peers) {
-            Verdict::Confirmed(wrong) => {
-                for member_id in wrong {
-                    tracing::warn!(peer = %format_args!("{member_id:x}"), "a peer has other data than the majority");
+        let (is_verified, revision) = (database.is_verified, database.revision);
+        let own = OwnState { member_id: cx.id(), is_verified, keys, has_keys, revision, digests };
+        match judge(cluster, &own, peers) {
+            // The peer that differs may be the one that has not answered.
+            Verdict::Confirmed if cx.state.is_disputed && peers.len() + 1 < cluster.members().count() => {
+                self.retry()
+            }
+            Verdict::Confirmed => {
+                let without_digest = peers.iter().filter(|peer| peer.digest.is_none()).count();
+                if without_digest > 0 {
+                    tracing::info!(
+                        peers = without_digest,
+                        "users, roles, leases, members and alarms were not compared with the peers that run etcd"
+                    );
                 }
                 self.confirm(cx)
             }
-            Verdict::Damaged if is_mutant!(DivergenceIgnored) && cx.config.alarms_on_divergence() => {
+            Verdict::Outvoted(_) if is_mutant!(DivergenceIgnored) && cx.config.store_check.is_some() => {
                 self.retry()
             }
-            Verdict::Damaged if has_keys => {
-                cx.state.add_finding(Finding::new(
-                    Damage::Diverged,
-                    "the majority of the members has other data",
-                ));
-                Next::Idle
-            }
-            Verdict::Disputed if has_keys => {
-                tracing::error!("the members have different data, and no majority agrees");
+            Verdict::Outvoted(difference) => self.refuse_keys(cx, &difference),
+            Verdict::Disputed(difference) if self.was_outvoted => self.refuse_keys(cx, &difference),
+            Verdict::Disputed(difference) => {
+                tracing::error!(
+                    difference,
+                    "the members have different data; this one keeps and serves its own"
+                );
+                (cx.state.is_disputed, self.confirmed_scrubs) = (true, None);
+                self.has_new_witnesses(cx.local);
                 self.retry()
             }
-            Verdict::Damaged | Verdict::Disputed | Verdict::Unknown => self.retry(),
+            Verdict::Unknown => self.retry(),
         }
     }
 
-    fn confirm(&mut self, cx: &Context<'_>) -> Next {
+    fn confirm(&mut self, cx: &mut Context<'_>) -> Next {
         let (generation, scrubs) = self.subject;
-        self.confirmed_scrubs = scrubs;
-        if cx.local.database.is_verified {
+        self.confirmed_scrubs = Some(scrubs);
+        if std::mem::take(&mut cx.state.is_disputed) {
+            tracing::info!("the members have the same data again");
+        }
+        if cx.local.database.is_verified && !self.was_outvoted {
+            self.failures = 0;
             return Next::Idle;
         }
         self.step = Step::Marking;
         Next::Run(Job::MarkVerified(generation))
+    }
+
+    /// Keeps the data for the operator, and serves none of it.
+    fn refuse_keys(&mut self, cx: &mut Context<'_>, reason: &str) -> Next {
+        cx.state.add_finding(Finding::new(Damage::Diverged, format!("{OUTVOTED}: {reason}")));
+        (cx.state.is_disputed, self.allows_start) = (true, true);
+        Next::Idle
     }
 
     /// Sleeps after a comparison without a result.
@@ -150,6 +199,12 @@ impl Comparison {
         if !self.allows_start {
             if self.failures < ATTEMPTS_AT_START {
                 return Next::Sleep(PAUSE_AT_START);
+            }
+            if self.was_outvoted {
+                tracing::warn!(
+                    "this member was outvoted; it serves no clients before a comparison with the peers"
+                );
+                return Next::Sleep(FIRST_PAUSE);
             }
             tracing::warn!("the database could not be compared with the peers; serving it unchecked");
             (self.allows_start, self.failures) = (true, 1);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::membership::auto::Settings;
+use crate::repair::Journal;
 use crate::space::AutoCompaction;
 use crate::version::Version;
 
@@ -60,11 +61,6 @@ impl Config {
             membership: None,
         }
     }
-
-    /// Whether the operator has chosen the alarm `CORRUPT` as the response to different data. The member then keeps its data.
-    pub(super) fn alarms_on_divergence(&self) -> bool {
-        self.store_check.is_some() || self.compaction_check.is_some()
-    }
 }
 
 /// Facts that the member's files keep across a start.
@@ -72,6 +68,19 @@ impl Config {
 pub struct Memory {
     /// The last finding in the journal has had no repair.
     pub had_damage: bool,
+    /// See [`Journal::was_outvoted`].
+    pub was_outvoted: bool,
+    /// The member has just begun without data, as an initial member. The others may have been restored from a snapshot.
+    pub is_founder: bool,
     /// The last value of [`Action::RememberDiskAlarm`](super::Action::RememberDiskAlarm).
     pub has_disk_alarm: bool,
+}
+
+impl Memory {
+    /// The facts of the journal.
+    #[must_use]
+    pub fn of(journal: &Journal, is_founder: bool) -> Memory {
+        let (had_damage, was_outvoted) = (journal.has_tolerated_damage(), journal.was_outvoted());
+        Memory { had_damage, was_outvoted, is_founder, has_disk_alarm: false }
+    }
 }

@@ -27,18 +27,20 @@ pub struct Finding {
     pub damage: Damage,
     /// Its place and cause.
     pub what: String,
+    /// The whole log is gone, so that no start can keep the member's id.
+    pub needs_new_id: bool,
 }
 
 impl Finding {
     /// Creates a finding.
     pub fn new(damage: Damage, what: impl ToString) -> Finding {
-        Finding { damage, what: what.to_string() }
+        Finding { damage, what: what.to_string(), needs_new_id: false }
     }
 
     /// The part of the data directory that needs a repair.
     #[must_use]
     pub fn part(&self) -> Part {
-        if self.damage.is_in_database() { Part::Database } else { Part::Log }
+        if self.damage == Damage::Log { Part::Log } else { Part::Database }
     }
 }
 
@@ -55,7 +57,9 @@ impl Findings {
     /// Adds a finding. Returns whether it is new.
     pub(super) fn add(&mut self, finding: Finding) -> bool {
         let known = if finding.damage.is_in_database() { &mut self.database } else { &mut self.log };
-        let is_new = known.as_ref().is_none_or(|known| known.damage < finding.damage);
+        let is_new = known
+            .as_ref()
+            .is_none_or(|known| (known.damage, known.needs_new_id) < (finding.damage, finding.needs_new_id));
         if is_new {
             *known = Some(finding.clone());
             self.unrecorded.push_back(finding);
@@ -72,15 +76,24 @@ impl Findings {
     }
 }
 
-/// The damage of the database, unless the member keeps it for the alarm `CORRUPT` and for its operator.
+/// The damage of the database, unless members differ. Only an operator can then tell which data to give up.
 fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
-    let is_kept = |finding: &Finding| finding.damage == Damage::Diverged && cx.config.alarms_on_divergence();
-    cx.state.findings.database.as_ref().filter(|finding| !is_kept(finding))
+    cx.state.findings.database.as_ref().filter(|_| !cx.state.is_disputed || is_mutant!(OutvotedIsReplaced))
+}
+
+/// The damage of the log, unless the next start would end the member.
+fn log_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
+    cx.state.findings.log.as_ref().filter(|finding| !finding.needs_new_id || may_take_new_id(cx))
+}
+
+/// Whether the member could come back with a new id, and would give up no data that only it has.
+fn may_take_new_id(cx: &Context<'_>) -> bool {
+    cx.local.list.is_some() && !cx.is_only_voter() && !cx.state.is_disputed
 }
 
 /// Whether the member has damage that it repairs as soon as it can.
 pub(super) fn wants_repair(cx: &Context<'_>) -> bool {
-    cx.state.findings.log.is_some() || database_to_repair(cx).is_some()
+    log_to_repair(cx).is_some() || database_to_repair(cx).is_some()
 }
 
 /// Runs the passes of the scrubber, which reports its findings like any other reader.
@@ -114,25 +127,19 @@ pub(super) struct Repair {
 impl Task for Repair {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if let Some(finding) = cx.state.findings.unrecorded.pop_front() {
-            // A start repairs a log without peers. It would not notice different data without them, and would serve it.
-            let is_pending = match finding.damage {
-                Damage::Log => true,
-                Damage::Diverged => !cx.config.alarms_on_divergence(),
-                Damage::Rows | Damage::Stalled => false,
-            };
+            // A start repairs a log without peers.
+            let is_pending = finding.damage == Damage::Log;
             return Next::Run(Job::Record { finding, is_pending });
         }
         if !wants_repair(cx) {
             return Next::Idle;
         }
-        let (database, has_damaged_log) = (database_to_repair(cx).cloned(), cx.state.findings.log.is_some());
-        if has_damaged_log && !peers_can_repair(&cx.local.cluster, cx.id()) {
-            // This cluster can never spare the member. The restart is short, and a crash before it could cost the log.
-            return cx.exit(Exit::Repair(Part::Log));
-        }
+        let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         if cx.is_only_voter() {
             return match database {
-                Some(Finding { damage: Damage::Stalled, what }) => cx.exit(Exit::Failed(what)),
+                // The restart is short, and a crash before it could cost the only log.
+                _ if has_damaged_log => cx.exit(Exit::Repair(Part::Log)),
+                Some(Finding { damage: Damage::Stalled, what, .. }) => cx.exit(Exit::Failed(what)),
                 _ => Next::Idle,
             };
         }
@@ -170,6 +177,10 @@ impl Repair {
         cx.state.peers.may_leave(cx.now, Absence::Planned)?;
         match choose_donor(&cx.state.peers, cx.now, |_| Some(0)) {
             Plan::Wait(reason) if needs_donor => Err(reason),
+            Plan::NewId if needs_donor && !may_take_new_id(cx) => {
+                Err("the other voters run etcd, which cannot send its database; replace this member"
+                    .to_owned())
+            }
             _ => Ok(()),
         }
     }

@@ -60,6 +60,8 @@ pub(super) struct State {
     pub(super) is_published: bool,
     pub(super) peers: Peers,
     pub(super) findings: Findings,
+    /// A comparison has shown that members differ. The own database may then be the last right one.
+    pub(super) is_disputed: bool,
     /// Number of complete passes of the scrubber.
     pub(super) scrubs: u64,
     /// The decision to stop. No duty runs after it.
@@ -69,7 +71,16 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(identity: Identity, peers: Peers) -> State {
         let findings = Findings::default();
-        State { identity, stage: Stage::Opened, is_published: false, peers, findings, scrubs: 0, exit: None }
+        State {
+            identity,
+            stage: Stage::Opened,
+            is_published: false,
+            peers,
+            findings,
+            is_disputed: false,
+            scrubs: 0,
+            exit: None,
+        }
     }
 
     /// Adds a finding. Returns whether it is new.

@@ -7,10 +7,10 @@ use stanchion_api::etcdserverpb::AlarmMember;
 use stanchion_condition::Disk;
 use stanchion_mvcc::{KeyRange, KvHash, RangeOptions, Store};
 
-use super::{Duty, Finding};
+use super::{Duty, Finding, PeerState};
 use crate::consensus::Leadership;
 use crate::corruption::PeerHash;
-use crate::member::OwnRequest;
+use crate::member::{Digest, OwnRequest};
 use crate::membership::auto::{Answers, Descriptor, List, Wait};
 use crate::membership::{Change, Cluster};
 use crate::repair::Part;
@@ -147,7 +147,17 @@ pub enum Job {
         /// Time limit.
         limit: Duration,
     },
-    /// Call [`Store::mark_verified`], if the database still has this generation.
+    /// Ask all other members for a read barrier, then for their hashes, and at last for their digests: [`Outcome::States`].
+    AskStates {
+        /// The revision of the hashes; 0 = the current one of each member.
+        revision: i64,
+        /// Time limit of each request.
+        limit: Duration,
+    },
+    /// Look up the own digests at these indexes: [`Outcome::Digests`].
+    Digests(Vec<u64>),
+    /// Call [`Store::mark_verified`] and [`Journal::end_outvote`](crate::repair::Journal::end_outvote), if the database still
+    /// has this generation.
     MarkVerified(u64),
     /// Defragment the own database.
     Defragment,
@@ -178,6 +188,10 @@ pub enum Outcome {
     },
     /// The hashes of the members that have answered.
     Hashes(Vec<PeerHash>),
+    /// The states of the members that have answered.
+    States(Vec<PeerState>),
+    /// The own digests that are still known.
+    Digests(Vec<Digest>),
     /// The answers to the requests for descriptors.
     Descriptors(Answers),
     /// The releases of the members that have answered.

@@ -15,6 +15,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod verdict;
 mod versions;
 
 use std::collections::VecDeque;
@@ -28,6 +29,7 @@ pub use donor::{DonorSearch, FetchFailure, Plan};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
 pub use peers::{PeerReport, PeerStatus};
 pub use timers::Duty;
+pub use verdict::PeerState;
 
 use crate::boot::Identity;
 use duty::{Context, Next, Stage, State, Task};
@@ -96,7 +98,7 @@ impl Supervisor {
             disk_alarm: space::DiskAlarmTask::new(memory.has_disk_alarm),
             membership: membership::Rounds::new(config.membership.clone().unwrap_or_default()),
             quorum: quorum::QuorumLog::default(),
-            comparison: comparison::Comparison::default(),
+            comparison: comparison::Comparison::new(memory),
             versions: versions::Versions::default(),
             downgrade: versions::Downgrade,
             store_check: leader_checks::StoreCheck::default(),
@@ -118,6 +120,9 @@ impl Supervisor {
     pub fn handle_tick(&mut self, now: Duration, local: &Local) {
         if self.tasks.versions.is_outdated(local) {
             self.timers.advance(Duty::Versions, now);
+        }
+        if self.state.is_disputed && self.tasks.comparison.has_new_witnesses(local) {
+            self.timers.advance(Duty::Comparison, now);
         }
         for duty in Duty::ALL {
             self.enter_next_stages(now, local);
@@ -180,7 +185,7 @@ impl Supervisor {
     /// The worst damage that the member has found.
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
-        self.state.findings.worst()
+        self.state.findings.worst().or(self.state.is_disputed.then_some(Damage::Disputed))
     }
 
     /// The condition of the member.

@@ -7,8 +7,7 @@ use stanchion_raft::Role;
 use super::*;
 use crate::apply::NO_SPACE;
 use crate::consensus::Leadership;
-use crate::corruption::PeerHash;
-use crate::member::OwnRequest;
+use crate::member::{Digest, OwnRequest};
 use crate::membership::{Cluster, Member};
 use crate::repair::{Part, peers_can_repair};
 use crate::version::Version;
@@ -75,24 +74,28 @@ struct Driver {
 }
 
 impl Driver {
-    fn opened(voters: u64, adjust: impl FnOnce(&mut Config)) -> Driver {
-        let mut config = Config::new(Version::parse("3.7.0").unwrap());
-        adjust(&mut config);
+    fn opened(voters: u64, memory: Memory) -> Driver {
+        let config = Config::new(Version::parse("3.7.0").unwrap());
         let local = Local {
             cluster: cluster(voters, 0),
             leadership: Leadership { leader: 2, role: Role::Follower, term: 1, ..Leadership::default() },
             connected: (2..=voters).collect(),
             ..Local::default()
         };
-        let supervisor = Supervisor::new(Duration::ZERO, OWN, config, Memory::default());
+        let supervisor = Supervisor::new(Duration::ZERO, OWN, config, memory);
         Driver { supervisor, now: Duration::ZERO, local, probes: BTreeSet::new(), actions: Vec::new() }
     }
 
-    fn serving(voters: u64) -> Driver {
-        let mut driver = Driver::opened(voters, |_| ());
-        driver.local.database.is_verified = true;
+    fn published(voters: u64, is_verified: bool, memory: Memory) -> Driver {
+        let mut driver = Driver::opened(voters, memory);
+        driver.local.database.is_verified = is_verified;
         driver.supervisor.handle_published();
         driver.wait(Duration::ZERO);
+        driver
+    }
+
+    fn serving(voters: u64) -> Driver {
+        let mut driver = Driver::published(voters, true, Memory::default());
         assert_eq!((driver.condition(), driver.take()), (Condition::default(), vec![]));
         driver
     }
@@ -157,12 +160,26 @@ impl Driver {
     /// Runs a comparison in which the own hash is 7.
     fn compare(&mut self, hashes: &[u32]) {
         let hash = KvHash { hash: 7, compact_revision: 3, revision: 9 };
-        let peer =
-            |(member_id, &hash)| PeerHash { member_id, current_revision: 9, hash, compact_revision: 3 };
+        let peer = |(member_id, &other)| PeerState {
+            member_id,
+            revision: 9,
+            keys: KvHash { hash: other, ..hash },
+            digest: Some(Digest::default()),
+        };
         assert!(matches!(self.finish(Outcome::Done), Job::Barrier(_)));
         assert_eq!(self.finish(Outcome::Hash { hash, has_keys: true }), Job::Hash);
-        let job = self.finish(Outcome::Hashes((2..).zip(hashes).map(peer).collect()));
-        assert!(matches!(job, Job::AskHashes { revision: 9, .. }));
+        let job = self.finish(Outcome::States((2..).zip(hashes).map(peer).collect()));
+        assert!(matches!(job, Job::AskStates { revision: 9, .. }));
+        assert!(matches!(self.finish(Outcome::Done), Job::Barrier(_)));
+        assert_eq!(
+            self.finish(Outcome::Digests(vec![Digest::default()])),
+            Job::Digests(vec![0; hashes.len()])
+        );
+    }
+
+    fn assert_keeps_its_files(&mut self) {
+        self.wait(Duration::ZERO);
+        assert_eq!((self.take(), self.probes.len(), self.condition().phase), (vec![], 0, Phase::Serving));
     }
 }
 
@@ -225,11 +242,15 @@ fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
 }
 
 #[test]
-fn a_cluster_without_a_spare_voter_repairs_only_a_log() {
+fn without_a_spare_voter_only_a_single_member_restarts_for_its_log() {
     let mut driver = Driver::serving(2);
     driver.find(Damage::Rows);
     driver.answer(&[Peer::Leads]);
     assert_eq!(driver.take(), []);
+    assert!(driver.find(Damage::Log));
+    assert_eq!(driver.take(), []);
+
+    let mut driver = Driver::serving(1);
     assert!(driver.find(Damage::Log));
     assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
 
@@ -250,7 +271,7 @@ fn the_only_voter_stops_when_it_cannot_apply_entries() {
 
 #[test]
 fn a_database_without_checksums_is_compared_before_the_member_serves() {
-    let mut driver = Driver::opened(3, |_| ());
+    let mut driver = Driver::opened(3, Memory::default());
     driver.wait(SECOND);
     assert_eq!(driver.take(), []);
     driver.supervisor.handle_published();
@@ -263,27 +284,60 @@ fn a_database_without_checksums_is_compared_before_the_member_serves() {
 }
 
 #[test]
-fn an_outvoted_member_replaces_its_data_before_it_serves() {
-    let mut driver = Driver::opened(3, |_| ());
-    driver.supervisor.handle_published();
-    driver.wait(Duration::ZERO);
+fn an_outvoted_member_keeps_its_data_and_refuses_keys() {
+    let mut driver = Driver::published(3, false, Memory::default());
     driver.compare(&[8, 8]);
-    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
-    assert_eq!(driver.condition().phase, Phase::Starting);
-    driver.answer(&[Peer::Leads, Peer::Follows]);
-    driver.assert_leaves_for_its_database();
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
+    assert_eq!(driver.condition(), Condition { damage: Some(Damage::Diverged), ..Condition::default() });
+    driver.find(Damage::Stalled);
+    driver.assert_keeps_its_files();
 }
 
 #[test]
-fn with_the_periodic_check_an_outvoted_member_keeps_its_data_and_refuses_keys() {
-    let mut driver = Driver::opened(3, |config| config.store_check = Some(3600 * SECOND));
-    driver.supervisor.handle_published();
-    driver.wait(Duration::ZERO);
+fn a_restart_does_not_end_an_outvote() {
+    let memory = Memory { was_outvoted: true, ..Memory::default() };
+    let mut driver = Driver::published(3, true, memory);
+    assert_eq!(driver.condition().phase, Phase::Starting);
+    driver.compare(&[8]);
+    assert_eq!(driver.condition().damage, Some(Damage::Diverged));
+
+    let mut driver = Driver::published(3, true, memory);
+    driver.compare(&[7]);
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    assert_eq!(driver.condition(), Condition::default());
+}
+
+#[test]
+fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
+    let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
+    let mut driver = Driver::published(3, true, Memory { is_founder: true, ..Memory::default() });
     driver.compare(&[8, 8]);
-    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
-    driver.wait(60 * SECOND);
-    assert_eq!(driver.condition(), Condition { damage: Some(Damage::Diverged), ..Condition::default() });
-    assert_eq!((driver.take(), driver.probes.len()), (vec![], 0));
+    assert_eq!((driver.condition(), driver.take()), (disputed.clone(), vec![]));
+    driver.local.connected.pop();
+    driver.wait(Duration::ZERO);
+    driver.compare(&[7]);
+    assert_eq!(driver.condition(), disputed);
+    driver.wait(SECOND);
+    driver.compare(&[7, 7]);
+    assert_eq!((driver.condition(), driver.supervisor.deadline()), (Condition::default(), None));
+}
+
+#[test]
+fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Etcd, Peer::Etcd]);
+    assert_eq!(driver.take(), []);
+
+    for voters in [1, 3] {
+        let mut driver = Driver::serving(voters);
+        driver
+            .supervisor
+            .handle_damage(Finding { needs_new_id: true, ..Finding::new(Damage::Log, "deleted") });
+        driver.wait(Duration::ZERO);
+        driver.finish(Outcome::Done);
+        driver.assert_keeps_its_files();
+    }
 }
 
 #[test]

@@ -113,9 +113,21 @@ fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
         findings.push(Finding::new(Severity::Error, "data", cluster.name(*id), fact, remedy));
     }
     if data.compared == Compared::NoMajority {
-        let hashes = data.hashes.iter().map(|(id, hash)| format!("{} has {hash}", cluster.name(*id)));
-        let hashes = hashes.collect::<Vec<_>>().join(", ");
-        let fact = format!("the data differs at revision {revision}, and no hash has a majority: {hashes}");
+        let list = |values: Vec<(u64, String)>| {
+            values
+                .iter()
+                .map(|(id, value)| format!("{} has {value}", cluster.name(*id)))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let fact = if data.revisions.is_empty() {
+            let hashes = list(data.hashes.iter().map(|(id, hash)| (*id, hash.to_string())).collect());
+            format!("the data differs at revision {revision}, and no majority can decide: {hashes}")
+        } else {
+            let revisions =
+                list(data.revisions.iter().map(|(id, it)| (*id, format!("revision {it}"))).collect());
+            format!("the members have applied the same log, but their data differs: {revisions}")
+        };
         findings.push(Finding::new(Severity::Error, "data", "cluster", fact, NO_MAJORITY));
     }
     for (id, reason) in &data.skipped {
@@ -130,7 +142,11 @@ fn removal(cluster: &Cluster, damaged: &[u64]) -> String {
     let sound = at(cluster, |seen| !seen.member.is_learner && !damaged.contains(&seen.member.id));
     let removals: String =
         damaged.iter().map(|id| format!("stanchion ctl member remove {id:x} {sound} && ")).collect();
-    format!("add {} again with an empty directory, after: {removals}{DISARM} {sound}", cluster.names(damaged))
+    format!(
+        "a majority can be wrong, so keep a snapshot of each side, and compare them with stanchion util snapshot diff. If \
+         the majority is right, add {} again without data, after: {removals}{DISARM} {sound}",
+        cluster.names(damaged)
+    )
 }
 
 /// Returns the flag for the endpoints at which the selected members have answered.

@@ -1,24 +1,33 @@
 //! Check of the damage that members have found in their files.
 
-use stanchion_member::condition::Damage::Diverged;
+use stanchion_member::condition::Damage::Log;
 
 use super::finding::{Finding, Severity};
 use crate::damage::Damage;
 use crate::survey::Cluster;
 
+const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
+                       --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
+
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     let finding = |damage: Damage| {
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
-        } else if damage.effect == Some(Diverged) {
+        } else if damage.is_difference() {
             (Severity::Error, "see \"Members with different data\" in docs/emergencies.md")
         } else if cluster.membership().voters().count() > 2 {
             (
                 Severity::Error,
-                "start the missing members; it repairs itself when the others can serve without it",
+                "start the missing members; it repairs itself when the others can serve without it. If none is missing, or \
+                 if its log is deleted, replace the member",
+            )
+        } else if damage.effect == Some(Log) {
+            (
+                Severity::Error,
+                "save a snapshot while it runs, because its next start may fail; its log has the details",
             )
         } else {
-            (Severity::Error, "stop it, and run: stanchion util rebuild --data-dir DIR --from ARCHIVE")
+            (Severity::Error, REBUILD)
         };
         Finding::new(severity, "damage", &damage.member, format!("it {}", damage.fact()), remedy)
     };

@@ -65,7 +65,7 @@ fn remedies(mut cluster: Cluster, hashes: &[u32]) -> Vec<String> {
     cluster.members[hashes.len()..].iter_mut().for_each(|seen| seen.answer = Err("refused".to_owned()));
     let hashes = (1..).zip(hashes.iter().copied()).collect();
     let compared = compare(&cluster.membership(), &hashes);
-    let data = Data { compared, revision: 500, hashes, skipped: BTreeMap::new() };
+    let data = Data { compared, revision: 500, hashes, skipped: BTreeMap::new(), revisions: BTreeMap::new() };
     let findings = [alarms::check(&cluster, Some(&data)), membership::check(&cluster, Some(&data))].concat();
     assert!(findings.iter().all(|finding| MANUAL.contains(&format!("| `{}` |", finding.check))));
     findings.into_iter().map(|finding| finding.remedy).collect()
@@ -82,6 +82,28 @@ fn expect(severity: Severity, name: &str, words: &str, change: impl FnOnce(&mut 
     assert!(MANUAL.contains(&format!("| `{name}` |")), "the manual lacks {name}");
     let said = format!("{}: {} / {}", finding.subject, finding.fact, finding.remedy);
     assert!(said.contains(words), "{words:?} is not in {said:?}");
+}
+
+#[test]
+fn a_member_with_more_writes_or_with_checksums_is_not_outvoted() {
+    use stanchion_member::condition::{self, Condition, Damage};
+    let mut cluster = cluster(3);
+    let remedy = |cluster: &Cluster, hashes: [u32; 3], revisions: &[i64]| {
+        let hashes = (1..).zip(hashes).collect();
+        let compared = compare(&cluster.membership(), &hashes);
+        let data =
+            Data { compared, revision: 2, hashes, skipped: BTreeMap::new(), revisions: BTreeMap::new() };
+        let data = data.weigh(cluster, (1..).zip(revisions.iter().copied()).collect());
+        alarms::check(cluster, Some(&data)).remove(0).remedy
+    };
+    assert!(remedy(&cluster, [7; 3], &[6, 2, 2]).starts_with("remove no member"));
+    assert!(remedy(&cluster, [7; 3], &[2, 6, 6]).contains("member remove 1 "));
+    assert!(remedy(&cluster, [8, 7, 7], &[]).contains("member remove 1 "));
+
+    let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
+    cluster.members[0].answer.as_mut().unwrap().status.errors = condition::to_errors(&disputed);
+    assert!(remedy(&cluster, [8, 7, 7], &[]).starts_with("remove no member"));
+    assert_eq!(super::damage::check(&cluster)[0].fact, "it has other data than some members, and serves it");
 }
 
 #[test]
@@ -169,7 +191,8 @@ fn no_member_is_removed_without_a_quorum() {
 fn only_a_majority_of_hashes_leads_to_a_removal() {
     let sound = "--endpoints=http://10.0.0.2:2379,http://10.0.0.3:2379";
     let first = format!(
-        "add m1 again with an empty directory, after: stanchion ctl member remove 1 {sound} && stanchion ctl alarm disarm {sound}"
+        "a majority can be wrong, so keep a snapshot of each side, and compare them with stanchion util snapshot diff. If the \
+         majority is right, add m1 again without data, after: stanchion ctl member remove 1 {sound} && stanchion ctl alarm disarm {sound}"
     );
     assert_eq!(remedies(cluster(3), &[8, 7, 7]), [first.as_str(); 2]);
     let two = remedies(cluster(5), &[8, 9, 7, 7, 7]).remove(0);

@@ -216,7 +216,9 @@ impl Report {
             );
         }
         if let Some(damage) = self.damage.iter().find(|damage| !damage.is_repaired) {
-            return format!("AT RISK: the {} of {} is damaged; {failed}", damage.part, damage.member);
+            let state =
+                if damage.is_difference() { "differs from that of other members" } else { "is damaged" };
+            return format!("AT RISK: the {} of {} {state}; {failed}", damage.part, damage.member);
         }
         match self.may_fail {
             0 if self.voters == 1 => {

@@ -64,7 +64,7 @@ async fn alarmed(members: &[Member], victim: u64) {
 }
 
 /// Waits until a member refuses reads, so that its clients choose another one. It may not show a changed value before.
-async fn refuses_keys(member: &Member) {
+pub(super) async fn refuses_keys(member: &Member) {
     let request = pb::RangeRequest { key: "k3".into(), serializable: true, ..Default::default() };
     eventually("the refusal", async || match member.kv().range(request.clone()).await {
         Ok(found) => panic!("{found:?}"),

@@ -43,6 +43,18 @@ async fn has_balance(member: &Member) {
     assert_eq!(found.into_inner().kvs[0].value, BALANCE);
 }
 
+/// The member keeps its changed database. It gets another one when the operator has moved that away.
+async fn is_outvoted_until_its_database_is_moved(member: &mut Member) {
+    member.until_said("the majority of the members has other data").await;
+    super::corruption::refuses_keys(member).await;
+    member.stop().await;
+    let db = file(member, "member/snap/db");
+    assert!(std::fs::read(&db).unwrap().windows(BALANCE.len()).any(|text| text == b"balance=9000"));
+    std::fs::rename(&db, file(member, "db.outvoted")).unwrap();
+    member.start();
+    has_balance(member).await;
+}
+
 async fn with_balance(members: Vec<Member>) -> Vec<Member> {
     put(&members[0], "account", BALANCE).await;
     put(&members[0], "other", "sound").await;
@@ -70,8 +82,12 @@ async fn a_damaged_leader_fetches_a_database_until_its_disk_counts_as_bad() {
     assert_eq!(id_of(&members[victim]).await, id);
     assert!(db.with_extension("broken").exists());
     for command in ["status", "doctor"] {
-        let text = ctl(&members[victim], command).1;
-        assert!(text.contains("its database damaged") && text.contains("fetched the database"), "{text}");
+        // The member logs the repair before it serves again.
+        eventually(&format!("the repair in {command}"), async || {
+            let text = ctl(&members[victim], command).1;
+            (text.contains("its database damaged") && text.contains("fetched the database")).then_some(())
+        })
+        .await;
     }
 
     // Reads of the map now raise SIGBUS.
@@ -96,8 +112,7 @@ async fn a_database_without_checksums_is_compared_before_it_is_served() {
     flip(&db, BALANCE).await;
     agreed_leader(&members).await;
     members[0].start();
-    has_balance(&members[0]).await;
-    members[0].until_said("the majority of the members has other data").await;
+    is_outvoted_until_its_database_is_moved(&mut members[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,8 +135,89 @@ async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
     flip(&db, BALANCE).await;
     agreed_leader(&members).await;
     members[0].start();
+    is_outvoted_until_its_database_is_moved(&mut members[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+    for member in &mut members[1..] {
+        member.stop().await;
+        let db = file(member, "member/snap/db");
+        super::corruption::unseal(&db);
+        flip(&db, BALANCE).await;
+    }
+    members[1..].iter_mut().for_each(Member::start);
+    for member in &members {
+        member.until_said("the members have different data").await;
+    }
+    members[1].until_said("the checksums of the database are void").await;
+    put(&members[1], "other", "the cluster goes on").await;
     has_balance(&members[0]).await;
-    members[0].until_said("the majority of the members has other data").await;
+    assert!(ctl(&members[0], "status").1.starts_with("AT RISK"));
+    let (is_sound, advice) = ctl(&members[0], "doctor");
+    assert!(
+        !is_sound && advice.contains("remove no member") && !advice.contains("member remove"),
+        "{advice}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_another_role_or_revision_refuses_keys() {
+    use stanchion_mvcc::{RecordEditor, schema};
+    type Change = fn(&mut RecordEditor);
+    let role: Change =
+        |editor| schema::put_role(editor, &schema::RoleRecord { name: "app".into(), permissions: vec![] });
+    let revision: Change = |editor| editor.skip_to_revision(100).unwrap();
+    for (change, subject) in [(role, "in users and roles"), (revision, "in the revision")] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = with_balance(three(dir.path())).await;
+        members[0].stop().await;
+        let db = file(&members[0], "member/snap/db");
+        let mut editor =
+            RecordEditor::open(std::sync::Arc::new(stanchion_disk::RealDisk), &db, None).unwrap();
+        change(&mut editor);
+        editor.commit().unwrap();
+        agreed_leader(&members).await;
+        members[0].start();
+        members[0].until_said(subject).await;
+        super::corruption::refuses_keys(&members[0]).await;
+        put(&members[1], "other", "the others go on").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_files_are_damage_except_for_the_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+    let checkpoint = file(&members[0], "member/index-checkpoint");
+    eventually("a checkpoint", async || std::fs::remove_file(&checkpoint).ok()).await;
+    eventually("the next checkpoint", async || checkpoint.exists().then_some(())).await;
+
+    std::fs::remove_file(file(&members[1], "member/snap/db")).unwrap();
+    members[1].until_said("fetched the database of a peer").await;
+    has_balance(&members[1]).await;
+    assert_eq!(members[0].lines(&["repaired damage"]), 0);
+
+    // A restart would end this member, so it goes on.
+    std::fs::remove_file(first_segment(&members[2])).unwrap();
+    members[2].until_said("has been deleted").await;
+    put(&members[2], "other", "without a log").await;
+    assert!(ctl(&members[0], "status").1.starts_with("AT RISK: the log of m2"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_start_rebuilds_a_damaged_database_from_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    members[0].stop().await;
+    members[1..].iter_mut().for_each(Member::kill);
+    std::fs::write(file(&members[0], "member/snap/db"), vec![7; 1 << 16]).unwrap();
+    members[0].set("force-new-cluster", "true");
+    members[0].start();
+    has_balance(&members[0]).await;
+    assert!(members[0].said("rebuilt the database from the log"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

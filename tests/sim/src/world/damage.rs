@@ -12,7 +12,7 @@ use stanchion_disk::{Disk, SimDisk};
 use stanchion_mvcc::{CheckpointExtent, DamageHandler};
 use stanchion_replica::boot::Booted;
 use stanchion_replica::repair::{
-    Journal, Now, Opened, Part, Recipient, Remedy, RepairError, Start, peers_can_repair, read_log_end,
+    Journal, Now, Opened, Part, Recipient, Remedy, RepairError, Start, read_log_end,
 };
 use stanchion_replica::snapshot::of_image;
 use stanchion_replica::supervisor::{Damage, DonorSearch, Finding, Outcome, Plan};
@@ -53,10 +53,10 @@ pub(super) struct Health {
     last_step: u64,
     /// Time at which the running process has recorded its first finding.
     found_at: Option<u64>,
-    /// The database has a wrong value that no checksum reveals.
+    /// The database has a wrong value or role that no checksum reveals.
     pub(super) divergence: Option<Divergence>,
-    /// It has ever had one.
-    pub(super) has_diverged: bool,
+    /// A program like etcd has written to the database.
+    pub(super) has_lost_checksums: bool,
     /// The member starts with `--corrupt-check-time`.
     pub(super) has_corrupt_check: bool,
     /// Former contents of the files, for lost writes.
@@ -78,7 +78,7 @@ pub(super) fn open(start: &mut Start, report: &Reports) -> Result<Booted, Troubl
 /// The simulation has no limit of repairs, and keeps no damaged files.
 const NOW: Now = Now { seconds: 0, free: 0 };
 
-fn journal(disk: &SimDisk) -> Journal {
+pub(super) fn journal(disk: &SimDisk) -> Journal {
     Journal::open(Arc::new(disk.clone()), &layout())
 }
 
@@ -99,7 +99,7 @@ impl World {
             return;
         }
         if self.scenario.wrong_value {
-            return self.change_value(slot, &mut random);
+            return self.diverge(slot, &mut random);
         }
         let Some(path) = self.choose_file(slot, &mut random) else { return };
         let place = &mut self.slots[slot];
@@ -182,7 +182,10 @@ impl World {
         finding: &Finding,
         is_pending: bool,
     ) -> Result<Outcome, String> {
-        self.expect_damage(slot, finding.part(), &finding.what)?;
+        match finding.damage {
+            Damage::Diverged => self.check_outvoted(slot, is_pending)?,
+            _ => self.expect_damage(slot, finding.part(), &finding.what)?,
+        }
         self.trace.add(self.now, Some(slot), What::Repair("found damage"));
         self.slots[slot].health.found_at.get_or_insert(self.now);
         Ok(journal(&self.slots[slot].disk).record_finding(NOW.seconds, finding, is_pending).into())
@@ -201,7 +204,7 @@ impl World {
             .filter(|voter| voter.id != node.id)
             .filter_map(|voter| self.by_id.get(&voter.id));
         let running = others.filter(|other| has_run(&self.slots[**other])).count();
-        match cluster.is_majority(running) || !peers_can_repair(cluster, node.id) {
+        match cluster.is_majority(running) {
             true => Ok(()),
             false => {
                 Err(format!("member {:x} leaves for a repair, and the cluster loses its quorum", node.id))

@@ -1,16 +1,17 @@
-//! A member that takes over a directory of etcd with a wrong value, which no checksum reveals. Some runs with `--damage` have
-//! this fault and no other one.
+//! Members that take over a directory of etcd with a wrong value or role, which no checksum reveals. Some runs with `--damage`
+//! have this fault and no other one. In some of them, two members have the same wrong value, as after a copy.
 //!
-//! The check: after the majority has answered with another hash, the member serves no keys. That holds with and without
-//! `--corrupt-check-time`.
+//! The checks: after the majority has answered with another state, a member without checksums serves no keys. That holds with
+//! and without `--corrupt-check-time`. A member with the right data never gives it up.
 
 use std::sync::Arc;
 
 use prost::Message as _;
 use stanchion_api::mvccpb::KeyValue;
 use stanchion_disk::Disk as _;
+use stanchion_mvcc::schema::{self, RoleRecord};
 use stanchion_mvcc::{KeyRange, KvHash, RangeOptions, RecordEditor, Store};
-use stanchion_replica::supervisor::Outcome;
+use stanchion_replica::supervisor::{Outcome, PeerState};
 
 use super::World;
 use super::damage::flip_differences;
@@ -18,55 +19,88 @@ use super::node::{Node, layout};
 use crate::random::Random;
 use crate::trace::What;
 
-/// The state of a database with a wrong value.
+/// The state of a database with wrong data.
 #[derive(Debug, Default)]
 pub(super) struct Divergence {
+    /// The wrong data is a role, and not a value.
+    pub(super) is_role: bool,
     /// The member's last hash of its own store.
     hash: Option<KvHash>,
-    /// Both other members have answered this process with one other hash.
+    /// The last answers of its peers.
+    peers: Vec<PeerState>,
+    /// Both other members have answered with the same other state.
     is_outvoted: bool,
 }
 
 impl World {
-    /// Stops a follower, and changes a value of an old revision as etcd would not notice. Current values stay right, so the
-    /// other checks still hold for the member's reads and transactions.
-    pub(super) fn change_value(&mut self, slot: usize, random: &mut Random) {
-        let is_first = self.slots.iter().all(|place| !place.health.has_diverged);
-        let Some(node) =
-            self.slots[slot].node.as_ref().filter(|node| is_first && node.machine.leads().is_none())
-        else {
+    /// Stops members, and changes their databases as etcd would not notice. Only an old revision or an unused role is wrong, so
+    /// the other checks still hold for their reads and transactions.
+    pub(super) fn diverge(&mut self, slot: usize, random: &mut Random) {
+        if self.slots.iter().any(|place| place.health.has_lost_checksums || place.node.is_none()) {
+            return;
+        }
+        let least_advanced = self.nodes().min_by_key(|node| node.applier().applied().index);
+        let Some(value) = least_advanced.and_then(|node| superseded_value(node.applier().store())) else {
             return;
         };
-        let Some(value) = superseded_value(node.applier().store()) else { return };
-        node.applier().store().commit().expect("this run has no other faults");
-        self.trace.add(self.now, Some(slot), What::Spoiled("a wrong value without checksums", "db"));
-        self.take_down(slot);
+        let (second, third) = ((slot + 1) % self.slots.len(), (slot + 2) % self.slots.len());
+        match random.below(6) {
+            0 | 1 => self.change_value(slot, &value),
+            2 | 3 => self.add_role(slot),
+            kind => {
+                self.change_value(slot, &value);
+                self.change_value(second, &value);
+                if kind == 5 {
+                    self.edit_like_etcd(third, "no checksums", |_| ());
+                }
+            }
+        }
+        self.slots[slot].health.has_corrupt_check = random.chance(0.7);
+    }
 
+    /// Stops a member, and commits to its database, which removes the checksums.
+    fn edit_like_etcd(&mut self, slot: usize, what: &'static str, edit: impl FnOnce(&mut RecordEditor)) {
+        let store = self.slots[slot].node.as_ref().expect("all members run").applier().store();
+        store.commit().expect("this run has no other faults");
+        self.trace.add(self.now, Some(slot), What::Spoiled(what, "db"));
+        self.take_down(slot);
+        let place = &mut self.slots[slot];
+        let opened = RecordEditor::open(Arc::new(place.disk.clone()), &layout().db, None);
+        let mut editor = opened.expect("the member has stopped");
+        edit(&mut editor);
+        editor.commit().expect("this run has no other faults");
+        place.health.has_lost_checksums = true;
+    }
+
+    fn change_value(&mut self, slot: usize, value: &[u8]) {
+        self.edit_like_etcd(slot, "a wrong value without checksums", |_| ());
         let (place, path) = (&mut self.slots[slot], layout().db);
-        let unsealed =
-            RecordEditor::open(Arc::new(place.disk.clone()), &path, None).and_then(RecordEditor::commit);
-        unsealed.expect("the member has stopped");
         let before = place.disk.read(&path).expect("the file has just been written");
         let mut after = before.clone();
         let copies = before.windows(value.len()).enumerate().filter(|(_, window)| *window == value);
         copies.for_each(|(start, _)| after[start] = b'V');
         flip_differences(&place.disk, &path, &before, &after);
-        let health = &mut place.health;
-        (health.has_diverged, health.has_bad_database, health.has_corrupt_check) =
-            (true, true, random.chance(0.7));
-        health.divergence = Some(Divergence::default());
+        place.health.divergence = Some(Divergence::default());
     }
 
-    /// Notes the hashes that a member with a wrong value compares.
+    fn add_role(&mut self, slot: usize) {
+        let role = RoleRecord { name: "stray".into(), permissions: Vec::new() };
+        self.edit_like_etcd(slot, "a wrong role without checksums", |editor| schema::put_role(editor, &role));
+        self.slots[slot].health.divergence = Some(Divergence { is_role: true, ..Divergence::default() });
+    }
+
+    /// Notes the states that a member with wrong data compares.
     pub(super) fn note_outcome(&mut self, slot: usize, outcome: &Outcome) {
-        let Some(Divergence { hash: own, is_outvoted }) = &mut self.slots[slot].health.divergence else {
-            return;
-        };
+        let Some(divergence) = &mut self.slots[slot].health.divergence else { return };
         match outcome {
-            Outcome::Hash { hash, has_keys } => *own = has_keys.then_some(*hash),
-            Outcome::Hashes(peers) => {
-                let is_other = |hash: u32| own.is_some_and(|own| own.hash != hash);
-                *is_outvoted |= matches!(&peers[..], [a, b] if a.hash == b.hash && is_other(a.hash));
+            Outcome::Hash { hash, has_keys } => divergence.hash = has_keys.then_some(*hash),
+            Outcome::States(peers) => divergence.peers.clone_from(peers),
+            Outcome::Digests(own) => {
+                let [a, b] = divergence.peers[..] else { return };
+                let has_other_keys =
+                    |own: KvHash| own != a.keys && KvHash { hash: a.keys.hash, ..own } == a.keys;
+                divergence.is_outvoted |= divergence.is_role && own.len() == 2
+                    || a.keys == b.keys && divergence.hash.is_some_and(has_other_keys);
             }
             _ => {}
         }
@@ -83,12 +117,29 @@ impl World {
         }
     }
 
-    /// Restarts a member without `--corrupt-check-time`, so that it repairs itself.
-    pub(super) fn end_corrupt_check(&mut self, slot: usize) {
-        let place = &mut self.slots[slot];
-        if std::mem::take(&mut place.health.has_corrupt_check) && place.node.is_some() {
-            place.health.divergence = Some(Divergence::default());
+    /// Checks a member that finds itself outvoted. `is_pending`: it is about to replace its database.
+    pub(super) fn check_outvoted(&self, slot: usize, is_pending: bool) -> Result<(), String> {
+        let (place, wrong) =
+            (&self.slots[slot], self.slots.iter().filter(|place| place.health.divergence.is_some()));
+        match place.health.divergence {
+            Some(_) => Ok(()),
+            None if is_pending => Err(format!("member {:x} gives up the only right database", place.id)),
+            None if place.health.has_lost_checksums && wrong.count() == 2 => Ok(()),
+            None => Err(format!("member {:x} refuses keys, although its data is right", place.id)),
+        }
+    }
+
+    /// Does the work of the operator: restarts a member, without its database if that is wrong. Its log has all entries.
+    pub(super) fn end_divergence(&mut self, slot: usize) {
+        if !self.slots[slot].health.has_lost_checksums {
+            return;
+        }
+        if self.slots[slot].node.is_some() {
             self.take_down(slot);
+        }
+        let place = &mut self.slots[slot];
+        if place.health.divergence.take().is_some() {
+            place.disk.remove_file(&layout().db).expect("this run has no other faults");
         }
     }
 }

@@ -59,7 +59,7 @@ impl World {
                 node.clock.change(now, 1000, 0);
             }
             self.disk_well(slot);
-            self.end_corrupt_check(slot);
+            self.end_divergence(slot);
         }
     }
 

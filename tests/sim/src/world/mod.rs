@@ -12,7 +12,7 @@
 //! - `supervisor`: executes the decisions of the members' supervisors.
 //! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for descriptors.
 //! - `rollback`: disks of such a run that return to an earlier state.
-//! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: a wrong value without checksums.
+//! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: wrong data without checksums.
 //! - `finish`: inspections and the end of a run.
 
 mod damage;
@@ -539,7 +539,9 @@ impl World {
 
     /// Compares the state of a member with the committed history, as far as its damage lets it be read.
     fn check_state(&mut self, node: &mut Node) -> Result<(), String> {
-        if node.is_stalled() {
+        let divergence =
+            self.by_id.get(&node.id).and_then(|slot| self.slots[*slot].health.divergence.as_ref());
+        if node.is_stalled() || divergence.is_some_and(|divergence| divergence.is_role) {
             return Ok(());
         }
         match self.ledger.check_state(node.id, node.applier()) {

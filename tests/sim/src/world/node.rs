@@ -201,12 +201,13 @@ impl Node {
                 wal_options: wal,
                 bootstrap: with.bootstrap.clone(),
                 repairs_per_day: usize::MAX,
+                is_forced: false,
             };
             let booted = damage::open(&mut start, &reports)?;
             let end = or_stop!(LogEnd::open(&*disk, &layout, &booted.wal), "start");
             (booted, start.options, Some(end))
         };
-        let id = booted.identity.member_id;
+        let (id, is_founder) = (booted.identity.member_id, booted.is_founder());
         let consensus_config = ConsensusConfig {
             election_ticks: scenario.election_ticks,
             election_timeout: Duration::from_millis(if scenario.confirmations {
@@ -231,9 +232,9 @@ impl Node {
         or_stop!(consensus.start(), "raft");
         let retention = Retention { segments: 1, snapshots: 2 };
         let changes = booted.start.entries.iter().map(Entry::from).filter(Entry::is_conf_change);
-        let had_damage =
-            scenario.damage_us.is_some() && Journal::open(disk.clone(), &layout).has_tolerated_damage();
-        let memory = Memory { had_damage, ..Memory::default() };
+        let memory = scenario
+            .damage_us
+            .map_or_else(Memory::default, |_| Memory::of(&Journal::open(disk.clone(), &layout), is_founder));
         let mut supervisor =
             Supervisor::new(Duration::ZERO, booted.identity, with.supervisor.clone(), memory);
         // Simulated members have no client URLs to publish.

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use stanchion_mvcc::schema;
-use stanchion_replica::corruption::PeerHash;
 use stanchion_replica::repair::Part;
 use stanchion_replica::supervisor::{
-    Action, Config, Damage, Database, Duty, Exit, Job, Local, Outcome, PeerReport, PeerStatus,
+    Action, Config, Damage, Database, Duty, Exit, Job, Local, Outcome, PeerReport, PeerState, PeerStatus,
 };
 use stanchion_replica::version::Version;
 
+use super::damage::journal;
 use super::machines::list;
 use super::node::{Node, Trouble, election_ms, or_stop};
 use super::queue::Work;
@@ -50,10 +50,14 @@ impl World {
         self.scenario.auto_join || self.scenario.damage_us.is_some()
     }
 
-    /// Ticks the supervisor if its deadline has passed, or if it has new findings.
+    /// Ticks the supervisor if its deadline has passed, if it has new findings, or during a dispute, which depends on its connections.
     pub(super) fn supervise(&mut self, slot: usize, node: &mut Node) -> Result<(), Trouble> {
         let now = node.time(self.now);
-        if std::mem::take(&mut node.has_findings) || node.supervisor.deadline().is_some_and(|at| at <= now) {
+        let is_disputed = node.supervisor.damage() == Some(Damage::Disputed);
+        if std::mem::take(&mut node.has_findings)
+            || is_disputed
+            || node.supervisor.deadline().is_some_and(|at| at <= now)
+        {
             node.supervisor.handle_tick(now, &self.local(slot, node));
             self.execute(slot, node)?;
         }
@@ -187,13 +191,17 @@ impl World {
             Job::Record { finding, is_pending } => self.record(slot, &finding, is_pending)?,
             Job::Scrub => self.scrub(slot, node)?,
             Job::Hash => Outcome::of_hashing(&store),
-            Job::AskHashes { revision, .. } => {
-                let (hashes, takes) = (self.hashes(slot, node, revision), self.delay() + self.delay());
-                self.plan(slot, node, self.now + takes, Work::Ended(duty, Outcome::Hashes(hashes)));
+            Job::AskHashes { .. } => unreachable!("no run lasts until the first check of a leader"),
+            Job::AskStates { revision, .. } => {
+                let (states, takes) = (self.states(slot, node, revision), self.delay() + self.delay());
+                self.plan(slot, node, self.now + takes, Work::Ended(duty, Outcome::States(states)));
                 return Ok(None);
             }
+            Job::Digests(indexes) => Outcome::Digests(
+                indexes.into_iter().filter_map(|index| node.machine.digest(Some(index))).collect(),
+            ),
             Job::MarkVerified(_) => match node.survive(store.mark_verified(), Damage::Stalled, "commit")? {
-                Some(()) => Outcome::Done,
+                Some(()) => journal(&self.slots[slot].disk).end_outvote().into(),
                 None => Outcome::Failed("the database is damaged".to_owned()),
             },
             Job::Defragment => unreachable!("simulated members free no space"),
@@ -263,21 +271,22 @@ impl World {
             is_current: leader != 0 && !peer.is_stalled(),
             cluster_id: self.cluster_id,
             members: self.most_advanced()?.applier().cluster().clone(),
-            status: Some(PeerStatus { member_id: peer.id, leads: leader == peer.id, condition }),
+            status: Some(PeerStatus { member_id: peer.id, leads: leader == peer.id, condition })
+                .filter(|_| !self.is_like_etcd(other) || self.scenario.damage_us.is_none()),
         })
     }
 
-    fn hashes(&self, slot: usize, node: &Node, revision: i64) -> Vec<PeerHash> {
-        let hash = |member_id: u64| {
-            let store = self.answering(slot, *self.by_id.get(&member_id)?)?.applier().store();
-            let (hash, current_revision) = (store.hash_kv(revision).ok()?, store.revision());
-            Some(PeerHash {
-                member_id,
-                current_revision,
-                hash: hash.hash,
-                compact_revision: hash.compact_revision,
-            })
+    /// The states of the peers. Those that have applied less than `node` have not passed their barrier in time.
+    fn states(&self, slot: usize, node: &Node, revision: i64) -> Vec<PeerState> {
+        let state = |member_id: u64| {
+            let other = *self.by_id.get(&member_id)?;
+            let peer = self.answering(slot, other).filter(|peer| !peer.is_stalled())?;
+            let store = (peer.applier().applied().index >= node.applier().applied().index)
+                .then(|| peer.applier().store())?;
+            let keys = store.hash_kv(revision).or_else(|_| store.hash_kv(0)).ok()?;
+            let digest = peer.machine.digest(None).filter(|_| !self.is_like_etcd(other));
+            Some(PeerState { member_id, revision: store.revision(), keys, digest })
         };
-        node.applier().cluster().members().filter_map(|member| hash(member.id)).collect()
+        node.applier().cluster().members().filter_map(|member| state(member.id)).collect()
     }
 }

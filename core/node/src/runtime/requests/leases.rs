@@ -13,6 +13,7 @@ use stanchion_api::raft_request::wrap;
 use stanchion_lease::{RenewError, Renewal};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, Identity};
+use stanchion_replica::member::Digest;
 use stanchion_replica::member::OwnRequest;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -35,6 +36,13 @@ pub(crate) struct LeaseRequests {
 }
 
 impl LeaseRequests {
+    /// The digest of the leases and the other applied state at an index, or the current one.
+    pub(crate) async fn digest(&self, index: Option<u64>) -> Option<Digest> {
+        let (reply, digest) = oneshot::channel();
+        self.applier.send(ToApplier::Digest(index, reply));
+        digest.await.ok()?
+    }
+
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
     pub(crate) async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<i64, RpcError> {
         if self.shared.is_leader() {

@@ -85,6 +85,7 @@ pub(crate) fn assemble(
     let writer =
         LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention).with_end(end);
     let scrubber = Arc::new(Scrubber::new(shared.clone(), files.clone(), inboxes.writer.clone()));
+    let checkpoint = files.layout.checkpoint.clone();
     let machine = StateMachine::new(booted.applier, booted.identity.member_id, config.election_ms());
     let applier = ApplierLoop::new(
         machine,
@@ -103,6 +104,7 @@ pub(crate) fn assemble(
     let committer = Committer::new(shared.clone(), disk.clone(), &inboxes, config.clone());
     let checkpoints = Checkpoints {
         shared: shared.clone(),
+        path: checkpoint,
         disk: disk.clone(),
         stop: inboxes.checkpoints.clone(),
         to_committer: inboxes.committer.clone(),

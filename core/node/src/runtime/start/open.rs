@@ -6,11 +6,11 @@ use stanchion_disk::Disk;
 use stanchion_mvcc::{StoreOptions, StoreSettings};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply;
-use stanchion_replica::boot::{Booted, Layout, boot_alone};
+use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::membership::auto::delete_agreements;
-use stanchion_replica::repair::{Journal, Part, Remedy, Start};
+use stanchion_replica::repair::{Journal, Start};
 use stanchion_replica::version::Version;
 
 use crate::runtime::checkpoints;
@@ -55,26 +55,24 @@ pub(crate) async fn open(
     .with_checksums(supervision.handler());
     let wal_options =
         stanchion_wal::Options::default().sync(!config.unsafe_no_fsync).zero_fill(config.wal_zero_fill);
-    let mut booted = if config.force_new_cluster {
-        // No peer is left for a repair.
-        let booted =
-            boot_alone(disk.clone(), &layout, apply_config, &store_options, wal_options, &config.bootstrap)?;
-        supervision.journal.change(|journal| journal.close(Part::Database, Remedy::None))?;
-        // An earlier start may have refused the same log as too short.
-        supervision.journal.change(Journal::withdraw_log_damage)?;
-        booted
-    } else {
-        let start = Start {
-            disk: disk.clone(),
-            layout: layout.clone(),
-            config: apply_config,
-            options: store_options.clone(),
-            wal_options,
-            bootstrap: config.bootstrap.clone(),
-            repairs_per_day: config.repairs_per_day,
-        };
-        repair::open_repaired(&start, config, &supervision).await?
+    let start = Start {
+        disk: disk.clone(),
+        layout: layout.clone(),
+        config: apply_config,
+        options: store_options.clone(),
+        wal_options,
+        bootstrap: config.bootstrap.clone(),
+        repairs_per_day: config.repairs_per_day,
+        is_forced: config.force_new_cluster,
     };
+    let mut booted = repair::open_repaired(&start, config, &supervision).await?;
+    if !booted.applier.store().is_verified() && disk.exists(&layout.log_end).unwrap_or(false) {
+        tracing::warn!(
+            path = %layout.db.display(),
+            "the checksums of the database are void, because another program has written to it; only a comparison with \
+             other members can reveal wrong data"
+        );
+    }
     if config.unsafe_no_fsync {
         // This run does not renew the end, which may belong to a former log. The file is usually missing.
         let _ = disk.remove_file(&layout.log_end);
@@ -116,7 +114,7 @@ pub(crate) async fn open(
         let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
-    supervisor::create(&supervision, booted.identity, config, &layout);
+    supervisor::create(&supervision, &booted, config, &layout);
     store_options.options.restore_threads = restore_threads();
     let files = DatabaseFiles { disk, layout, options: store_options, snapshots: booted.snapshots.clone() };
     Ok(Opened { booted, files, supervision })

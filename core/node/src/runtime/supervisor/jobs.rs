@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Administration as _, Caller, State as _, Writes as _, audit};
 use stanchion_mvcc::schema;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::membership::Change;
+use stanchion_replica::repair::Journal;
 use stanchion_replica::supervisor::{Finding, Job, Outcome};
 use stanchion_replica::version::Version;
 use tokio::sync::oneshot;
@@ -15,7 +17,7 @@ use tokio::time::timeout;
 
 use super::Scrubber;
 use crate::inboxes::{ToCommitter, ToRaft};
-use crate::peers::{ask_descriptors, ask_hashes, others};
+use crate::peers::{ask_descriptors, ask_hashes, ask_states, others};
 use crate::runtime::requests::handle::Handle;
 use crate::shared::Shared;
 use crate::unix_ms;
@@ -40,6 +42,16 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             Outcome::Hashes(
                 ask_hashes(&asker.within(limit), others, shared.identity.cluster_id, revision).await,
             )
+        }
+        Job::AskStates { revision, limit } => {
+            let others = others(&shared.view.read().cluster, shared.identity.member_id);
+            Outcome::States(
+                ask_states(&asker.within(limit), others, shared.identity.cluster_id, revision).await,
+            )
+        }
+        Job::Digests(indexes) => {
+            let digests = join_all(indexes.into_iter().map(|index| member.leases.digest(Some(index)))).await;
+            Outcome::Digests(digests.into_iter().flatten().collect())
         }
         Job::MarkVerified(generation) => {
             let member = member.clone();
@@ -78,8 +90,12 @@ fn record(shared: &Shared, finding: &Finding, is_pending: bool) -> Outcome {
 
 fn mark_verified(member: &Handle, generation: u64) -> Outcome {
     let (store, current) = member.shared.store.with_generation();
-    let marked = if current == generation { store.mark_verified() } else { Ok(()) };
-    let Err(error) = marked else { return Outcome::Done };
+    if current != generation {
+        return Outcome::Failed("the database has been replaced".to_owned());
+    }
+    let Err(error) = store.mark_verified() else {
+        return member.shared.supervision.journal.change(Journal::end_outvote).into();
+    };
     let outcome = Outcome::Failed(error.to_string());
     member.to_committer.push(ToCommitter::Failed(error));
     outcome

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use stanchion_member::refusal;
-use stanchion_replica::boot::{Identity, Layout};
+use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::supervisor::{
     Action, Condition, Config, Duty, Exit, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
 };
@@ -24,12 +24,15 @@ use crate::runtime::requests::handle::Handle;
 use crate::shared::{Fatal, Supervision, own_version};
 pub(crate) use scrubber::Scrubber;
 
+/// The remedy for an only voter that cannot use its database.
+const WAYS_OUT: &str = "with a continuous backup, `stanchion util rebuild` loses no write. Otherwise restore a snapshot, or keep \
+                        all readable keys with `stanchion util snapshot restore DATA_DIR/member/snap/db --skip-hash-check \
+                        --accept-damage`";
+
 /// Creates the supervisor of a member that has opened its files.
-pub(crate) fn create(supervision: &Supervision, identity: Identity, config: &RuntimeConfig, layout: &Layout) {
-    let memory = Memory {
-        had_damage: supervision.journal.change(|journal| journal.has_tolerated_damage()),
-        has_disk_alarm: layout.disk_full.exists(),
-    };
+pub(crate) fn create(supervision: &Supervision, booted: &Booted, config: &RuntimeConfig, layout: &Layout) {
+    let memory = supervision.journal.change(|journal| Memory::of(journal, booted.is_founder()));
+    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), ..memory };
     let config = Config {
         election_timeout: config.peers.election,
         request_timeout: config.request_timeout,
@@ -45,7 +48,7 @@ pub(crate) fn create(supervision: &Supervision, identity: Identity, config: &Run
         max_request_bytes: config.max_request_bytes as u64,
         membership: config.reconciler.as_ref().map(|reconciler| reconciler.settings.clone()),
     };
-    supervision.begin(Supervisor::new(supervision.now(), identity, config, memory));
+    supervision.begin(Supervisor::new(supervision.now(), booted.identity, config, memory));
 }
 
 /// Runs the first tick, and starts the task. Dropping the result ends the task and its jobs.
@@ -146,7 +149,9 @@ impl Driver {
             Action::RememberDiskAlarm(is_raised) => member.disk.remember_alarm(is_raised),
             Action::Exit(Exit::Repair(part)) => _ = shared.supervision.repair.send_replace(Some(part)),
             Action::Exit(Exit::Removed) => _ = shared.removed.send_replace(true),
-            Action::Exit(Exit::Failed(what)) => shared.fail(Fatal::new("the database is damaged", what)),
+            Action::Exit(Exit::Failed(what)) => {
+                shared.fail(Fatal::new("the database is damaged", format!("{what}; {WAYS_OUT}")))
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use stanchion_mvcc::Store;
 use stanchion_replica::member::DatabaseFiles;
-use stanchion_replica::repair::{Part, read_log_end};
+use stanchion_replica::repair::{Part, deleted_files, read_log_end};
 use stanchion_replica::snapshot::of_image;
 use stanchion_replica::supervisor::{Damage, Outcome};
 use stanchion_sync::{Mutex, Queue};
@@ -58,6 +58,9 @@ impl Scrubber {
 
     /// Returns false if it was interrupted.
     fn check_all(&self) -> bool {
+        for finding in deleted_files(&*self.files.disk, &self.files.layout) {
+            self.shared.supervision.report_finding(finding);
+        }
         let store = self.shared.store.now();
         store.verify_checkpoint(&mut self.paced());
         self.check_snapshot(&store);
