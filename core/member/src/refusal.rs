@@ -304,7 +304,7 @@ catalogue! {
         "Look at the disk or the reader of `--audit-log`. The request had no effect.";
     /// A write, or a request about leases or members, to a standby. etcd has no such refusal.
     STANDBY_WRITE = FailedPrecondition "etcdserver: a standby takes no writes: write to the cluster, or run `ctl promote`",
-        "Use an endpoint of the cluster. If it is lost, [promote the standby](backup.md#standby).";
+        "Use an endpoint of the cluster. If it is lost, [promote the standby](standby.md).";
     /// A linearizable read of a standby. etcd has no such refusal.
     STANDBY_READ = FailedPrecondition "etcdserver: a standby serves only serializable reads: add --consistency=s, or run `ctl promote`",
         "Send the read as a serializable one.";

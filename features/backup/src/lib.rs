@@ -13,8 +13,7 @@
 //! | [`replay`], [`restore`], [`verify`] | restore of a state, and checks that read the archive |
 //! | [`when`] | times on a command line |
 //!
-//! Outside of `service`, time, disk and target are arguments. `docs/backup.md`
-//! describes the format.
+//! Outside of `service`, time, disk and target are arguments. `DESIGN.md` describes the format.
 //!
 //! # Invariants
 //!

@@ -1,4 +1,4 @@
-//! Format of the archive's objects, version 1. `docs/backup.md` describes it for other programs.
+//! Format of the archive's objects, version 1. The crate's `DESIGN.md` describes it for other programs.
 //!
 //! `object` has the frame of every object: compression, checksums and encryption. `segment`, `base` and `hash` have the contents.
 
