@@ -64,7 +64,7 @@ const ENDS: [(&str, Reason); 4] = [
 ];
 
 /// Parts of the other messages, which may go on with details.
-const PARTS: [(&str, Reason); 19] = [
+const PARTS: [(&str, Reason); 20] = [
     ("request timed out", Reason::TimedOut),
     ("invalid auth token", Reason::InvalidToken),
     ("revision of auth store is old", Reason::OldAuthRevision),
