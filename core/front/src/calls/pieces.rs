@@ -99,19 +99,21 @@ impl Response {
     /// Waits until the next piece is due. Returns its size in bytes, and a processor.
     ///
     /// # Errors
-    /// The compacted rows do not fit into memory, and the connection has taken no piece within the request timeout.
+    /// The compacted rows do not fit into memory, and no stream of the connection has made progress within the request timeout.
     async fn next_turn(&mut self) -> Result<(usize, Permit), RpcError> {
         let Response { front, requester, rows, taken, ahead, .. } = self;
         if ahead.is_none() && refreshing(&mut **rows, taken.notified()).await.is_none() {
             let unread = rows.sizes().iter().sum();
             *ahead = front.flows.overdraw(unread);
-            if ahead.is_none() && timeout(front.limits.request_timeout, taken.notified()).await.is_err() {
-                tracing::warn!(
-                    client = &*requester.flow.client,
-                    unread,
-                    "ended a paused range whose rows are compacted"
-                );
-                return Err(COMPACTED);
+            if ahead.is_none() {
+                tokio::select! {
+                    () = taken.notified() => {}
+                    () = requester.origin.account().paused(front.limits.request_timeout) => {
+                        let client = &*requester.flow.client;
+                        tracing::warn!(client, unread, "ended a paused range whose rows are compacted");
+                        return Err(COMPACTED);
+                    }
+                }
             }
         }
         let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);

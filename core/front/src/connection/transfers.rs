@@ -63,6 +63,17 @@ impl Account {
     pub(crate) fn progress(&self, bytes: usize) {
         self.progress.fetch_add(bytes, Relaxed);
     }
+
+    /// Resolves when the connection has made no progress for `patience`.
+    pub(crate) async fn paused(&self, patience: Duration) {
+        let mut stall = Stall { progress: self.progress.load(Relaxed), checks: 0 };
+        loop {
+            sleep(patience / Stall::CHECKS).await;
+            if stall.check(self.progress.load(Relaxed)) {
+                return;
+            }
+        }
+    }
 }
 
 /// Bytes that count as used until this is dropped.
