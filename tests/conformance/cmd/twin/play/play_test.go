@@ -32,6 +32,8 @@ func TestTheCommandsOfARemedyAreFound(t *testing.T) {
 		"stanchion ctl compact 7; stanchion ctl alarm disarm":                   {script: "stanchion ctl compact 7; stanchion ctl alarm disarm"},
 		"on its machine: systemctl start it. If it is lost for good: " + remove: {script: remove, onlyIfLost: true},
 		"stop it, and run: " + rebuild:                                          {script: rebuild, stopsMember: true},
+		"stop it, and run: " + rebuild + " # or see Damage without a majority":  {script: rebuild, stopsMember: true, salvages: true},
+		"start the missing members. If none is missing, replace the member":     {replacesMember: true},
 		"see what takes the space (stanchion ctl du), or raise the quota":       {},
 		"stanchion ctl member add NAME --peer-urls=http://HOST:2380":            {},
 		"check the load, and watch: stanchion ctl endpoint status":              {},

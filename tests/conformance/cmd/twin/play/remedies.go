@@ -2,6 +2,7 @@ package play
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
@@ -33,27 +35,40 @@ type remedy struct {
 	onlyIfLost bool
 	// stopsMember: the member must be stopped meanwhile.
 	stopsMember bool
+	// salvages: without a continuous backup, the manual's restore with --accept-damage takes the place of the commands.
+	salvages bool
+	// replacesMember: the text has no commands, and asks for the runbook that replaces a member.
+	replacesMember bool
 }
 
 func readRemedy(text string) remedy {
 	found := commands.FindStringSubmatchIndex(text)
 	if found == nil || blanks.MatchString(text[found[2]:]) {
-		return remedy{}
+		return remedy{replacesMember: strings.HasSuffix(text, "replace the member")}
 	}
 	before := text[:found[2]]
 	if strings.HasSuffix(before, "watch: ") {
 		return remedy{}
 	}
-	return remedy{script: text[found[2]:], onlyIfLost: strings.Contains(before, "lost for good"), stopsMember: strings.HasPrefix(before, "stop it")}
+	script, comment, _ := strings.Cut(text[found[2]:], " # ")
+	return remedy{
+		script: script, onlyIfLost: strings.Contains(before, "lost for good"), stopsMember: strings.HasPrefix(before, "stop it"),
+		salvages: strings.Contains(comment, "Damage without a majority"),
+	}
 }
 
 // treat does what `doctor` advises, one remedy after the other. Its `systemctl start` is left to the service manager.
 func (p *play) treat() {
 	var tried []record.Advice
-	for findings := p.findings(); len(tried) < mostRemedies; {
+	for findings, began := p.findings(), p.now(); len(tried) < mostRemedies; {
 		next := slices.IndexFunc(findings, func(a record.Advice) bool { return p.applies(a) && !slices.ContainsFunc(tried, a.IsLike) })
 		if next < 0 {
-			return
+			// A member that ends after each start can look sound in between, so the operator asks again.
+			if p.now() > began+patience || within(time.Second, p.isWhole) == nil {
+				return
+			}
+			findings = p.findings()
+			continue
 		}
 		t := record.Treatment{Advice: findings[next], Time: p.now()}
 		t.Output, t.Removed = p.apply(t.Advice)
@@ -75,16 +90,48 @@ func (p *play) applies(a record.Advice) bool {
 	r := readRemedy(a.Remedy)
 	isLost := len(a.Subject) == 1 && strings.Contains(p.day.Destroyed(), a.Subject)
 	// A note is about something that may be intended. No day intends a learner.
-	return r.script != "" && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
+	return (r.script != "" || r.replacesMember) && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
 }
 
-// apply runs the commands of a remedy as they are printed. Members that they remove are added again with empty volumes.
+// apply follows a remedy, and waits until all members serve.
 func (p *play) apply(a record.Advice) (output, removed string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
-	r, release := readRemedy(a.Remedy), func() {}
+	var err error
+	switch r := readRemedy(a.Remedy); {
+	case r.replacesMember:
+		removed, err = a.Subject, p.replace(ctx, p.machine(a.Subject))
+	case r.salvages && !p.day.Has(day.Backup):
+		err = p.salvage(ctx, p.machine(a.Subject))
+	default:
+		output, removed = p.runScript(ctx, r, a.Subject)
+	}
+	if err = errors.Join(err, p.awaitWhole(ctx)); err != nil {
+		output += "; " + err.Error()
+	}
+	return output, removed
+}
+
+// salvage follows "Damage without a majority" in docs/emergencies.md for a single member without a backup.
+func (p *play) salvage(ctx context.Context, m *machine) error {
+	isCanaryDamaged := p.readCanary(ctx, m, m.admin) != nil
+	release := m.halt(syscall.SIGTERM)
+	err := p.restoreSnapshot(ctx, m, filepath.Join(m.Dir, database), "--skip-hash-check", "--accept-damage")
+	release()
+	if err != nil || !isCanaryDamaged {
+		return err
+	}
+	return insist(ctx, func(ctx context.Context) error {
+		_, err := m.admin.Put(ctx, canaryKey, canaryValue)
+		return err
+	})
+}
+
+// runScript runs the commands of a remedy as they are printed. Members that they remove are added again with empty volumes.
+func (p *play) runScript(ctx context.Context, r remedy, subject string) (output, removed string) {
+	release := func() {}
 	if r.stopsMember {
-		m := p.machine(a.Subject)
+		m := p.machine(subject)
 		release = m.halt(syscall.SIGTERM)
 		r.script = strings.Replace(r.script, " DIR", " "+m.Dir, 1)
 	}
@@ -109,9 +156,6 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 				output += fmt.Sprintf("; the new %s: %v", m.Name, err)
 			}
 		}
-	}
-	if err := p.awaitWhole(ctx); err != nil {
-		output += "; " + err.Error()
 	}
 	return output, removed
 }

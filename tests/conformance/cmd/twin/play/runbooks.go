@@ -122,7 +122,7 @@ func (p *play) restore(ctx context.Context) error {
 	former := "--backup-to=" + p.archive
 	p.archive = p.newDirectory("archive")
 	for _, m := range p.machines {
-		err = errors.Join(err, p.restoreSnapshot(ctx, m))
+		err = errors.Join(err, p.restoreSnapshot(ctx, m, p.snapshotFile()))
 		if i := slices.Index(m.Flags, former); i >= 0 {
 			m.Flags[i] = "--backup-to=" + p.archive
 		}
@@ -133,15 +133,17 @@ func (p *play) restore(ctx context.Context) error {
 	return err
 }
 
-func (p *play) restoreSnapshot(ctx context.Context, m *machine) error {
+// restoreSnapshot replaces the volume of a stopped member. `source` is the file, with further flags.
+func (p *play) restoreSnapshot(ctx context.Context, m *machine, source ...string) error {
 	dir := filepath.Join(p.newDirectory("restored"), m.Name)
 	defer os.RemoveAll(dir)
 	tool := []string{harness.Tool(Etcd, "etcdutl")}
 	if m.isOurs() {
 		tool = []string{harness.Binary(), "util"}
 	}
-	err := execute(p.command(ctx, m.Name, tool[0], append(tool[1:], "snapshot", "restore", p.snapshotFile(), "--data-dir="+dir,
-		"--name="+m.Name, "--initial-advertise-peer-urls="+m.Peer, "--initial-cluster="+p.list, "--initial-cluster-token=restored")...))
+	args := append(tool[1:], "snapshot", "restore", "--data-dir="+dir, "--name="+m.Name, "--initial-advertise-peer-urls="+m.Peer,
+		"--initial-cluster="+p.list, "--initial-cluster-token=restored")
+	err := execute(p.command(ctx, m.Name, tool[0], append(args, source...)...))
 	if err == nil {
 		m.volume.replace(dir)
 	}
