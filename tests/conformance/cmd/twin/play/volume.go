@@ -137,14 +137,19 @@ func (v *volume) rot(text string) bool {
 	_, err = content.ReadFrom(file)
 	must("the database", err)
 	found := false
-	for offset, data := 0, content.Bytes(); ; found = true {
+	for offset, data := 0, content.Bytes(); ; {
 		next := bytes.Index(data[offset:], []byte(text))
 		if next < 0 {
 			return found
 		}
 		offset += next + len(text)
-		_, err = file.WriteAt([]byte{data[offset-1] ^ 1}, int64(offset-1))
-		must("the database", err)
+		// The member may have reused the page of an old copy in the meantime.
+		present := make([]byte, len(text))
+		if _, err = file.ReadAt(present, int64(offset-len(text))); err == nil && string(present) == text {
+			_, err = file.WriteAt([]byte{data[offset-1] ^ 1}, int64(offset-1))
+			must("the database", err)
+			found = true
+		}
 	}
 }
 
