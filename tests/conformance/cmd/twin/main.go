@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,12 @@ func main() {
 		}
 		if os.Geteuid() != 0 {
 			return errors.New("this judge needs root, to create namespaces and mount file systems")
+		}
+		if _, err := exec.LookPath(harness.Binary()); err != nil {
+			return fmt.Errorf("%w; build the server with `cargo build --release`, or set CONFORMANCE_BINARY", err)
+		}
+		if _, err := exec.LookPath(harness.Tool(play.Etcd, "etcd")); err != nil {
+			return fmt.Errorf("%w; run `./setup twin` and this judge in tests/conformance", err)
 		}
 		t := newTrial(j)
 		defer t.summarize()

@@ -132,6 +132,9 @@ func (d Day) Check() error {
 	if !slices.Contains([]int{1, 3, 5}, d.Size) {
 		return fmt.Errorf("a cluster has 1, 3 or 5 members, not %d", d.Size)
 	}
+	if min(d.RoundTrip, d.Sync) < 0 {
+		return errors.New("rtt and sync cannot be negative")
+	}
 	if !isSet(d.Etcd, d.Members()) || len(d.Etcd) == d.Size {
 		return fmt.Errorf("etcd=%s must name some of the members %s, but not all", d.Etcd, d.Members())
 	}

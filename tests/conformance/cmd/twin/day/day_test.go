@@ -58,6 +58,7 @@ func TestBadItemsAreRefusedWithTheirCause(t *testing.T) {
 		"flood@a:4s":                   "unknown",
 		"members=2":                    "1, 3 or 5",
 		"rtt=far":                      "rtt=far",
+		"sync=-1s":                     "negative",
 		"etcd=abc":                     "not all",
 		"json:quick":                   "fast, slow or paused",
 		"json@d":                       "one of the members abc",
