@@ -52,7 +52,11 @@ func (t *trial) try(d day.Day) {
 
 	confirmed := verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding { return t.replay(d, open) })
 	if len(confirmed) == 0 {
-		t.judge.Check(nil, "seed %d: %s%s", d.Seed, d, list("did not repeat: ", result.New))
+		remarks := list("did not repeat: ", result.New)
+		if result.Busy > 0 {
+			remarks += fmt.Sprintf("\n         for %s of %s, the machine was too busy to judge times and reports", result.Busy, day.Length)
+		}
+		t.judge.Check(nil, "seed %d: %s%s", d.Seed, d, remarks)
 		discard(dir)
 		return
 	}

@@ -1,9 +1,12 @@
 package verdict
 
 import (
+	"slices"
 	"strings"
+	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
+	"stanchion.invalid/conformance/cmd/twin/record"
 )
 
 // Difference is a case in which Stanchion serves a client worse than etcd on purpose.
@@ -22,4 +25,66 @@ var Intended = []Difference{
 			return t.Day.Has(day.Limits) && f.Call.Client == string(day.Uploads) && strings.Contains(f.Call.Err, "prefix is at its size limit")
 		},
 	},
+	{
+		"Writes fail while no running majority has 64 MB free.",
+		"Reads and deletes go on. etcd writes a little longer, and then crashes.",
+		func(t Twins, f Finding) bool {
+			period := f.Widen(notice, 0)
+			lacksSpace := strings.Contains(f.Call.Err, "database space exceeded") || strings.Contains(f.Call.Err, "the disk is full")
+			return lacksSpace && t.Ours.During(period, day.FullDisk) != "" && !t.hasMajority(period, "")
+		},
+	},
+	{
+		"Without `--auto-join`, a member ends if the leader notices its lost entries.",
+		"Its vote could undo writes. etcd ends too, unless its leader has changed.",
+		func(t Twins, f Finding) bool {
+			hasLostLog := func(exit record.Exit) bool {
+				return exit.Member == f.Member && strings.Contains(exit.Log, "has lost its log")
+			}
+			forgetful := t.Ours.During(record.Span{To: f.To}, day.Rollback, day.Wipe, day.LateMount)
+			return !t.mustHealItself() && isIn(f.Member, forgetful) && slices.ContainsFunc(t.Ours.Exits, hasLostLog)
+		},
+	},
+	{
+		"A request that needs a damaged row fails.",
+		"etcd returns the wrong value.",
+		func(t Twins, f Finding) bool {
+			damaged := t.Ours.During(f.Span, damages...)
+			return strings.Contains(f.Call.Err, "is damaged") && (isIn(f.Member, damaged) || f.Member == "" && damaged != "")
+		},
+	},
+	{
+		"A member serves nothing during its repair.",
+		"A majority serves when it begins. etcd keeps the damage.",
+		func(t Twins, f Finding) bool {
+			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
+				// Another member may fail after the repair has begun.
+				isNeeded := f.Member == member || f.Member == "" || !t.hasMajority(f.Span, member)
+				return isNeeded && t.mayRepair(member, f.Widen(notice, 0))
+			})
+		},
+	},
+}
+
+// damages are the events that change the files of a running member.
+var damages = []day.EventKind{day.Rot, day.OldRot, day.Spoil, day.DeleteDB, day.DeleteLog}
+
+// mayRepair returns whether a period has a moment at which a member has been damaged, and a majority can serve without it.
+func (t Twins) mayRepair(member string, period record.Span) bool {
+	for at := period.To; at >= period.From; at -= time.Second / 2 {
+		if isIn(member, t.Ours.During(record.Span{To: at}, damages...)) && t.hasMajority(moment(at), member) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasMajority returns whether a majority can store entries throughout a period, without the given member.
+func (t Twins) hasMajority(period record.Span, without string) bool {
+	isAway := func(member string) bool {
+		return member == without || slices.ContainsFunc(t.Ours.Faults, func(f record.Fault) bool {
+			return f.Kind.Silences() && f.Kind != day.SlowDisk && isIn(member, f.At) && f.Overlaps(period)
+		})
+	}
+	return len(slices.DeleteFunc(day.Each(t.Day.Members()), isAway)) >= t.Day.Majority()
 }

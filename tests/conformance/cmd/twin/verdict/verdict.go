@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
@@ -65,11 +66,18 @@ type Result struct {
 	New []Finding
 	// Known has the findings of each known fault, under its description.
 	Known map[string]Finding
+	// Busy is the part of the day in which the machine was too busy to judge times and reports.
+	Busy time.Duration
 }
 
 // Judge applies all rules. Without `comparesTimes`, a call that succeeds may take any time.
 func (t Twins) Judge(comparesTimes bool) Result {
 	result := Result{Known: map[string]Finding{}}
+	for from := time.Duration(0); from < day.Length; from += notice {
+		if t.isBusy(record.Span{From: from, To: from + notice}) {
+			result.Busy += notice
+		}
+	}
 	for _, f := range slices.Concat(t.safe(), t.neverWorse(comparesTimes), t.truthful()) {
 		if slices.ContainsFunc(Intended, func(d Difference) bool { return f.Rule.Verdict == NeverWorse && d.matches(t, f) }) {
 			continue

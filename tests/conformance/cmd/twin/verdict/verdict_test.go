@@ -96,6 +96,7 @@ func TestStallsOfTheMachineExcuseTimesButNoRefusals(t *testing.T) {
 	both.Etcd.Calls = calls(record.Read, "a", record.Succeeded)
 	both.Ours.Calls, both.Ours.Stalls = []record.Call{call(record.Read, "a", 10, 12, record.Succeeded)}, []record.Span{span(9, 10.3)}
 	require.Empty(t, both.broken(true))
+	require.Equal(t, notice, both.Judge(true).Busy)
 	both.Ours.Calls[0].Outcome = record.Refused
 	require.Equal(t, []Rule{succeeds}, both.broken(true))
 }
@@ -198,14 +199,8 @@ func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
 		second    float64
 		isKnown   bool
 	}{
-		{"old-rot@a:8s stop@b:4s-14s", "c", 10, true},
-		{"old-rot@a:8s stop@b:4s-14s", "c", 6, false},
-		{"old-rot@a:8s stop@b:4s-14s", "c", 20, false},
-		{"old-rot@a:8s stop@a:4s-14s", "c", 10, false},
-		{"members=5 old-rot@a:8s stop@b:4s-14s", "c", 10, false},
-		{"delete-log@a:8s stop@b:4s-14s", "c", 10, true},
-		{"backup standby rot@s:8s stop@b:4s-14s", "c", 10, false},
 		{"priority cut@ac:4s-14s", "c", 10, true},
+		{"priority cut@ac:4s-14s", "c", 20, false},
 		{"priority cut@ac:4s-14s", "b", 10, false},
 		{"priority cut@bc:4s-14s", "c", 10, false},
 		{"cut@ac:4s-14s", "c", 10, false},
@@ -215,6 +210,73 @@ func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
 		both.Ours.Calls = []record.Call{call(record.Write, c.at, c.second, c.second+1, record.Succeeded)}
 		result := both.Judge(true)
 		require.Equal(t, []bool{c.isKnown, !c.isKnown}, []bool{len(result.Known) == 1, len(result.New) == 1}, c)
+	}
+}
+
+func TestAFullDiskExcusesOnlyRefusalsForSpaceWithoutAMajority(t *testing.T) {
+	const noSpace = "etcdserver: mvcc: database space exceeded"
+	for _, c := range []struct {
+		items, err string
+		isIntended bool
+	}{
+		{"full-disk@abc:4s-14s", noSpace, true},
+		{"full-disk@a:4s-14s stop@b:4s-14s", noSpace, true},
+		{"full-disk@abc:4s-14s", "EOF", false},
+		{"full-disk@abc:1s-3s", noSpace, false},
+		{"full-disk@a:4s-14s", noSpace, false},
+		{"full-disk@a:4s-14s stop@a:4s-14s", noSpace, false},
+		{"stop@b:4s-14s stop@c:4s-14s", noSpace, false},
+	} {
+		both := twins(t, c.items)
+		both.Etcd.Calls, both.Ours.Calls = calls(record.Write, "a", record.Succeeded), []record.Call{call(record.Write, "a", 10, 10, record.Refused)}
+		both.Ours.Calls[0].Err = c.err
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
+}
+
+func TestALostLogExcusesOnlyItsMemberAndOnlyWithoutAutoJoin(t *testing.T) {
+	const lost = "this member has lost its log"
+	for _, c := range []struct {
+		items, at, log string
+		isIntended     bool
+	}{
+		{"rollback@b:4s", "b", lost, true},
+		{"rollback@b:4s", "a", lost, false},
+		{"rollback@b:4s", "b", "fatal", false},
+		{"rollback@b:12s", "b", lost, false},
+		{"replace@b:4s", "b", lost, false},
+		{"auto-join rollback@b:4s", "b", lost, false},
+	} {
+		both := twins(t, c.items)
+		both.Etcd.Calls, both.Ours.Calls = calls(record.Write, c.at, record.Succeeded), []record.Call{call(record.Write, c.at, 10, 10, record.Refused)}
+		both.Ours.Exits = []record.Exit{{Member: "b", Time: 14 * time.Second, Log: c.log}}
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
+}
+
+func TestDamageExcusesOnlyItsRowsAndARepairThatTheQuorumAllows(t *testing.T) {
+	const row = "etcdserver: the database is damaged"
+	for _, c := range []struct {
+		items, at, err string
+		isIntended     bool
+	}{
+		{"members=1 rot@a:8s", "a", row, true},
+		{"members=1 rot@a:12s", "a", row, false},
+		{"members=1 rot@a:8s", "a", "EOF", false},
+		{"rot@a:8s", "b", row, false},
+		{"rot@a:8s", "a", "EOF", true},
+		{"rot@a:8s", "c", "EOF", false},
+		{"rot@a:8s stop@b:4s-14s", "a", "EOF", false},
+		{"rot@a:8s stop@b:4s-14s", "c", "EOF", false},
+		{"rot@a:8s stop@b:9s-14s", "c", "EOF", true},
+		{"rot@a:1s stop@b:2s-14s", "c", "EOF", false},
+		{"members=5 rot@a:8s stop@b:9s-14s", "c", "EOF", false},
+		{"backup standby rot@s:8s", "", "EOF", false},
+	} {
+		both := twins(t, c.items)
+		both.Etcd.Calls, both.Ours.Calls = calls(record.Read, c.at, record.Succeeded), []record.Call{call(record.Read, c.at, 10, 10, record.Refused)}
+		both.Ours.Calls[0].Err = c.err
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
 	}
 }
 
