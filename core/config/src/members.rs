@@ -46,12 +46,13 @@ async fn confirm(
                 all.push((url.clone(), Vec::new()));
                 continue;
             };
-            let found = patient(pause, url, || lookup((host.to_owned(), port))).await.map_err(|error| {
-                failed(format!(
-                    "failed to resolve {url} to match --initial-cluster={} ({error})",
-                    config.initial_cluster
-                ))
-            })?;
+            let found =
+                with_retries(pause, url, || lookup((host.to_owned(), port))).await.map_err(|error| {
+                    failed(format!(
+                        "failed to resolve {url} to match --initial-cluster={} ({error})",
+                        config.initial_cluster
+                    ))
+                })?;
             all.push((url.clone(), found));
         }
         Ok(all)
@@ -60,7 +61,7 @@ async fn confirm(
     if same { Ok(()) } else { Err(failed(mismatch(&config.name, &own, advertised))) }
 }
 
-async fn patient<F: Future<Output = io::Result<Vec<SocketAddr>>>>(
+async fn with_retries<F: Future<Output = io::Result<Vec<SocketAddr>>>>(
     pause: Duration,
     url: &Endpoint,
     lookup: impl Fn() -> F,
