@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_auth::AuthStore;
-use stanchion_member::refusal::{RpcError, STANDBY_READ};
+use stanchion_member::refusal::STANDBY_READ;
 use stanchion_member::{
-    Answer, Budget, Caller, Encoded, Identity, Image, Inspection, RaftStatus, Reads, ResponseLimit, Space,
-    Standing, State, Users, Versions, WatchStream, refused,
+    Answer, Budget, Caller, Encoded, Image, Inspection, RaftStatus, Reads, ResponseLimit, Space, Standing,
+    State, Users, WatchStream, refused,
 };
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
@@ -29,7 +29,7 @@ use stanchion_tokens::TokenProvider;
 use crate::runtime::requests::maintenance;
 use crate::runtime::requests::reads;
 use crate::runtime::watch::{WatchHub, catch_up_loop};
-use crate::shared::{Access, Shared, SharedJournal, StoreCell, Supervision, View};
+use crate::shared::{Access, Shared, SharedJournal, StoreCell, Supervision, View, delegate_state};
 use crate::unix_ms;
 
 /// A state that has not followed its source for this time is out of date.
@@ -180,18 +180,12 @@ fn open_hub(store: Arc<StoreCell>, budget: Budget) -> io::Result<Arc<WatchHub>> 
 }
 
 impl State for ReadReplica {
+    delegate_state!();
+
     /// Reports itself as the leader while it is current, because many watches need one and end without it.
     fn standing(&self) -> Standing {
         let leader = if self.is_current() { self.shared.identity.member_id } else { 0 };
         Standing { leader, ..self.shared.standing() }
-    }
-
-    fn header(&self, revision: i64) -> pb::ResponseHeader {
-        self.shared.header(revision)
-    }
-
-    fn versions(&self) -> Versions {
-        self.shared.versions()
     }
 
     fn space(&self) -> Space {
@@ -206,34 +200,10 @@ impl State for ReadReplica {
         self.shared.set_store_gauges();
     }
 
-    fn alarms(&self) -> Vec<pb::AlarmMember> {
-        self.shared.alarms()
-    }
-
     fn raft_status(&self) -> RaftStatus {
         let applied = self.shared.applied();
         let term = self.shared.applied_term.load(Ordering::Relaxed);
         RaftStatus { term, vote: 0, commit: applied, applied, role: "StateFollower" }
-    }
-
-    fn audit_log(&self) -> Option<AuditLog> {
-        self.shared.audit.clone()
-    }
-
-    fn next_id(&self) -> u64 {
-        self.shared.next_id()
-    }
-
-    fn auth_is_enabled(&self) -> bool {
-        self.shared.access.is_enabled()
-    }
-
-    fn user(&self, caller: &Caller) -> Option<Arc<str>> {
-        self.shared.access.user(caller)
-    }
-
-    fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError> {
-        self.shared.access.identify(caller)
     }
 }
 

@@ -16,10 +16,9 @@ use stanchion_member::condition::Condition;
 use stanchion_member::flows::{FlowReport, FlowSource};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{
-    Administration, Answer, Caller, Encoded, Identity, Image, Inspection, Leases, RaftStatus, Reads,
-    ResponseLimit, Space, Standing, State, Users, Versions, WatchStream, Writes, has_queue, refused,
+    Administration, Answer, Caller, Encoded, Image, Inspection, Leases, RaftStatus, Reads, ResponseLimit,
+    Space, Standing, State, Users, WatchStream, Writes, has_queue, refused,
 };
-use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::lacks_space;
 use tokio::sync::{oneshot, watch};
@@ -39,7 +38,7 @@ use crate::runtime::requests::replies::encode;
 use crate::runtime::requests::report::Reports;
 use crate::runtime::requests::transfer::Transfers;
 use crate::runtime::watch::WatchHub;
-use crate::shared::{Callback, Shared, UNTRUSTED, damaged};
+use crate::shared::{Callback, Shared, UNTRUSTED, damaged, delegate_state};
 
 /// Maximum number of committed entries that are not applied yet. Beyond it, requests without a queue are rejected. From half
 /// of it, the window of the other ones stays closed.
@@ -143,16 +142,10 @@ impl Handle {
 }
 
 impl State for Handle {
+    delegate_state!();
+
     fn standing(&self) -> Standing {
         self.shared.standing()
-    }
-
-    fn header(&self, revision: i64) -> pb::ResponseHeader {
-        self.shared.header(revision)
-    }
-
-    fn versions(&self) -> Versions {
-        self.shared.versions()
     }
 
     fn space(&self) -> Space {
@@ -161,10 +154,6 @@ impl State for Handle {
 
     fn refresh(&self, metrics: &Metrics) {
         self.reports.set_gauges(metrics);
-    }
-
-    fn alarms(&self) -> Vec<pb::AlarmMember> {
-        self.shared.alarms()
     }
 
     fn condition(&self) -> Condition {
@@ -177,26 +166,6 @@ impl State for Handle {
 
     fn raft_status(&self) -> RaftStatus {
         self.shared.raft_status()
-    }
-
-    fn audit_log(&self) -> Option<AuditLog> {
-        self.shared.audit.clone()
-    }
-
-    fn next_id(&self) -> u64 {
-        self.shared.next_id()
-    }
-
-    fn auth_is_enabled(&self) -> bool {
-        self.shared.access.is_enabled()
-    }
-
-    fn user(&self, caller: &Caller) -> Option<Arc<str>> {
-        self.shared.access.user(caller)
-    }
-
-    fn identify(&self, caller: &Caller) -> Result<Option<Identity>, RpcError> {
-        self.shared.access.identify(caller)
     }
 
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
