@@ -305,9 +305,13 @@ impl Follower {
         self.notice_damage();
     }
 
-    /// Stops using a store in which a reader has found damage.
+    /// Stops using a store in which a reader has found damage, or whose file is deleted.
     fn notice_damage(&mut self) {
         let Some(state) = &mut self.state else { return };
+        let database = &self.places.layout.db;
+        if matches!(self.disk.exists(database), Ok(false)) {
+            state.damage.get_or_init(|| format!("{} has been deleted", database.display()));
+        }
         if let Some(cause) = state.damage.get()
             && state.stuck.as_ref().is_none_or(|stuck| stuck.cause != *cause)
         {

@@ -219,6 +219,17 @@ fn a_base_replaces_a_damaged_database_and_only_a_sound_one_is_promoted() {
 }
 
 #[test]
+fn a_base_replaces_a_deleted_database() {
+    let (cluster, mut standby) = run(20);
+    let (newest, begun) = (standby.seen.state.clone(), standby.seen.begun);
+    standby.disk.remove_file(&places().layout.db).unwrap();
+    let mut follower = standby.follower.take().unwrap();
+    follower.catch_up(cluster.now_ms, &mut standby.seen).unwrap();
+    follower.promote(0, cluster.now_ms).unwrap();
+    assert_eq!((Some(finish_with_kills(&mut standby)), standby.seen.begun), (newest, begun + 1));
+}
+
+#[test]
 fn a_promotion_can_skip_revisions() {
     let (cluster, mut standby) = run(20);
     let promotion = standby.follower.take().unwrap().promote(1000, cluster.now_ms).unwrap();
