@@ -59,7 +59,8 @@ fn open(context: &Context, path: &Path) -> Result<Store, Failure> {
 
 /// Describes the keys at `revision`, and the current records. Values appear as hashes, because they may be secret.
 fn items(from: &ReadTxn, revision: i64) -> stanchion_mvcc::Result<Items> {
-    let (mut items, mut start) = (Items::new(), Vec::new());
+    // The empty key belongs to no client. A restore writes it to skip revisions.
+    let (mut items, mut start) = (Items::new(), vec![0]);
     let options = RangeOptions { revision, limit: PAGE_KEYS, ..RangeOptions::default() };
     loop {
         let page = from.range(KeyRange { start: &start, ..KeyRange::ALL }, &options)?;

@@ -1,6 +1,6 @@
 //! Tests of `snapshot restore --accept-damage` and `snapshot diff`.
 
-use stanchion_bolt::{Db, Options};
+use stanchion_bolt::{Db, Options, RawFile};
 use stanchion_mvcc::{KeyValueRef, RecordEditor};
 
 use super::*;
@@ -72,6 +72,27 @@ fn a_zeroed_branch_costs_no_key() {
     let root = db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page();
     drop(db);
     assert_eq!(salvage(&place, root as usize).1, [0; 0]);
+}
+
+#[test]
+fn a_zeroed_root_page_names_the_way_to_the_commit_before() {
+    let place = with_keys();
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::default()).unwrap();
+    let mut tx = db.begin_write().unwrap();
+    tx.bucket_mut("meta").unwrap().put("last", "commit").unwrap();
+    tx.commit().unwrap();
+    drop(db);
+    let (_, meta) = RawFile::open(&RealDisk, place.path("db"), false).unwrap().newest_meta().unwrap();
+    let mut bytes = place.read("db");
+    bytes[meta.root as usize * PAGE..][..PAGE].fill(0);
+    fs::write(place.path("db"), &bytes).unwrap();
+    let restore = |file| {
+        place.run(&format!("snapshot restore {file} --skip-hash-check --accept-damage --data-dir data"))
+    };
+    let (refused, remedy) = (restore("db"), "bbolt surgery revert-meta-page db --output previous.db");
+    assert!(refused.err.contains(remedy), "{refused:?}");
+    assert_eq!((place.run(remedy).code, restore("previous.db").code), (Some(0), Some(0)));
+    assert_eq!(place.run("snapshot diff previous.db data/member/snap/db").code, Some(0));
 }
 
 #[test]

@@ -166,6 +166,9 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     ];
     log::info("restoring snapshot", &fields);
     stat(&*context.disk, Path::new(file)).map_err(|_| missing(Path::new(file)))?;
+    if restore.accept_damage {
+        check_root_page(context, Path::new(file))?;
+    }
     check_is_store(context, Path::new(file))?;
     if restore.accept_damage {
         let _progress = Ticker::show("checking all pages", 0, || 0);
@@ -173,26 +176,44 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
             Salvage::read(&*context.disk, Path::new(file), &open_for_reading(context, Path::new(file))?);
         if let Some(salvage) = read.map_err(|cause| error(format_args!("{}: {cause}", plan.source)))? {
             plan.source = Source::Damaged { file: file.into(), salvage: Box::new(salvage) };
+        } else if let Some(cause) = damage_of_rows(context, Path::new(file)) {
+            log::warn(
+                "values may be wrong, and the file does not tell which",
+                &[("cause", cause.to_string().into())],
+            );
         }
-    } else if restore.skip_hash_check {
-        check_rows(context, Path::new(file))?;
+    } else if restore.skip_hash_check
+        && let Some(cause) = damage_of_rows(context, Path::new(file))
+    {
+        // The new member would compute new checksums, and serve the damage.
+        return Err(error(format_args!(
+            "{}: {cause}; use another copy or a backup, or add --accept-damage to keep what is readable, even if it is wrong",
+            Path::new(file).display()
+        )));
     }
     make(&context.disk, &plan, Options::default().prepare(Prepare::OnDemand))?;
     log::info("restored snapshot", &fields);
     Ok(())
 }
 
-/// Rejects a database that differs from its own checksums. The new member would compute new ones, and serve the damage.
-fn check_rows(context: &Context, path: &Path) -> Result<(), Failure> {
+/// Compares a database with its own checksums. The restore reports other errors if they concern it.
+fn damage_of_rows(context: &Context, path: &Path) -> Option<stanchion_mvcc::Error> {
     let _progress = Ticker::show("checking all rows", 0, || 0);
     let options = StoreOptions { read_only: true, ..StoreOptions::default() };
     let settings = StoreSettings::from(options).with_checksums(DamageHandler::new(|_| {}));
-    match Store::open_with(context.disk.clone(), path, &settings) {
-        Err(cause) if cause.is_damage() => Err(error(format_args!(
-            "{}: {cause}; use another copy or a backup, or add --accept-damage to keep what is readable, even if it is wrong",
+    Store::open_with(context.disk.clone(), path, &settings).err().filter(stanchion_mvcc::Error::is_damage)
+}
+
+/// Rejects a database whose list of buckets is damaged, with the way to the list of the commit before.
+fn check_root_page(context: &Context, path: &Path) -> Result<(), Failure> {
+    let db = open_for_reading(context, path)?;
+    let key = stanchion_mvcc::schema::Table::Key.name();
+    match db.begin_read().and_then(|tx| tx.bucket(key).map(drop)) {
+        Err(cause @ stanchion_bolt::Error::Corrupt { .. }) => Err(error(format_args!(
+            "{0} is damaged: {cause}; each commit has its own root page, so run `stanchion util bbolt surgery revert-meta-page \
+             {0} --output previous.db`, and restore that file. It lacks only the last commit",
             path.display()
         ))),
-        // The restore reports other errors if they concern it.
         _ => Ok(()),
     }
 }
