@@ -21,6 +21,7 @@ export function condition(member, cluster) {
   if (!member.is_connected) return { level: "bad", text: member.name ? "Not connected" : "Not started" };
   if (alarm) return { level: "bad", text: `Alarm ${alarm.type}` };
   if (isDamaged(member)) return { level: "bad", text: "Damaged" };
+  if (reports(member, "second-cluster")) return { level: "bad", text: "Second cluster" };
   if (reports(member, "disputed")) return { level: "bad", text: "Data differs" };
   if (reports(member, "damaged-log")) return { level: "warning", text: "Damaged log" };
   if (hasFullDisk(member)) return { level: "bad", text: "Disk full" };
@@ -59,11 +60,18 @@ export function assess(cluster) {
     });
     return { level: "bad", text: `The cluster refuses writes: ${causes.join(", and ")}.` };
   }
+  const having = (...causes) => cluster.members.filter((member) => reports(member, ...causes));
+  if (having("second-cluster").length) return { level: "bad", text: "The cluster refuses all keys, because a second one has its list." };
+  if (voters.every((member) => !member.is_connected || reports(member, "diverged", "stalled"))) {
+    return { level: "bad", text: `Each member that runs is damaged and refuses all keys. ${without}`.trim() };
+  }
   const behind = cluster.members.find((member) => member.lag > BEHIND);
   const share = ({ facts }) => facts.db_size_quota > 0 ? facts.db_size / facts.db_size_quota : 0;
   const fullest = cluster.members.reduce((a, b) => share(b) > share(a) ? b : a);
   const more = [
     cluster.members.some(isDamaged) && `The database of ${names(cluster.members.filter(isDamaged))} is damaged.`,
+    having("disputed").length > 0 && `The data of ${names(having("disputed"))} differs from that of other members.`,
+    having("damaged-log").length > 0 && `The log of ${names(having("damaged-log"))} is damaged.`,
     cluster.members.some(hasFullDisk) && `The disk of ${names(cluster.members.filter(hasFullDisk))} is full.`,
     behind && `${names([behind])} is ${counted(behind.lag, "entry", "entries")} behind.`,
     share(fullest) > 0.8 && `The database of ${names([fullest])} fills ${Math.floor(100 * share(fullest))} % of its quota.`,

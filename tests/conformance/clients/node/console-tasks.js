@@ -91,6 +91,16 @@ exports.judge = async (page, browser, settings, tools) => {
     same(lines.map((line) => line.includes('The backup is late')).join(), 'false,true,true');
   });
 
+  await check('the status line is not green while a member reports damage', async () => {
+    const levels = await page.evaluate(async () => {
+      const [{ data }, { assess }] = await Promise.all([import('/console/api.js'), import('/console/status.js')]);
+      const cluster = { ...await data('cluster'), backup: null };
+      const reporting = (cause) => cluster.members.map((member) => ({ ...member, facts: { ...member.facts, condition: [cause] } }));
+      return ['disputed', 'damaged-log', 'damaged-rows', 'stalled', 'second-cluster'].map((cause) => assess({ ...cluster, members: reporting(cause) }).level);
+    });
+    same(levels.join(), 'warning,warning,warning,bad,bad');
+  });
+
   await check('the drawing shows a repair', async () => {
     const findings = [{ severity: 'warning', check: 'damage', subject: first.name, fact: 'it fetched the database of a peer', remedy: '' }];
     await open(page, first, 'users');
