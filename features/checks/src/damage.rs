@@ -1,16 +1,26 @@
 //! Damage that the members have found in their files, from their metrics. `status` and `doctor` show it.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
+use stanchion_client::Client;
 use stanchion_member::condition;
-use stanchion_replica::repair::{PENDING, Remedy};
+use stanchion_replica::repair::{PENDING, Part, Remedy};
 use stanchion_replica::supervisor::Finding;
 
+use crate::metrics::Metrics;
 use crate::survey::Cluster;
 
 /// Time for which a repair is shown, in seconds.
 const SHOWN_SECONDS: u64 = 7 * 24 * 3600;
+/// Time limit for the metrics of a member that serves no calls.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The metric with the time of each finding.
+const METRIC: &str = "stanchion_damage_timestamp_seconds";
+
+fn now() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
 
 /// The last damage of one kind on a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -33,7 +43,7 @@ pub struct Damage {
 impl Damage {
     /// Returns the damage that persists, and the repairs of the last week.
     pub fn of(cluster: &Cluster) -> Vec<Damage> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let now = now();
         let mut all = Vec::new();
         for (seen, answer) in cluster.answers() {
             let effect = answer.condition().damage;
@@ -45,12 +55,7 @@ impl Damage {
                 is_repaired: repair != Remedy::None.to_string() && repair != PENDING,
                 effect,
             };
-            let labels = |label| {
-                answer
-                    .metrics
-                    .iter()
-                    .flat_map(move |it| it.by_label("stanchion_damage_timestamp_seconds", label))
-            };
+            let labels = |label| answer.metrics.iter().flat_map(move |it| it.by_label(METRIC, label));
             let recorded = labels("part")
                 .zip(labels("repair"))
                 .map(|((part, at), (repair, _))| damage(part, repair, at));
@@ -67,6 +72,25 @@ impl Damage {
                 ));
             }
             all.extend(own);
+        }
+        all
+    }
+
+    /// Returns the damage of the members that vote without a database. They serve no calls, but their metrics.
+    pub async fn of_silent(client: &Client, cluster: &Cluster) -> Vec<Damage> {
+        let mut all = Vec::new();
+        for seen in cluster.members.iter().filter(|seen| seen.answer.is_err() && cluster.runs(seen)) {
+            let Some(endpoint) = seen.member.client_ur_ls.first() else { continue };
+            let Ok(client) = client.at(endpoint) else { continue };
+            let Ok(metrics) = Metrics::fetch(&client, endpoint, METRICS_TIMEOUT).await else { continue };
+            all.extend(metrics.sum(METRIC, ("repair", PENDING)).filter(|at| *at > 0.0).map(|at| Damage {
+                member: seen.name(),
+                part: Part::Database.to_string(),
+                repair: PENDING.to_owned(),
+                age_seconds: (now() - at) as u64,
+                is_repaired: false,
+                effect: Some(condition::Damage::Stalled),
+            }));
         }
         all
     }

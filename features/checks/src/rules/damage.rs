@@ -10,6 +10,10 @@ const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), a
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
 
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
+    findings(cluster, Damage::of(cluster))
+}
+
+pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
     let finding = |damage: Damage| {
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
@@ -31,5 +35,5 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         };
         Finding::new(severity, "damage", &damage.member, format!("it {}", damage.fact()), remedy)
     };
-    Damage::of(cluster).into_iter().map(finding).collect()
+    damage.into_iter().map(finding).collect()
 }

@@ -23,6 +23,7 @@ pub use self::connection::remedy as connection_remedy;
 pub use self::directory::Directory;
 use self::finding::{Finding, Severity};
 pub use self::standpoint::Standpoint;
+use crate::damage::Damage;
 use crate::data::Data;
 use crate::standby::Standby;
 use crate::survey::Survey;
@@ -57,6 +58,7 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     findings.extend(clients::check(&flows));
     findings.extend(backup::check(&cluster));
     findings.extend(damage::check(&cluster));
+    findings.extend(damage::findings(&cluster, Damage::of_silent(client, &cluster).await));
     // Without a leader, these requests would time out.
     if cluster.members.iter().any(|seen| seen.answer.as_ref().is_ok_and(|answer| answer.status.leader != 0)) {
         findings.extend(access::check(client, &cluster).await);

@@ -43,7 +43,11 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
             return Err(Failure::verbatim(exit_code::ERROR, ""));
         }
     };
-    let report = Report { waits, ..Report::new(&cluster, has_quorum(client, &cluster).await) };
+    let mut report = Report { waits, ..Report::new(&cluster, has_quorum(client, &cluster).await) };
+    for damage in Damage::of_silent(client, &cluster).await {
+        report.may_fail = report.may_fail.saturating_sub(1);
+        report.damage.push(damage);
+    }
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
 }
@@ -77,6 +81,9 @@ struct Report {
     /// The cluster refuses all keys in favour of a second one.
     #[serde(skip)]
     yields: bool,
+    /// Each voter that runs refuses all keys.
+    #[serde(skip)]
+    refuses_keys: bool,
     leader: Option<String>,
     alarms: Vec<String>,
     members: Vec<Line>,
@@ -145,23 +152,36 @@ impl Report {
         let leader = cluster.answers().map(|(_, answer)| answer.status.leader).find(|id| *id != 0);
         let fails = |line: &Line| line.role == "down" || line.role == "no leader" && leader.is_some();
         let with_space = names(&|line| !fails(line) && line.space != FreeSpace::Full).len();
+        // A damaged member votes, but may not survive a restart.
+        let damage = Damage::of(cluster);
+        let is_sound = |line: &Line| damage.iter().all(|it| it.is_repaired || it.member != line.name);
+        let sound = names(&|line| !fails(line) && line.space != FreeSpace::Full && is_sound(line)).len();
         let unknown = names(&|line| line.role == "unknown").len();
         let alarms = cluster.alarms();
         let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
+        let not_reached = names(&|line| matches!(line.role, "connected" | "unknown"));
+        let mut answers = cluster.answers().filter(|(seen, _)| !seen.member.is_learner);
+        let refuses_keys =
+            not_reached.is_empty() && answers.all(|(_, answer)| answer.condition().refuses_keys());
         Report {
-            accepts_writes: has_quorum && with_space >= majority && alarms.is_empty() && !yields,
-            may_fail: if has_quorum { with_space.saturating_sub(unknown + majority) } else { 0 },
+            accepts_writes: has_quorum
+                && with_space >= majority
+                && alarms.is_empty()
+                && !yields
+                && !refuses_keys,
+            may_fail: if has_quorum { sound.saturating_sub(unknown + majority) } else { 0 },
             voters,
             failed: names(&fails),
-            not_reached: names(&|line| matches!(line.role, "connected" | "unknown")),
+            not_reached,
             full_disks: names(&|line| line.space == FreeSpace::Full),
             has_quorum,
             yields,
+            refuses_keys,
             leader: leader.map(|id| cluster.name(id)),
             alarms,
             members,
             backup: Backup::of(cluster),
-            damage: Damage::of(cluster),
+            damage,
             waits: Vec::new(),
         }
     }
@@ -206,6 +226,9 @@ impl Report {
         }
         if self.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
             return format!("DOWN: the cluster refuses writes because of the alarm CORRUPT; {failed}");
+        }
+        if self.refuses_keys {
+            return format!("DOWN: each member that runs is damaged and refuses all keys; {failed}");
         }
         if !self.alarms.is_empty() {
             return format!("READ-ONLY: the cluster refuses writes because of an alarm; {failed}");
@@ -312,6 +335,27 @@ mod tests {
         };
         let members = (1..).zip(leaders).map(member).collect();
         Cluster { members, unusable: Vec::new(), at: Instant::now() }
+    }
+
+    #[test]
+    fn damaged_members_are_no_spares_and_may_leave_no_keys() {
+        use stanchion_member::condition::{Condition, Damage, to_errors};
+        for (stalled, words) in
+            [(1, "AT RISK: the database of m1 is damaged"), (2, "DOWN: each member that runs")]
+        {
+            let mut cluster = cluster(&[Some(1), Some(1), None], "");
+            for seen in &mut cluster.members[..stalled] {
+                let condition = Condition { damage: Some(Damage::Stalled), ..Condition::default() };
+                seen.answer.as_mut().unwrap().status.errors = to_errors(&condition);
+            }
+            let report = Report::new(&cluster, true);
+            assert!(report.verdict().starts_with(words), "{}", report.verdict());
+            assert_eq!(report.accepts_writes, stalled == 1);
+        }
+        let mut cluster = cluster(&[Some(1); 3], "");
+        let condition = Condition { damage: Some(Damage::Log), ..Condition::default() };
+        cluster.members[1].answer.as_mut().unwrap().status.errors = to_errors(&condition);
+        assert_eq!(Report::new(&cluster, true).may_fail, 0);
     }
 
     #[test]
