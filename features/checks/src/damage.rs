@@ -99,6 +99,7 @@ impl Damage {
     pub fn fact(&self) -> String {
         let Damage { part, age_seconds, .. } = self;
         let repair = match self.effect.filter(|_| !self.is_repaired) {
+            Some(condition::Damage::Rows) if self.repair == PENDING => "waits for its repair",
             None | Some(condition::Damage::Rows) => &self.repair,
             Some(condition::Damage::Disputed) => {
                 return "has other data than some members, and serves it".to_owned();

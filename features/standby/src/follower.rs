@@ -305,7 +305,7 @@ impl Follower {
         self.notice_damage();
     }
 
-    /// Stops using a store in which a reader has found damage, or whose file is deleted.
+    /// Stops using a store after a reader has found damage in it, or after the deletion of its file.
     fn notice_damage(&mut self) {
         let Some(state) = &mut self.state else { return };
         let database = &self.places.layout.db;

@@ -19,11 +19,17 @@ use crate::embedded::Error;
 use crate::features::{http_services, start_tracing};
 use crate::front::{EventLoops, Front, Listener, Offer, Security, Servers};
 use crate::member::MemberHandle;
+use crate::member::condition::Damage;
 use crate::runtime::Runtime;
 use crate::{peers, refusal};
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
+
+/// Whether a member that starts cannot become ready before its repair.
+fn only_votes(member: &MemberHandle) -> bool {
+    member.condition().damage == Some(Damage::Stalled)
+}
 
 /// A member that takes part in its cluster.
 pub(super) struct Running {
@@ -47,7 +53,10 @@ impl Running {
         for listener in take(peer_listeners) {
             tokio::spawn(tls.for_peers(runtime.peer_server()).serve(listener, std::future::pending()));
         }
-        backup.start(config, &member, metrics)?;
+        // A member that votes without its database has nothing to archive.
+        if !only_votes(&member) {
+            backup.start(config, &member, metrics)?;
+        }
         let mut services = http_services(config, &member, metrics)?;
         services.extend(host.services.iter().cloned());
         let (limits, log) = (limits(config, *max_connections), host.process_log.clone());
@@ -83,7 +92,7 @@ impl Running {
         };
         tokio::select! {
             ready = ready => ready?,
-            never = parts.serve_probes(config.auto_join) => match never? {},
+            never = parts.serve_probes(config.auto_join || only_votes(member)) => match never? {},
             never = peers::report_other_clusters(&parts.asker, member) => match never {},
         }
         // With --auto-join, the cluster follows the list.

@@ -25,6 +25,9 @@ impl Peers {
     }
 
     fn open_and_send(&self, mut message: Message) -> Result<(), stanchion_mvcc::Error> {
+        if self.shared.supervision.is_stalled() {
+            return Err(stanchion_mvcc::Error::Damaged { what: "this member applies no entries".to_owned() });
+        }
         let store = self.shared.store.now();
         store.commit()?;
         let image = store.read();

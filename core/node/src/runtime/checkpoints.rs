@@ -3,12 +3,13 @@
 //! The thread first finishes the opening of the store: it loads the index, and finds the free pages of the file. Then it
 //! writes a checkpoint whenever one is due. The checkpoint also has the checksums of the rows.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
-use stanchion_replica::repair::Part;
+use stanchion_replica::member::DatabaseFiles;
+use stanchion_replica::repair::{Part, deleted_files};
 use stanchion_replica::supervisor::Damage;
 
 use crate::channel::Channel;
@@ -28,8 +29,8 @@ const KEY_BYTES: u64 = 64;
 
 pub(crate) struct Checkpoints {
     pub(crate) shared: Arc<Shared>,
-    /// Path of the checkpoint.
-    pub(crate) path: PathBuf,
+    /// This thread also notices their deletion.
+    pub(crate) files: DatabaseFiles,
     /// This thread measures it while the committer sleeps.
     pub(crate) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
@@ -43,6 +44,9 @@ impl Checkpoints {
         let mut last = None;
         while self.stop.is_empty() {
             self.disk.measure(self.shared.store.now().size());
+            for finding in deleted_files(&*self.files.disk, &self.files.layout) {
+                self.shared.supervision.report_finding(finding);
+            }
             if let Err(error) = self.keep(&self.shared.store.now(), &mut last) {
                 // The store refuses further commits. The committer decides whether the member can serve reads.
                 return self.to_committer.push(ToCommitter::Failed(error));
@@ -71,7 +75,7 @@ impl Checkpoints {
             return Ok(());
         }
         // The file may be deleted at any time.
-        let damage = store.checkpoint_damage().filter(|_| self.path.exists());
+        let damage = store.checkpoint_damage().filter(|_| self.files.layout.checkpoint.exists());
         *last = Some((Instant::now(), store.revision()));
         match store.checkpoint(CheckpointExtent::Usual, &mut self.paced(store)) {
             // The last checkpoint stays, and a single member goes on with its other rows.

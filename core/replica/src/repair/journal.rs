@@ -15,7 +15,7 @@ use stanchion_wal::Entry;
 
 use crate::boot::{BootError, Layout};
 use crate::small_file;
-use crate::supervisor::Finding;
+use crate::supervisor::{Damage, Finding};
 
 /// Number of the file's format.
 const FORMAT: u32 = 1;
@@ -128,6 +128,9 @@ struct Contents {
     refused: Vec<u64>,
     /// Peer URLs of the other members at the last finding.
     peers: Vec<String>,
+    /// Members have differed at the last comparison. This member may be sound, so it has no event for that.
+    #[serde(default)]
+    is_disputed: bool,
 }
 
 /// The journal. Each change is durable when its method returns. The default one has no file.
@@ -225,6 +228,10 @@ impl Journal {
         finding: &Finding,
         is_pending: bool,
     ) -> Result<(), BootError> {
+        if finding.damage == Damage::Disputed {
+            self.contents.is_disputed = true;
+            return self.save();
+        }
         let remedy = (!is_pending).then_some(Remedy::None);
         let event = Event { remedy, ..Event::new(seconds, finding.part(), &finding.what) };
         self.contents.events.pop_if(|last| {
@@ -255,9 +262,15 @@ impl Journal {
         self.events().iter().rev().take_while(|event| !is_replaced(event)).any(Event::is_outvote)
     }
 
-    /// Removes that finding, because a comparison has confirmed the database, or because the member has another one.
+    /// Whether members have had different data, and no comparison has confirmed this database since.
+    #[must_use]
+    pub fn was_disputed(&self) -> bool {
+        self.contents.is_disputed
+    }
+
+    /// Ends an outvote or a dispute, because a comparison has confirmed the database, or because the member has another one.
     pub fn end_outvote(&mut self) -> Result<(), BootError> {
-        if !self.was_outvoted() {
+        if !std::mem::take(&mut self.contents.is_disputed) && !self.was_outvoted() {
             return Ok(());
         }
         self.contents.events.retain(|event| !event.is_outvote());
@@ -326,7 +339,6 @@ mod tests {
     use stanchion_disk::SimDisk;
 
     use super::*;
-    use crate::supervisor::Damage;
 
     fn opener() -> (SimDisk, Layout, impl Fn() -> Journal) {
         let (disk, layout) = (SimDisk::new(1), Layout::new(Path::new("/data"), None));
@@ -347,6 +359,15 @@ mod tests {
             panic!("{journal:?}")
         };
         assert!(what.contains("its checksum is wrong") && journal.has_tolerated_damage(), "{what}");
+    }
+
+    #[test]
+    fn a_dispute_is_no_event_and_lasts_until_the_database_is_confirmed() {
+        let (_, _, open) = opener();
+        open().record_finding(1, &Finding::new(Damage::Disputed, "keys"), false).unwrap();
+        assert!(open().was_disputed() && open().events().is_empty());
+        open().end_outvote().unwrap();
+        assert!(!open().was_disputed());
     }
 
     #[test]

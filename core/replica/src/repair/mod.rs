@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | database | the other voters are a majority | the database of a peer replaces it; id, term and vote stay |
 //! | database | they are not, and the log has all entries | the log is applied again |
-//! | database | otherwise | none: the member refuses the requests that need damaged rows |
+//! | database | the others need this member's vote | none yet: it refuses the requests that need damaged rows, or [only votes](Start::open_to_vote) |
 //! | log | it has lost only entries that the database has | the log drops them |
 //! | log | otherwise | the member may have voted or acknowledged, so it needs a new id |
 //!
@@ -18,6 +18,7 @@ mod fetch;
 mod journal;
 mod log_end;
 mod rebuild;
+mod voter;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

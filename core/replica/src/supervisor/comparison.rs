@@ -52,6 +52,7 @@ enum Step {
     SecondBarrier(Evidence),
     Digesting(Evidence),
     Marking,
+    Recording,
 }
 
 #[derive(Debug)]
@@ -82,7 +83,7 @@ impl Task for Comparison {
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
         let (step, next) = match (std::mem::take(&mut self.step), outcome) {
-            (_, Outcome::Failed(_)) => return self.retry(),
+            (_, Outcome::Failed(_)) | (Step::Recording, _) => return self.retry(),
             (Step::FirstBarrier, Outcome::Done) => (Step::Hashing { since: cx.now }, Next::Run(Job::Hash)),
             (Step::Hashing { since }, Outcome::Hash { hash: keys, has_keys }) => {
                 // A peer needs about as long as this member.
@@ -112,7 +113,8 @@ impl Task for Comparison {
 
 impl Comparison {
     pub(super) fn new(memory: Memory) -> Comparison {
-        let confirmed_scrubs = (!memory.is_founder && !memory.was_outvoted).then_some(0);
+        let confirmed_scrubs =
+            (!memory.is_founder && !memory.was_outvoted && !memory.was_disputed).then_some(0);
         Comparison { confirmed_scrubs, was_outvoted: memory.was_outvoted, ..Comparison::default() }
     }
 
@@ -164,9 +166,16 @@ impl Comparison {
                     difference,
                     "the members have different data; this one keeps and serves its own"
                 );
-                (cx.state.is_disputed, self.confirmed_scrubs) = (true, None);
+                self.confirmed_scrubs = None;
                 self.has_new_witnesses(cx.local);
-                self.retry()
+                if std::mem::replace(&mut cx.state.is_disputed, true) {
+                    return self.retry();
+                }
+                self.step = Step::Recording;
+                Next::Run(Job::Record {
+                    finding: Finding::new(Damage::Disputed, difference),
+                    is_pending: false,
+                })
             }
             Verdict::Unknown => self.retry(),
         }
@@ -177,8 +186,7 @@ impl Comparison {
         self.confirmed_scrubs = Some(scrubs);
         if std::mem::take(&mut cx.state.is_disputed) {
             tracing::info!("the members have the same data again");
-        }
-        if cx.local.database.is_verified && !self.was_outvoted {
+        } else if cx.local.database.is_verified && !self.was_outvoted {
             self.failures = 0;
             return Next::Idle;
         }

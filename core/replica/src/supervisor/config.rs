@@ -70,6 +70,8 @@ pub struct Memory {
     pub had_damage: bool,
     /// See [`Journal::was_outvoted`].
     pub was_outvoted: bool,
+    /// See [`Journal::was_disputed`].
+    pub was_disputed: bool,
     /// The member has just begun without data, as an initial member. The others may have been restored from a snapshot.
     pub is_founder: bool,
     /// The last value of [`Action::RememberDiskAlarm`](super::Action::RememberDiskAlarm).
@@ -81,6 +83,12 @@ impl Memory {
     #[must_use]
     pub fn of(journal: &Journal, is_founder: bool) -> Memory {
         let (had_damage, was_outvoted) = (journal.has_tolerated_damage(), journal.was_outvoted());
-        Memory { had_damage, was_outvoted, is_founder, has_disk_alarm: false }
+        Memory {
+            had_damage,
+            was_outvoted,
+            was_disputed: journal.was_disputed(),
+            is_founder,
+            has_disk_alarm: false,
+        }
     }
 }

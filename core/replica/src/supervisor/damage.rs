@@ -76,9 +76,12 @@ impl Findings {
     }
 }
 
-/// The damage of the database, unless members differ. Only an operator can then tell which data to give up.
+/// The damage of the database, unless the next start would end the member, or members differ. Only an operator can then tell
+/// which data to give up.
 fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
-    cx.state.findings.database.as_ref().filter(|_| !cx.state.is_disputed || is_mutant!(OutvotedIsReplaced))
+    let Findings { log, database, .. } = &cx.state.findings;
+    let can_start = log.is_none() || log_to_repair(cx).is_some();
+    database.as_ref().filter(|_| can_start && (!cx.state.is_disputed || is_mutant!(OutvotedIsReplaced)))
 }
 
 /// The damage of the log, unless the next start would end the member.
@@ -94,6 +97,12 @@ fn may_take_new_id(cx: &Context<'_>) -> bool {
 /// Whether the member has damage that it repairs as soon as it can.
 pub(super) fn wants_repair(cx: &Context<'_>) -> bool {
     log_to_repair(cx).is_some() || database_to_repair(cx).is_some()
+}
+
+/// Whether the member looks for another leader. With a damaged database, it has no right one for a member that returns, and a
+/// stalled one lets no lease expire.
+pub(super) fn wants_successor(cx: &Context<'_>) -> bool {
+    cx.leads() && cx.state.findings.has_damaged_database()
 }
 
 /// Runs the passes of the scrubber, which reports its findings like any other reader.
@@ -117,8 +126,10 @@ impl Task for Scrub {
 /// Records findings, and leaves for their repair.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// The exit that follows the running job.
-    exit: Option<Exit>,
+    /// Time from which the peers know of the damage for sure.
+    known_from: Option<Duration>,
+    /// The journal makes the next start repair the database.
+    is_pending: bool,
     /// Time of the last transfer of the leadership.
     transferred: Option<Duration>,
     waits: WaitLog,
@@ -131,24 +142,28 @@ impl Task for Repair {
             let is_pending = finding.damage == Damage::Log;
             return Next::Run(Job::Record { finding, is_pending });
         }
-        if !wants_repair(cx) {
-            return Next::Idle;
-        }
-        let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         if cx.is_only_voter() {
-            return match database {
+            return match cx.state.findings.database.clone() {
                 // The restart is short, and a crash before it could cost the only log.
-                _ if has_damaged_log => cx.exit(Exit::Repair(Part::Log)),
+                _ if log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
                 Some(Finding { damage: Damage::Stalled, what, .. }) => cx.exit(Exit::Failed(what)),
                 _ => Next::Idle,
             };
         }
-        match (Repair::may_begin(cx, database.is_some()), database) {
-            (Ok(()), Some(finding)) => {
-                self.exit = Some(Exit::Repair(if has_damaged_log { Part::Log } else { Part::Database }));
+        if !wants_repair(cx) {
+            self.pass_leadership(cx);
+            return Next::Idle;
+        }
+        let delay = cx.state.peers.time_to_be_known(cx.config.request_timeout);
+        let absence = Absence::Planned { known_from: *self.known_from.get_or_insert(cx.now + delay) };
+        let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
+        match (Repair::may_begin(cx, absence, database.is_some()), database) {
+            // The record may take long, so the member asks again after it.
+            (Ok(()), Some(finding)) if !self.is_pending => {
+                self.is_pending = true;
                 Next::Run(Job::Record { finding, is_pending: true })
             }
-            (Ok(()), None) => cx.exit(Exit::Repair(Part::Log)),
+            (Ok(()), _) => cx.exit(Exit::Repair(if has_damaged_log { Part::Log } else { Part::Database })),
             (Err(reason), database) => {
                 self.wait(cx, &reason, if database.is_some() { Part::Database } else { Part::Log });
                 Next::Idle
@@ -161,20 +176,17 @@ impl Task for Repair {
             // The checks find the damage again.
             tracing::warn!(error, "the damage could not be recorded");
         }
-        match self.exit.take() {
-            Some(exit) => cx.exit(exit),
-            None => self.begin(cx),
-        }
+        self.begin(cx)
     }
 }
 
 impl Repair {
     /// Whether the member may leave, and then finds what its repair needs. The error is the reason to wait.
-    fn may_begin(cx: &Context<'_>, needs_donor: bool) -> Result<(), String> {
+    fn may_begin(cx: &Context<'_>, absence: Absence, needs_donor: bool) -> Result<(), String> {
         if is_mutant!(LeavesWithoutSpareVoter) && peers_can_repair(&cx.local.cluster, cx.id()) {
             return Ok(());
         }
-        cx.state.peers.may_leave(cx.now, Absence::Planned)?;
+        cx.state.peers.may_leave(cx.now, absence)?;
         match choose_donor(&cx.state.peers, cx.now, |_| Some(0)) {
             Plan::Wait(reason) if needs_donor => Err(reason),
             Plan::NewId if needs_donor && !may_take_new_id(cx) => {
@@ -185,23 +197,23 @@ impl Repair {
         }
     }
 
-    /// Logs the wait, and gives the leadership to a sound voter. A damaged leader cannot send its database to a member that
-    /// returns, and a stalled one lets no lease expire.
+    /// Logs the wait, and passes the leadership on.
     fn wait(&mut self, cx: &mut Context<'_>, reason: &str, part: Part) {
         let peers = &cx.state.peers;
-        if !peers.others(peers.members().unwrap_or(&cx.local.cluster)).all(|member| peers.has_probed(member))
-        {
+        if peers.others(peers.members().unwrap_or(&cx.local.cluster)).all(|member| peers.has_probed(member)) {
+            self.waits.note(cx.now, part, reason);
+            self.pass_leadership(cx);
+        }
+    }
+
+    /// Gives the leadership to a sound voter, if the member [wants a successor](wants_successor).
+    fn pass_leadership(&mut self, cx: &mut Context<'_>) {
+        if !wants_successor(cx) || self.transferred.is_some_and(|last| cx.now < last + TRANSFER_PAUSE) {
             return;
         }
-        self.waits.note(cx.now, part, reason);
-        let may_transfer = self.transferred.is_none_or(|last| cx.now >= last + TRANSFER_PAUSE);
         let sound =
-            peers.current_voters(cx.now).find(|(.., report)| !report.says(Condition::has_damaged_database));
-        if let Some(successor) = sound.map(|(voter, ..)| voter.id)
-            && part == Part::Database
-            && cx.leads()
-            && may_transfer
-        {
+            cx.state.peers.current_voters(cx.now).find(|(.., it)| !it.says(Condition::has_damaged_database));
+        if let Some(successor) = sound.map(|(voter, ..)| voter.id) {
             self.transferred = Some(cx.now);
             cx.transfer_leader(successor, "the database of the leader is damaged");
         }

@@ -54,6 +54,8 @@ pub struct DonorSearch {
     unable: BTreeSet<u64>,
     /// The donor of the last failed fetch.
     failed: Option<u64>,
+    /// Time for which the member waits without a vote.
+    grace: Duration,
     waits: WaitLog,
 }
 
@@ -65,7 +67,23 @@ impl DonorSearch {
     #[must_use]
     pub fn new(identity: Option<Identity>, election_timeout: Duration) -> DonorSearch {
         let peers = Peers::new(identity, election_timeout);
-        DonorSearch { identity, peers, unable: BTreeSet::new(), failed: None, waits: WaitLog::default() }
+        // The others may have to elect a leader, because this member has just left.
+        let grace = 2 * election_timeout;
+        DonorSearch {
+            identity,
+            peers,
+            unable: BTreeSet::new(),
+            failed: None,
+            grace,
+            waits: WaitLog::default(),
+        }
+    }
+
+    /// Whether the member gives up its wait, and [starts without its database](crate::repair::Start::open_to_vote), because the
+    /// others need its vote. `now` is the time since the search has begun.
+    #[must_use]
+    pub fn should_vote(&self, now: Duration) -> bool {
+        now >= self.grace && self.peers.may_leave(now, Absence::Ongoing).is_err()
     }
 
     /// Returns the URLs to probe. `hints` are those at which members have been; the members that answer know better.

@@ -106,7 +106,8 @@ impl Supervisor {
             compaction: space::Compaction::new(config.retention),
             quota: space::Quota::new(&config),
         };
-        let state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
+        let mut state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
+        state.is_disputed = memory.was_disputed;
         let mut timers = Timers::default();
         timers.start(now, Stage::Opened, &config);
         if memory.had_damage {

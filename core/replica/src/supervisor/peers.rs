@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use stanchion_condition::Condition;
+use stanchion_condition::{Condition, Damage};
 
 use crate::boot::Identity;
 use crate::membership::auto::round_limit;
@@ -41,12 +41,25 @@ impl PeerReport {
     }
 }
 
+/// Whether a member in this condition has damage that it will leave to repair.
+fn awaits_repair(condition: &Condition) -> bool {
+    matches!(condition.damage, Some(Damage::Log | Damage::Rows | Damage::Stalled))
+}
+
+/// Whether a member in this condition votes, although it passes no read barrier.
+fn only_votes(condition: &Condition) -> bool {
+    condition.damage == Some(Damage::Stalled) && !condition.lacks_leader
+}
+
 /// The situation of a member that asks whether it may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Absence {
     /// It still votes. A peer with damage or a full disk may fail next, and does not count.
-    Planned,
-    /// It is out of service already, and is about to set its files aside. Each current peer counts.
+    ///
+    /// Damaged members take turns, in the order of their ids. So a damaged peer with a higher id does count, if it has answered
+    /// at or after `known_from`. It can then no longer act on an answer in which this member was sound.
+    Planned { known_from: Duration },
+    /// It is out of service already, and is about to set its files aside. Each peer that votes counts.
     Ongoing,
 }
 
@@ -67,6 +80,13 @@ impl Peers {
     pub(super) fn new(identity: Option<Identity>, election_timeout: Duration) -> Peers {
         let validity = 2 * round_limit(election_timeout);
         Peers { identity, validity, answers: BTreeMap::new(), probes: BTreeMap::new() }
+    }
+
+    /// Time after a change of this member's condition by which each peer has seen it, or has stopped on older evidence.
+    /// `probe_limit` is the longest time of a probe.
+    pub(super) fn time_to_be_known(&self, probe_limit: Duration) -> Duration {
+        // The peer's probe, the validity of its answer, and this member's probe.
+        probe_limit + self.validity + probe_limit
     }
 
     /// Notes a probe of `url`. Returns false if one is under way.
@@ -128,13 +148,22 @@ impl Peers {
         self.answer(member).map(|(.., report)| report)
     }
 
-    /// The other voters that are current now, each with the URL at which it has answered, and its report.
-    pub(super) fn current_voters(&self, now: Duration) -> impl Iterator<Item = (&Member, &str, &PeerReport)> {
+    /// The other voters with a valid answer, each with its URL, its time and its report.
+    fn answering_voters(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = (&Member, &str, Duration, &PeerReport)> {
         let others = self.members().into_iter().flat_map(|cluster| self.others(cluster));
         others.filter(|member| !member.is_learner).filter_map(move |voter| {
             let (url, time, report) = self.answer(voter)?;
-            (report.is_current && now <= time + self.validity).then_some((voter, url, report))
+            (now <= time + self.validity).then_some((voter, url, time, report))
         })
+    }
+
+    /// The other voters that are current now, each with the URL at which it has answered, and its report.
+    pub(super) fn current_voters(&self, now: Duration) -> impl Iterator<Item = (&Member, &str, &PeerReport)> {
+        let current = self.answering_voters(now).filter(|(.., report)| report.is_current);
+        current.map(|(voter, url, _, report)| (voter, url, report))
     }
 
     /// Whether this member may leave service now: a majority of the voters serves without it.
@@ -146,9 +175,17 @@ impl Peers {
             let urls: Vec<&str> = self.answers.keys().map(String::as_str).collect();
             return Err(format!("no member with a quorum answers at {}", urls.join(", ")));
         };
-        let is_at_risk = |condition: &Condition| condition.damage.is_some() || condition.has_full_disk();
-        let able =
-            self.current_voters(now).filter(|(.., it)| absence == Absence::Ongoing || !it.says(is_at_risk));
+        let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
+            Absence::Ongoing => true,
+            Absence::Planned { .. } if report.says(Condition::has_full_disk) => false,
+            Absence::Planned { known_from } if report.says(awaits_repair) => {
+                time >= known_from && self.identity.is_some_and(|own| own.member_id < id)
+            }
+            Absence::Planned { .. } => !report.says(|condition| condition.damage.is_some()),
+        };
+        let able = self.answering_voters(now).filter(|(voter, _, time, it)| {
+            (it.is_current || it.says(only_votes)) && stays(voter.id, *time, it)
+        });
         let able: Vec<u64> = able.map(|(voter, ..)| voter.id).collect();
         if cluster.is_majority(able.len()) {
             return Ok(());

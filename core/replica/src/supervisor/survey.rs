@@ -20,6 +20,7 @@ impl Task for Survey {
             && cx.leads()
             && cx.local.alarms.iter().any(|alarm| alarm.alarm == NO_SPACE);
         let is_needed = damage::wants_repair(cx)
+            || damage::wants_successor(cx)
             || cx.local.disk != Disk::Usable
             || ends_alarms
             || membership::has_short_log(cx);

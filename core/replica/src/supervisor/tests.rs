@@ -38,6 +38,7 @@ enum Peer {
     Follows,
     Etcd,
     Damaged,
+    Stalled,
     FullDisk,
     Lags,
     Foreign,
@@ -47,12 +48,16 @@ enum Peer {
 impl Peer {
     fn report(self, member_id: u64, members: &Cluster) -> Option<PeerReport> {
         let condition = Condition {
-            damage: (self == Peer::Damaged).then_some(Damage::Rows),
+            damage: match self {
+                Peer::Damaged => Some(Damage::Rows),
+                Peer::Stalled => Some(Damage::Stalled),
+                _ => None,
+            },
             disk: if self == Peer::FullDisk { Disk::Full } else { Disk::Usable },
             ..Condition::default()
         };
         (self != Peer::Silent).then(|| PeerReport {
-            is_current: self != Peer::Lags,
+            is_current: !matches!(self, Peer::Lags | Peer::Stalled),
             cluster_id: OWN.cluster_id + u64::from(self == Peer::Foreign),
             members: members.clone(),
             status: (self != Peer::Etcd).then_some(PeerStatus {
@@ -203,6 +208,58 @@ fn a_damaged_member_stays_until_a_sound_majority_can_serve_without_it() {
 }
 
 #[test]
+fn the_damaged_member_with_the_lowest_id_leaves_when_the_others_know_of_its_damage() {
+    for other in [Peer::Damaged, Peer::Stalled] {
+        let mut driver = Driver::serving(3);
+        driver.find(Damage::Rows);
+        for _ in 0..16 {
+            driver.answer(&[Peer::Leads, other]);
+            assert_eq!(driver.take(), []);
+            driver.wait(SECOND);
+        }
+        driver.answer(&[Peer::Leads, other]);
+        driver.assert_leaves_for_its_database();
+
+        let mut peers = Peers::new(Some(Identity { member_id: 3, ..OWN }), SECOND);
+        for (id, peer) in [(1, other), (2, Peer::Leads)] {
+            peers.begin_probe(&url(id));
+            peers.record(SECOND, &url(id), peer.report(id, &cluster(3, 0)));
+        }
+        assert!(peers.may_leave(SECOND, peers::Absence::Planned { known_from: Duration::ZERO }).is_err());
+    }
+}
+
+#[test]
+fn a_member_stays_if_a_peer_fails_while_it_records_its_repair() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Silent]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
+    assert_eq!(driver.take(), []);
+}
+
+#[test]
+fn an_outvoted_leader_passes_the_leadership_on() {
+    let mut driver = Driver::published(3, false, Memory::default());
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.compare(&[8, 8]);
+    driver.finish(Outcome::Done);
+    driver.answer(&[Peer::Follows, Peer::Follows]);
+    assert_eq!(driver.take(), [Action::TransferLeader(2)]);
+}
+
+#[test]
+fn a_restart_does_not_end_a_dispute() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    assert_eq!(driver.condition(), Condition { damage: Some(Damage::Disputed), ..Condition::default() });
+    driver.compare(&[7, 7]);
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    assert_eq!(driver.condition(), Condition::default());
+}
+
+#[test]
 fn an_old_answer_does_not_let_a_member_leave() {
     let mut driver = Driver::serving(3);
     driver.find(Damage::Rows);
@@ -312,6 +369,7 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
     let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
     let mut driver = Driver::published(3, true, Memory { is_founder: true, ..Memory::default() });
     driver.compare(&[8, 8]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
     assert_eq!((driver.condition(), driver.take()), (disputed.clone(), vec![]));
     driver.local.connected.pop();
     driver.wait(Duration::ZERO);
@@ -319,6 +377,7 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
     assert_eq!(driver.condition(), disputed);
     driver.wait(SECOND);
     driver.compare(&[7, 7]);
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
     assert_eq!((driver.condition(), driver.supervisor.deadline()), (Condition::default(), None));
 }
 
@@ -336,6 +395,8 @@ fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
             .handle_damage(Finding { needs_new_id: true, ..Finding::new(Damage::Log, "deleted") });
         driver.wait(Duration::ZERO);
         driver.finish(Outcome::Done);
+        driver.assert_keeps_its_files();
+        driver.find(Damage::Rows);
         driver.assert_keeps_its_files();
     }
 }
@@ -359,13 +420,14 @@ fn a_full_disk_has_an_alarm_only_while_no_majority_has_space() {
 
 #[test]
 fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
-    use Peer::{Damaged, Etcd, Follows, Leads, Silent};
+    use Peer::{Damaged, Etcd, Follows, Leads, Silent, Stalled};
     let fetch = |donor| Plan::Fetch { donor, url: url(donor) };
     let wait = |reason: &str| Plan::Wait(reason.to_owned());
     for (voters, learners, peers, expected) in [
         (3, 0, &[Follows, Leads][..], fetch(3)),
         (3, 0, &[Follows, Etcd], fetch(2)),
         (3, 0, &[Damaged, Follows], fetch(3)),
+        (3, 0, &[Stalled, Follows], fetch(3)),
         (3, 0, &[Etcd, Etcd], Plan::NewId),
         (3, 0, &[Silent, Leads], wait("no majority is sound; missing: m2")),
         (3, 1, &[Silent, Leads, Follows], wait("no majority is sound; missing: m2")),
@@ -382,5 +444,8 @@ fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
             expected,
             "{voters} voters, {peers:?}"
         );
+        assert!(!search.should_vote(SECOND));
+        let lacks_majority = matches!(&expected, Plan::Wait(reason) if reason.contains("majority"));
+        assert_eq!(search.should_vote(2 * SECOND), lacks_majority, "{voters} voters, {peers:?}");
     }
 }

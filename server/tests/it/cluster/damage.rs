@@ -252,6 +252,49 @@ async fn a_restore_ends_the_repair_that_waits() {
     assert!(!members[0].said("dropped log entries"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_directory_is_deleted_says_so_without_a_scrub_and_goes_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = with_balance(three(dir.path())).await;
+    // This step of a start writes a snapshot file, which needs the directory.
+    members[0].until_said("updated storage version").await;
+    std::fs::rename(file(&members[0], "member"), dir.path().join("gone")).unwrap();
+    eventually("the status", async || {
+        ctl(&members[1], "status").1.starts_with("AT RISK: the database").then_some(())
+    })
+    .await;
+    put(&members[0], "other", "without files").await;
+    assert!(!members[0].said("starts again"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("snapshot-count", "5")];
+    let mut members = with_balance(three_with(dir.path(), &flags)).await;
+    members[0].stop().await;
+    members[1].kill();
+    let (db, garbage) = (file(&members[0], "member/snap/db"), vec![7; 1 << 16]);
+    std::fs::write(&db, &garbage).unwrap();
+    members[0].start();
+    members[0].until_said("votes without its database").await;
+    for _ in 0..10 {
+        put(&members[2], "other", "with a voter without a database").await;
+    }
+    assert_eq!(std::fs::read(&db).unwrap(), garbage);
+    for command in ["status", "doctor"] {
+        eventually(command, async || {
+            ctl(&members[2], command).1.contains("found its database damaged").then_some(())
+        })
+        .await;
+    }
+
+    members[1].start();
+    members[0].until_said("repaired damage").await;
+    has_balance(&members[0]).await;
+    all_have_the_same_history(&members).await;
+}
+
 /// The member used to leave as soon as it found the damage, which ended the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {

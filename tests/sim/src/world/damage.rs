@@ -183,6 +183,12 @@ impl World {
         is_pending: bool,
     ) -> Result<Outcome, String> {
         match finding.damage {
+            // The member may be the sound one.
+            Damage::Disputed => {
+                return Ok(journal(&self.slots[slot].disk)
+                    .record_finding(NOW.seconds, finding, false)
+                    .into());
+            }
             Damage::Diverged => self.check_outvoted(slot, is_pending)?,
             _ => self.expect_damage(slot, finding.part(), &finding.what)?,
         }

@@ -85,11 +85,10 @@ pub(crate) fn assemble(
     let writer =
         LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention).with_end(end);
     let scrubber = Arc::new(Scrubber::new(shared.clone(), files.clone(), inboxes.writer.clone()));
-    let checkpoint = files.layout.checkpoint.clone();
     let machine = StateMachine::new(booted.applier, booted.identity.member_id, config.election_ms());
     let applier = ApplierLoop::new(
         machine,
-        files,
+        files.clone(),
         inboxes.clone(),
         shared.clone(),
         watch.clone(),
@@ -104,7 +103,7 @@ pub(crate) fn assemble(
     let committer = Committer::new(shared.clone(), disk.clone(), &inboxes, config.clone());
     let checkpoints = Checkpoints {
         shared: shared.clone(),
-        path: checkpoint,
+        files,
         disk: disk.clone(),
         stop: inboxes.checkpoints.clone(),
         to_committer: inboxes.committer.clone(),

@@ -65,8 +65,11 @@ pub(crate) async fn open(
         repairs_per_day: config.repairs_per_day,
         is_forced: config.force_new_cluster,
     };
-    let mut booted = repair::open_repaired(&start, config, &supervision).await?;
-    if !booted.applier.store().is_verified() && disk.exists(&layout.log_end).unwrap_or(false) {
+    let (mut booted, stall) = repair::open_repaired(&start, config, &supervision).await?;
+    if stall.is_none()
+        && !booted.applier.store().is_verified()
+        && disk.exists(&layout.log_end).unwrap_or(false)
+    {
         tracing::warn!(
             path = %layout.db.display(),
             "the checksums of the database are void, because another program has written to it; only a comparison with \
@@ -114,7 +117,7 @@ pub(crate) async fn open(
         let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
-    supervisor::create(&supervision, &booted, config, &layout);
+    supervisor::create(&supervision, &booted, stall, config, &layout);
     store_options.options.restore_threads = restore_threads();
     let files = DatabaseFiles { disk, layout, options: store_options, snapshots: booted.snapshots.clone() };
     Ok(Opened { booted, files, supervision })

@@ -11,7 +11,7 @@ use http::StatusCode;
 use stanchion_peer::{AskError, Asker};
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout};
 use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
-use stanchion_replica::supervisor::{DonorSearch, FetchFailure, Plan};
+use stanchion_replica::supervisor::{Damage, DonorSearch, FetchFailure, Finding, Plan};
 use stanchion_sync::Mutex;
 
 use crate::peers::search_round;
@@ -21,16 +21,24 @@ use crate::runtime::start::error::StartError;
 use crate::shared::Supervision;
 use crate::unix_ms;
 
-/// Opens the member, after a repair if it needs one. Waits while its peers have no majority.
+/// Opens the member, after a repair if it needs one. If its peers need its vote before they can repair it, it is opened without
+/// its database. The finding then says why.
 pub(crate) async fn open_repaired(
     start: &Start,
     config: &RuntimeConfig,
     supervision: &Arc<Supervision>,
-) -> Result<Booted, StartError> {
+) -> Result<(Booted, Option<Finding>), StartError> {
+    let mut may_vote = true;
     loop {
-        let recipient = match supervision.journal.change(|journal| start.open(journal, now(&start.layout)))? {
-            Opened::Sound(booted) => return Ok(*booted),
-            Opened::Damaged(recipient) => recipient,
+        let opened = supervision.journal.change(|journal| start.open(journal, now(&start.layout)));
+        let recipient = match opened {
+            Ok(Opened::Sound(booted)) => return Ok((*booted, None)),
+            Ok(Opened::Damaged(recipient)) => recipient,
+            Err(error @ RepairError::Alone { .. }) => {
+                let Some(booted) = open_to_vote(start, &error) else { return Err(error.into()) };
+                return Ok((booted, Some(Finding::new(Damage::Stalled, error))));
+            }
+            Err(error) => return Err(error.into()),
         };
         let hints = hints(&recipient, config);
         let repair = Repair {
@@ -40,8 +48,28 @@ pub(crate) async fn open_repaired(
             supervision,
             recipient: Arc::new(Mutex::new(recipient)),
         };
-        repair.run(&hints, config.peers.election).await?;
+        if repair.run(&hints, config.peers.election, may_vote).await? == Ended::VoteNeeded {
+            let pending = supervision.journal.change(|journal| journal.pending().cloned());
+            let what = pending.expect("the repair has not ended").what;
+            match open_to_vote(start, &what) {
+                Some(booted) => return Ok((booted, Some(Finding::new(Damage::Stalled, what)))),
+                None => may_vote = false,
+            }
+        }
     }
+}
+
+/// Calls [`Start::open_to_vote`], and logs the result.
+fn open_to_vote(start: &Start, damage: &dyn Display) -> Option<Booted> {
+    let opened = start.open_to_vote();
+    match &opened {
+        Ok(Some(_)) => {
+            tracing::error!(%damage, "the member votes without its database, and serves no clients")
+        }
+        Ok(None) => {}
+        Err(error) => tracing::warn!(%error, "the member cannot vote without its database"),
+    }
+    opened.ok().flatten()
 }
 
 /// Waits until a member that needs a new id may set its files aside. `others` returns the peer URLs of the other members, as
@@ -82,6 +110,13 @@ struct Repair<'a> {
     recipient: Arc<Mutex<Box<Recipient>>>,
 }
 
+/// The end of a [`Repair`].
+#[derive(PartialEq, Eq)]
+enum Ended {
+    Repaired,
+    VoteNeeded,
+}
+
 /// Reason why a fetch has failed.
 enum Failure {
     /// Another attempt may succeed.
@@ -96,15 +131,23 @@ impl From<BootError> for Failure {
 }
 
 impl Repair<'_> {
-    async fn run(self, hints: &BTreeSet<String>, election_timeout: Duration) -> Result<(), StartError> {
+    async fn run(
+        self,
+        hints: &BTreeSet<String>,
+        election_timeout: Duration,
+        may_vote: bool,
+    ) -> Result<Ended, StartError> {
         let (mut search, clock) = (DonorSearch::new(Some(self.identity), election_timeout), Instant::now());
         loop {
             match search_round(&mut search, &self.asker, hints, clock).await {
+                Plan::Wait(_) if may_vote && search.should_vote(clock.elapsed()) => {
+                    return Ok(Ended::VoteNeeded);
+                }
                 Plan::Wait(_) => {}
                 Plan::NewId => return Err(RepairError::NoDonor.into()),
                 Plan::Removed => return Err(StartError::Removed),
                 Plan::Fetch { donor, url } => match self.fetch(donor, &url).await {
-                    Ok(()) => return Ok(()),
+                    Ok(()) => return Ok(Ended::Repaired),
                     Err(Failure::Stop(error)) => return Err(error),
                     Err(Failure::Retry(failure, reason)) => {
                         search.handle_failure(clock.elapsed(), donor, failure, &format!("{url}: {reason}"));

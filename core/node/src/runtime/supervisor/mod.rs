@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use stanchion_member::refusal;
 use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::supervisor::{
-    Action, Condition, Config, Duty, Exit, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
+    Action, Condition, Config, Duty, Exit, Finding, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
 };
 use tokio::task::JoinSet;
 
@@ -29,10 +29,18 @@ const WAYS_OUT: &str = "with a continuous backup, `stanchion util rebuild` loses
                         all readable keys with `stanchion util snapshot restore DATA_DIR/member/snap/db --skip-hash-check \
                         --accept-damage`";
 
-/// Creates the supervisor of a member that has opened its files.
-pub(crate) fn create(supervision: &Supervision, booted: &Booted, config: &RuntimeConfig, layout: &Layout) {
+/// Creates the supervisor of a member that has opened its files. `stall` is the damage of a database that it runs without.
+pub(crate) fn create(
+    supervision: &Supervision,
+    booted: &Booted,
+    stall: Option<Finding>,
+    config: &RuntimeConfig,
+    layout: &Layout,
+) {
     let memory = supervision.journal.change(|journal| Memory::of(journal, booted.is_founder()));
-    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), ..memory };
+    // A database that does not open cannot be the right side of a dispute.
+    let was_disputed = memory.was_disputed && stall.is_none();
+    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), was_disputed, ..memory };
     let config = Config {
         election_timeout: config.peers.election,
         request_timeout: config.request_timeout,
@@ -49,6 +57,9 @@ pub(crate) fn create(supervision: &Supervision, booted: &Booted, config: &Runtim
         membership: config.reconciler.as_ref().map(|reconciler| reconciler.settings.clone()),
     };
     supervision.begin(Supervisor::new(supervision.now(), booted.identity, config, memory));
+    if let Some(finding) = stall {
+        supervision.report_finding(finding);
+    }
 }
 
 /// Runs the first tick, and starts the task. Dropping the result ends the task and its jobs.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use stanchion_mvcc::Store;
 use stanchion_replica::member::DatabaseFiles;
-use stanchion_replica::repair::{Part, deleted_files, read_log_end};
+use stanchion_replica::repair::{Part, read_log_end};
 use stanchion_replica::snapshot::of_image;
 use stanchion_replica::supervisor::{Damage, Outcome};
 use stanchion_sync::{Mutex, Queue};
@@ -58,9 +58,6 @@ impl Scrubber {
 
     /// Returns false if it was interrupted.
     fn check_all(&self) -> bool {
-        for finding in deleted_files(&*self.files.disk, &self.files.layout) {
-            self.shared.supervision.report_finding(finding);
-        }
         let store = self.shared.store.now();
         store.verify_checkpoint(&mut self.paced());
         self.check_snapshot(&store);
@@ -100,7 +97,8 @@ impl Scrubber {
 
     fn check_snapshot(&self, store: &Store) {
         let Ok((_, broken)) = self.files.snapshots.load_newest() else { return };
-        let Some(broken) = broken.first() else { return };
+        // The store of a stalled member may only stand in for its database.
+        let Some(broken) = broken.first().filter(|_| !self.shared.supervision.is_stalled()) else { return };
         if let Ok(snapshot) = store.commit().and_then(|_| of_image(&store.read())) {
             self.to_writer.push(ToWriter::RenewSnapshot(Box::new(snapshot)));
             let what = format!("{}: {}", broken.name, broken.damage);

@@ -204,7 +204,7 @@ fn damage_of_rows(context: &Context, path: &Path) -> Option<stanchion_mvcc::Erro
     Store::open_with(context.disk.clone(), path, &settings).err().filter(stanchion_mvcc::Error::is_damage)
 }
 
-/// Rejects a database whose list of buckets is damaged, with the way to the list of the commit before.
+/// Rejects a database with a damaged list of buckets, and names the way to the list of the commit before.
 fn check_root_page(context: &Context, path: &Path) -> Result<(), Failure> {
     let db = open_for_reading(context, path)?;
     let key = stanchion_mvcc::schema::Table::Key.name();
