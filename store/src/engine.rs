@@ -180,6 +180,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Waits until another thread has made `revision` durable, or the store has failed.
+    pub(crate) fn wait_for(&self, revision: i64) {
+        let is_early = |progress: &mut Progress| progress.durable < revision && progress.failure.is_none();
+        self.changed.wait_while(&mut self.progress.lock(), is_early);
+    }
+
     /// Runs work on the file. Its error or panic stops all writes, and wakes the threads that wait for them.
     pub(crate) fn change_file<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let panicked = |_| Err(Error::io(format!("a write to {} has panicked", self.file.path().display())));

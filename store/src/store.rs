@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -119,6 +120,55 @@ impl Store {
     /// [`Error::TransactionOpen`], [`Error::Stopped`].
     pub fn begin(&self) -> Result<Transaction<'_>> {
         Transaction::begin(self.engine())
+    }
+
+    /// Runs `work` in a transaction, and commits it. An error or a panic of `work` discards its changes.
+    ///
+    /// # Errors
+    /// Those of [`begin`](Self::begin), `work` and [`Transaction::commit`].
+    pub fn update<T, E: From<Error>>(
+        &self,
+        work: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut txn = self.begin()?;
+        let result = work(&mut txn)?;
+        txn.commit()?;
+        Ok(result)
+    }
+
+    /// Runs `work` like [`update`](Self::update), until it is ready. If it is pending, the store discards its changes, and runs it
+    /// again after the next change or expiry of any key. Other threads can write meanwhile.
+    ///
+    /// The wait has no time limit. To end it, write a key that `work` checks.
+    ///
+    /// ```
+    /// # use std::{task::Poll, time::Duration};
+    /// # use stanchion_store::{Error, Options, Store, disk::SimDisk};
+    /// # let store = Store::open_with("db", Options::default().disk(std::sync::Arc::new(SimDisk::new(1))))?;
+    /// // Waits until the lock is free, and takes it.
+    /// store.update_when(|txn| match txn.get("lock")? {
+    ///     Some(_) => Ok(Poll::Pending),
+    ///     None => txn.put_with_ttl("lock", "me", Duration::from_secs(60)).map(Poll::Ready),
+    /// })?;
+    /// # Ok::<(), Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Those of `update`.
+    pub fn update_when<T, E: From<Error>>(
+        &self,
+        mut work: impl FnMut(&mut Transaction<'_>) -> Result<Poll<T>, E>,
+    ) -> Result<T, E> {
+        loop {
+            let mut txn = self.begin()?;
+            if let Poll::Ready(result) = work(&mut txn)? {
+                txn.commit()?;
+                return Ok(result);
+            }
+            let next = txn.revision();
+            drop(txn);
+            self.engine().wait_for(next.cast_signed());
+        }
     }
 
     /// The newest revision. A new store is at 1, and each transaction with a change adds 1.

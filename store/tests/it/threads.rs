@@ -1,7 +1,10 @@
 //! Stores with their thread on a real disk, and concurrent writers, watchers and copies.
 
+use std::sync::{Arc, mpsc};
+use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
+use stanchion_store::disk::{Faults, SimDisk};
 use stanchion_store::{Entry, Error, Event, Keys, Options, Store};
 
 fn number(entry: Option<Entry>) -> u64 {
@@ -61,4 +64,39 @@ fn the_thread_deletes_a_key_after_its_deadline() {
     let waiting = std::thread::spawn(move || watcher.recv());
     drop(store);
     assert!(matches!(waiting.join().unwrap(), Err(Error::Closed)));
+}
+
+#[test]
+fn pending_updates_continue_after_a_write_or_an_expiry() {
+    const THREADS: u64 = 6;
+    let store = Store::open_with("db", Options::default().disk(Arc::new(SimDisk::new(1)))).unwrap();
+    store.put_with_ttl("closed", "", Duration::from_millis(20)).unwrap();
+    let take_turn = |turn: u64| {
+        store.update_when(|txn| {
+            let is_due = txn.get("closed")?.is_none() && number(txn.get("turn")?) == turn;
+            txn.put("turn", (turn + 1).to_be_bytes())?;
+            Ok::<_, Error>(if is_due { Poll::Ready(txn.revision()) } else { Poll::Pending })
+        })
+    };
+    std::thread::scope(|scope| {
+        for turn in (0..THREADS).rev() {
+            scope.spawn(move || assert_eq!(take_turn(turn).unwrap(), 4 + turn));
+        }
+    });
+    assert_eq!(number(store.get("turn").unwrap()), THREADS);
+}
+
+#[test]
+fn a_failure_of_the_store_ends_a_pending_update() {
+    let disk = SimDisk::new(1);
+    let store = Store::open_with("db", Options::default().disk(Arc::new(disk.clone()))).unwrap();
+    let (tried, has_tried) = mpsc::channel();
+    std::thread::scope(|scope| {
+        let waiting =
+            scope.spawn(|| store.update_when(|_| Ok(tried.send(()).map(|()| Poll::<()>::Pending).unwrap())));
+        has_tried.recv().unwrap();
+        disk.set_faults(Faults { read_only: true, ..Faults::default() });
+        assert!(matches!(store.put("key", ""), Err(Error::Io(_))));
+        assert!(matches!(waiting.join().unwrap(), Err(Error::Stopped(_))));
+    });
 }
