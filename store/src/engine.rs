@@ -219,9 +219,15 @@ fn check_owner(disk: &Arc<dyn Disk>, path: &Path) -> Result<()> {
         }
         Ok(false)
     };
+    // A new file has four pages until its meta pages are durable.
+    let new_len = 4 * u64::from(bolt::Options::default().page_size);
     match is_foreign() {
         Ok(true) => Err(Error::Foreign { path: path.to_owned() }),
         Err(bolt::Error::Locked { .. }) => Err(Error::Locked { path: path.to_owned() }),
+        // `bolt` would take up to 256 KiB of zeros for an interrupted creation with larger pages, and overwrite them.
+        Err(error @ bolt::Error::NotBolt { len, .. }) if len > new_len => {
+            Err(Error::Damaged(Arc::new(error)))
+        }
         Ok(false) | Err(_) => Ok(()),
     }
 }

@@ -1,6 +1,7 @@
 //! Reads of the store at one revision.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::iter::FusedIterator;
 
 use stanchion_mvcc::{RangeOptions, ReadTxn, SortOrder};
@@ -8,17 +9,23 @@ use stanchion_mvcc::{RangeOptions, ReadTxn, SortOrder};
 use crate::keys::successor;
 use crate::{Entry, Error, Keys, Result};
 
-/// Bytes of keys and values that a [`Range`] aims to read at once, and the maximum number of these entries.
+/// Maximum bytes that a [`Range`] reads at once in addition to one entry, and the maximum number of these entries.
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_ENTRIES: usize = 16_384;
 
 /// The contents of a store at one revision. Later writes, expiries and compactions do not change it.
 ///
 /// It blocks no thread, but the file stays locked and cannot reuse its pages while the snapshot exists.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Snapshot {
     pub(crate) view: ReadTxn,
     pub(crate) revision: i64,
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Snapshot").field("revision", &self.revision).finish_non_exhaustive()
+    }
 }
 
 impl Snapshot {
@@ -50,6 +57,17 @@ impl Snapshot {
         Ok(self.view.count(keys.into().range(), self.revision).map_err(Error::of)? as usize)
     }
 
+    /// Reads the first entries of a range, up to [`PAGE_BYTES`]. Also returns whether more follow.
+    fn page(&self, keys: &Keys, options: &RangeOptions) -> Result<(Vec<Entry>, bool)> {
+        let (mut page, deferred) =
+            self.view.range_within(keys.range(), options, PAGE_BYTES).map_err(Error::of)?;
+        if let Some(mut deferred) = deferred {
+            page.rows = deferred.read(&self.view, PAGE_BYTES).map_err(Error::of)?;
+            page.more |= !deferred.is_empty();
+        }
+        Ok((Entry::decode_all(&page.rows)?, page.more))
+    }
+
     /// Converts a revision from the oldest one up to that of this snapshot. 0 stands for the first one, the empty store.
     pub(crate) fn readable(&self, requested: u64) -> Result<i64> {
         let (oldest, current) = (self.view.compact_revision().max(1).cast_unsigned(), self.revision());
@@ -62,7 +80,6 @@ impl Snapshot {
 }
 
 /// The entries of a [`Snapshot`] in the order of their keys, from either end. It reads them in pages, and ends after an error.
-#[derive(Debug)]
 #[must_use = "iterators are lazy"]
 pub struct Range {
     snapshot: Snapshot,
@@ -73,6 +90,12 @@ pub struct Range {
     back: VecDeque<Entry>,
     /// Number of entries of the next page. It begins small, because many callers take only the first entries.
     limit: usize,
+}
+
+impl fmt::Debug for Range {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Range").field("snapshot", &self.snapshot).finish_non_exhaustive()
+    }
 }
 
 impl Range {
@@ -89,10 +112,7 @@ impl Range {
             sort_order,
             ..RangeOptions::default()
         };
-        let page = self.snapshot.view.range(keys.range(), &options).map_err(Error::of);
-        let (entries, more) = page
-            .and_then(|page| Ok((Entry::decode_all(&page.rows)?, page.more)))
-            .inspect_err(|_| far.clear())?;
+        let (entries, more) = self.snapshot.page(&keys, &options).inspect_err(|_| far.clear())?;
         if let Some(last) = entries.last().filter(|_| more) {
             if is_backward {
                 keys.end = Some(last.key.to_vec())

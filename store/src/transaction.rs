@@ -1,5 +1,6 @@
 //! Transactions: reads and writes that take effect together.
 
+use std::fmt;
 use std::time::Duration;
 
 use stanchion_mvcc::{KeyRange, Put, RangeOptions, WriteTxn};
@@ -24,7 +25,6 @@ use crate::{Entry, Error, Keys, Result};
 /// txn.commit()?;
 /// # Ok::<(), stanchion_store::Error>(())
 /// ```
-#[derive(Debug)]
 #[must_use = "a transaction has no effect without `commit`"]
 pub struct Transaction<'s> {
     engine: &'s Engine,
@@ -33,6 +33,12 @@ pub struct Transaction<'s> {
     revision: u64,
     /// The error of a delete that may have removed only some of its keys.
     failure: Option<Error>,
+}
+
+impl fmt::Debug for Transaction<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transaction").field("revision", &self.revision).finish_non_exhaustive()
+    }
 }
 
 impl<'s> Transaction<'s> {

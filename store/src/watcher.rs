@@ -3,6 +3,7 @@
 //! Both read the history in the file from a revision on. A writer therefore queues nothing for watchers.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,13 +15,18 @@ use crate::{Error, Event, Keys, Result, Snapshot};
 const PIECE_REVISIONS: usize = 1000;
 
 /// A position in the changes of some keys.
-#[derive(Debug)]
 pub(crate) struct Cursor {
     keys: Keys,
     /// The last revision that was read.
     read: u64,
     /// Its events that were not returned yet, and earlier ones.
     events: VecDeque<Event>,
+}
+
+impl fmt::Debug for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cursor").field("keys", &self.keys).field("read", &self.read).finish_non_exhaustive()
+    }
 }
 
 impl Cursor {

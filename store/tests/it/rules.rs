@@ -1,11 +1,12 @@
 //! One test for each rule about files, failures and sizes.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use stanchion_store::disk::{Disk as _, Faults, OpenOptions, SimDisk};
-use stanchion_store::{Error, Event, Keys, Store};
+use stanchion_store::{Bytes, Error, Event, Keys, Store};
 
 use crate::{Clock, open};
 
@@ -294,4 +295,57 @@ fn directories_that_were_never_synced_survive_a_power_cut() {
     let restored = open(&disk);
     restored.put("later", "value").unwrap();
     assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).get("later").unwrap().is_some()));
+}
+
+#[test]
+fn a_file_of_zeros_is_no_new_store() {
+    let disk = SimDisk::new(1);
+    open(&disk, 10).unwrap().put("key", "value").unwrap();
+    let len = file_len(&disk);
+    disk.open(Path::new("db"), OpenOptions::write())
+        .unwrap()
+        .write_all_at(&vec![0; len as usize], 0)
+        .unwrap();
+    assert!(matches!(open(&disk, 10), Err(Error::Damaged(_))));
+    assert_eq!(disk.read(Path::new("db")).unwrap(), vec![0; len as usize]);
+}
+
+#[test]
+fn a_range_reads_few_large_values_at_once_also_after_many_small_ones() {
+    const LARGE: usize = 300 << 10;
+    let store = open(&SimDisk::new(1), 10).unwrap();
+    let size = |n| if (400..420).contains(&n) { LARGE } else { 1 };
+    store.update(|txn| (0..820_u32).try_for_each(|n| txn.put(n.to_be_bytes(), vec![7; size(n)]))).unwrap();
+    let forward: Vec<_> = store.range(..).map(Result::unwrap).collect();
+    let backward: Vec<_> = store.range(..).rev().map(Result::unwrap).collect();
+    assert!(forward.iter().map(|entry| entry.value.len()).eq((0..820).map(size)));
+    assert!(backward.iter().rev().eq(&forward));
+    for entries in [forward, backward] {
+        // Entries that were read together share one buffer, which the last of them owns alone.
+        let large = entries.into_iter().map(|entry| entry.value).filter(|value| value.len() == LARGE);
+        let pages = large.collect::<Vec<_>>().into_iter().filter(Bytes::is_unique).count();
+        assert!(pages >= 5, "20 large values in {pages} pages");
+    }
+}
+
+#[test]
+fn the_debug_forms_omit_the_contents() {
+    let store = open(&SimDisk::new(1), 10).unwrap();
+    fill(&store, 10, 7);
+    let (mut range, mut history) = (store.range(..), store.history(.., 0).unwrap());
+    assert!(range.nth(1).is_some() && history.next().is_some());
+    let text = format!("{:?}", (store.snapshot(), range, history, store.begin().unwrap()));
+    assert!(text.len() < 500, "{text}");
+}
+
+#[test]
+fn an_error_or_a_panic_discards_an_update() {
+    let store = open(&SimDisk::new(1), 10).unwrap();
+    let failed = store.update(|txn| txn.put("key", "value").and_then(|()| txn.put("", "")));
+    assert!(matches!(failed, Err(Error::EmptyKey)));
+    let nested = store.update(|txn| txn.put("key", "value").and_then(|()| store.put("other", "")));
+    assert!(matches!(nested, Err(Error::TransactionOpen)));
+    let panics = || store.update(|txn| txn.put("key", "value").map(|()| panic!("in a transaction")));
+    assert!(catch_unwind(AssertUnwindSafe(panics)).is_err());
+    assert_eq!((store.get("key").unwrap(), store.put("next", "").unwrap()), (None, 2));
 }
