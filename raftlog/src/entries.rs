@@ -1,6 +1,7 @@
 //! The entries of the log: their terms, their places in the files, and copies of some in memory.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -28,7 +29,6 @@ struct Run {
 }
 
 /// The entries after a base, which is the last compacted one.
-#[derive(Debug)]
 pub(crate) struct Entries {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -48,6 +48,15 @@ pub(crate) struct Entries {
     cached: u64,
     /// The run that was read last. A follower that lags needs its entries for several messages.
     page: Mutex<Vec<Entry>>,
+}
+
+impl fmt::Debug for Entries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entries")
+            .field("first", &self.first())
+            .field("last", &self.last)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Entries {

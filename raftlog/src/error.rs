@@ -7,7 +7,10 @@ use stanchion_raft::StorageError;
 /// Result of a storage operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// An error of a [`DiskStorage`](crate::DiskStorage).
+/// An error of a [`StateMachine`](crate::StateMachine).
+pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// An error of a [`DiskStorage`](crate::DiskStorage) or a [`Node`](crate::Node).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -35,13 +38,30 @@ pub enum Error {
         dir: PathBuf,
     },
     /// A part of the stored state is missing or damaged. The node must not take part in its group any more.
-    #[error("{dir} has lost {what}; remove the node from its group, and add one with a new ID and directory")]
+    #[error(
+        "{dir} has lost {what}; mount a disk that is missing, or else remove the node from its group, and add one with a new ID and \
+         directory"
+    )]
     Lost {
         /// The directory.
         dir: PathBuf,
         /// The part.
         what: String,
     },
+    /// The raft node has refused its settings, or has failed.
+    #[error(transparent)]
+    Raft(#[from] stanchion_raft::Error),
+    /// A call of the state machine has failed.
+    #[error("the state machine has failed at entry {index}: {source}")]
+    State {
+        /// Index of the entry or snapshot.
+        index: u64,
+        /// Its error.
+        source: Cause,
+    },
+    /// An earlier call of the node has failed or panicked.
+    #[error("the node has stopped after an earlier failure; drop it, and open its storage again")]
+    Stopped,
 }
 
 /// Raft accepts only its own error type, so other errors become text.

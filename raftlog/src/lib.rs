@@ -6,6 +6,7 @@
 //!
 //! # Modules
 //!
+//! - `node`: the order of storing, sending and applying
 //! - `storage`: opening, and the order of the writes
 //! - `entries`: terms, places and the cache of the entries
 //!
@@ -20,10 +21,12 @@
 mod end;
 mod entries;
 mod error;
+mod node;
 mod storage;
 
 pub use stanchion_disk as disk;
 pub use stanchion_raft as raft;
 
-pub use error::{Error, Result};
+pub use error::{Cause, Error, Result};
+pub use node::{Node, StateMachine};
 pub use storage::{DiskStorage, Options};

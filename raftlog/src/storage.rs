@@ -201,6 +201,9 @@ impl DiskStorage {
     /// Makes the commit index durable too. This is only necessary before the application stores a state of its own, and
     /// passes its index as [`Config::applied`](stanchion_raft::Config::applied) at the next start.
     ///
+    /// A start takes the members from the newest snapshot. Such an application must therefore create a snapshot after each change of
+    /// the members, before it stores a state that includes the change.
+    ///
     /// # Errors
     /// An error of the log.
     pub fn sync(&mut self) -> Result<()> {
@@ -343,7 +346,7 @@ impl DiskStorage {
         SnapshotId { index: self.snapshot.index, term: self.snapshot.term }
     }
 
-    fn load_snapshot(&self) -> Result<Snapshot> {
+    pub(crate) fn load_snapshot(&self) -> Result<Snapshot> {
         let id = self.snapshot_id();
         if id.index == 0 {
             return Ok(Snapshot { data: Bytes::new(), metadata: self.snapshot.clone() });

@@ -3,6 +3,7 @@
 mod files;
 mod group;
 mod model;
+mod node;
 
 use std::sync::Arc;
 
