@@ -1,5 +1,7 @@
 //! Runs the examples as a user does: several times, as they continue where they ended.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -42,4 +44,12 @@ fn the_workers_of_the_queue_do_each_job_once() {
         lines.sort_unstable();
         assert!(lines.into_iter().eq(jobs.iter().map(|job| format!("{job} is done"))));
     }
+}
+
+#[test]
+fn a_job_need_not_be_text() {
+    let dir = tempfile::tempdir().unwrap();
+    let job = OsStr::from_bytes(b"caf\xe9");
+    let output = Command::new(env!("CARGO_BIN_EXE_durable-queue")).arg(dir.path()).arg(job).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "caf\\xe9 is done\n");
 }

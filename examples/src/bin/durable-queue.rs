@@ -6,58 +6,46 @@
 //! finish the job, the claim expires and another worker gets the job.
 
 use std::path::PathBuf;
+use std::task::Poll;
 use std::time::Duration;
 
 use anyhow::Context;
-use stanchion_store::{Entry, Keys, Result, Store};
+use stanchion_store::{Entry, Keys, Result, Store, Transaction};
 
-fn push(store: &Store, job: &str) -> Result<u64> {
-    let mut txn = store.begin()?;
-    txn.put(format!("job/{:020}", txn.revision()), job)?;
-    txn.commit()
+fn push(store: &Store, job: impl AsRef<[u8]>) -> Result<()> {
+    store.update(|txn| txn.put(format!("job/{:020}", txn.revision()), job))
 }
 
-/// Claims the oldest job that has no claim.
-fn claim(store: &Store, ttl: Duration) -> Result<Option<Entry>> {
-    let mut txn = store.begin()?;
+/// Claims the oldest job that has no claim. It is pending while all jobs are claimed, and returns `None` for an empty queue.
+fn claim(txn: &mut Transaction, ttl: Duration) -> Result<Poll<Option<Entry>>> {
     let claims = txn.count(Keys::prefix("claim/"))?;
     for job in txn.range(Keys::prefix("job/"), claims + 1)? {
         if txn.get(format!("claim/{}", job.revision))?.is_none() {
             txn.put_with_ttl(format!("claim/{}", job.revision), "", ttl)?;
-            return txn.commit().map(|_| Some(job));
+            return Ok(Poll::Ready(Some(job)));
         }
     }
-    Ok(None)
+    Ok(if claims > 0 { Poll::Pending } else { Poll::Ready(None) })
 }
 
-fn finish(store: &Store, job: &Entry) -> Result<u64> {
-    let mut txn = store.begin()?;
-    txn.delete(&job.key)?;
-    txn.delete(format!("claim/{}", job.revision))?;
-    txn.commit()
-}
-
-/// Does jobs until the queue is empty. While all jobs are claimed, it waits for a change.
+/// Does jobs until the queue is empty.
 fn work(store: &Store, ttl: Duration, mut run: impl FnMut(&[u8])) -> Result<()> {
-    loop {
-        let mut changes = store.watch(..);
-        if let Some(job) = claim(store, ttl)? {
-            run(&job.value);
-            finish(store, &job)?;
-        } else if store.snapshot().count(Keys::prefix("job/"))? == 0 {
-            return Ok(());
-        } else {
-            changes.recv()?;
-        }
+    while let Some(job) = store.update_when(|txn| claim(txn, ttl))? {
+        run(&job.value);
+        store.update(|txn| {
+            txn.delete(&job.key)?;
+            txn.delete(format!("claim/{}", job.revision))
+        })?;
     }
+    Ok(())
 }
 
 fn main() -> anyhow::Result<()> {
     let dir: PathBuf = std::env::args_os().nth(1).context("usage: durable-queue DIR [JOB...]")?.into();
     std::fs::create_dir_all(&dir)?;
     let store = Store::open(dir.join("jobs.db"))?;
-    for job in std::env::args().skip(2) {
-        push(&store, &job)?;
+    for job in std::env::args_os().skip(2) {
+        push(&store, job.as_encoded_bytes())?;
     }
     let worker = || work(&store, Duration::from_secs(30), |job| println!("{} is done", job.escape_ascii()));
     std::thread::scope(|scope| {
@@ -87,14 +75,15 @@ mod tests {
     fn a_claim_holds_until_it_expires() {
         let disk = SimDisk::new(1);
         let store = open(&disk, Duration::ZERO).unwrap();
-        let claimed = |store: &Store| claim(store, TTL).unwrap().map(|job| job.value);
+        let claimed =
+            |store: &Store| store.update(|txn| claim(txn, TTL)).unwrap().map(|job| job.unwrap().value);
         push(&store, "a").and_then(|_| push(&store, "b")).unwrap();
         assert_eq!(
             [claimed(&store), claimed(&store), claimed(&store)],
-            [Some("a".into()), Some("b".into()), None]
+            [Poll::Ready("a".into()), Poll::Ready("b".into()), Poll::Pending]
         );
-        assert_eq!(claimed(&open(&disk.after_power_cut(1), TTL / 2).unwrap()), None);
-        assert_eq!(claimed(&open(&disk.after_power_cut(1), TTL).unwrap()), Some("a".into()));
+        assert_eq!(claimed(&open(&disk.after_power_cut(1), TTL / 2).unwrap()), Poll::Pending);
+        assert_eq!(claimed(&open(&disk.after_power_cut(1), TTL).unwrap()), Poll::Ready("a".into()));
     }
 
     #[test]

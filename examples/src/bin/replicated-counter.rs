@@ -8,77 +8,69 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stanchion_raftlog::raft::{ConfState, Config, Message, RawNode, Snapshot, Storage};
-use stanchion_raftlog::{DiskStorage, Options};
+use stanchion_raftlog::raft::{ConfState, Config, Entry};
+use stanchion_raftlog::{Cause, DiskStorage, Node, Options, StateMachine};
 
 const MEMBERS: [u64; 3] = [1, 2, 3];
 
+/// The replicated state.
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    fn apply(&mut self, _: &Entry) -> Result<(), Cause> {
+        self.0 += 1;
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Result<Vec<u8>, Cause> {
+        Ok(self.0.to_string().into())
+    }
+
+    fn restore(&mut self, data: &[u8]) -> Result<(), Cause> {
+        self.0 = str::from_utf8(data)?.parse()?;
+        Ok(())
+    }
+}
+
+fn open(dir: &Path, id: u64, options: Options) -> Result<Node<Counter>> {
+    let members = ConfState::new(&MEMBERS, &[]);
+    // A short log, so that the few entries of a run lead to snapshots.
+    let storage = DiskStorage::open_with(dir.join(format!("node{id}")), &members, options.log_size(600))?;
+    Ok(Node::new(&Config::new(id), storage, Counter(0))?)
+}
+
 fn main() -> Result<()> {
     let dir = std::env::args_os().nth(1).context("usage: replicated-counter DIR")?;
-    let mut nodes = open(Path::new(&dir), Options::default())?;
-    nodes[0].raft.campaign()?;
+    let mut nodes = open_all(Path::new(&dir), &Options::default())?;
+    nodes[0].raft_mut().campaign()?;
     run(&mut nodes, &MEMBERS)?;
-    println!("the counter was {}", nodes[0].counter);
+    println!("the counter was {}", nodes[0].state().0);
     for _ in 0..25 {
-        nodes[0].raft.propose("+1")?;
+        nodes[0].raft_mut().propose("+1")?;
         run(&mut nodes, &MEMBERS)?;
     }
     for node in &nodes {
-        println!("node {} counts {}", node.raft.id(), node.counter);
+        println!("node {} counts {}", node.raft().id(), node.state().0);
     }
     Ok(())
 }
 
-fn open(dir: &Path, options: Options) -> Result<Vec<Node>> {
-    // A short log, so that the few entries of a run lead to snapshots.
-    let options = options.log_size(600);
-    MEMBERS.iter().map(|&id| Node::open(&dir.join(format!("node{id}")), id, options.clone())).collect()
+fn open_all(dir: &Path, options: &Options) -> Result<Vec<Node<Counter>>> {
+    MEMBERS.iter().map(|&id| open(dir, id, options.clone())).collect()
 }
 
-/// Processes messages until no node has work. Messages from and to nodes outside of `connected` are lost.
-fn run(nodes: &mut [Node], connected: &[u64]) -> Result<()> {
-    while let Some(node) = nodes.iter_mut().find(|node| node.raft.has_ready()) {
-        for message in node.work()? {
+/// The network: delivers messages until no node has work. Messages from and to nodes outside of `connected` are lost.
+fn run(nodes: &mut [Node<Counter>], connected: &[u64]) -> Result<()> {
+    let mut messages = Vec::new();
+    while let Some(node) = nodes.iter_mut().find(|node| node.raft().has_ready()) {
+        node.work(|message| messages.push(message))?;
+        for message in messages.drain(..) {
             if connected.contains(&message.from) && connected.contains(&message.to) {
-                nodes[message.to as usize - 1].raft.step(message)?;
+                nodes[message.to as usize - 1].raft_mut().step(message)?;
             }
         }
     }
     Ok(())
-}
-
-/// A raft node and the replicated state.
-struct Node {
-    raft: RawNode<DiskStorage>,
-    counter: u64,
-}
-
-impl Node {
-    fn open(dir: &Path, id: u64, options: Options) -> Result<Self> {
-        let storage = DiskStorage::open_with(dir, &ConfState::new(&MEMBERS, &[]), options)?;
-        Ok(Self { counter: value(&storage.snapshot()?)?, raft: RawNode::new(&Config::new(id), storage)? })
-    }
-
-    /// Stores and applies the next `Ready`. Returns the messages to send.
-    fn work(&mut self) -> Result<Vec<Message>> {
-        let ready = self.raft.ready()?;
-        self.raft.storage_mut().save(&ready)?;
-        self.counter = ready.snapshot.as_deref().map_or(Ok(self.counter), value)?;
-        // A new leader begins with an entry without data.
-        self.counter += ready.committed_entries.iter().filter(|entry| !entry.data.is_empty()).count() as u64;
-        let messages = [&ready.messages[..], &ready.messages_after_persist].concat();
-        self.raft.advance(ready)?;
-        let (applied, members) = (self.raft.status().applied, self.raft.conf_state());
-        if self.raft.storage().is_snapshot_due(applied) {
-            self.raft.storage_mut().create_snapshot(applied, members, self.counter.to_string())?;
-        }
-        Ok(messages)
-    }
-}
-
-/// The counter in a snapshot. A new storage has an empty one.
-fn value(snapshot: &Snapshot) -> Result<u64> {
-    Ok(if snapshot.is_empty() { 0 } else { str::from_utf8(&snapshot.data)?.parse()? })
 }
 
 #[cfg(test)]
@@ -97,29 +89,30 @@ mod tests {
             let dir = Path::new("/counter");
             let mut counted = 0;
             let finished = (|| -> Result<()> {
-                let mut nodes = open(dir, Options::default().disk(Arc::new(disk.clone())))?;
+                let mut nodes = open_all(dir, &Options::default().disk(Arc::new(disk.clone())))?;
                 disk.crash_at(disk.changes() + cut);
-                nodes[0].raft.campaign()?;
+                nodes[0].raft_mut().campaign()?;
                 run(&mut nodes, &[1, 2])?;
                 for _ in 0..30 {
-                    nodes[0].raft.propose("+1")?;
+                    nodes[0].raft_mut().propose("+1")?;
                     run(&mut nodes, &[1, 2])?;
-                    counted = nodes[0].counter;
+                    counted = nodes[0].state().0;
                 }
-                assert_eq!((nodes[1].counter, nodes[2].counter), (counted, 0));
-                while nodes[2].counter < counted {
-                    nodes[0].raft.tick()?;
+                assert_eq!((nodes[1].state().0, nodes[2].state().0), (counted, 0));
+                while nodes[2].state().0 < counted {
+                    nodes[0].raft_mut().tick()?;
                     run(&mut nodes, &MEMBERS)?;
                 }
-                assert!(nodes[2].raft.first_index()? > 1);
+                assert!(nodes[2].raft().first_index()? > 1);
                 Ok(())
             })();
 
-            let mut nodes = open(dir, Options::default().disk(Arc::new(disk.after_power_cut(cut)))).unwrap();
-            nodes[1].raft.campaign().unwrap();
+            let mut nodes =
+                open_all(dir, &Options::default().disk(Arc::new(disk.after_power_cut(cut)))).unwrap();
+            nodes[1].raft_mut().campaign().unwrap();
             run(&mut nodes, &MEMBERS).unwrap();
             // One entry may have been replicated without being counted.
-            let now = nodes[1].counter;
+            let now = nodes[1].state().0;
             assert!((counted..=counted + 1).contains(&now), "{counted} were acknowledged, {now} are there");
             if finished.is_ok() {
                 return;
