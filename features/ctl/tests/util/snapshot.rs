@@ -141,6 +141,9 @@ fn a_restore_accepts_a_volume_with_a_linked_log_when_that_is_mounted() {
     std::os::unix::fs::symlink("../volume", place.path("new/log")).unwrap();
     let restore = "snapshot restore snap.db --data-dir new --wal-dir new/log";
     place.fail(restore, 1, "\"new/log\" leads to ../volume, which does not exist; mount or create it");
+    for below in ["--data-dir new/log/data", "--data-dir other --wal-dir new/log/wal"] {
+        place.fail(&format!("snapshot restore snap.db {below}"), 1, "\"new/log\" leads to ../volume");
+    }
     std::fs::create_dir(place.path("volume")).unwrap();
     place.succeed(restore);
     assert!(place.path("volume/0000000000000000-0000000000000000.wal").exists());

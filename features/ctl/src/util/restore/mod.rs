@@ -268,7 +268,7 @@ fn resolved(path: &Path) -> PathBuf {
 fn check_places(disk: &dyn Disk, plan: &Plan) -> Result<(), Failure> {
     let io = |path: &Path, cause| error(format_args!("stat {}: {}", path.display(), go_text(&cause)));
     let dir = &plan.data_dir;
-    for path in std::iter::once(dir).chain(&plan.wal_dir) {
+    for path in std::iter::once(dir).chain(&plan.wal_dir).flat_map(|path| path.ancestors()) {
         if let (Ok(target), false) = (path.components().as_path().read_link(), path.exists()) {
             let (path, target) = (path.display(), target.display());
             return Err(error(format_args!(
