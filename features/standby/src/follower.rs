@@ -77,6 +77,9 @@ pub enum Error {
     /// The data directory belongs to a member.
     #[error("{0} belongs to a member; choose another --data-dir for the standby")]
     Member(String),
+    /// The directory for the future log has the log of a member.
+    #[error("{0} has the log of a member; choose another --wal-dir for the standby")]
+    MemberLog(String),
     /// The database is damaged, and no base has replaced it.
     #[error(
         "{0}; the standby needs a base from its archive. Without one, `stanchion util snapshot restore --skip-hash-check \
@@ -184,7 +187,7 @@ impl Follower {
     /// Opens the data directory, and passes its state to `readers` if it has one.
     ///
     /// # Errors
-    /// [`Error::File`], [`Error::Member`], [`Error::Replay`].
+    /// [`Error::File`], [`Error::Member`], [`Error::MemberLog`], [`Error::Replay`].
     pub fn open(
         disk: Arc<dyn Disk>,
         places: Places,
@@ -218,8 +221,12 @@ impl Follower {
                 let has_log = stanchion_wal::exists(&*follower.disk, &log);
                 let has_log = has_log.map_err(io::Error::other).map_err(file(&log))?;
                 let database = &follower.places.layout.db;
-                if has_log || follower.disk.exists(database).map_err(file(database))? {
+                let is_own = has_log && log.starts_with(&follower.places.layout.member);
+                if is_own || follower.disk.exists(database).map_err(file(database))? {
                     return Err(Error::Member(path.display().to_string()));
+                }
+                if has_log {
+                    return Err(Error::MemberLog(log.display().to_string()));
                 }
             }
         }

@@ -244,8 +244,11 @@ fn the_directory_of_a_member_is_refused() {
     let mut standby = Standby::new(1);
     let disk: Arc<dyn Disk> = Arc::new(standby.disk.clone());
     assert_eq!(finish(&disk, &places(), &new_cluster(), wal_options()).unwrap(), None);
-    stanchion_wal::Wal::create(disk, places().layout.wal, b"", wal_options()).unwrap();
+    stanchion_wal::Wal::create(disk.clone(), places().layout.wal, b"", wal_options()).unwrap();
     assert!(matches!(standby.step(&cluster), Err(Error::Member(_))));
+    let with_its_log = Places::new(Path::new("other"), Some(&places().layout.wal));
+    let opened = Follower::open(disk, with_its_log, cluster.objects(), &mut standby.seen);
+    assert!(matches!(opened, Err(Error::MemberLog(_))));
 }
 
 #[test]
