@@ -12,6 +12,7 @@ pub mod rules;
 pub mod standby;
 pub mod survey;
 pub mod text;
+pub mod waits;
 
 pub use metrics::Histogram;
 pub use rules::Standpoint;

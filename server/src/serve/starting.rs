@@ -76,6 +76,7 @@ impl<'a> Parts<'a> {
         let asker = tls.asker(config.request_timeout());
 
         let auto_join = AutoJoin::start(config)?;
+        metrics.server.auto_join.set(auto_join.is_some().into());
         Ok(Parts {
             config,
             host,

@@ -70,6 +70,8 @@ families! {
         scrub_passes: counter("stanchion_scrub_passes_total");
         /// Log entries that this leader has committed and a member has not acknowledged
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
+        /// 1 if this member has --auto-join
+        auto_join: gauge("stanchion_auto_join");
         /// 1 while --auto-join or --leader-priority waits for this member, for this reason
         waiting_for: gauges("stanchion_waiting_for_member", &["member", "reason"]);
         /// 1 for each other member in --initial-cluster, if this member has started alone on data of another cluster

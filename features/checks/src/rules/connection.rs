@@ -3,9 +3,11 @@
 use stanchion_client::Reason;
 
 use crate::survey::IS_PROXY;
+use crate::waits::IS_WAITING;
 
 /// Words in the error of an endpoint, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 10] = [
+const REMEDIES: [(&str, &str); 11] = [
+    (IS_WAITING, "correct the cause in this message, if it lasts; the process then goes on by itself"),
     (IS_PROXY, "name a member in --endpoints"),
     ("the standby has no data", "correct the cause in this message; the standby tries again each second"),
     ("belongs to another cluster", "remove it from --endpoints"),
@@ -36,6 +38,9 @@ const REMEDIES: [(&str, &str); 10] = [
 
 const MEMBER_IS_DOWN: &str = "check --endpoints, and on the machine of a member: systemctl start stanchion";
 
+const MEMBER_STARTS: &str =
+    "the process runs, but does not serve yet; if that lasts, its log names what it waits for";
+
 const MEMBER_WAITS: &str = "the member hangs, or it has no quorum, which --user needs. Start the missing members; if they \
                             are lost, see \"No quorum\" in docs/troubleshooting.md";
 
@@ -60,13 +65,18 @@ pub fn remedy(error: &str) -> &'static str {
 
 /// Returns the remedy for an error that shows that a server runs at the endpoint.
 pub(super) fn specific_remedy(error: &str) -> Option<&'static str> {
-    if Reason::of_message(error) == Some(Reason::Learner) {
-        return Some("a learner does not list the members: add a voting member to --endpoints");
+    match Reason::of_message(error) {
+        Some(Reason::Learner) => {
+            return Some("a learner does not list the members: add a voting member to --endpoints");
+        }
+        Some(Reason::NotServing) => return Some(MEMBER_STARTS),
+        _ => {}
     }
     let error = error.to_lowercase();
     let known = REMEDIES.iter().find(|(words, _)| error.contains(&words.to_lowercase()));
     let lacks_tls = !error.contains("https://") && ACCEPTED.iter().any(|words| error.contains(words));
-    let use_tls = "if the member uses TLS, write https:// in --endpoints, and add --cacert FILE";
+    let use_tls = "if the member uses TLS, write https:// in --endpoints, and add --cacert FILE; \
+                   otherwise it does not serve yet, and its log names what it waits for";
     known.map(|(_, remedy)| *remedy).or(lacks_tls.then_some(use_tls))
 }
 
@@ -92,6 +102,8 @@ mod tests {
             ("a:1: Connection reset by peer (os error 104)", "https://"),
             ("a:1: Broken pipe (os error 32)", "https://"),
             ("etcdserver: rpc not supported for learner", "a voting member"),
+            ("there is no connection available", "does not serve yet"),
+            ("the process runs, and waits for c: tls: certificate required", "goes on by itself"),
             ("no answer within 2s", "no quorum"),
             ("no server can be reached: http://a:1: no answer within 2s", "systemctl start"),
             ("https://a:1: broken pipe", "systemctl start"),

@@ -8,6 +8,7 @@ use super::connection;
 use super::finding::{Finding, Severity};
 use crate::address::{host_and_port, is_local, is_unspecified};
 use crate::data::Data;
+use crate::metrics::Metrics;
 use crate::survey::{Answer, Cluster, Seen};
 
 /// Maximum replication lag in log entries. Servers reject writes when 5000 entries are committed but not
@@ -101,7 +102,12 @@ fn voters(cluster: &Cluster) -> Option<Finding> {
     // A learner is the next voter, and has a finding of its own.
     let has_learner = cluster.members.iter().any(|seen| seen.member.is_learner);
     let scheme = scheme(cluster.members.iter().flat_map(|seen| &seen.member.peer_ur_ls));
-    let remedy = if cluster.members.iter().all(|seen| cluster.runs(seen)) {
+    let has_auto_join = |metrics: &Metrics| metrics.value("stanchion_auto_join") == Some(1.0);
+    let remedy = if cluster.members.iter().filter_map(Seen::metrics).any(has_auto_join) {
+        "the cluster follows its list of members (--auto-join): start each listed member, or give all a list with one more \
+         or one less; see \"Change the size\" in docs/membership.md"
+            .to_owned()
+    } else if cluster.members.iter().all(|seen| cluster.runs(seen)) {
         format!("stanchion ctl member add NAME --learner --peer-urls={scheme}://HOST:2380")
     } else {
         "start or remove the missing members first: until then, the cluster may refuse a new one".to_owned()

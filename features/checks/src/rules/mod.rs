@@ -27,6 +27,7 @@ use crate::damage::Damage;
 use crate::data::Data;
 use crate::standby::Standby;
 use crate::survey::Survey;
+use crate::waits;
 
 /// Runs all checks of a cluster. With `skips_data`, the members do not hash their data.
 pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
@@ -34,22 +35,24 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
         return standbys.iter().map(backup::standby).collect();
     }
     let mut survey = Survey::new(client);
-    let cluster = match survey.ask().await {
+    let mut cluster = match survey.ask().await {
         Ok(cluster) => cluster,
         Err(error) if access::wants_user(&error.to_string()) => {
             return vec![Finding { severity: Severity::Error, ..access::unchecked("members", &error) }];
         }
         Err(error) => {
-            let remedy = connection::remedy(&error.to_string());
+            let cause = waits::cause_of_silence(client).await.unwrap_or_else(|| error.to_string());
+            let remedy = connection::remedy(&cause);
             let fact = match error {
                 stanchion_client::Error::Invalid(text) => text,
-                error => format!("no endpoint answers: {error}"),
+                _ => format!("no endpoint answers: {cause}"),
             };
             return vec![Finding::new(Severity::Error, "endpoint", "cluster", fact, remedy)];
         }
     };
     let now =
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
+    waits::explain(client, &mut cluster).await;
     let flows = survey.flows(&cluster).await;
     let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
     let mut findings = membership::check(&cluster, data.as_ref());

@@ -125,6 +125,16 @@ fn an_ignored_initial_cluster_is_reported_until_members_are_added() {
 }
 
 #[test]
+fn a_cluster_that_follows_a_list_gets_no_member_by_hand() {
+    for (value, words) in [(0, "member add"), (1, "list of members")] {
+        expect(Severity::Warning, "even-voters", words, |cluster| {
+            cluster.members.truncate(2);
+            measure(cluster, 1, &format!("stanchion_auto_join {value}"));
+        });
+    }
+}
+
+#[test]
 fn mistakes_of_the_membership_are_found() {
     use Severity::{Error, Note, Warning};
     let four = check(&cluster(4));

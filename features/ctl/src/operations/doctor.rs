@@ -14,7 +14,7 @@ use crate::failure::{Failure, exit_code};
 /// The command reads the status and metrics of all members, and compares hashes of their data. The exit code is 1 if there is an
 /// error; warnings and notes do not change it.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  stanchion ctl doctor --data-dir /var/lib/stanchion")]
+#[command(after_help = "Example:\n  stanchion ctl doctor --data-dir /var/lib/etcd/default")]
 pub(crate) struct Doctor {
     /// Check this data directory too
     #[arg(long)]

@@ -13,7 +13,6 @@ mod print;
 mod status;
 mod top;
 mod undo;
-mod waits;
 
 use stanchion_checks::rules;
 use stanchion_client::{Client, Reason};

@@ -6,13 +6,14 @@ use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
 use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Survey};
+use stanchion_checks::waits;
 use stanchion_client::Client;
 use stanchion_client::proto::MemberListRequest;
 use stanchion_replica::membership::auto::Wait;
 use stanchion_replica::space::disk::FreeSpace;
 
 use super::print::print;
-use super::{unsurveyed, waits};
+use super::unsurveyed;
 use crate::failure::{Failure, exit_code};
 use crate::output::size;
 
@@ -34,7 +35,7 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
         Err(error) if waits.is_empty() => return Err(unsurveyed(error)),
         Err(_) => {
             let text =
-                format!("WAITING: no process at these endpoints is a voter yet\n\n{}", waits::lines(&waits));
+                format!("WAITING: no process at these endpoints is a voter yet\n\n{}", wait_lines(&waits));
             print(if is_json {
                 format!("{}\n", json!({"accepts_writes": false, "waits": waits}))
             } else {
@@ -50,6 +51,10 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
     }
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
+}
+
+fn wait_lines(waits: &[Wait]) -> String {
+    waits.iter().map(|wait| format!("waits   for {wait}\n")).collect::<Vec<_>>().concat()
 }
 
 /// Tells whether a majority of the voters works. If too few of them answer here, a linearizable read proves it.
@@ -283,7 +288,7 @@ impl Report {
             or_none(self.alarms.join(", ")),
             self.backup.as_ref().map(Backup::lines).unwrap_or_default(),
             self.damage.iter().map(Damage::line).collect::<String>(),
-            waits::lines(&self.waits),
+            wait_lines(&self.waits),
             members.collect::<String>()
         )
     }

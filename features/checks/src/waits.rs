@@ -1,0 +1,97 @@
+//! The members for which `--auto-join` and `--leader-priority` wait, from the metrics of members and of waiting processes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use stanchion_client::Client;
+use stanchion_replica::membership::auto::Wait;
+use tokio::task::JoinSet;
+
+use crate::metrics::Metrics;
+use crate::survey::{Cluster, Seen};
+
+const METRIC: &str = "stanchion_waiting_for_member";
+/// Time limit for the metrics of a process that has not answered a call.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// First words of the cause for an endpoint whose process is not a member yet.
+pub(crate) const IS_WAITING: &str = "the process runs, and waits for";
+
+/// Returns the waits of all members, and of the processes at endpoints that serve no calls. `cluster` is `None` if no
+/// endpoint does.
+pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
+    let members = cluster.map_or(&[][..], |cluster| &cluster.members);
+    let waiting = metrics_at(client, silent(client, cluster)).await;
+    waits(members.iter().filter_map(Seen::metrics).chain(waiting.values()))
+}
+
+/// Says what the processes at the client's endpoints wait for. Returns `None` if none waits for its cluster.
+pub(crate) async fn cause_of_silence(client: &Client) -> Option<String> {
+    cause(metrics_at(client, silent(client, None)).await.values())
+}
+
+/// Replaces the error of each process that waits for its cluster with the cause of the wait.
+pub(crate) async fn explain(client: &Client, cluster: &mut Cluster) {
+    for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster))).await {
+        let Some(cause) = cause([&metrics]) else { continue };
+        let unusable = cluster.unusable.iter_mut().filter(|(known, _)| *known == endpoint);
+        let members = cluster.members.iter_mut().filter(|seen| seen.member.client_ur_ls.contains(&endpoint));
+        let errors = members.filter_map(|seen| seen.answer.as_mut().err());
+        errors.chain(unusable.map(|(_, error)| error)).for_each(|error| error.clone_from(&cause));
+    }
+}
+
+/// Returns the endpoints and client URLs that serve no calls.
+fn silent(client: &Client, cluster: Option<&Cluster>) -> BTreeSet<String> {
+    let Some(cluster) = cluster else { return client.endpoints().into_iter().collect() };
+    let down = cluster.members.iter().filter(|seen| seen.answer.is_err());
+    let unusable = cluster.unusable.iter().map(|(endpoint, _)| endpoint);
+    unusable.chain(down.flat_map(|seen| &seen.member.client_ur_ls)).cloned().collect()
+}
+
+async fn metrics_at(client: &Client, endpoints: BTreeSet<String>) -> BTreeMap<String, Metrics> {
+    let mut asking = JoinSet::new();
+    for endpoint in endpoints {
+        let Ok(client) = client.at(&endpoint) else { continue };
+        asking.spawn(async move {
+            let metrics = Metrics::fetch(&client, &endpoint, REQUEST_TIMEOUT).await.ok()?;
+            Some((endpoint, metrics))
+        });
+    }
+    asking.join_all().await.into_iter().flatten().collect()
+}
+
+fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
+    let pairs =
+        all.flat_map(|metrics| metrics.by_label(METRIC, "member").zip(metrics.by_label(METRIC, "reason")));
+    let pairs: BTreeSet<(&str, &str)> = pairs.map(|((member, _), (reason, _))| (member, reason)).collect();
+    pairs.into_iter().map(|(member, reason)| Wait::new(member, reason)).collect()
+}
+
+/// Describes the waits of the processes without an id. Those of a member do not explain why it serves no calls.
+fn cause<'a>(all: impl IntoIterator<Item = &'a Metrics>) -> Option<String> {
+    let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for wait in waits(all.into_iter().filter(|metrics| metrics.value("etcd_server_id").is_none())) {
+        members.entry(wait.reason).or_default().push(wait.member);
+    }
+    let texts: Vec<String> =
+        members.iter().map(|(reason, names)| format!("{}: {reason}", names.join(" and "))).collect();
+    (!texts.is_empty()).then(|| format!("{IS_WAITING} {}", texts.join("; and for ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_appears_once_and_none_of_a_member() {
+        let waiting = |member, reason| format!("{METRIC}{{member=\"{member}\",reason=\"{reason}\"}} 1\n");
+        let member = Metrics::parse(&(waiting("d", "it is late") + "etcd_server_id{server_id=\"1\"} 1\n"));
+        let [a, b, c] = [("a", "no list"), ("b", "no list"), ("c", "off")]
+            .map(|(member, reason)| Metrics::parse(&waiting(member, reason)));
+        assert_eq!(cause([&member]), None);
+        assert_eq!(
+            cause([&member, &a, &b, &c]).unwrap(),
+            "the process runs, and waits for a and b: no list; and for c: off"
+        );
+    }
+}
