@@ -94,10 +94,8 @@ mod with_backup {
             let (key_file, credentials_file) =
                 (settings.key_file.as_deref(), settings.credentials_file.as_deref());
             let (target, keys) = open_archive("--backup-to", &settings.to, key_file, credentials_file)?;
-            Ok(Backup {
-                waiting: Some(service::Backup::new(target, &settings.to, keys, settings.retention)),
-                running: None,
-            })
+            let backup = service::Backup::new(target, &settings.to, keys, settings.retention);
+            Ok(Backup { waiting: Some(backup.with_files(key_file, credentials_file)), running: None })
         }
 
         /// The observer for the member's runtime.

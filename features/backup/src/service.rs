@@ -92,6 +92,8 @@ pub struct Backup {
     target: Arc<Watched>,
     /// The address of the target.
     to: String,
+    /// Flags with which a tool gets the keys and the credentials, each after a blank.
+    access: String,
     keys: Keys,
     retention: Duration,
 }
@@ -101,7 +103,16 @@ impl Backup {
     /// without it.
     pub fn new(target: Arc<dyn Target>, to: &str, keys: Keys, retention: Duration) -> Backup {
         let target = Arc::new(Watched::new(target));
-        Backup { recent: Arc::default(), target, to: to.to_owned(), keys, retention }
+        Backup { recent: Arc::default(), target, to: to.to_owned(), access: String::new(), keys, retention }
+    }
+
+    /// Sets the files that the commands in messages name.
+    #[must_use]
+    pub fn with_files(self, key_file: Option<&Path>, credentials_file: Option<&Path>) -> Backup {
+        let flags = [("key-file", key_file), ("credentials-file", credentials_file)];
+        let given =
+            flags.into_iter().filter_map(|(flag, file)| Some(format!(" --{flag} {}", file?.display())));
+        Backup { access: given.collect(), ..self }
     }
 
     /// The observer for the member's runtime.
@@ -124,10 +135,10 @@ impl Backup {
             Ok(Ok(Ok(true))) => {
                 return Some(format!(
                     "all members are empty, but {0} has the archive of an earlier cluster. Restore it on one member, after \
-                     stopping it and deleting its directory: stanchion util restore --from {0} --data-dir DIR --name NAME \
+                     stopping it and deleting its directory: stanchion util restore --from {0}{1} --data-dir DIR --name NAME \
                      --initial-advertise-peer-urls URL --initial-cluster NAME=URL. The others then join it. For a new \
                      cluster, choose another --backup-to",
-                    self.to
+                    self.to, self.access
                 ));
             }
             Ok(Ok(Err(error))) => error.to_string(),

@@ -71,6 +71,10 @@ async fn status_says(member: &Member, words: &str) {
     eventually(words, async || ctl(member, "status").1.contains(words).then_some(())).await;
 }
 
+async fn doctor_says(member: &Member, words: &str) {
+    eventually(words, async || ctl(member, "doctor").1.contains(words).then_some(())).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_founded_by_all_and_replaces_a_lost_disk_and_a_lost_log() {
     let dir = tempfile::tempdir().unwrap();
@@ -316,7 +320,12 @@ async fn a_cluster_moves_to_a_new_machine_and_survives_a_late_volume_and_an_empt
 async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, archive) = (machines(2, 1, dir.path(), "http"), dir.path().join("archive"));
-    members.iter_mut().for_each(|member| member.set("backup-to", archive.to_str().unwrap()));
+    let keys = dir.path().join("keys");
+    fs::write(&keys, "5a".repeat(32)).unwrap();
+    for member in &mut members {
+        member.set("backup-to", archive.to_str().unwrap());
+        member.set("backup-key-file", keys.to_str().unwrap());
+    }
     members[0].start();
     members[0].until_said("may have the archive of an earlier cluster, and cannot be read").await;
     fs::create_dir(&archive).unwrap();
@@ -329,6 +338,7 @@ async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
     write_list(&dir.path().join("members"), &members);
     members.iter_mut().for_each(Member::start);
     members[1].until_said("has the archive of an earlier cluster").await;
+    doctor_says(&members[1], "no endpoint answers: the process runs, and waits for").await;
     members[0].stop().await;
     let url = flag(&members[0], "initial-advertise-peer-urls");
     let advice = members[1].log.borrow().split("Restore it on one member, ").nth(1).unwrap().to_owned();
@@ -341,6 +351,13 @@ async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
     members[0].start();
     whole(&members).await;
     assert_eq!(get(&members[1], "k").await.as_deref(), Some("v"));
+    doctor_says(&members[1], "fix: the cluster follows its list of members").await;
+
+    // The remaining member lists a process that cannot join without a majority.
+    members[1].stop().await;
+    fs::remove_dir_all(dir.path().join("m1")).unwrap();
+    members[1].start();
+    doctor_says(&members[0], "m1: the member does not answer: the process runs, and waits for").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
