@@ -36,6 +36,11 @@ pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>, own: 
         let answer = match asker.card(&url, own).await {
             Ok(Some(descriptor)) => Answer::from_json(&descriptor),
             Ok(None) => Answer::Plain,
+            // A member that refuses the address of a certificate closes the connection without an alert.
+            Err(error) if error.to_string().contains("without sending TLS close_notify") => Answer::Silent(
+                "it ends the connection; if its log has \"rejected connection\", that is the cause"
+                    .to_owned(),
+            ),
             Err(error) => Answer::Silent(error.to_string()),
         };
         (url, answer)
