@@ -102,7 +102,8 @@ fn url(host: &str, port: u16) -> String {
     if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") }
 }
 
-/// Refuses equal names and equal hosts. Some file systems do not distinguish capital letters.
+/// Refuses equal names, equal hosts, and addresses from which two members cannot connect to each other. Some file systems do not
+/// distinguish capital letters.
 pub(crate) fn check_distinct(members: &[Member]) -> Result<()> {
     for (place, Member { name, host }) in members.iter().enumerate() {
         for other in &members[..place] {
@@ -115,9 +116,26 @@ pub(crate) fn check_distinct(members: &[Member]) -> Result<()> {
                 "{} and {name} have the host {host}; each needs its own machine",
                 other.name
             );
+            if let (Some(kind), Some(other_kind)) = (kind(host), kind(&other.host)) {
+                ensure!(
+                    kind == other_kind,
+                    "{} has {other_kind} and {name} {kind}, but members accept each other only from the named addresses; \
+                     write one kind for all",
+                    other.name
+                );
+            }
         }
     }
     Ok(())
+}
+
+/// Describes the kind of an address. That of a host name is unknown.
+fn kind(host: &str) -> Option<&'static str> {
+    Some(match host.parse::<IpAddr>().ok()? {
+        address if address.is_loopback() => "a loopback address",
+        IpAddr::V4(_) => "an IPv4 address",
+        IpAddr::V6(_) => "an IPv6 address",
+    })
 }
 
 /// Returns the content of `--initial-cluster-file`.

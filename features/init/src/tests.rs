@@ -9,7 +9,7 @@ use stanchion_config::{Command, Config};
 use stanchion_tls::{Acceptor, Connector, Settings};
 use tempfile::TempDir;
 
-const THREE: &str = "a=10.0.0.1 b=B.example c=[fd00::3] --backup-to /mnt/backup";
+const THREE: &str = "a=10.0.0.1 b=B.example c=10.0.0.3 --backup-to /mnt/backup";
 
 fn init(parent: &TempDir, line: &str) -> Result<String, String> {
     let dir = format!("--dir={}/cluster", parent.path().display());
@@ -72,7 +72,7 @@ async fn connect(server: &Settings, host: &str, dir: &Path, holder: &str) -> Res
 }
 
 async fn check_ports(dir: &Path) {
-    for (name, host) in [("a", "10.0.0.1"), ("b", "b.example"), ("c", "fd00::3")] {
+    for (name, host) in [("a", "10.0.0.1"), ("b", "b.example"), ("c", "10.0.0.3")] {
         let config = config(&dir.join(name));
         let user = |name: &str| Ok(Some(name.to_owned()));
         for (holder, as_client, as_peer) in [
@@ -111,6 +111,18 @@ async fn only_members_reach_the_peer_port_before_and_after_a_renewal() {
     check_ports(&dir).await;
 }
 
+#[tokio::test]
+async fn members_may_have_ipv6_addresses() {
+    let parent = TempDir::new().unwrap();
+    init(&parent, "a=fd00::1").unwrap();
+    init(&parent, "member b=[fd00::2]").unwrap();
+    let dir = parent.path().join("cluster");
+    let config = config(&dir.join("b"));
+    assert_eq!(config.initial_cluster, "a=https://[fd00::1]:2380,b=https://[fd00::2]:2380");
+    assert_eq!(connect(&config.peer_tls, "fd00::2", &dir, "a/peer").await, Ok(Some("a".to_owned())));
+    assert_eq!(connect(&config.client_tls, "fd00::2", &dir, "admin/root").await, Ok(Some("root".to_owned())));
+}
+
 #[test]
 fn secrets_are_private_and_authorities_stay_with_the_administrator() {
     let (_parent, dir) = created();
@@ -134,7 +146,7 @@ fn a_further_member_gets_the_shared_settings_and_all_get_the_list() {
     let (parent, dir) = created();
     init(&parent, "member d=10.0.0.4").unwrap();
     let list =
-        "a=https://10.0.0.1:2380,b=https://b.example:2380,c=https://[fd00::3]:2380,d=https://10.0.0.4:2380";
+        "a=https://10.0.0.1:2380,b=https://b.example:2380,c=https://10.0.0.3:2380,d=https://10.0.0.4:2380";
     for name in ["a", "b", "c", "d"] {
         let config = config(&dir.join(name));
         assert_eq!((config.name.as_str(), config.initial_cluster.as_str()), (name, list));
@@ -197,6 +209,8 @@ fn mistakes_are_named_before_a_file_is_written() {
         ("deploy=10.0.0.1", "another folder"),
         ("=10.0.0.1", "a name has"),
         ("a=10.0.0.1 a=10.0.0.2", "two members"),
+        ("a=10.0.0.1 b=fd00::2", "a has an IPv4 address and b an IPv6 address"),
+        ("a=127.0.0.1 b=10.0.0.2", "a has a loopback address"),
         ("a=10.0.0.1 --backup-to backup", "absolute path"),
         ("a=10.0.0.1 --backup-to /etc/backup", "cannot write below"),
         ("a=10.0.0.1 --backup-to /mnt/a\nb", "control characters"),
