@@ -30,6 +30,9 @@ pub(crate) fn done(server: &Server, args: &[&str], input: &str) -> String {
     out
 }
 
+/// Checks of `doctor` that describe the machine on which a test runs.
+pub(crate) const OF_THE_MACHINE: [&str; 4] = ["file-system", "disk-space", "slow-disk", "slow-peer"];
+
 #[test]
 fn an_export_is_resumed_and_imported() {
     let dir = tempfile::tempdir().unwrap();
@@ -94,7 +97,9 @@ fn sizes_load_and_mistakes_are_shown() {
     // The key loses its lease, which then has no use.
     done(&server, &["import", "--overwrite"], r#"{"key":"/a/1","value":"1"}"#);
     let found: Value = serde_json::from_str(&done(&server, &["doctor", "-w", "json"], "")).unwrap();
-    let [finding] = found["findings"].as_array().unwrap().as_slice() else { panic!("{found}") };
+    let mut findings = found["findings"].as_array().unwrap().clone();
+    findings.retain(|finding| !OF_THE_MACHINE.contains(&finding["check"].as_str().unwrap()));
+    let [finding] = findings.as_slice() else { panic!("{found}") };
     assert_eq!((&finding["check"], &finding["severity"]), (&json!("idle-leases"), &json!("note")));
     assert!(finding["remedy"].as_str().unwrap().ends_with("stanchion ctl lease revoke 7f"));
 

@@ -9,6 +9,7 @@ use stanchion_tls::Authority;
 use tokio::task::JoinSet;
 
 use super::*;
+use crate::ctl_more::OF_THE_MACHINE;
 use crate::system::process::Server;
 
 /// Runs a line in a shell in which `stanchion` is the tested program.
@@ -36,9 +37,7 @@ fn findings(member: &Member) -> Vec<(String, String)> {
     listed_in(&shell(member, &line).1)
 }
 
-/// Ignores the checks that describe the machine on which the test runs.
 fn assert_no_findings(member: &Member) {
-    const OF_THE_MACHINE: [&str; 4] = ["file-system", "disk-space", "slow-disk", "slow-peer"];
     let left = findings(member);
     assert!(left.iter().all(|(check, _)| OF_THE_MACHINE.contains(&check.as_str())), "{left:?}");
 }

@@ -20,7 +20,9 @@ exports.judge = async (page, browser, settings, tools) => {
   const { check, open, api, put, get, encode, same, until } = tools;
   const [first, second, third] = settings.members;
   const dialog = page.getByRole('dialog');
-  const environment = { ...process.env, ETCDCTL_PASSWORD: settings.password, PROGRAM: settings.program };
+  // On a busy machine, a login takes longer than the tools' default of 2 s.
+  const patience = { ETCDCTL_DIAL_TIMEOUT: '60s', ETCDCTL_COMMAND_TIMEOUT: '60s' };
+  const environment = { ...process.env, ETCDCTL_PASSWORD: settings.password, PROGRAM: settings.program, ...patience };
   copyFileSync(settings.ca, path.join(settings.dir, 'ca.crt'));
 
   /** Runs a command of etcdctl or stanchion in a shell. */

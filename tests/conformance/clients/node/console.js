@@ -32,6 +32,8 @@ const MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</
 const AWKWARD = `-it's "$HOME" \\n \`id\` * ü\nsecond line`;
 /** Longest time for a part of the tree of all keys, in milliseconds. */
 const QUICK = 5000;
+/** Time limits of the tools. On a busy machine, a login takes longer than their default of 2 s. */
+const PATIENCE = ['--dial-timeout=60s', '--command-timeout=60s'];
 
 const encode = (text) => Buffer.from(text).toString('base64');
 /** Encodes a field of a protobuf message. Its length is below 128. */
@@ -207,7 +209,7 @@ async function judge(browser) {
 
   await check('clients of another member are sorted and filtered', async () => {
     const ctl = (user, ...words) => execFileSync(settings.program,
-      ['ctl', `--endpoints=${second.url}`, `--cacert=${settings.ca}`, `--user=${user}:${password}`, ...words], { maxBuffer: 1 << 30 });
+      ['ctl', `--endpoints=${second.url}`, `--cacert=${settings.ca}`, `--user=${user}:${password}`, ...PATIENCE, ...words], { maxBuffer: 1 << 30 });
     await open(page, first, 'clients');
     const prefixes = page.getByRole('table', { name: 'Prefixes' });
     const names = async () => (await prefixes.getByRole('rowheader').allInnerTexts()).filter((name) => name.startsWith('/')).join();
