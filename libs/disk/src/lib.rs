@@ -197,6 +197,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// Those of [`Disk::create_dir`]; [`io::ErrorKind::AlreadyExists`] only if the path is a file.
+    /// [`io::ErrorKind::NotFound`] if a symbolic link in the path has no target.
     fn create_dir_all(&self, path: &Path, mode: u32) -> io::Result<()> {
         if path.as_os_str().is_empty() {
             return Ok(());
@@ -211,24 +212,23 @@ pub trait Disk: fmt::Debug + Send + Sync {
         }
         match self.create_dir(path, mode) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
+            Err(_) if !self.exists(path)? => {
+                let text =
+                    format!("{} is a link to a missing directory; mount or create that", path.display());
+                return Err(io::Error::new(io::ErrorKind::NotFound, text));
+            }
             _ => {}
         }
         self.sync_dir(parent.unwrap_or(Path::new(".")))
     }
 
     /// Syncs each directory that `path` names above its last component. Their creator may not have done so.
+    /// [`RealDisk`] also syncs those above the place to which its symbolic links lead.
     ///
     /// # Errors
     /// Those of [`Disk::sync_dir`]. A directory that cannot be opened or has no syncs is skipped: a volume may be mounted in it.
     fn sync_ancestors(&self, path: &Path) -> io::Result<()> {
-        use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
-        for dir in path.ancestors().skip(1) {
-            match self.sync_dir(if dir.as_os_str().is_empty() { Path::new(".") } else { dir }) {
-                Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => {}
-                synced => synced?,
-            }
-        }
-        Ok(())
+        sync_dirs(self, dirs_above(path))
     }
 
     /// Reads a whole file into memory. The caller must ensure that the file is not too large.
@@ -242,6 +242,23 @@ pub trait Disk: fmt::Debug + Send + Sync {
         file.read_exact_at(&mut bytes, 0)?;
         Ok(bytes)
     }
+}
+
+/// The directories that `path` names above its last component.
+fn dirs_above(path: &Path) -> impl Iterator<Item = &Path> {
+    path.ancestors().skip(1).map(|dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir })
+}
+
+/// Syncs directories, except those that cannot be opened or have no syncs.
+fn sync_dirs(
+    disk: &(impl Disk + ?Sized),
+    dirs: impl IntoIterator<Item = impl AsRef<Path>>,
+) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+    dirs.into_iter().try_for_each(|dir| match disk.sync_dir(dir.as_ref()) {
+        Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => Ok(()),
+        synced => synced,
+    })
 }
 
 /// An open file. All reads and writes have an explicit offset; there is no cursor.

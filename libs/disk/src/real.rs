@@ -1,5 +1,6 @@
 //! [`RealDisk`]: performs each call with one system call.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use stanchion_system::file::{sync_all, sync_data};
 
 use crate::platform::{self, Platform, flocked};
-use crate::{Disk, File, LockKind, Map, Metadata, OpenOptions};
+use crate::{Disk, File, LockKind, Map, Metadata, OpenOptions, dirs_above, sync_dirs};
 
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,6 +76,22 @@ impl Disk for RealDisk {
             Err(e) => Err(e),
         }
     }
+
+    fn sync_ancestors(&self, path: &Path) -> io::Result<()> {
+        sync_dirs(self, dirs_above_link_and_target(path)?)
+    }
+}
+
+/// The directories above `path`, and above the place to which its links lead.
+fn dirs_above_link_and_target(path: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let target = match fs::canonicalize(path) {
+        // The path need not exist, and the directories above the current one may be closed to this user.
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+            path.to_owned()
+        }
+        target => target?,
+    };
+    Ok(dirs_above(path).chain(dirs_above(&target)).map(Path::to_owned).collect())
 }
 
 #[derive(Debug)]
@@ -159,5 +176,24 @@ impl File for RealFile {
 
     fn map(&self, len: usize) -> io::Result<Map> {
         memmap2::MmapOptions::new().len(len).map_raw_read_only(&self.file).map(Map::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directories_above_the_target_of_a_link_are_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name| dir.path().canonicalize().unwrap().join(name);
+        ["near", "far/below"].into_iter().for_each(|name| fs::create_dir_all(at(name)).unwrap());
+        fs::write(at("far/below/file"), "").unwrap();
+        std::os::unix::fs::symlink("../far/below/file", at("near/link")).unwrap();
+        let dirs = dirs_above_link_and_target(&at("near/link")).unwrap();
+        assert!(["near", "far", "far/below"].into_iter().all(|name| dirs.contains(&at(name))), "{dirs:?}");
+        ["near/link", "near/missing"]
+            .into_iter()
+            .for_each(|name| RealDisk.sync_ancestors(&at(name)).unwrap());
     }
 }

@@ -239,3 +239,15 @@ fn links_and_mount_points_differ_from_other_paths() {
         assert!(RealDisk.is_link_or_mount(&dir.path().join(path)).unwrap(), "{path}");
     }
 }
+
+#[test]
+fn a_link_without_a_target_is_named_when_directories_are_created() {
+    let dir = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("volume", dir.path().join("link")).unwrap();
+    for path in ["link", "link/a/b"] {
+        let error = RealDisk.create_dir_all(&dir.path().join(path), 0o700).unwrap_err();
+        assert!(error.to_string().contains("/link is a link to a missing directory"), "{error}");
+    }
+    std::fs::create_dir(dir.path().join("volume")).unwrap();
+    RealDisk.create_dir_all(&dir.path().join("link/a/b"), 0o700).unwrap();
+}
