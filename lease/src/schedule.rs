@@ -104,6 +104,9 @@ impl Lessor {
 
     /// Takes a batch of expired leases to be revoked, in the order of their deadlines. A lease that still exists after
     /// [`Config::retry_ms`](crate::Config::retry_ms) is returned again.
+    ///
+    /// A batch names the leases that had expired at its round. If IDs are used again, take the batches after each tick, because
+    /// a later lease with such an ID would be revoked.
     pub fn take_expired(&mut self) -> Option<Vec<LeaseId>> {
         self.queues.expired.pop_front()
     }
