@@ -189,7 +189,7 @@ impl ApplierLoop {
             apply_metrics.applied(entry, effect);
             if let Some(Err(ApplyError::Damaged { .. })) = effect.map(|effect| &effect.result) {
                 // The last write of the journal has all entries.
-                recorded = supervision.journal.change(|journal| journal.refuse(entry.index));
+                recorded = supervision.journal.change(|journal| journal.refuse(entry.index, &entry.data));
                 refused.push(entry.index);
             }
             // Readers see the data of the next entry at once, so they must know the permissions before.

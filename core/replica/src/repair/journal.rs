@@ -3,6 +3,7 @@
 //! The file has one line of JSON and one with its SHA-1. If it is damaged, a new one begins with that finding. The checks find
 //! unrepaired damage again.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::Path;
@@ -126,11 +127,27 @@ struct Contents {
     events: Vec<Event>,
     /// Indexes of log entries that had no effect, because they needed damaged rows.
     refused: Vec<u64>,
+    /// Index and [`entry_checksum`] of these entries. Commit 0931da81 ignores the field, and writes none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    refused_checksums: BTreeSet<(u64, u32)>,
     /// Peer URLs of the other members at the last finding.
     peers: Vec<String>,
     /// Members have differed at the last comparison. This member may be sound, so it has no event for that.
     #[serde(default)]
     is_disputed: bool,
+}
+
+impl Contents {
+    fn has_checksum(&self, index: u64) -> bool {
+        self.refused_checksums.range((index, 0)..=(index, u32::MAX)).next().is_some()
+    }
+
+    /// Whether `entry` was refused. The file may have outlived its log, and another one has other entries at the same indexes.
+    fn has_refused(&self, Entry { index, data, .. }: &Entry) -> bool {
+        self.refused.contains(index)
+            && (!self.has_checksum(*index)
+                || self.refused_checksums.contains(&(*index, entry_checksum(data))))
+    }
 }
 
 /// The journal. Each change is durable when its method returns. The default one has no file.
@@ -147,6 +164,11 @@ pub struct Journal {
 
 fn checksum(json: &str) -> String {
     Sha1::digest(json).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Identifies the data of an entry, which includes the id of its request.
+fn entry_checksum(data: &[u8]) -> u32 {
+    u32::from_le_bytes(*Sha1::digest(data).first_chunk().expect("SHA-1 has 20 bytes"))
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> io::Result<Contents> {
@@ -294,25 +316,33 @@ impl Journal {
     }
 
     /// Records that an entry had no effect, because it needed a damaged row. Call this before its client gets the error.
-    pub fn refuse(&mut self, index: u64) -> Result<(), BootError> {
+    pub fn refuse(&mut self, index: u64, data: &[u8]) -> Result<(), BootError> {
         self.contents.refused.push(index);
+        self.contents.refused_checksums.insert((index, entry_checksum(data)));
         self.save()
     }
 
     /// Empties the refused entries, so that they have no effect on a repaired database either.
     pub fn blank_refused(&self, entries: &mut [Entry]) {
-        for entry in entries.iter_mut().filter(|entry| self.contents.refused.contains(&entry.index)) {
+        for entry in entries.iter_mut().filter(|entry| self.contents.has_refused(entry)) {
             entry.data.clear();
         }
     }
 
-    /// Index of the last refused entry; 0 if there is none.
+    /// Index of the last refused entry that has no checksum; 0 if there is none.
     pub(super) fn last_refused(&self) -> u64 {
-        self.contents.refused.iter().copied().max().unwrap_or(0)
+        self.contents
+            .refused
+            .iter()
+            .copied()
+            .filter(|index| !self.contents.has_checksum(*index))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Forgets the refused entries. Their indexes have no meaning for another log.
     pub(super) fn forget_refused(&mut self) -> Result<(), BootError> {
+        self.contents.refused_checksums.clear();
         if std::mem::take(&mut self.contents.refused).is_empty() { Ok(()) } else { self.save() }
     }
 
@@ -351,7 +381,7 @@ mod tests {
         let (disk, layout, open) = opener();
         open().renew(5).unwrap();
         assert_eq!(open().events(), []);
-        open().refuse(7).unwrap();
+        open().refuse(7, b"put").unwrap();
         disk.flip_bit(&layout.repairs, 20, 0).unwrap();
         open().renew(5).unwrap();
         let journal = open();
@@ -359,6 +389,40 @@ mod tests {
             panic!("{journal:?}")
         };
         assert!(what.contains("its checksum is wrong") && journal.has_tolerated_damage(), "{what}");
+    }
+
+    /// Whether the journal empties an entry.
+    fn blanks(journal: &Journal, index: u64, data: &'static str) -> bool {
+        let mut entries = [Entry { index, term: 2, kind: 0, data: data.into(), encoded: "".into() }];
+        journal.blank_refused(&mut entries);
+        entries[0].data.is_empty()
+    }
+
+    #[test]
+    fn another_entry_at_a_refused_index_keeps_its_effect() {
+        let (_, _, open) = opener();
+        open().refuse(7, b"refused").unwrap();
+        assert!(blanks(&open(), 7, "refused"));
+        assert!(!blanks(&open(), 7, "of another log") && !blanks(&open(), 8, "refused"));
+        assert_eq!(open().last_refused(), 0, "a shorter log does not end the refusal");
+        open().refuse(7, b"of another log").unwrap();
+        assert!(blanks(&open(), 7, "refused") && blanks(&open(), 7, "of another log"));
+    }
+
+    #[test]
+    fn a_journal_without_checksums_of_entries_opens_completely() {
+        let (disk, layout, open) = opener();
+        let json = r#"{"format":1,"events":[{"at":5,"part":"database","what":"row 3","remedy":"none"}],"refused":[7],"peers":["http://b"]}"#;
+        small_file::write(&disk, &layout.repairs, format!("{json}\n{}\n", checksum(json)).as_bytes())
+            .unwrap();
+        open().refuse(9, b"later").unwrap();
+        let journal = open();
+        assert_eq!(
+            journal.events(),
+            [Event { remedy: Some(Remedy::None), ..Event::new(5, Part::Database, "row 3") }]
+        );
+        assert_eq!((journal.peers(), journal.last_refused()), (&["http://b".to_owned()][..], 7));
+        assert!(blanks(&journal, 7, "any") && blanks(&journal, 9, "later") && !blanks(&journal, 9, "any"));
     }
 
     #[test]
