@@ -9,6 +9,12 @@ stanchion_mutants::mutants! {
     RepairWithoutMajority,
     /// A damaged member leaves if the other voters are a majority, whether or not they run.
     LeavesWithoutSpareVoter,
+    /// A damaged member counts on a peer that is about to leave for its own repair.
+    DamagedPeerIsSpare,
+    /// A damaged member with `--force-new-cluster` waits for the database of a peer.
+    ForcedWaitsForPeers,
+    /// Hashes of keys overrule a member with valid checksums.
+    VoteOverrulesChecksums,
     /// With one of etcd's periodic checks, a member ignores that the majority has other data.
     DivergenceIgnored,
     /// A member that the majority has outvoted replaces its database.

@@ -171,15 +171,21 @@ impl Soak<'_> {
 fn mutants(options: &Options) -> Result<bool, String> {
     use stanchion_sim::mutants::{self, Caught};
     let known = mutants::known();
-    let seed_of = |name: &str| known.iter().find(|known| known.name == name).map(|known| known.seed);
-    let (mut caught, mut missed) = (Vec::new(), Vec::new());
+    let (mut caught, mut missed, mut rows) = (0, Vec::new(), Vec::new());
     for mistake in mutants::all() {
-        let (name, first) = (mistake.name.clone(), seed_of(&mistake.name));
+        let row = known.iter().find(|known| known.name == mistake.name);
+        let (name, first) = (mistake.name.clone(), row.map(|row| row.seed));
+        let is_of_mode =
+            |it: Scenario| options.damage && it.damage_us.is_some() || options.auto_join && it.auto_join;
         let wanted = match &options.only {
             Some(only) => name.contains(only.as_str()),
+            None if options.damage || options.auto_join => {
+                first.map(mutants::scenario).is_some_and(is_of_mode)
+            }
             None => options.all || first.is_some(),
         };
         if !wanted {
+            rows.extend(row.cloned());
             continue;
         }
         let began = Instant::now();
@@ -195,7 +201,8 @@ fn mutants(options: &Options) -> Result<bool, String> {
             Some((seed, what)) => {
                 let what = mutants::one_line(&what);
                 println!("{name}: seed {seed}, {:.1} s: {what}", took.as_secs_f64());
-                caught.push(Caught { name, seed, tenths: took.as_millis() as u64 / 100, what });
+                caught += 1;
+                rows.push(Caught { name, seed, tenths: took.as_millis() as u64 / 100, what });
             }
             None => {
                 println!("{name}: NOT caught by {last} seeds, {:.1} s", took.as_secs_f64());
@@ -204,13 +211,13 @@ fn mutants(options: &Options) -> Result<bool, String> {
         }
     }
     if let Some(path) = &options.write {
-        std::fs::write(path, mutants::page(&caught, &missed))
+        std::fs::write(path, mutants::page(&rows, &missed))
             .map_err(|e| format!("cannot write {}: {e}", path.display()))?;
     }
-    if caught.is_empty() && missed.is_empty() {
+    if caught == 0 && missed.is_empty() {
         return Err("no mistake was tried: see `--only` and tests/sim/MUTANTS.md".to_owned());
     }
-    println!("mutants: {} of {} caught", caught.len(), caught.len() + missed.len());
+    println!("mutants: {} of {} caught", caught, caught + missed.len());
     Ok(missed.is_empty())
 }
 

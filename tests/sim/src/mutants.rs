@@ -63,6 +63,18 @@ const OUT_OF_REACH: [(&str, &str); 14] = [
     ),
 ];
 
+/// The rules of repairs, each with a mutant that breaks it and a part of the checker's message. No other message counts for
+/// these mutants, so each of these checks is known to work.
+const RULES: [(&str, &str, &str); 7] = [
+    ("No automatic step costs the quorum", "replica::LeavesWithoutSpareVoter", "loses its quorum"),
+    ("The same with two damaged members", "replica::DamagedPeerIsSpare", "loses its quorum"),
+    ("A vote never destroys data", "replica::OutvotedIsReplaced", "gives up the only right database"),
+    ("A vote never overrules checksums", "replica::VoteOverrulesChecksums", "although its data is right"),
+    ("Members compare their whole state", "replica::OnlyKeysCompared", "the majority has other data"),
+    ("A member shows what it knows", "replica::DivergenceIgnored", "the majority has other data"),
+    ("There is always a way out", "replica::ForcedWaitsForPeers", "is no way out"),
+];
+
 /// Returns all mutants that a run can trigger.
 #[must_use]
 pub fn all() -> Vec<Mistake> {
@@ -97,14 +109,18 @@ fn of<M: Debug + Copy + 'static>(of: &str, all: &[M], set: fn(Option<M>)) -> Vec
 
 impl Mistake {
     /// Runs a scenario with this mutant and returns the violation. Returns `None` if no check fails, or if
-    /// the scenario also fails without the mutant.
+    /// the scenario also fails without the mutant. The mutant of a rule of repairs must fail the check of that rule.
     #[must_use]
     pub fn found_by(&self, scenario: &Scenario) -> Option<String> {
         (self.switch)(true);
         let outcome = run(scenario, false).outcome;
         (self.switch)(false);
+        let expected =
+            RULES.iter().find(|(_, name, _)| *name == self.name).map_or("", |(.., message)| message);
         match outcome {
-            Outcome::Failed(what) if !matches!(run(scenario, false).outcome, Outcome::Failed(_)) => {
+            Outcome::Failed(what)
+                if what.contains(expected) && !matches!(run(scenario, false).outcome, Outcome::Failed(_)) =>
+            {
                 Some(what)
             }
             _ => None,
@@ -124,7 +140,8 @@ impl Mistake {
 /// - from `4 * STORMS`: many leases, and leaders that are replaced while they run;
 /// - from `5 * STORMS`: membership changes that power cuts tear, with voters that behave like etcd;
 /// - from `6 * STORMS`: frequent renewals at confirmed leaders. With other seeds, each renewal takes the read barrier;
-/// - from `7 * STORMS`: ordinary scenarios with `--damage`;
+/// - from `7 * STORMS`: frequent damage of files, without `--auto-join`;
+/// - from `8 * STORMS`: wrong data that no checksum reveals;
 /// - from `9 * STORMS`: ordinary scenarios with `--auto-join`.
 #[must_use]
 pub fn scenario(seed: u64) -> Scenario {
@@ -176,7 +193,8 @@ pub fn scenario(seed: u64) -> Scenario {
         scenario.think_us = scenario.think_us.max(100_000);
     }
     match seed / STORMS {
-        7 => scenario.with_damage(),
+        7 => Scenario { damage_us: Some(300_000), steps: STEPS / 2, ..scenario.with_damaged_files() },
+        8 => Scenario { steps: STEPS / 2, ..scenario.with_wrong_data() },
         9 => scenario.with_auto_join(),
         _ => scenario,
     }
@@ -209,7 +227,8 @@ duration of the search on one core of a busy machine.
     cargo run --release -p stanchion-sim --features mutants -- mutants                                # test these seeds again
     cargo run --release -p stanchion-sim --features mutants -- mutants --all --write tests/sim/MUTANTS.md   # search again, write this file
 
-If a listed seed no longer detects its mutant, the search continues in the range of that seed.
+If a listed seed no longer detects its mutant, the search continues in the range of that seed. `--damage` and `--auto-join` select
+the mutants of one mode, and `--write` keeps the other rows.
 `--seed` sets the first seed of a search. Its range selects the kind of scenario (`mutants::scenario`):
 
 - from 1: random scenarios;
@@ -219,7 +238,8 @@ If a listed seed no longer detects its mutant, the search continues in the range
 - from 4,000,000: leases, and leaders that are replaced while they run;
 - from 5,000,000: membership changes that power cuts tear;
 - from 6,000,000: renewals at leaders that their majority has confirmed;
-- from 7,000,000: `--damage`;
+- from 7,000,000: damaged files;
+- from 8,000,000: wrong data that no checksum reveals;
 - from 9,000,000: `--auto-join`.
 
 | mistake | seed | seconds | what the checker said |
@@ -238,6 +258,10 @@ pub fn page(caught: &[Caught], missed: &[(String, u64)]) -> String {
         for (name, seeds) in missed {
             let _ = writeln!(page, "- `{name}` in {seeds} seeds");
         }
+    }
+    page.push_str("\nThese mutants prove the rules of repairs. Each must fail the check of its rule:\n\n");
+    for (rule, name, _) in RULES {
+        let _ = writeln!(page, "- {rule}: `{name}`");
     }
     page.push_str("\nNot reachable by the simulator; tests in their own crates detect them:\n\n");
     for (name, why) in OUT_OF_REACH {
@@ -266,6 +290,12 @@ mod tests {
             assert!(names.iter().any(|declared| declared == name), "{name} is no mistake of any crate");
         }
         let known = known();
+        for (rule, name, message) in RULES {
+            assert!(
+                known.iter().any(|caught| caught.name == name && caught.what.contains(message)),
+                "{rule}"
+            );
+        }
         assert!(known.len() >= 40, "{} mistakes are known to be found", known.len());
         // A test of `raft` requires that its schedules detect all of its mutants.
         for Mistake { name, .. } in all().into_iter().filter(|mistake| !mistake.name.starts_with("raft::")) {

@@ -35,8 +35,9 @@ options of run and soak:
 options of mutants:
   --seeds K          seeds to try after the known one (300), from --seed on (the first of its range)
   --only NAME        only mistakes with this in their name
+  --damage           only those of this mode; likewise --auto-join
   --all              those that are not in tests/sim/MUTANTS.md, too
-  --write FILE       write that list";
+  --write FILE       update that list";
 
 /// Maximum number of threads of a soak test.
 const THREADS_MAX: usize = 256;
@@ -52,8 +53,8 @@ const KNOWN: [(&str, bool, &[Command]); 25] = {
         ("--threads", true, &[Soak]),
         ("--steps", true, RUNS),
         ("--members", true, RUNS),
-        ("--auto-join", false, RUNS),
-        ("--damage", false, RUNS),
+        ("--auto-join", false, &[Run, Soak, Mutants]),
+        ("--damage", false, &[Run, Soak, Mutants]),
         ("--clients", true, RUNS),
         ("--watchers", true, RUNS),
         ("--electors", true, RUNS),
@@ -101,8 +102,8 @@ pub(crate) struct Options {
     pub(crate) write: Option<PathBuf>,
     steps: u64,
     members: Option<usize>,
-    auto_join: bool,
-    damage: bool,
+    pub(crate) auto_join: bool,
+    pub(crate) damage: bool,
     clients: Option<usize>,
     watchers: Option<usize>,
     electors: Option<usize>,

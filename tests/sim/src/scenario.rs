@@ -107,6 +107,12 @@ pub struct Scenario {
     /// Whether the only damage is a wrong value that no checksum reveals. Defaults to false in replay files without this field.
     #[serde(default)]
     pub wrong_value: bool,
+    /// Whether, with `wrong_value`, the members start from snapshots, and one from another than the rest.
+    #[serde(default)]
+    pub restored: bool,
+    /// Whether damage also hits a cluster that has a damaged member or a lost voter already.
+    #[serde(default)]
+    pub overlaps: bool,
     /// Enabled kinds of faults.
     pub faults: Vec<Fault>,
     /// Numbers of the interventions to skip. The shrinker fills this list.
@@ -258,6 +264,8 @@ impl Scenario {
             auto_join: false,
             damage_us: None,
             wrong_value: false,
+            restored: false,
+            overlaps: false,
             faults,
             skipped: Vec::new(),
             intervention_us: *random.pick(&[100_000, 300_000, 1_000_000, 3_000_000]),
@@ -302,29 +310,54 @@ impl Scenario {
         Scenario { auto_join: true, ..self }
     }
 
-    /// Damages the files of one member at a time. Half of these runs use `--auto-join`. Some have hardly any damage, so
-    /// that they show false alarms. One in ten has wrong data in directories of etcd, and no other fault.
+    /// Adds damage. One run in ten has [wrong data](Self::with_wrong_data), and the others have
+    /// [damaged files](Self::with_damaged_files). Half of those use `--auto-join`.
     #[must_use]
     pub fn with_damage(self) -> Scenario {
         if !self.auto_join && Random::of(self.seed, "wrong value", 0).chance(0.1) {
-            let calm = Scenario { members: 3, faults: Vec::new(), quota_bytes: None, ..self };
-            // A member can then rebuild its database from its log, and gets no copy of another one.
-            let calm = Scenario { snapshot_count: 1_000_000, ..calm };
-            return Scenario { damage_us: Some(300_000), wrong_value: true, think_us: 20_000, ..calm };
+            return self.with_wrong_data();
         }
-        let mut random = Random::of(self.seed, "damage", u64::MAX);
-        let mut scenario = if random.chance(0.5) && !self.auto_join { self.with_auto_join() } else { self };
-        // With another lost member, no majority would remain.
-        scenario.faults.retain(|fault| {
+        let adds_auto_join = Random::of(self.seed, "damage", u64::MAX).chance(0.5) && !self.auto_join;
+        if adds_auto_join { self.with_auto_join() } else { self }.with_damaged_files()
+    }
+
+    /// Gives members data that is wrong, although no checksum reveals it. Some behave like etcd. There is no other fault.
+    #[must_use]
+    pub fn with_wrong_data(self) -> Scenario {
+        let mut random = Random::of(self.seed, "wrong data", 0);
+        Scenario {
+            members: 3,
+            faults: random.chance(0.4).then_some(Fault::Etcd).into_iter().collect(),
+            quota_bytes: None,
+            // A member can then rebuild its database from its log, and gets no copy of another one.
+            snapshot_count: 1_000_000,
+            damage_us: Some(300_000),
+            wrong_value: true,
+            restored: random.chance(0.3),
+            think_us: 20_000,
+            ..self
+        }
+    }
+
+    /// Damages files. Some runs have hardly any damage, so that they show false alarms. In half of the runs, damage
+    /// [overlaps](Self::overlaps) with other losses.
+    #[must_use]
+    pub fn with_damaged_files(mut self) -> Scenario {
+        let mut random = Random::of(self.seed, "damaged files", 0);
+        self.faults.retain(|fault| {
             !matches!(fault, Fault::BitFlip | Fault::DiskLoss | Fault::Membership | Fault::Rollback)
         });
-        if !scenario.has(Fault::PowerCut) {
-            scenario.faults.retain(|fault| !matches!(fault, Fault::TornChange | Fault::DiskError));
+        if !self.has(Fault::PowerCut) {
+            self.faults.retain(|fault| !matches!(fault, Fault::TornChange | Fault::DiskError));
         }
-        scenario.members = *random.pick(&[3, 3, 3, 5]);
-        scenario.think_us = scenario.think_us.max(20_000);
-        scenario.damage_us = Some(*random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000, 1_000_000_000]));
-        scenario
+        self.overlaps = random.chance(0.5);
+        // Nothing replaces these voters.
+        self.faults
+            .extend((random.chance(0.6) && self.overlaps && !self.auto_join).then_some(Fault::DiskLoss));
+        self.members = *random.pick(&[3, 3, 3, 5]);
+        self.think_us = self.think_us.max(20_000);
+        self.damage_us = Some(*random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000, 1_000_000_000]));
+        self
     }
 
     /// Returns whether a kind of fault is enabled.

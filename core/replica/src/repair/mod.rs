@@ -208,7 +208,7 @@ impl Start {
                     error => error,
                 })?;
                 journal.close(Part::Log, Remedy::DroppedEntries)?;
-            } else if self.is_forced {
+            } else if self.is_forced && !crate::is_mutant!(ForcedWaitsForPeers) {
                 self.repair_alone(journal, what, now)?;
             } else {
                 let recipient = match Recipient::open(self, journal) {

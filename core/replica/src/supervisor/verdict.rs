@@ -95,7 +95,7 @@ impl Subject {
     /// Whether a member accepts the vote of a peer about this part. Checksums prove that the keys are those that a majority
     /// has once confirmed. They prove nothing about the other parts, because etcd cannot confirm those.
     fn accepts_vote(self, is_verified: bool, peer_has_digest: bool) -> bool {
-        !is_verified || self != Subject::Keys && peer_has_digest
+        !is_verified || self != Subject::Keys && peer_has_digest || is_mutant!(VoteOverrulesChecksums)
     }
 }
 

@@ -68,6 +68,17 @@ impl Ledger {
         Ledger { least_ttl, access: BTreeMap::from([(0, Access::default())]), ..Ledger::default() }
     }
 
+    /// Begins the history with a restored snapshot: the result of `puts`, at entry `index` of the first term.
+    pub fn restore(&mut self, puts: &[pb::PutRequest], index: u64) {
+        for put in puts {
+            self.model.put(put).expect("the put has no lease");
+        }
+        let (revision, compact_revision) = (self.model.revision, self.model.compact_revision);
+        self.agreed = (0..index)
+            .map(|_| Agreed { term: 1, digest: 0, result: None, revision, compact_revision })
+            .collect();
+    }
+
     /// Returns users and permissions after the entry at `index`.
     #[must_use]
     pub fn access_at(&self, index: u64) -> &Access {

@@ -1,4 +1,4 @@
-//! Damage to the files of one member at a time, and its detection and repair. Only runs with `--damage` have checksums.
+//! Damage to the files of one or two members at a time, and its detection and repair. Only runs with `--damage` have checksums.
 //!
 //! The checks: only a damaged member reports damage, a member leaves only if the others are a majority, and no repair loses a vote or a committed
 //! entry. All other checks apply too, so damage must cause no wrong answer.
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use stanchion_disk::{Disk, SimDisk};
+use stanchion_disk::{Disk, OpenOptions, SimDisk};
 use stanchion_mvcc::{CheckpointExtent, DamageHandler};
 use stanchion_replica::boot::Booted;
 use stanchion_replica::repair::{
@@ -32,6 +32,8 @@ pub(super) const FIRST_DAMAGE_US: u64 = 3_000_000;
 const MAINTENANCE_US: u64 = 8_000_000;
 /// Length of a piece of data. All its copies get the same flipped bit.
 const PATTERN: usize = 10;
+/// Size of a page in bytes.
+const PAGE: usize = 4096;
 
 /// The first damage that the store of one process has reported.
 pub(super) type Reports = Arc<OnceLock<String>>;
@@ -53,7 +55,11 @@ pub(super) struct Health {
     last_step: u64,
     /// Time at which the running process has recorded its first finding.
     found_at: Option<u64>,
-    /// The database has a wrong value or role that no checksum reveals.
+    /// The member has left for a repair, and has not run since.
+    pub(super) has_left: bool,
+    /// The member cannot start, and has found no donor.
+    pub(super) lacks_donor: bool,
+    /// The database has wrong data that no checksum reveals.
     pub(super) divergence: Option<Divergence>,
     /// A program like etcd has written to the database.
     pub(super) has_lost_checksums: bool,
@@ -76,14 +82,14 @@ pub(super) fn open(start: &mut Start, report: &Reports) -> Result<Booted, Troubl
 }
 
 /// The simulation has no limit of repairs, and keeps no damaged files.
-const NOW: Now = Now { seconds: 0, free: 0 };
+pub(super) const NOW: Now = Now { seconds: 0, free: 0 };
 
 pub(super) fn journal(disk: &SimDisk) -> Journal {
     Journal::open(Arc::new(disk.clone()), &layout())
 }
 
 impl World {
-    /// Damages a file of the member that is damaged already, or else of any one.
+    /// Damages a file of a member that is damaged already, or of any one if the run allows a further one.
     pub(super) fn damage(&mut self) {
         if self.finish.is_some() {
             return;
@@ -92,10 +98,17 @@ impl World {
         self.queue.plan(self.now + 1 + random.below(self.scenario.damage_us.unwrap_or(0)), Event::Damage);
         let any = random.below(self.slots.len() as u64) as usize;
         let leader = self.leader().filter(|_| random.chance(0.4));
-        let slot = self.sick_slot().or(leader).unwrap_or(any);
+        let (sick, overlaps) = (self.sick_slots(), self.scenario.overlaps);
+        let slot =
+            if sick.len() > usize::from(overlaps) { *random.pick(&sick) } else { leader.unwrap_or(any) };
+        // etcd would neither report its damage nor leave for a repair.
+        let may_damage = match overlaps {
+            true => !self.is_like_etcd(slot) && self.voter_slots().contains(&slot),
+            false => self.may_lose(slot),
+        };
         let is_founded =
             self.quorum().is_some_and(|(voters, _)| voters.iter().all(|id| self.by_id.contains_key(id)));
-        if !is_founded || !self.may_lose(slot) || self.slots[slot].disk.is_crashed() {
+        if !is_founded || !may_damage || self.slots[slot].disk.is_crashed() {
             return;
         }
         if self.scenario.wrong_value {
@@ -103,20 +116,25 @@ impl World {
         }
         let Some(path) = self.choose_file(slot, &mut random) else { return };
         let place = &mut self.slots[slot];
-        let Ok(before) = place.disk.read(&path) else { return };
+        let Ok(before) = place.disk.read(&path).map(without_empty_end) else { return };
         let former = place.health.former.insert(path.clone(), before.clone()).unwrap_or_default();
         let (kind, after) = spoil(&before, &former, &mut random);
         if before == after {
             return;
         }
-        flip_differences(&place.disk, &path, &before, &after);
+        // Single bits are slow, but need no working disk.
+        if matches!(kind, "a flipped bit" | "flipped bits") || place.disk_failing {
+            flip_differences(&place.disk, &path, &before, &after);
+        } else if overwrite(&place.disk, &path, &before, &after).is_err() {
+            assert!(place.disk.is_crashed(), "a sound disk refuses a write");
+        }
         let (layout, health) = (layout(), &mut place.health);
         health.has_bad_database |= path == layout.db || path == layout.checkpoint;
         health.has_bad_log |= path.starts_with(&layout.wal);
         health.has_bad_end |= path == layout.log_end;
         health.is_doubtful = true;
         self.trace.add(self.now, Some(slot), What::Spoiled(kind, file_name(&path)));
-        if self.slots[slot].state == State::Up && random.chance(0.4) {
+        if self.slots[slot].state == State::Up && random.chance(if overlaps { 0.1 } else { 0.4 }) {
             self.trace.add(self.now, Some(slot), What::Killed);
             self.report_end(slot);
             self.take_down(slot);
@@ -136,10 +154,12 @@ impl World {
         }
     }
 
-    /// The slot that may have a damaged database or log.
-    pub(super) fn sick_slot(&self) -> Option<usize> {
-        let is_sick = |health: &Health| health.has_bad_database || health.has_bad_log;
-        self.slots.iter().position(|place| is_sick(&place.health) && !self.is_gone(place.id))
+    /// The slots that may have a damaged database or log.
+    pub(super) fn sick_slots(&self) -> Vec<usize> {
+        let is_sick = |Slot { health, id, .. }: &Slot| {
+            (health.has_bad_database || health.has_bad_log) && !self.is_gone(*id)
+        };
+        (0..self.slots.len()).filter(|slot| is_sick(&self.slots[*slot])).collect()
     }
 
     fn choose_file(&self, slot: usize, random: &mut Random) -> Option<PathBuf> {
@@ -197,14 +217,17 @@ impl World {
         Ok(journal(&self.slots[slot].disk).record_finding(NOW.seconds, finding, is_pending).into())
     }
 
-    /// Checks that a majority of the other voters has run since the finding of a member that leaves for its repair.
+    /// Checks that a majority of the other voters has run since the finding of a member that leaves for its repair. Those that
+    /// have left for their own repair do not count.
     pub(super) fn check_departure(&self, slot: usize, node: &Node) -> Result<(), String> {
         let found_at = self.slots[slot].health.found_at.ok_or("a member leaves without a finding")?;
         let newest = self
             .most_advanced()
             .filter(|other| other.applier().applied().index > node.applier().applied().index);
         let cluster = newest.unwrap_or(node).applier().cluster();
-        let has_run = |place: &Slot| place.node.is_some() || place.health.last_step >= found_at;
+        let has_run = |place: &Slot| {
+            place.node.is_some() || place.health.last_step >= found_at && !place.health.has_left
+        };
         let others = cluster
             .voters()
             .filter(|voter| voter.id != node.id)
@@ -222,6 +245,9 @@ impl World {
     pub(super) fn repair(&mut self, slot: usize, recipient: Option<Box<Recipient>>) -> Result<(), String> {
         let pending = journal(&self.slots[slot].disk).pending().cloned();
         pending.map_or(Ok(()), |found| self.expect_damage(slot, found.part, &found.what))?;
+        if !std::mem::take(&mut self.slots[slot].health.lacks_donor) {
+            self.check_way_out(slot)?;
+        }
         let Some(recipient) = recipient else {
             self.trace.add(self.now, Some(slot), What::Damaged);
             self.slots[slot].state = State::Lost;
@@ -231,7 +257,7 @@ impl World {
         let urls = search.begin_round(&(0..self.slots.len() as u64).map(url).collect());
         let answers = urls.into_iter().map(|url| (url.clone(), self.probe(slot, &url))).collect();
         let Plan::Fetch { donor, .. } = search.end_round(Duration::ZERO, answers) else {
-            self.slots[slot].state = State::Down;
+            (self.slots[slot].state, self.slots[slot].health.lacks_donor) = (State::Down, true);
             self.queue.plan(self.now + 500_000, Event::Start(slot));
             return Ok(());
         };
@@ -297,6 +323,7 @@ impl World {
             return Err(format!("member {:x} runs with a log up to {last}, but had {kept}", node.id).into());
         }
         (place.health.has_bad_end, place.health.found_at) = (false, None);
+        (place.health.has_left, place.health.lacks_donor) = (false, false);
         let events = journal(&place.disk).events().to_vec();
         if let Some(last) = events.last().filter(|last| last.remedy == Some(Remedy::DroppedEntries)) {
             self.expect_damage(slot, Part::Log, &last.what)?;
@@ -349,13 +376,21 @@ impl World {
     }
 }
 
+/// Cuts off the pages of zeros at the end of a file. They are most of a segment of the log.
+fn without_empty_end(mut bytes: Vec<u8>) -> Vec<u8> {
+    let pages =
+        bytes.chunks(PAGE).rposition(|page| *page != [0; PAGE][..page.len()]).map_or(0, |last| last + 1);
+    bytes.truncate(pages * PAGE);
+    bytes
+}
+
 /// Returns a kind of damage, and `bytes` with it. `former` is an older state of the same file.
 fn spoil(bytes: &[u8], former: &[u8], random: &mut Random) -> (&'static str, Vec<u8>) {
     let mut spoiled = bytes.to_vec();
     let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
     let Some(last) = used.last() else { return ("nothing", spoiled) };
     let at = if random.chance(0.15) { *last } else { *random.pick(&used) };
-    let size = *random.pick(&[512, 4096, 4096]);
+    let size = *random.pick(&[512, PAGE, PAGE]);
     let block = |at: usize| at / size * size..(at / size * size + size).min(bytes.len());
     let bit = 1 << random.below(8);
     let kind = match random.below(8) {
@@ -391,9 +426,24 @@ fn spoil(bytes: &[u8], former: &[u8], random: &mut Random) -> (&'static str, Vec
     (kind, spoiled)
 }
 
+/// Same as [`flip_differences`], but also makes the rest of the file durable.
+fn overwrite(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) -> std::io::Result<()> {
+    let file = disk.open(path, OpenOptions::write())?;
+    for (start, (_, new)) in changed_pages(before, after) {
+        file.write_all_at(new, start)?;
+    }
+    file.sync_data()
+}
+
+/// The offset, and the old and new contents, of each page that differs.
+fn changed_pages<'a>(before: &'a [u8], after: &'a [u8]) -> impl Iterator<Item = (u64, (&'a [u8], &'a [u8]))> {
+    (0..).step_by(PAGE).zip(before.chunks(PAGE).zip(after.chunks(PAGE))).filter(|(_, (old, new))| old != new)
+}
+
 /// Changes a file from `before` to `after`, in memory and on the medium.
 pub(super) fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) {
-    for (offset, (old, new)) in (0..).zip(before.iter().zip(after)).filter(|(_, (old, new))| old != new) {
+    let changed = changed_pages(before, after);
+    for (offset, (old, new)) in changed.flat_map(|(start, (old, new))| (start..).zip(old.iter().zip(new))) {
         for bit in (0..8).filter(|bit| (old ^ new) >> bit & 1 == 1) {
             disk.flip_bit(path, offset, bit).expect("the file has just been read");
         }

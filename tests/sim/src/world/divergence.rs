@@ -19,17 +19,34 @@ use super::node::{Node, layout};
 use crate::random::Random;
 use crate::trace::What;
 
+/// The wrong part of a database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A value of an old revision.
+    #[default]
+    Value,
+    /// An unused role.
+    Role,
+    /// The revision and some keys, because the member was restored from another snapshot.
+    Snapshot,
+}
+
 /// The state of a database with wrong data.
 #[derive(Debug, Default)]
 pub(super) struct Divergence {
-    /// The wrong data is a role, and not a value.
-    pub(super) is_role: bool,
+    pub(super) kind: Kind,
     /// The member's last hash of its own store.
     hash: Option<KvHash>,
     /// The last answers of its peers.
     peers: Vec<PeerState>,
     /// Both other members have answered with the same other state.
     is_outvoted: bool,
+}
+
+impl Divergence {
+    pub(super) fn of(kind: Kind) -> Option<Divergence> {
+        Some(Divergence { kind, ..Divergence::default() })
+    }
 }
 
 impl World {
@@ -80,13 +97,13 @@ impl World {
         let copies = before.windows(value.len()).enumerate().filter(|(_, window)| *window == value);
         copies.for_each(|(start, _)| after[start] = b'V');
         flip_differences(&place.disk, &path, &before, &after);
-        place.health.divergence = Some(Divergence::default());
+        place.health.divergence = Divergence::of(Kind::Value);
     }
 
     fn add_role(&mut self, slot: usize) {
         let role = RoleRecord { name: "stray".into(), permissions: Vec::new() };
         self.edit_like_etcd(slot, "a wrong role without checksums", |editor| schema::put_role(editor, &role));
-        self.slots[slot].health.divergence = Some(Divergence { is_role: true, ..Divergence::default() });
+        self.slots[slot].health.divergence = Divergence::of(Kind::Role);
     }
 
     /// Notes the states that a member with wrong data compares.
@@ -99,7 +116,7 @@ impl World {
                 let [a, b] = divergence.peers[..] else { return };
                 let has_other_keys =
                     |own: KvHash| own != a.keys && KvHash { hash: a.keys.hash, ..own } == a.keys;
-                divergence.is_outvoted |= divergence.is_role && own.len() == 2
+                divergence.is_outvoted |= divergence.kind != Kind::Value && own.len() == 2
                     || a.keys == b.keys && divergence.hash.is_some_and(has_other_keys);
             }
             _ => {}
@@ -129,7 +146,8 @@ impl World {
         }
     }
 
-    /// Does the work of the operator: restarts a member, without its database if that is wrong. Its log has all entries.
+    /// Does the work of the operator: restarts a member, without its database if that is wrong. Its log has all entries,
+    /// unless it was restored.
     pub(super) fn end_divergence(&mut self, slot: usize) {
         if !self.slots[slot].health.has_lost_checksums {
             return;
@@ -138,7 +156,8 @@ impl World {
             self.take_down(slot);
         }
         let place = &mut self.slots[slot];
-        if place.health.divergence.take().is_some() {
+        if let Some(Divergence { kind, .. }) = place.health.divergence.take() {
+            place.health.has_bad_database = kind == Kind::Snapshot;
             place.disk.remove_file(&layout().db).expect("this run has no other faults");
         }
     }

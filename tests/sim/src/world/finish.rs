@@ -36,6 +36,8 @@ pub(super) struct Finish {
     pub(super) elected: bool,
     /// Whether clients have stopped sending requests.
     pub(super) quiet: bool,
+    /// The last committed entry when too few voters were first found sound.
+    pub(super) impaired_at: Option<u64>,
 }
 
 impl World {
@@ -48,6 +50,7 @@ impl World {
             served: BTreeSet::new(),
             elected: false,
             quiet: false,
+            impaired_at: None,
         });
         self.blocked.clear();
         for slot in 0..self.slots.len() {
@@ -121,7 +124,13 @@ impl World {
         if is_known && (lacks_quorum || self.has_lost_all_logs()) {
             return Ok(Some(Outcome::NoQuorum));
         }
+        let is_impaired = self.scenario.overlaps && passed > RESTART_US && self.is_impaired();
+        if is_impaired && let Some(outcome) = self.end_impaired()? {
+            (0..self.slots.len()).try_for_each(|slot| self.examine(slot, false))?;
+            return Ok(Some(outcome));
+        }
         let unfinished = match self.scenario.clients - served {
+            _ if is_impaired => Some("a majority runs, but its sound members cannot write".to_owned()),
             0 if leaderless => Some("nobody was elected, although there are candidates".to_owned()),
             0 if passed >= SERVE_US => {
                 if let Some(finish) = &mut self.finish {

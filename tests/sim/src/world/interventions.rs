@@ -199,7 +199,8 @@ impl World {
     /// Removes a disk permanently if the other members keep a quorum. With membership changes enabled, the
     /// member is replaced.
     fn lose_disk(&mut self, slot: usize) {
-        if !self.may_lose(slot) {
+        let is_spare = |(voters, lost): (Vec<u64>, usize)| voters.len() - lost > voters.len() / 2 + 1;
+        if !(self.may_lose(slot) || self.scenario.overlaps && self.quorum().is_some_and(is_spare)) {
             return;
         }
         self.trace.add(self.now, Some(slot), What::DiskLost);
@@ -214,7 +215,7 @@ impl World {
         let id = self.slots[slot].id;
         voters.contains(&id)
             && lost == 0
-            && self.sick_slot().is_none_or(|sick| sick == slot)
+            && self.sick_slots().iter().all(|sick| *sick == slot)
             && voters.len() >= 3
             && !self.slots.iter().any(|other| other.damaged && voters.contains(&other.id))
             && self.nodes().all(|node| {

@@ -355,6 +355,10 @@ impl World {
         }
         self.with_node(slot, None, |world, node| {
             world.check_serving(slot, node)?;
+            if world.has_other_snapshot(slot) {
+                // A server opens its client port after the comparison.
+                return Ok(world.refused(op)?);
+            }
             match ask {
                 Ask::Write(kind, request) => {
                     world.propose(node, wrap(&world.header(node, op, by), kind, &request));

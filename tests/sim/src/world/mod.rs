@@ -12,7 +12,8 @@
 //! - `supervisor`: executes the decisions of the members' supervisors.
 //! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for descriptors.
 //! - `rollback`: disks of such a run that return to an earlier state.
-//! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: wrong data without checksums.
+//! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: wrong data without checksums;
+//!   `restored`: members that start from different snapshots; `impaired`: clusters with too few sound voters for a repair.
 //! - `finish`: inspections and the end of a run.
 
 mod damage;
@@ -20,6 +21,7 @@ mod divergence;
 mod electors;
 mod evidence;
 mod finish;
+mod impaired;
 mod interventions;
 mod leases;
 mod load;
@@ -27,6 +29,7 @@ mod machines;
 mod network;
 mod node;
 mod queue;
+mod restored;
 mod rollback;
 mod rounds;
 mod steps;
@@ -243,6 +246,9 @@ impl World {
             self.found_machines();
         } else {
             self.found_members();
+        }
+        if self.scenario.restored {
+            self.restore_members();
         }
         for client in 0..self.scenario.clients {
             self.queue.plan(1_000_000, Event::Client(client));
@@ -541,7 +547,9 @@ impl World {
     fn check_state(&mut self, node: &mut Node) -> Result<(), String> {
         let divergence =
             self.by_id.get(&node.id).and_then(|slot| self.slots[*slot].health.divergence.as_ref());
-        if node.is_stalled() || divergence.is_some_and(|divergence| divergence.is_role) {
+        if node.is_stalled()
+            || divergence.is_some_and(|divergence| divergence.kind != divergence::Kind::Value)
+        {
             return Ok(());
         }
         match self.ledger.check_state(node.id, node.applier()) {

@@ -167,15 +167,7 @@ impl Node {
     /// Starts a member from the files on its disk.
     pub(crate) fn start(with: &StartWith<'_>) -> Result<Node, Trouble> {
         let scenario = with.scenario.with_flags_of(with.start);
-        let config = Config {
-            quota_bytes: scenario.quota_bytes,
-            max_learners: 1,
-            lease: stanchion_lease::Config {
-                min_ttl_seconds: LEAST_TTL,
-                checkpoint_interval_ms: scenario.checkpoint_ms,
-                ..stanchion_lease::Config::default()
-            },
-        };
+        let config = applier_config(&scenario);
         let layout = layout();
         let disk: Arc<dyn Disk> = Arc::new(with.disk.clone());
         let wal = Options::default().segment_size(scenario.segment_bytes).prepare(Prepare::OnDemand);
@@ -377,6 +369,19 @@ impl Node {
             self.hub.restore(self.applier().store().revision());
         }
         Ok(())
+    }
+}
+
+/// The settings of the applier.
+pub(crate) fn applier_config(scenario: &Scenario) -> Config {
+    Config {
+        quota_bytes: scenario.quota_bytes,
+        max_learners: 1,
+        lease: stanchion_lease::Config {
+            min_ttl_seconds: LEAST_TTL,
+            checkpoint_interval_ms: scenario.checkpoint_ms,
+            ..stanchion_lease::Config::default()
+        },
     }
 }
 

@@ -298,10 +298,11 @@ impl World {
         self.agree(node, &work)?;
         let now_ms = node.clock.millis(self.now);
         let was_primary = node.applier().lessor().is_primary();
+        let is_right = !self.has_other_snapshot(slot);
         let (ledger, member) = (&mut self.ledger, node.id);
         let mut checked = Ok(());
         let applied = node.machine.apply(now_ms, work, |_, entry, effect| {
-            if let (Ok(()), Some(effect)) = (&checked, effect) {
+            if let (Ok(()), Some(effect)) = (&checked, effect.filter(|_| is_right)) {
                 checked = ledger.applied(member, entry, effect);
             }
         });

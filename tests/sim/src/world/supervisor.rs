@@ -233,6 +233,7 @@ impl World {
                     let committed = node.applier().store().commit();
                     node.survive(committed, Damage::Stalled, "commit")?;
                 }
+                self.slots[slot].health.has_left = true;
                 self.trace.add(self.now, Some(slot), What::Repair("leaves for its repair"));
                 self.report_end(slot);
                 self.take_down(slot);
@@ -278,6 +279,10 @@ impl World {
 
     /// The states of the peers. Those that have applied less than `node` have not passed their barrier in time.
     fn states(&self, slot: usize, node: &Node, revision: i64) -> Vec<PeerState> {
+        if self.scenario.wrong_value && self.is_like_etcd(slot) {
+            // etcd does not notice its own difference.
+            return Vec::new();
+        }
         let state = |member_id: u64| {
             let other = *self.by_id.get(&member_id)?;
             let peer = self.answering(slot, other).filter(|peer| !peer.is_stalled())?;

@@ -1,0 +1,92 @@
+//! Clusters with too few sound voters for a repair, because damage has met other damage or a lost voter.
+//!
+//! The checks: such a cluster commits writes while a majority can start, and `--force-new-cluster` is a way out for a member that
+//! cannot.
+
+use std::sync::Arc;
+
+use stanchion_disk::Faults;
+use stanchion_mvcc::{DamageHandler, StoreOptions, StoreSettings};
+use stanchion_replica::repair::{Opened, RepairError, Start};
+use stanchion_wal::{Options, Prepare};
+
+use super::damage::{NOW, journal};
+use super::node::{applier_config, layout};
+use super::{Outcome, World};
+use crate::check::UNREADABLE;
+
+impl World {
+    /// The slots of the voters that are not gone.
+    pub(super) fn voter_slots(&self) -> Vec<usize> {
+        let voters = self.quorum().into_iter().flat_map(|(voters, _)| voters);
+        voters.filter(|id| !self.is_gone(*id)).filter_map(|id| self.by_id.get(&id).copied()).collect()
+    }
+
+    /// The slots of the voters that run, and have found no damage.
+    fn sound_voters(&self) -> Vec<usize> {
+        let is_sound = |slot: &usize| {
+            self.slots[*slot].node.as_ref().is_some_and(|node| node.supervisor.damage().is_none())
+        };
+        self.voter_slots().into_iter().filter(is_sound).collect()
+    }
+
+    fn is_majority(&self, count: usize) -> bool {
+        self.quorum().is_some_and(|(voters, _)| count > voters.len() / 2)
+    }
+
+    /// Whether the sound voters are no majority. Damaged members must then stay as they are.
+    pub(super) fn is_impaired(&self) -> bool {
+        !self.is_majority(self.sound_voters().len())
+    }
+
+    /// Returns the outcome of an impaired cluster, or else lets a sound member propose a write.
+    pub(super) fn end_impaired(&mut self) -> Result<Option<Outcome>, String> {
+        let able =
+            self.voter_slots().into_iter().filter(|slot| !self.slots[*slot].health.lacks_donor).count();
+        let Some(&slot) = self.sound_voters().first().filter(|_| self.is_majority(able)) else {
+            return Ok(Some(Outcome::NoQuorum));
+        };
+        let (last, finish) = (self.ledger.last_index(), self.finish.as_mut().expect("the faults have ended"));
+        if last > *finish.impaired_at.get_or_insert(last) {
+            return Ok(Some(Outcome::Passed));
+        }
+        let request = self.alarm(self.slots[slot].id, false);
+        self.with_node(slot, None, |world, node| {
+            world.propose(node, request);
+            world.hand_out(slot, node)
+        })?;
+        Ok(None)
+    }
+
+    /// Opens a copy of a member that needs its peers with `--force-new-cluster`. It must have right data, or name the salvage.
+    pub(super) fn check_way_out(&mut self, slot: usize) -> Result<(), String> {
+        let (place, layout) = (&self.slots[slot], layout());
+        let Some(disk) = place.disk.fork(0).ok().filter(|_| !place.disk.is_crashed()) else { return Ok(()) };
+        disk.set_faults(Faults::default());
+        let checkpoint = Some(layout.checkpoint.clone());
+        let options =
+            StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() });
+        let start = Start {
+            disk: Arc::new(disk.clone()),
+            layout,
+            config: applier_config(&self.scenario),
+            options: options.with_checksums(DamageHandler::new(|_| {})),
+            wal_options: Options::default()
+                .segment_size(self.scenario.segment_bytes)
+                .prepare(Prepare::OnDemand),
+            bootstrap: place.bootstrap.clone(),
+            repairs_per_day: usize::MAX,
+            is_forced: true,
+        };
+        let obstacle = match start.open(&mut journal(&disk), NOW) {
+            Ok(Opened::Sound(booted)) => match self.ledger.check_state(place.id, &booted.applier) {
+                Err(what) if !what.contains(UNREADABLE) => what,
+                _ => return Ok(()),
+            },
+            Ok(Opened::Damaged(_)) => "it waits for its peers".to_owned(),
+            Err(RepairError::Alone { .. } | RepairError::LogLost { .. }) => return Ok(()),
+            Err(error) => error.to_string(),
+        };
+        Err(format!("--force-new-cluster is no way out for member {:x}: {obstacle}", place.id))
+    }
+}
