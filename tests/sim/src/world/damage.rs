@@ -59,6 +59,8 @@ pub(super) struct Health {
     pub(super) has_left: bool,
     /// The member cannot start, and has found no donor.
     pub(super) lacks_donor: bool,
+    /// Its peers have no majority without it, so its next start does not wait for them.
+    pub(super) should_vote: bool,
     /// The database has wrong data that no checksum reveals.
     pub(super) divergence: Option<Divergence>,
     /// A program like etcd has written to the database.
@@ -69,12 +71,24 @@ pub(super) struct Health {
     former: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// Opens a member like a server. `report` receives later damage.
-pub(super) fn open(start: &mut Start, report: &Reports) -> Result<Booted, Trouble> {
-    let report = report.clone();
-    start.options.checksums = Some(DamageHandler::new(move |error| _ = report.set(error.to_string())));
+/// Opens a member like a server. `report` receives later damage. If `should_vote` is set, a member that needs a donor runs
+/// without its database; the second result says so.
+pub(super) fn open(
+    start: &mut Start,
+    report: &Reports,
+    should_vote: bool,
+) -> Result<(Booted, bool), Trouble> {
+    let first = report.clone();
+    start.options.checksums = Some(DamageHandler::new(move |error| _ = first.set(error.to_string())));
     match start.open(&mut Journal::open(start.disk.clone(), &start.layout), NOW) {
-        Ok(Opened::Sound(booted)) => Ok(*booted),
+        Ok(Opened::Sound(booted)) => Ok((*booted, false)),
+        Ok(Opened::Damaged(recipient)) if should_vote => {
+            drop(recipient);
+            match start.open_to_vote() {
+                Ok(Some(booted)) => Ok((booted, true)),
+                _ => open(start, report, false),
+            }
+        }
         Ok(Opened::Damaged(recipient)) => Err(Trouble::Damaged(Some(recipient))),
         Err(RepairError::NeedsNewId { .. }) => Err(Trouble::Damaged(None)),
         Err(error) => Err(Trouble::Stopped(format!("start: {error}"))),
@@ -245,7 +259,8 @@ impl World {
     pub(super) fn repair(&mut self, slot: usize, recipient: Option<Box<Recipient>>) -> Result<(), String> {
         let pending = journal(&self.slots[slot].disk).pending().cloned();
         pending.map_or(Ok(()), |found| self.expect_damage(slot, found.part, &found.what))?;
-        if !std::mem::take(&mut self.slots[slot].health.lacks_donor) {
+        let has_waited = std::mem::take(&mut self.slots[slot].health.lacks_donor);
+        if !has_waited {
             self.check_way_out(slot)?;
         }
         let Some(recipient) = recipient else {
@@ -258,6 +273,7 @@ impl World {
         let answers = urls.into_iter().map(|url| (url.clone(), self.probe(slot, &url))).collect();
         let Plan::Fetch { donor, .. } = search.end_round(Duration::ZERO, answers) else {
             (self.slots[slot].state, self.slots[slot].health.lacks_donor) = (State::Down, true);
+            self.slots[slot].health.should_vote = has_waited && search.should_vote(Duration::ZERO);
             self.queue.plan(self.now + 500_000, Event::Start(slot));
             return Ok(());
         };
@@ -323,7 +339,7 @@ impl World {
             return Err(format!("member {:x} runs with a log up to {last}, but had {kept}", node.id).into());
         }
         (place.health.has_bad_end, place.health.found_at) = (false, None);
-        (place.health.has_left, place.health.lacks_donor) = (false, false);
+        (place.health.has_left, place.health.lacks_donor, place.health.should_vote) = (false, false, false);
         let events = journal(&place.disk).events().to_vec();
         if let Some(last) = events.last().filter(|last| last.remedy == Some(Remedy::DroppedEntries)) {
             self.expect_damage(slot, Part::Log, &last.what)?;
@@ -350,6 +366,7 @@ impl World {
             )?;
         }
         if !or_stop!(files.snapshots.load_newest(), "reading a snapshot").1.is_empty()
+            && !node.is_stalled()
             && let Some(snapshot) =
                 node.survive(store.commit().and_then(|_| of_image(&store.read())), Damage::Rows, "commit")?
         {

@@ -34,16 +34,21 @@ impl World {
         self.quorum().is_some_and(|(voters, _)| count > voters.len() / 2)
     }
 
-    /// Whether the sound voters are no majority. Damaged members must then stay as they are.
+    /// Number of voters that can start.
+    fn able_voters(&self) -> usize {
+        self.voter_slots().into_iter().filter(|slot| !self.slots[*slot].health.lacks_donor).count()
+    }
+
+    /// Whether damaged members must stay as they are, because they have no donor, or the cluster can spare none of them.
     pub(super) fn is_impaired(&self) -> bool {
-        !self.is_majority(self.sound_voters().len())
+        let sound = self.sound_voters().len();
+        let may_repair = sound > 0 && self.is_majority(self.able_voters().min(self.voter_slots().len() - 1));
+        !self.is_majority(sound) && !may_repair
     }
 
     /// Returns the outcome of an impaired cluster, or else lets a sound member propose a write.
     pub(super) fn end_impaired(&mut self) -> Result<Option<Outcome>, String> {
-        let able =
-            self.voter_slots().into_iter().filter(|slot| !self.slots[*slot].health.lacks_donor).count();
-        let Some(&slot) = self.sound_voters().first().filter(|_| self.is_majority(able)) else {
+        let Some(&slot) = self.sound_voters().first().filter(|_| self.is_majority(self.able_voters())) else {
             return Ok(Some(Outcome::NoQuorum));
         };
         let (last, finish) = (self.ledger.last_index(), self.finish.as_mut().expect("the faults have ended"));

@@ -495,6 +495,7 @@ impl World {
             seed: mix(self.scenario.seed ^ mix(start)),
             clock: Clock::new(self.now, place.rate),
             supervisor: self.supervisor_config(slot),
+            should_vote: place.health.should_vote,
         };
         let node = match Node::start(&with) {
             Ok(node) => node,

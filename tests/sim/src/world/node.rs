@@ -161,6 +161,8 @@ pub(crate) struct StartWith<'a> {
     pub(crate) seed: u64,
     pub(crate) clock: Clock,
     pub(crate) supervisor: supervisor::Config,
+    /// The member starts even if its database does not open.
+    pub(crate) should_vote: bool,
 }
 
 impl Node {
@@ -178,6 +180,7 @@ impl Node {
             StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() })
                 .with_checkpoint_sizes(CheckpointSizes::SMALL);
         let reports = damage::Reports::default();
+        let mut lacks_database = false;
         let (booted, options, end) = if scenario.damage_us.is_none() {
             (
                 or_stop!(boot(disk.clone(), &layout, config, &options, wal, with.bootstrap), "start"),
@@ -195,7 +198,8 @@ impl Node {
                 repairs_per_day: usize::MAX,
                 is_forced: false,
             };
-            let booted = damage::open(&mut start, &reports)?;
+            let booted;
+            (booted, lacks_database) = damage::open(&mut start, &reports, with.should_vote)?;
             let end = or_stop!(LogEnd::open(&*disk, &layout, &booted.wal), "start");
             (booted, start.options, Some(end))
         };
@@ -227,10 +231,14 @@ impl Node {
         let memory = scenario
             .damage_us
             .map_or_else(Memory::default, |_| Memory::of(&Journal::open(disk.clone(), &layout), is_founder));
+        let memory = Memory { was_disputed: memory.was_disputed && !lacks_database, ..memory };
         let mut supervisor =
             Supervisor::new(Duration::ZERO, booted.identity, with.supervisor.clone(), memory);
         // Simulated members have no client URLs to publish.
         supervisor.handle_published();
+        if lacks_database {
+            supervisor.handle_damage(Finding::new(Damage::Stalled, "the database does not open"));
+        }
         Ok(Node {
             id,
             start: with.start,
@@ -327,6 +335,9 @@ impl Node {
 
     /// Commits all applied entries and returns the snapshot metadata with the bytes of the database, unless that is damaged.
     pub(crate) fn database(&mut self) -> Result<Option<(Snapshot, Vec<u8>)>, Trouble> {
+        if self.is_stalled() {
+            return Ok(None);
+        }
         let (ahead, store) = (mutant::active(Mutant::SnapshotAheadOfFile), self.applier().store().clone());
         let mut bytes = Vec::new();
         let mut copy = || {
