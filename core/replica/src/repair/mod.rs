@@ -209,7 +209,13 @@ impl Start {
                 })?;
                 journal.close(Part::Log, Remedy::DroppedEntries)?;
             } else if self.is_forced && !crate::is_mutant!(ForcedWaitsForPeers) {
-                self.repair_alone(journal, what, now)?;
+                match self.repair_alone(journal, what, now) {
+                    Err(RepairError::Boot(error)) if error.damaged_part() == Some(Part::Log) => {
+                        self.record(journal, error, now)?;
+                        continue;
+                    }
+                    repaired => repaired?,
+                }
             } else {
                 let recipient = match Recipient::open(self, journal) {
                     Ok(recipient) => recipient,
