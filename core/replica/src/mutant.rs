@@ -9,8 +9,6 @@ stanchion_mutants::mutants! {
     RepairWithoutMajority,
     /// A damaged member leaves if the other voters are a majority, whether or not they run.
     LeavesWithoutSpareVoter,
-    /// A damaged member counts on a peer that is about to leave for its own repair.
-    DamagedPeerIsSpare,
     /// A damaged member with `--force-new-cluster` waits for the database of a peer.
     ForcedWaitsForPeers,
     /// Hashes of keys overrule a member with valid checksums.

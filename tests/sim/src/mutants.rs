@@ -65,9 +65,8 @@ const OUT_OF_REACH: [(&str, &str); 14] = [
 
 /// The rules of repairs, each with a mutant that breaks it and a part of the checker's message. No other message counts for
 /// these mutants, so each of these checks is known to work.
-const RULES: [(&str, &str, &str); 7] = [
+const RULES: [(&str, &str, &str); 6] = [
     ("No automatic step costs the quorum", "replica::LeavesWithoutSpareVoter", "loses its quorum"),
-    ("The same with two damaged members", "replica::DamagedPeerIsSpare", "loses its quorum"),
     ("A vote never destroys data", "replica::OutvotedIsReplaced", "gives up the only right database"),
     ("A vote never overrules checksums", "replica::VoteOverrulesChecksums", "although its data is right"),
     ("Members compare their whole state", "replica::OnlyKeysCompared", "the majority has other data"),

@@ -321,7 +321,7 @@ impl Scenario {
         if adds_auto_join { self.with_auto_join() } else { self }.with_damaged_files()
     }
 
-    /// Gives members data that is wrong, although no checksum reveals it. Some behave like etcd. There is no other fault.
+    /// Gives members data that is wrong, although no checksum reveals it. Some behave like etcd. Nothing else fails.
     #[must_use]
     pub fn with_wrong_data(self) -> Scenario {
         let mut random = Random::of(self.seed, "wrong data", 0);

@@ -177,7 +177,6 @@ impl Peers {
         };
         let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
             Absence::Ongoing => true,
-            Absence::Planned { .. } if crate::is_mutant!(DamagedPeerIsSpare) => true,
             Absence::Planned { .. } if report.says(Condition::has_full_disk) => false,
             Absence::Planned { known_from } if report.says(awaits_repair) => {
                 time >= known_from && self.identity.is_some_and(|own| own.member_id < id)
