@@ -59,6 +59,8 @@ pub(super) struct Life {
     pub(super) process: Option<Process>,
     /// The ids that its process may take.
     pub(super) claims: Vec<u64>,
+    /// The ids that a process has given up. The next one claims them again until its first round.
+    pub(super) waived: BTreeSet<u64>,
     /// The next start creates the log.
     pub(super) is_admitted: bool,
     /// It has run with its log.

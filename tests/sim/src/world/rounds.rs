@@ -193,7 +193,9 @@ impl World {
         };
         let list = list(size);
         let next = newcomer.decide(&list, &answers, None);
-        (process.descriptor, life.claims) = (Some(newcomer.descriptor(&list)), newcomer.ids(&list));
+        let claims = newcomer.ids(&list);
+        life.waived.extend(life.claims.iter().filter(|id| !claims.contains(id)));
+        (process.descriptor, life.claims) = (Some(newcomer.descriptor(&list)), claims);
         let bootstrap = match next {
             Ok(Next::Wait(waits)) => {
                 process.waits = waits;
@@ -284,7 +286,7 @@ impl World {
         let (all, id) = (&self.machines.all, change.id());
         let is_alive = |machine: &Machine| match machine.life.has_run {
             true => self.slots[machine.slot].id == id && !self.is_gone(id),
-            false => machine.life.claims.contains(&id),
+            false => machine.life.claims.contains(&id) && !machine.life.waived.contains(&id),
         };
         let Some(n) = all.iter().position(is_alive) else { return Ok(()) };
         let has_had_list = |machine: &&Machine| machine.sizes.contains(&size);
