@@ -29,6 +29,10 @@ env:
   {{- end }}
 {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
 envFrom:
+  {{- /* Later sources take precedence. */}}
+  {{- if .Values.restore.enabled }}
+  - configMapRef: {name: {{ print (include "stanchion.name" .) "-restore" | quote }}}
+  {{- end }}
   {{- with .Values.extraEnvVarsCM }}
   - configMapRef: {name: {{ tpl . $ | quote }}}
   {{- end }}
@@ -98,13 +102,31 @@ limits: {cpu: {{ quote $size._2 }}, memory: {{ $size._3 }}, ephemeral-storage: 2
 {{- if hasKey $context "runAsUser" }}{{ int $context.runAsUser }}{{ end -}}
 {{- end -}}
 
-{{/* The arguments that restore the only member's directory. */}}
-{{- define "stanchion.restore" -}}
+{{/* The variables of a restore that extraEnvVarsCM or extraEnvVarsSecret may set, with empty defaults. */}}
+{{- define "stanchion.unseen" -}}
+{{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret -}}
+ETCD_BACKUP_TO: ""
+ETCD_BACKUP_KEY_FILE: ""
+ETCD_BACKUP_CREDENTIALS_FILE: ""
+ETCD_WAL_DIR: ""
+{{- end -}}
+{{- end -}}
+
+{{/* The member's settings from all sources, in their precedence. Kubernetes inserts those that the chart does not set. */}}
+{{- define "stanchion.effective" -}}
 {{- $settings := include "stanchion.settings" . | fromYaml -}}
-{{- /* extraEnvVars take precedence, as for the member. Kubernetes inserts their values. */ -}}
+{{- range $name, $_ := include "stanchion.unseen" . | fromYaml -}}
+{{- $settings = merge $settings (dict $name (printf "$(%s)" $name)) -}}
+{{- end -}}
 {{- range include "stanchion.expand" (list . .Values.extraEnvVars) | fromYamlArray -}}
 {{- $_ := set $settings (toString .name) (printf "$(%v)" .name) -}}
 {{- end -}}
+{{ toYaml $settings }}
+{{- end -}}
+
+{{/* The arguments that restore the only member's directory. */}}
+{{- define "stanchion.restore" -}}
+{{- $settings := include "stanchion.effective" . | fromYaml -}}
 - util
 {{- with .Values.restore.snapshot }}
 - snapshot

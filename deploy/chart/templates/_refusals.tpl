@@ -96,11 +96,12 @@
 {{- end -}}
 {{- end -}}
 
+{{- $target := get (include "stanchion.effective" . | fromYaml) "ETCD_BACKUP_TO" -}}
 {{- with $values.backup -}}
 {{- if and .to .existingClaim -}}
 {{- fail "backup.to and backup.existingClaim are both set: choose one" -}}
 {{- end -}}
-{{- if and (or .credentialsSecret .keySecret) (not (or .to .existingClaim)) -}}
+{{- if and (or .credentialsSecret .keySecret) (not $target) -}}
 {{- fail "the backup has secrets, but no target: set backup.to or backup.existingClaim" -}}
 {{- end -}}
 {{- end -}}
@@ -108,7 +109,7 @@
 {{- if and .enabled (ne (int $values.replicaCount) 1) -}}
 {{- fail "restore.enabled needs replicaCount 1: raise it after the restore" -}}
 {{- end -}}
-{{- if and .enabled (not (or .snapshot $values.backup.to $values.backup.existingClaim)) -}}
+{{- if and .enabled (not (or .snapshot $target)) -}}
 {{- fail "restore.enabled has no source: set backup.to, backup.existingClaim or restore.snapshot" -}}
 {{- end -}}
 {{- if and .at .snapshot -}}

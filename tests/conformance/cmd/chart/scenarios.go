@@ -195,7 +195,9 @@ func secure(r *release) error {
 		_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{DNSName: set, Roots: r.tls.RootCAs})
 		return err
 	}
-	values := "console.enabled=true,backup.existingClaim=archive,backup.keySecret=keys"
+	// The chart cannot see the variable that names the keys, but the restore needs it.
+	values := "console.enabled=true,backup.existingClaim=archive,extraEnvVarsSecret=variables,extraVolumes[0].name=keys," +
+		"extraVolumes[0].secret.secretName=keys,extraVolumeMounts[0].name=keys,extraVolumeMounts[0].mountPath=/keys"
 	for _, kind := range []string{"client", "peer"} {
 		values += strings.ReplaceAll(",auth.K.secureTransport=true,auth.K.enableAuthentication=true,auth.K.existingSecret=tls", "K", kind)
 	}
@@ -203,8 +205,9 @@ func secure(r *release) error {
 	_, certificates := r.run("kubectl", "create", "secret", "generic", "tls",
 		"--from-file=cert.pem="+pair.Cert, "--from-file=key.pem="+pair.Key, "--from-file=ca.crt="+authority.CA())
 	_, keys := r.run("kubectl", "create", "secret", "generic", "keys", "--from-literal=keys="+strings.Repeat("5a", 32))
+	_, variables := r.run("kubectl", "create", "secret", "generic", "variables", "--from-literal=ETCD_BACKUP_KEY_FILE=/keys/keys")
 	return inOrder(
-		func() error { return errors.Join(created, certificates, keys) },
+		func() error { return errors.Join(created, certificates, keys, variables) },
 		func() error { return r.install(3, values) },
 		func() error { return r.admitsOnlyMembers(authority) },
 		func() error { return r.step("a wiped member votes", 3, r.replacing(1, 3, r.lose(0))) },

@@ -67,6 +67,11 @@ func values(r *release) error {
 			[]string{"--wal-dir=$(ETCD_WAL_DIR)"}},
 		{"replicaCount=1,restore.enabled=true,backup.existingClaim=backup,extraEnvVars[0].name=ETCD_BACKUP_KEY_FILE,extraEnvVars[0].value=/keys",
 			[]string{"--key-file=$(ETCD_BACKUP_KEY_FILE)"}},
+		{"replicaCount=1,restore.enabled=true,backup.keySecret=keys,extraEnvVarsCM=variables",
+			[]string{"--from=$(ETCD_BACKUP_TO)", "--credentials-file=$(ETCD_BACKUP_CREDENTIALS_FILE)", "--wal-dir=$(ETCD_WAL_DIR)",
+				"--key-file=/etc/stanchion/backup-keys/keys", "mountPath: /etc/stanchion/backup-keys", `ETCD_WAL_DIR: ""`}},
+		{"replicaCount=1,restore.enabled=true,extraEnvVars[0].name=ETCD_BACKUP_TO,extraEnvVars[0].value=s3://bucket",
+			[]string{"--from=$(ETCD_BACKUP_TO)"}},
 		// The defaults of Bitnami's chart and of parent charts, for values that are otherwise refused.
 		{"usePasswordFiles=true,service.ports.peer=2380,service.peerPort=2380,persistence.accessMode=ReadWriteOnce,metrics.podMonitor.scheme=http," +
 			"preUpgradeJob.enabled=true,preUpgradeJob.podSecurityContext.fsGroup=1001,preUpgradeJob.containerSecurityContext.privileged=false",

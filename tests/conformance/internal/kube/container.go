@@ -3,6 +3,7 @@ package kube
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -59,21 +60,56 @@ func (p *Pod) start(c container) (*exec.Cmd, error) {
 
 // commandLine returns the variables and then the command, with references to earlier variables expanded.
 func (p *Pod) commandLine(c container) ([]string, error) {
-	var words, references []string
+	variables := map[string][]byte{}
+	expand := func(text string) string {
+		var references []string
+		for name, value := range variables {
+			references = append(references, "$("+name+")", string(value))
+		}
+		return strings.NewReplacer(references...).Replace(text)
+	}
+	for _, source := range c.EnvFrom {
+		var data map[string][]byte
+		var err error
+		if source.ConfigMapRef != nil {
+			data, err = p.configMap(source.ConfigMapRef.Name)
+		} else {
+			data, err = p.node.api.Secret(p.object.Metadata.Namespace, source.SecretRef.Name)
+		}
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(variables, data)
+	}
 	for _, variable := range c.Env {
-		value := strings.NewReplacer(references...).Replace(variable.Value)
+		value := expand(variable.Value)
 		if from := variable.ValueFrom; from != nil {
 			if from.FieldRef.FieldPath != "metadata.name" {
 				return nil, fmt.Errorf("the source of %s is not implemented", variable.Name)
 			}
 			value = p.Name()
 		}
-		words, references = append(words, variable.Name+"="+value), append(references, "$("+variable.Name+")", value)
+		variables[variable.Name] = []byte(value)
+	}
+	var words []string
+	for name, value := range variables {
+		words = append(words, name+"="+string(value))
 	}
 	for _, word := range append(c.Command, c.Args...) {
-		words = append(words, strings.NewReplacer(references...).Replace(word))
+		words = append(words, expand(word))
 	}
 	return words, nil
+}
+
+// configMap returns the data of a ConfigMap in the pod's namespace.
+func (p *Pod) configMap(name string) (map[string][]byte, error) {
+	var config struct{ Data map[string]string }
+	err := p.node.api.Call("GET", p.object.Metadata.path("configmaps/"+name), nil, &config)
+	data := map[string][]byte{}
+	for key, content := range config.Data {
+		data[key] = []byte(content)
+	}
+	return data, err
 }
 
 // volume returns the folder of a volume, and renews its files. That of a claim lasts as long as the claim.
@@ -91,11 +127,7 @@ func (p *Pod) volume(name string) (string, error) {
 			err = p.node.api.Call("GET", p.object.Metadata.path("persistentvolumeclaims/"+v.PersistentVolumeClaim.ClaimName), nil, &claim)
 			folder = filepath.Join(p.node.dir, claim.Metadata.Name+"."+claim.Metadata.UID)
 		case v.ConfigMap != nil:
-			var config struct{ Data map[string]string }
-			err = p.node.api.Call("GET", p.object.Metadata.path("configmaps/"+v.ConfigMap.Name), nil, &config)
-			for file, content := range config.Data {
-				files[file] = []byte(content)
-			}
+			files, err = p.configMap(v.ConfigMap.Name)
 		case v.Secret != nil:
 			files, err = p.node.api.Secret(p.object.Metadata.Namespace, v.Secret.SecretName)
 		}
