@@ -34,7 +34,7 @@ pub struct Evidence {
 /// The remaining steps of a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// Remove `old`, then add the new member. It needs the same peer URL, or must not copy the data of `old`.
+    /// Remove `old`, then add the new member. It needs the peer URL or the learner's place of `old`, or must not copy its data.
     RemoveFirst {
         /// Id of the old member.
         old: u64,
@@ -53,6 +53,17 @@ pub enum Plan {
         /// Id of the old member, unless it is removed.
         old: Option<u64>,
     },
+}
+
+impl Plan {
+    /// Returns the id of the old member, unless it is removed.
+    #[must_use]
+    pub fn old(self) -> Option<u64> {
+        match self {
+            Plan::RemoveFirst { old } | Plan::AddFirst { old, .. } => Some(old),
+            Plan::Continue { old, .. } => old,
+        }
+    }
 }
 
 /// Reason why a replacement does not begin.
@@ -90,6 +101,20 @@ pub enum ReplacementError {
         name: String,
         /// Id of the old member.
         old: u64,
+    },
+    /// A repetition would take the new learner for the successor of a voter.
+    #[error(
+        "the old member is a learner next to an even number of voters, like the new member of an interrupted replacement. \
+         Run 'member remove {old:x}' and 'member add {name} --learner --peer-urls={urls}', and start it without data. \
+         Repeat this command only if it shall vote"
+    )]
+    UnclearRole {
+        /// Id of the old member.
+        old: u64,
+        /// Name of the new member.
+        name: String,
+        /// Its peer URLs, separated by commas.
+        urls: String,
     },
     /// The old member works at the new URLs.
     #[error("{0} runs at these peer URLs; stop it first, or give the URLs of another machine")]
@@ -130,23 +155,48 @@ impl Replacement<'_> {
         if let Some(member) = third().find(|member| member.name == self.name) {
             return Err(ReplacementError::NameTaken { name: self.name.to_owned(), id: member.id });
         }
+        // A learner that has lost its disk or has wrong data looks like the new member, but must begin again.
+        let is_spent = |new: &Member| {
+            !evidence.running.contains(&new.id)
+                || matches!(&evidence.data, Compared::Minority(damaged) if damaged.contains(&new.id))
+        };
+        let (old, new) = match (old, new) {
+            (None, Some(new)) if self.is_old(new) && is_spent(new) => (Some(new), None),
+            found => found,
+        };
         let is_damaged = is_damaged(old, members, evidence)?;
         match (old, new) {
             (None, None) => Err(ReplacementError::Unknown(self.old.to_owned())),
             (Some(old), Some(new)) if !new.is_learner => {
                 Err(ReplacementError::AlreadyVotes { name: called(new), old: old.id })
             }
-            // A learner that has lost its disk looks like the new member, but cannot start again.
-            (None, Some(new)) if self.is_old(new) && !evidence.running.contains(&new.id) => {
-                Ok(Plan::RemoveFirst { old: new.id })
-            }
             (_, Some(new)) => Ok(Plan::Continue { new: new.id, old: old.map(|old| old.id) }),
             (Some(old), None) if is_damaged => Ok(Plan::RemoveFirst { old: old.id }),
             (Some(old), None) => match (shares_url(&old), evidence.running.contains(&old.id)) {
                 (true, true) => Err(ReplacementError::StillRuns(called(old))),
-                (true, false) => Ok(Plan::RemoveFirst { old: old.id }),
-                (false, runs) => Ok(Plan::AddFirst { old: old.id, runs }),
+                (false, runs) if !old.is_learner => Ok(Plan::AddFirst { old: old.id, runs }),
+                _ => Ok(Plan::RemoveFirst { old: old.id }),
             },
+        }
+    }
+
+    /// Returns whether the new member becomes a voter. It takes the role of the old one.
+    ///
+    /// The cluster does not record the role of a removed member. The new one then votes only next to an even number of voters,
+    /// where it does not raise the quorum.
+    ///
+    /// # Errors
+    /// [`ReplacementError::UnclearRole`] if this rule would give a vote to the successor of a learner.
+    pub fn promotes(&self, plan: Plan, members: &[Member]) -> Result<bool, ReplacementError> {
+        let lacks_voter = members.iter().filter(|member| !member.is_learner).count() % 2 == 0;
+        match members.iter().find(|member| Some(member.id) == plan.old()) {
+            Some(old) if old.is_learner && lacks_voter => Err(ReplacementError::UnclearRole {
+                old: old.id,
+                name: self.name.to_owned(),
+                urls: self.peer_urls.join(","),
+            }),
+            Some(old) => Ok(!old.is_learner),
+            None => Ok(lacks_voter),
         }
     }
 
@@ -281,6 +331,44 @@ mod tests {
         assert_eq!(plan(("gone", "w", 4), voter("w"), &all), Ok(Continue { new: 4, old: None }));
         let finish = Refused::AlreadyVotes { name: "z".to_owned(), old: 3 };
         assert_eq!(plan(("z", "z", 4), voter("z"), &all), Err(finish));
+    }
+
+    #[test]
+    fn only_the_successor_of_a_voter_is_promoted() {
+        // The voters m1, m2 and so on, and perhaps a learner with the id 9.
+        let promotes =
+            |voters: u64, learner: Option<&str>, (old, name, host): (&str, &str, u64), runs: &[u64]| {
+                let voters = (1..=voters).map(|id| member(id, &format!("m{id}"), false));
+                let members: Vec<Member> = voters.chain(learner.map(|name| member(9, name, true))).collect();
+                let request = Replacement { old, name, peer_urls: &[format!("http://h{host}:2380")] };
+                request.promotes(request.plan(&members, &running(runs))?, &members)
+            };
+        for request in [("t", "t", 9), ("t", "u", 9), ("9", "t", 9), ("t", "t", 8), ("t", "u", 8)] {
+            for voters in [1, 3, 5] {
+                assert_eq!(promotes(voters, Some("t"), request, &[1]), Ok(false), "{request:?}");
+            }
+            let refused = promotes(2, Some("t"), request, &[1]);
+            assert!(matches!(refused, Err(Refused::UnclearRole { old: 9, .. })), "{request:?}: {refused:?}");
+        }
+        // The old member is removed, and the new one has not started, or runs.
+        for (learner, old) in [("", "t"), ("t", "t"), ("", "gone"), ("t", "gone")] {
+            for (voters, expected) in [(1, false), (2, true), (3, false), (4, true), (5, false)] {
+                assert_eq!(promotes(voters, Some(learner), (old, "t", 9), &[1, 9]), Ok(expected), "{voters}");
+            }
+        }
+        for voters in 1..=5 {
+            for learner in [None, Some(""), Some("t")] {
+                assert_eq!(promotes(voters, learner, ("m1", "t", 9), &[1, 9]), Ok(true), "{voters}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_learner_makes_room_for_its_successor() {
+        let (all, learner) = (running(&[1, 2, 3, 4]), || Some(member(4, "w", true)));
+        assert_eq!(plan(("w", "v", 5), learner(), &all), Ok(RemoveFirst { old: 4 }));
+        let differs = Evidence { data: Compared::Minority(vec![4]), ..all };
+        assert_eq!(plan(("w", "w", 4), learner(), &differs), Ok(RemoveFirst { old: 4 }));
     }
 
     #[test]

@@ -59,6 +59,7 @@ pub(crate) enum Member {
     /// Replace a member: add a new one, wait until it has all data, and remove the old one
     ///
     /// The new member may have the name of the old one, and its peer URLs if the old one is stopped.
+    /// The successor of a learner stays a learner.
     /// The command prints how to start the new member. After an interruption, the same command continues.
     #[command(after_help = "Example: member replace m2 --name=m4 --peer-urls=http://10.0.0.4:2380")]
     Replace {

@@ -5,6 +5,7 @@ use super::*;
 
 /// Replaces `old` through `asked`, and starts the new member with the printed command.
 async fn replace(asked: &Member, dir: &Path, old: &str, name: &str, url: &str) -> Member {
+    let was_learner = listed(asked).await.iter().any(|member| member.name == old && member.is_learner);
     let mut command = Command::new(env!("CARGO_BIN_EXE_stanchion"));
     command.args(["ctl", "--endpoints", &asked.client, "--command-timeout=60s", "member", "replace", old]);
     command.args(["--name", name, "--peer-urls", url]);
@@ -19,7 +20,8 @@ async fn replace(asked: &Member, dir: &Path, old: &str, name: &str, url: &str) -
     new.start();
     // The command would wait forever for a member that does not start.
     new.until_said("serving client traffic").await;
-    assert_eq!(lines.last(), Some(format!("{old} was replaced by {name}")));
+    let role = if was_learner { ", which is a learner too" } else { "" };
+    assert_eq!(lines.last(), Some(format!("{old} was replaced by {name}{role}")));
     assert!(command.wait().unwrap().success());
     new
 }
@@ -68,6 +70,32 @@ async fn a_lost_disk_is_replaced_on_the_same_machine_of_a_cluster_with_a_learner
     assert_eq!(new.client, members[2].client);
     assert_eq!(voters(&members[0]).await, before);
     assert_eq!(get(&new, "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_successor_of_a_learner_never_votes() {
+    let dir = tempfile::tempdir().unwrap();
+    let voter = alone(dir.path());
+    put(&voter, "k", "v").await;
+    let mut learner = joining(dir.path(), std::slice::from_ref(&voter));
+    let url = flag(&learner, "initial-advertise-peer-urls");
+    added(&voter, &url, true).await;
+    learner.start();
+    learner.until_said("serving client traffic").await;
+    learner.kill();
+    eventually("the end of its connection", async || {
+        ctl(&voter, "doctor --skip-data").1.contains("[unreachable]").then_some(())
+    })
+    .await;
+    let before = voters(&voter).await;
+
+    let mut new = replace(&voter, dir.path(), "m3", "m3", &url).await;
+    assert_eq!(voters(&voter).await, before);
+    let (is_done, text) = ctl(&voter, &format!("member replace m3 --name=m3 --peer-urls={url}"));
+    assert!(is_done && text.contains("m3 stays a learner"), "{text}");
+    new.kill();
+    put(&voter, "k", "w").await;
+    assert_eq!(voters(&voter).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

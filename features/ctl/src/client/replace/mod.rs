@@ -39,17 +39,14 @@ const PASSING: [Reason; 4] =
 pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<String>) -> Result<(), Failure> {
     let request = Replacement { old, name, peer_urls: &urls };
     let before = survey(&session.client).await?;
-    let plan = plan(&session.client, &before, request).await?;
-    let old_id = match plan {
-        Plan::RemoveFirst { old } | Plan::AddFirst { old, .. } => Some(old),
-        Plan::Continue { old, .. } => old,
-    };
+    let (plan, promotes) = plan(&session.client, &before, request).await?;
+    let old_id = plan.old();
     let client = avoiding(&session.client, &before, old_id);
     let new = match plan {
-        Plan::RemoveFirst { old } => remove_and_add(&client, old, request).await?,
+        Plan::RemoveFirst { old } => remove_and_add(&client, old, request, promotes).await?,
         Plan::AddFirst { old, runs: false } => match add(&client, request, true).await {
             Err(refusal) if refusal.is(Reason::Unhealthy) || refusal.is(Reason::TooManyLearners) => {
-                remove_and_add(&client, old, request).await?
+                remove_and_add(&client, old, request, promotes).await?
             }
             added => added.map_err(|refusal| explained(refusal, &before))?,
         },
@@ -72,7 +69,8 @@ pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<Stri
             _ => complain(&text),
         }
     }
-    Progress::of(&format!("{name} to start and to receive all data"), promoted(&client, new)).await?;
+    let awaited = format!("{name} to start{}", if promotes { " and to receive all data" } else { "" });
+    Progress::of(&awaited, joined(&client, new, promotes)).await?;
     let mut listed = list(&client).await?;
     if let Some(old) = old_id.filter(|old| listed.members.iter().any(|member| member.id == *old)) {
         let client = avoiding(&client, &survey(&client).await?, Some(old));
@@ -80,10 +78,14 @@ pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<Stri
     }
     let MemberListResponse { header, members } = listed;
     let was_done = before.members.iter().any(|seen| seen.member.id == new && !seen.member.is_learner);
-    let change = Some(if was_done {
-        format!("{name} is a voting member, and no other member has the name or id {old}")
-    } else {
-        format!("{old} was replaced by {name}")
+    let change = Some(match (promotes, old_id) {
+        _ if was_done => format!("{name} is a voting member, and no other member has the name or id {old}"),
+        (true, _) => format!("{old} was replaced by {name}"),
+        (false, Some(_)) => format!("{old} was replaced by {name}, which is a learner too"),
+        (false, None) => format!(
+            "{name} stays a learner, because its vote would raise the quorum. Only if it has replaced a voter: \
+             member promote {new:x}"
+        ),
     });
     session.printer.print(&Members { header, members, added: None, change })?;
     // Alarms outlast the member that has caused them.
@@ -108,7 +110,8 @@ async fn survey(client: &Client) -> Result<Cluster, Failure> {
     }
 }
 
-async fn plan(client: &Client, cluster: &Cluster, request: Replacement<'_>) -> Result<Plan, Failure> {
+/// Returns the remaining steps, and whether the new member becomes a voter.
+async fn plan(client: &Client, cluster: &Cluster, request: Replacement<'_>) -> Result<(Plan, bool), Failure> {
     let running = cluster.members.iter().filter(|seen| cluster.runs(seen)).map(|seen| seen.member.id);
     let alarms = cluster.answers().flat_map(|(_, answer)| answer.alarms());
     let evidence = Evidence {
@@ -117,13 +120,14 @@ async fn plan(client: &Client, cluster: &Cluster, request: Replacement<'_>) -> R
         data: Progress::of("the hashes of the members", Data::compare(client, cluster)).await.compared,
     };
     let members: Vec<_> = cluster.membership().members().cloned().collect();
-    request.plan(&members, &evidence).map_err(|refused| match refused {
+    let plan = request.plan(&members, &evidence).map_err(|refused| match refused {
         ReplacementError::Unknown(_) => error(format_args!(
             "{refused}\nIf an interrupted replacement has removed it: {}",
             resumption(request)
         )),
         _ => error(refused),
-    })
+    })?;
+    Ok((plan, request.promotes(plan, &members).map_err(error)?))
 }
 
 /// Returns how to continue when the old member is removed and the new one is not added.
@@ -142,11 +146,16 @@ fn avoiding(client: &Client, cluster: &Cluster, old: Option<u64>) -> Client {
 }
 
 /// Removes the old member, adds the new one, and returns its id.
-async fn remove_and_add(client: &Client, old: u64, request: Replacement<'_>) -> Result<u64, Failure> {
+async fn remove_and_add(
+    client: &Client,
+    old: u64,
+    request: Replacement<'_>,
+    promotes: bool,
+) -> Result<u64, Failure> {
     let voters = remove(client, old).await?.members.iter().filter(|member| !member.is_learner).count();
     let added = match patiently(|| add(client, request, true)).await {
         // Two voters keep their majority while a third one starts.
-        Err(refusal) if refusal.is(Reason::TooManyLearners) && voters >= 2 => {
+        Err(refusal) if refusal.is(Reason::TooManyLearners) && promotes && voters >= 2 => {
             patiently(|| add(client, request, false)).await
         }
         added => added,
@@ -197,7 +206,7 @@ fn explained(refusal: Refusal, cluster: &Cluster) -> Failure {
             format!("\n{:x} at {} {state}", seen.member.id, seen.member.peer_ur_ls.join(","))
         });
         error(format_args!(
-            "the cluster accepts no further learner: promote or remove one, or raise --max-learners{}",
+            "the cluster accepts no further learner: wait until one votes, remove one, or raise --max-learners{}",
             learners.collect::<String>()
         ))
     } else if refusal.is(Reason::PermissionDenied) {
@@ -211,11 +220,11 @@ async fn list(client: &Client) -> Result<MemberListResponse, Refusal> {
     remote::call(client, &MemberListRequest { linearizable: true }).await
 }
 
-/// Waits until a member has started and votes. Promotes a learner as soon as the cluster accepts it.
-async fn promoted(client: &Client, id: u64) -> Result<(), Failure> {
+/// Waits until a member has started. With `promotes`, it also gets a vote as soon as the cluster accepts that.
+async fn joined(client: &Client, id: u64, promotes: bool) -> Result<(), Failure> {
     let mut unanswered = 0;
     loop {
-        match promotion_step(client, id).await {
+        match joining_step(client, id, promotes).await {
             Ok(Some(true)) => return Ok(()),
             Ok(Some(false)) => unanswered = 0,
             Ok(None) => {
@@ -231,11 +240,11 @@ async fn promoted(client: &Client, id: u64) -> Result<(), Failure> {
     }
 }
 
-/// Tries the promotion once. Returns whether the member has started and votes, or `None` if it does not exist.
-async fn promotion_step(client: &Client, id: u64) -> Result<Option<bool>, Refusal> {
+/// Tries the promotion once, if it is wanted. Returns whether the member has joined, or `None` if it does not exist.
+async fn joining_step(client: &Client, id: u64, promotes: bool) -> Result<Option<bool>, Refusal> {
     let members = quietly(client, MemberListRequest { linearizable: true }).await?.members;
     let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(None) };
-    if member.is_learner {
+    if member.is_learner && promotes {
         match quietly(client, MemberPromoteRequest { id }).await {
             Err(refusal) if PASSING.iter().any(|reason| refusal.is(*reason)) => return Ok(Some(false)),
             promoted => drop(promoted?),
