@@ -19,7 +19,7 @@ pub enum JoinError {
     },
     /// `--initial-cluster` names another number of members than the cluster has.
     #[error(
-        "error validating peerURLs: member count is unequal: the cluster has {running} members, --initial-cluster names {given}; add this member first (etcdctl member add), and name all members"
+        "error validating peerURLs: member count is unequal: the cluster has {running} members, --initial-cluster names {given}; add this member first (etcdctl member add, with --learner if it shall not vote), and name all members"
     )]
     Count {
         /// Members of the running cluster.
@@ -73,7 +73,7 @@ pub enum JoinError {
     },
     /// The cluster already knows this member as started.
     #[error(
-        "member {id:x} has already been bootstrapped; its data directory is gone: remove the member and add it again, then start it with --initial-cluster-state=existing"
+        "member {id:x} has already been bootstrapped; its data directory is gone: remove the member and add it again (a learner with --learner), then start it with --initial-cluster-state=existing"
     )]
     AlreadyBootstrapped {
         /// Its id.

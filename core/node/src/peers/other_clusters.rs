@@ -33,8 +33,9 @@ pub async fn report_other_clusters(asker: &Asker, member: &MemberHandle) -> Infa
             tracing::warn!(
                 "cluster ID mismatch: this member is of cluster {own:x}, the one at {url} of cluster {other:x}; it waits \
                  until enough members of its own cluster answer. To join that cluster, add this member there (etcdctl \
-                 member add), remove its data directory and start it with --initial-cluster-state=existing; if it founds \
-                 a cluster, give all members the same --initial-cluster and --initial-cluster-token"
+                 member add, with --learner if it shall not vote), remove its data directory and start it with \
+                 --initial-cluster-state=existing; if it founds a cluster, give all members the same --initial-cluster and \
+                 --initial-cluster-token"
             );
         }
         tokio::time::sleep(ASK_TIMEOUT).await;

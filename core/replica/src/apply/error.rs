@@ -67,7 +67,7 @@ pub enum Fatal {
     /// from that of the others.
     #[error(
         "committed entry {index} cannot be applied: {what}; start the release that wrote it on this directory, or \
-         remove the member from the cluster and add it again"
+         remove the member from the cluster and add it again (a learner with --learner)"
     )]
     Entry {
         /// Index of the entry.

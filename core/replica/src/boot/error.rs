@@ -7,8 +7,9 @@ use crate::older::OlderError;
 
 /// Remedy after the loss of a file. An old copy of the directory is not one, because the member would forget
 /// votes and acknowledged entries.
-pub(crate) const WAYS_BACK: &str = "remove this member from the cluster and add it again with an empty directory; if no other \
-    member is left, make a new cluster from a snapshot or from the database file (etcdutl snapshot restore)";
+pub(crate) const WAYS_BACK: &str = "remove this member from the cluster and add it again with an empty directory (a learner with \
+    --learner); if no other member is left, make a new cluster from a snapshot or from the database file (etcdutl snapshot \
+    restore)";
 
 /// Reason why a member cannot start.
 #[derive(Debug, thiserror::Error)]

@@ -70,8 +70,16 @@ pub struct ConsensusConfig {
 /// A contradiction in the member's log or storage, or an invalid message of a peer. The methods of [`Consensus`]
 /// return only the former as `Err`, and the member must then stop.
 #[derive(Debug, thiserror::Error)]
-#[error("raft: {0}")]
+#[error("raft: {0}{note}", note = note(.0))]
 pub struct ConsensusError(#[from] stanchion_raft::Error);
+
+/// Completes the advice to add the member again, which would otherwise make a learner a voter.
+fn note(error: &stanchion_raft::Error) -> &'static str {
+    match error {
+        stanchion_raft::Error::CommitBeyondLog { .. } => " (a learner with --learner)",
+        _ => "",
+    }
+}
 
 impl From<stanchion_raft::StorageError> for ConsensusError {
     fn from(error: stanchion_raft::StorageError) -> ConsensusError {

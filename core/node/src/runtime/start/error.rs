@@ -34,7 +34,7 @@ pub enum StartError {
     },
     /// The store differs from the stores of other members.
     #[error(
-        "{local:x} found data inconsistency with peers: {members} have another store at the same revision; find out which is right, then remove the member that is wrong and add it again"
+        "{local:x} found data inconsistency with peers: {members} have another store at the same revision; find out which is right, then remove the member that is wrong and add it again (a learner with --learner)"
     )]
     Inconsistent {
         /// This member.

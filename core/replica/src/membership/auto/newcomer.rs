@@ -319,7 +319,7 @@ impl Newcomer {
                 Err(cause) if answers.is_plain(&listed.peer_urls) => {
                     let reason = format!(
                         "{cause}; only a voter with this flag can add a member. Without one, run 'member remove' for a \
-                         former id of {0}, and 'member add {0} --peer-urls={1}'",
+                         former id of {0}, and 'member add {0} --peer-urls={1}', with --learner if it shall not vote",
                         own.name,
                         own.peer_urls.join(",")
                     );
