@@ -142,9 +142,12 @@ fn removal(cluster: &Cluster, damaged: &[u64]) -> String {
     let sound = at(cluster, |seen| !seen.member.is_learner && !damaged.contains(&seen.member.id));
     let removals: String =
         damaged.iter().map(|id| format!("stanchion ctl member remove {id:x} {sound} && ")).collect();
+    let has_learner =
+        cluster.members.iter().any(|seen| seen.member.is_learner && damaged.contains(&seen.member.id));
+    let role = if has_learner { " (a learner with --learner)" } else { "" };
     format!(
         "a majority can be wrong, so keep a snapshot of each side, and compare them with stanchion util snapshot diff. If \
-         the majority is right, add {} again without data, after: {removals}{DISARM} {sound}",
+         the majority is right, add {} again without data{role}, after: {removals}{DISARM} {sound}",
         cluster.names(damaged)
     )
 }

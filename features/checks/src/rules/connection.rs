@@ -36,7 +36,12 @@ const REMEDIES: [(&str, &str); 11] = [
     ("does not look like a TLS handshake", "the endpoint does not use TLS: write http:// in --endpoints"),
 ];
 
-const MEMBER_IS_DOWN: &str = "check --endpoints, and on the machine of a member: systemctl start stanchion";
+/// The start of a member that is down, while none is known to run etcd.
+pub(super) const START: &str =
+    "on its machine, unless it runs etcd: systemctl start stanchion; journalctl -u stanchion";
+
+const MEMBER_IS_DOWN: &str =
+    "check --endpoints, and on the machine of a member, unless it runs etcd: systemctl start stanchion";
 
 const MEMBER_STARTS: &str =
     "the process runs, but does not serve yet; if that lasts, its log names what it waits for";

@@ -18,6 +18,12 @@ const LAG_MAX: u64 = 1000;
 /// `data` is `None` if the members were not compared.
 pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
     let mut findings = Vec::new();
+    // A member that is down does not tell which program it runs.
+    let start = if has_etcd(cluster) {
+        "on its machine, start the service that it has run, etcd or stanchion, and read its log"
+    } else {
+        connection::START
+    };
     // Members that do not answer are reported separately.
     let silent = cluster.members.iter().filter(|seen| seen.answer.is_err());
     let silent: Vec<_> =
@@ -27,7 +33,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             continue;
         }
         let remedy = connection::specific_remedy(reason)
-            .unwrap_or("remove it from --endpoints, or start its server: systemctl start stanchion");
+            .map_or_else(|| format!("remove it from --endpoints, or {start}"), str::to_owned);
         findings.push(Finding::new(Severity::Error, "endpoint", endpoint, reason, remedy));
     }
     findings.extend(voters(cluster));
@@ -85,8 +91,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
                 seen.name(),
                 format!("the member does not answer: {reason}"),
                 connection::specific_remedy(reason).map_or_else(|| format!(
-                    "on its machine: systemctl start stanchion; journalctl -u stanchion. \
-                     If its machine or data is lost for good: {}",
+                    "{start}. If its machine or data is lost for good: {}",
                     removal(seen).unwrap_or_else(|| {
                         "restore a backup, see \"No quorum\" in docs/troubleshooting.md".to_owned()
                     })
@@ -159,19 +164,36 @@ fn versions(cluster: &Cluster) -> Option<Finding> {
             "mixed-versions",
             "cluster",
             format!("members run different versions: {}", list.collect::<Vec<_>>().join(", ")),
-            "install the newest version on all members, then on each: systemctl restart stanchion",
+            if has_etcd(cluster) {
+                "finish the upgrade or the migration (docs/migration.md), one member after the other"
+            } else {
+                "install the newest version on all members, then on one after the other: systemctl restart stanchion"
+            },
         )
     })
 }
 
-/// Whether a member is a learner that runs Stanchion while the voters run etcd.
+/// Whether a member runs Stanchion or etcd. This is unknown without its metrics.
+fn runs_stanchion(seen: &Seen) -> Option<bool> {
+    Some(seen.metrics()?.value("stanchion_disk_free_bytes").is_some())
+}
+
+fn has_etcd(cluster: &Cluster) -> bool {
+    cluster.members.iter().any(|seen| runs_stanchion(seen) == Some(false))
+}
+
+/// Whether a member is a learner that runs Stanchion next to voters of etcd. During a migration, a learner that would make the
+/// number of voters odd is the next voter instead.
 fn is_on_trial(cluster: &Cluster, seen: &Seen) -> bool {
-    // Unknown without metrics.
-    let runs_stanchion = |seen: &Seen| Some(seen.metrics()?.value("stanchion_disk_free_bytes").is_some());
-    let voters = cluster.members.iter().filter(|seen| !seen.member.is_learner);
+    let voters: Vec<_> =
+        cluster.members.iter().filter(|seen| !seen.member.is_learner).map(runs_stanchion).collect();
+    let (etcd, stanchion) = (voters.contains(&Some(false)), voters.contains(&Some(true)));
     seen.member.is_learner
-        && runs_stanchion(seen) != Some(false)
-        && voters.filter_map(runs_stanchion).max() == Some(false)
+        && match runs_stanchion(seen) {
+            Some(false) => false,
+            _ if stanchion => etcd && voters.len() % 2 == 1,
+            own => etcd || own.is_some(),
+        }
 }
 
 /// Returns the scheme of the first URL, which a new URL of the same kind needs too.
@@ -218,7 +240,8 @@ fn progress(seen: &Seen, answer: &Answer, committed: Option<u64>, is_on_trial: b
     let watch = "stanchion ctl endpoint status --cluster -w table";
     // Without a leader, the progress of a learner is unknown.
     if status.is_learner && committed.is_some() && !is_on_trial {
-        let promote = format!("stanchion ctl member promote {:x}", seen.member.id);
+        let condition = if answer.metrics.is_ok() { "" } else { "unless it is on trial: " };
+        let promote = format!("{condition}stanchion ctl member promote {:x}", seen.member.id);
         // Servers accept the promotion of a learner that has 90 % of the log.
         let is_ready = committed.is_some_and(|committed| status.raft_index >= committed / 10 * 9);
         findings.push(if is_ready {

@@ -16,6 +16,8 @@ use crate::survey::{Answer, Cluster, Seen};
 const MANUAL: &str = include_str!("../../../../docs/troubleshooting.md");
 /// The time 2026-01-01 00:00 UTC.
 const NOW: f64 = 1_767_225_600.0;
+/// A metric that etcd lacks.
+const STANCHION: &str = "stanchion_disk_free_bytes 9000000000\n";
 
 fn member(id: u64) -> Seen {
     let header = ResponseHeader { cluster_id: 1, member_id: id, revision: 500, raft_term: 2 };
@@ -344,7 +346,6 @@ fn mistakes_are_found_in_the_metrics() {
 
 #[test]
 fn a_learner_among_voters_of_etcd_is_a_trial() {
-    const STANCHION: &str = "stanchion_disk_free_bytes 9000000000\n";
     let found = |runs_stanchion: &[usize], index| {
         let mut cluster = cluster(4);
         cluster.members[3].member.is_learner = true;
@@ -359,7 +360,54 @@ fn a_learner_among_voters_of_etcd_is_a_trial() {
     };
     assert_eq!(found(&[3], 100_000), (vec!["trial"], false));
     assert_eq!(found(&[3], 50_000), (vec!["lag", "trial"], false));
-    for others in [&[][..], &[0, 3]] {
+    assert_eq!(found(&[0, 3], 100_000), (vec!["trial"], false), "the migration has begun");
+    for others in [&[][..], &[0, 1, 2, 3]] {
         assert_eq!(found(others, 100_000), (vec!["mixed-versions", "learner"], true), "{others:?}");
+    }
+}
+
+#[test]
+fn no_advice_gives_a_vote_to_a_learner_that_may_be_on_trial() {
+    let with_learner = |members: u64, programs: &[Option<&str>]| {
+        let mut cluster = cluster(members);
+        let last = cluster.members.len() - 1;
+        cluster.members[last].member.is_learner = true;
+        status(&mut cluster, last).is_learner = true;
+        for (seen, text) in cluster.members.iter_mut().zip(programs) {
+            seen.answer.as_mut().unwrap().metrics = text.map(Metrics::parse).ok_or_else(String::new);
+        }
+        cluster
+    };
+    let (etcd, stanchion) = (Some(""), Some(STANCHION));
+    for (programs, remedy) in [
+        (&[None, None, None, stanchion][..], "to end the trial"),
+        (&[etcd, None, None, None], "to end the trial"),
+        (&[None, None, None, None], "unless it is on trial: stanchion ctl member promote 4"),
+        (&[stanchion, etcd, stanchion], "stanchion ctl member promote 3"),
+    ] {
+        let findings = membership::check(&with_learner(programs.len() as u64, programs), None);
+        assert!(findings.len() == 1 && findings[0].remedy.starts_with(remedy), "{programs:?}: {findings:#?}");
+    }
+    let repair = remedies(with_learner(4, &[]), &[7, 7, 7, 8]).remove(0);
+    assert!(repair.contains("add m4 again without data (a learner with --learner)"), "{repair}");
+}
+
+#[test]
+fn a_cluster_with_etcd_gets_no_command_for_the_service_of_stanchion() {
+    let found = |runs_stanchion: &[usize]| {
+        let mut cluster = cluster(3);
+        runs_stanchion.iter().for_each(|at| measure(&mut cluster, *at, STANCHION));
+        status(&mut cluster, 0).version = "3.7.5".to_owned();
+        cluster.members[2].answer = Err("refused".to_owned());
+        cluster.unusable.push(("10.9.9.9:2379".to_owned(), "refused".to_owned()));
+        let findings = membership::check(&cluster, None);
+        findings
+            .iter()
+            .map(|finding| (finding.check, finding.remedy.contains("systemctl")))
+            .collect::<Vec<_>>()
+    };
+    for (runs_stanchion, has_command) in [(&[][..], false), (&[0], false), (&[0, 1], true)] {
+        let expected = ["endpoint", "mixed-versions", "unreachable"].map(|check| (check, has_command));
+        assert_eq!(found(runs_stanchion), expected, "{runs_stanchion:?}");
     }
 }
