@@ -72,7 +72,7 @@ impl Refusal {
         match self {
             Refusal::Foreign => {
                 "to get the archived data back, run `stanchion util restore`; to keep the present data, set --backup-to to an \
-                 empty folder"
+                 empty folder. If this cluster was restored already, only start the restored member"
             }
             Refusal::Replaced => {
                 "stop the cluster with the wrong data; if this one stays, set its --backup-to to an empty folder"
