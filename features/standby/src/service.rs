@@ -96,6 +96,7 @@ impl Standby {
         let (condition, shown) = watch::channel(Condition::default());
         let worker = Worker {
             serving,
+            confirmed: Confirmed::default(),
             condition,
             address: settings.address.clone(),
             started: Instant::now(),
@@ -184,8 +185,22 @@ impl Logged {
     }
 }
 
+/// The last time that the archive has confirmed, and the instant since which the standby knows it.
+#[derive(Debug, Default)]
+struct Confirmed(Option<(u64, Instant)>);
+
+impl Confirmed {
+    /// Returns the time by the standby's clock. The cluster's clock may be ahead, but a state is never newer than its arrival.
+    fn update(&mut self, until_ms: u64, now_ms: u64, now: Instant) -> u64 {
+        self.0.take_if(|(known_ms, _)| *known_ms != until_ms);
+        let age = now.duration_since(self.0.get_or_insert((until_ms, now)).1);
+        until_ms.min(now_ms.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
+    }
+}
+
 struct Worker {
     serving: Serving,
+    confirmed: Confirmed,
     condition: watch::Sender<Condition>,
     address: String,
     started: Instant,
@@ -257,7 +272,11 @@ impl Worker {
         }
         self.condition.send_modify(|condition| condition.error = error);
         if let Some(member) = self.serving.member() {
-            member.set_current_until(follower.current_until_ms());
+            member.set_current_until(self.confirmed.update(
+                follower.current_until_ms(),
+                unix_ms(),
+                Instant::now(),
+            ));
         } else {
             // An alert on the lag must also notice a standby that never gets data.
             self.serving.metrics.server.standby_lag.set(self.started.elapsed().as_secs().cast_signed());
@@ -269,6 +288,19 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lag_grows_although_the_archive_ends_in_the_future() {
+        let (mut confirmed, start) = (Confirmed::default(), Instant::now());
+        let mut update = |until_ms, seconds| {
+            confirmed.update(until_ms, 100_000 + seconds * 1000, start + Duration::from_secs(seconds))
+        };
+        assert_eq!(update(97_000, 0), 97_000);
+        assert_eq!(
+            [update(900_000, 1), update(900_000, 70), update(904_000, 71)],
+            [101_000, 101_000, 171_000]
+        );
+    }
 
     #[test]
     fn a_lasting_error_is_logged_once_a_minute() {
