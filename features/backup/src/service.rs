@@ -25,7 +25,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::archiver::{Archiver, Condition, Image, KvHash, Next, Refusal, STALLED_MS, Source, Written};
+use crate::archive::JUMP_MS;
+use crate::archiver::{
+    Archiver, Condition, Image, KvHash, Next, PRECISION_MS, Refusal, STALLED_MS, Source, Written,
+};
 use crate::format::Keys;
 use crate::lineage::LineageFile;
 use crate::name::{BASES, SEGMENTS};
@@ -43,7 +46,7 @@ const QUIET_ERRORS: u32 = 60;
 const LAST_ENTRIES: Duration = Duration::from_secs(3);
 /// Time without an answer after which the log names a target.
 const SILENCE: Duration = Duration::from_secs(10);
-/// Time without errors after which a target counts as repaired.
+/// Time without errors after which a target counts as repaired, and after which a new leader speaks for the archive alone.
 const STEADY: Duration = Duration::from_secs(60);
 /// Time without progress after which an image of the database is closed.
 const STALLED: Duration = Duration::from_millis(STALLED_MS);
@@ -233,10 +236,31 @@ impl Running {
     }
 }
 
+/// The last readings of both clocks.
+struct Clock {
+    wall_ms: u64,
+    monotonic: Instant,
+}
+
+impl Clock {
+    /// Takes the next readings. Returns the previous one of the wall clock if that has jumped ahead.
+    fn advance(&mut self, wall_ms: u64, monotonic: Instant) -> Option<u64> {
+        let last = std::mem::replace(self, Clock { wall_ms, monotonic });
+        let passed = Duration::from_millis(wall_ms.saturating_sub(last.wall_ms + PRECISION_MS));
+        (passed > monotonic.duration_since(last.monotonic)).then_some(last.wall_ms)
+    }
+}
+
 fn run(mut archiver: Archiver, source: &dyn Source, metrics: &Metrics, stopped: &Receiver<()>) {
     let (mut errors, mut failed) = (0, Instant::now());
+    let mut clock = Clock { wall_ms: unix_ms(), monotonic: Instant::now() };
+    let mut follows_since = Instant::now();
     loop {
-        let pause = match archiver.step(unix_ms(), source) {
+        let now_ms = unix_ms();
+        if let Some(from_ms) = clock.advance(now_ms, Instant::now()) {
+            archiver.skip(from_ms, now_ms);
+        }
+        let pause = match archiver.step(now_ms, source) {
             Ok(next) => {
                 // An error of the upkeep returns with each round.
                 if errors > 0 && failed.elapsed() >= STEADY {
@@ -254,6 +278,10 @@ fn run(mut archiver: Archiver, source: &dyn Source, metrics: &Metrics, stopped: 
             }
         };
         publish(metrics, archiver.condition());
+        if source.leads() || !source.has_leader() {
+            follows_since = Instant::now();
+        }
+        withdraw(metrics, unix_ms(), follows_since.elapsed());
         if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
             if let Err(error) = archiver.finish(unix_ms(), source) {
                 tracing::warn!(%error, "the backup lacks the last writes; the next start adds them");
@@ -274,6 +302,15 @@ fn publish(metrics: &Metrics, condition: Condition) {
     for refusal in Refusal::ALL {
         let gauge = metrics.server.backup_refused.with_label_values(&[refusal.word()]);
         gauge.set(i64::from(condition == Condition::Refused(refusal)));
+    }
+}
+
+/// Withdraws a verified time that could hide a late backup because its clock was ahead: one in the future, and that of a
+/// member that has followed another leader for a while.
+fn withdraw(metrics: &Metrics, now_ms: u64, followed: Duration) {
+    let archived = &metrics.server.backup_archived;
+    if followed >= STEADY || archived.get() > ((now_ms + JUMP_MS) / 1000).cast_signed() {
+        archived.set(UNVERIFIED);
     }
 }
 

@@ -117,6 +117,18 @@ pub enum Unreachable {
         /// The histories that have the time.
         histories: Vec<History>,
     },
+    /// The clock of a history is ahead of the reader's.
+    #[error(
+        "the archive goes on until {}, so the leader's clock is ahead of this machine's; select a revision, or restore with \
+         --history {history} to use the leader's times",
+        time_text(*.end_ms)
+    )]
+    Future {
+        /// The history.
+        history: History,
+        /// Its end, in milliseconds since 1970.
+        end_ms: u64,
+    },
 }
 
 fn state(at: &Position) -> String {

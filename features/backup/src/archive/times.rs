@@ -72,6 +72,29 @@ impl Archive {
         }
     }
 
+    /// The silence of a history that contains a time: the times before and after it.
+    #[must_use]
+    pub fn silence_at(&self, history: History, time_ms: u64) -> Option<(u64, u64)> {
+        self.silences(history).find(|(from_ms, to_ms)| *from_ms < time_ms && time_ms < *to_ms)
+    }
+
+    /// Checks that a time means the same in its history as on the clock of the reader, which shows `now_ms`.
+    ///
+    /// # Errors
+    /// Those of [`plan`](Self::plan), and [`Unreachable::Future`] if the history ends in the reader's future. Times before a
+    /// silence that explains the difference are accepted. So are future ones, which can only be times of the leader's clock.
+    pub fn check_time(&self, time_ms: u64, now_ms: u64) -> Result<(), Unreachable> {
+        let history = self.plan(Point::Time(time_ms))?.base.history;
+        let (end_ms, limit_ms) = (self.end(history).map_or(0, |end| end.time_ms), now_ms + JUMP_MS);
+        let explains = |(from_ms, to_ms): (u64, u64)| {
+            time_ms <= from_ms && end_ms <= limit_ms + to_ms.saturating_sub(from_ms)
+        };
+        if end_ms <= limit_ms || time_ms > limit_ms || self.silences(history).any(explains) {
+            return Ok(());
+        }
+        Err(Unreachable::Future { history, end_ms })
+    }
+
     /// For each selected history, the time from which its states stay.
     ///
     /// The period is counted backwards from the end of the head, through the times at which leaders have written. A wrong clock

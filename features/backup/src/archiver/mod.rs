@@ -57,6 +57,8 @@ const LEARNED_MS: u64 = 600_000;
 const LEARN_MS: (u64, u64) = (5000, 60_000);
 /// Number of looks in a row without success after which a follower reports [`Condition::Elsewhere`].
 const MISSES: u64 = 3;
+/// Largest jump of the clock that makes no time uncertain, in milliseconds.
+pub const PRECISION_MS: u64 = 1000;
 
 /// Reason why a step failed. The next step tries again.
 #[derive(Debug, thiserror::Error)]
@@ -120,8 +122,12 @@ struct Writing {
     term: u64,
     /// The notes about the writer and the origin, until the target lists them.
     notes: Vec<Note>,
-    /// The latest reading of the clock, in milliseconds since 1970.
+    /// The highest reading of the clock, in milliseconds since 1970.
     latest_ms: u64,
+    /// The previous reading. The first one is that of the previous leader's clock.
+    previous_ms: u64,
+    /// The times before and after the last jump ahead, until they count as uncertain.
+    skipped: Option<(u64, u64)>,
     segments: Segments,
     /// Time of the newest complete base in milliseconds since 1970.
     base_ms: Option<u64>,
@@ -190,6 +196,13 @@ impl Archiver {
                 None if writing.base_ms.is_some() => Condition::Unknown,
                 _ => Condition::Incomplete,
             },
+        }
+    }
+
+    /// Takes the readings of the clock before and after a jump ahead. Only a monotonic clock can tell it from a pause.
+    pub fn skip(&mut self, from_ms: u64, to_ms: u64) {
+        if let Some(writing) = &mut self.writing {
+            writing.skipped = Some((from_ms, to_ms));
         }
     }
 
@@ -302,7 +315,7 @@ impl Archiver {
             self.admit(newest, now_ms, source)?;
         }
         let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
-        writing.latest_ms = writing.latest_ms.max(now_ms);
+        writing.read_clock(now_ms, newest.revision);
         if !writing.notes.is_empty() {
             let member =
                 Member { objects: &self.objects, recent: &self.recent, source, newest, writer: self.writer };
@@ -416,6 +429,8 @@ impl Archiver {
                 Note { history, at: first, kind: Kind::Writer(self.writer) },
             ],
             latest_ms: now.time_ms,
+            previous_ms: at.time_ms,
+            skipped: None,
             segments: Segments::new(history, at),
             base_ms: None,
             upload: None,
@@ -426,6 +441,19 @@ impl Archiver {
 }
 
 impl Writing {
+    /// Finds the times that the clock shows twice, or has skipped. `revision` is the member's newest one.
+    fn read_clock(&mut self, now_ms: u64, revision: i64) {
+        let archived = self.segments.at;
+        if std::mem::replace(&mut self.previous_ms, now_ms) > now_ms + PRECISION_MS {
+            self.segments.uncertain.push((now_ms, self.latest_ms.max(archived.time_ms)));
+        }
+        // A longer span has a note as a silence, which warns of its times.
+        let is_due =
+            |(from_ms, to_ms): &mut (u64, u64)| *to_ms <= *from_ms + JUMP_MS || revision > archived.revision;
+        self.segments.uncertain.extend(self.skipped.take_if(is_due));
+        self.latest_ms = self.latest_ms.max(now_ms);
+    }
+
     /// Writes the first notes, and returns whether this process is the only writer of its term.
     ///
     /// Each writer lists the notes after it has written its own. Of two, at least one therefore sees the other.

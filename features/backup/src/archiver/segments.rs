@@ -1,7 +1,7 @@
 //! Writes the log of a history: segments while there are entries, and heartbeats in between.
 //!
 //! Times in the archive never decrease, and each object's are later than those before it. A time up to the end of the archive
-//! therefore selects the same state after later writes.
+//! therefore selects the same state after later writes, unless a jump of the clock makes it uncertain.
 
 use bytes::Bytes;
 
@@ -41,6 +41,8 @@ pub(super) struct Segments {
     /// Reads entries that the queue has forgotten.
     logged: Option<Logged>,
     draft: Option<Draft>,
+    /// Spans of time that a jump of the clock has made uncertain, until they have their notes.
+    pub(super) uncertain: Vec<(u64, u64)>,
     /// Time of the next segment or heartbeat, in milliseconds since 1970.
     pub(super) due_ms: u64,
     /// Time of the last one that was written, in milliseconds since 1970.
@@ -49,7 +51,7 @@ pub(super) struct Segments {
 
 impl Segments {
     pub(super) fn new(history: History, at: Position) -> Segments {
-        Segments { history, at, logged: None, draft: None, due_ms: 0, written_ms: 0 }
+        Segments { history, at, logged: None, draft: None, uncertain: Vec::new(), due_ms: 0, written_ms: 0 }
     }
 
     /// Writes the entries that the archive lacks, or a heartbeat.
@@ -63,6 +65,11 @@ impl Segments {
         now_ms: u64,
         source: &dyn Source,
     ) -> Result<Next, Failure> {
+        while let Some(&(from_ms, time_ms)) = self.uncertain.last().filter(|_| self.at.term > 0) {
+            let at = Position { time_ms, ..self.at };
+            objects.write(Note { history: self.history, at, kind: Kind::Untimed(from_ms) }, &[])?;
+            self.uncertain.pop();
+        }
         if self.draft.is_none() {
             let batches = self.following(recent, now_ms, source).map_err(Failure::Missed)?;
             self.draft = self.draft(objects, recent, batches, now_ms);

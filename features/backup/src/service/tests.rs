@@ -131,3 +131,25 @@ async fn a_database_that_lacks_applied_entries_is_no_base() {
     assert_eq!(base(false), Ok((7, 9)));
     assert!(base(true).unwrap_err().contains("the disk is full"));
 }
+
+#[test]
+fn a_pause_is_no_jump_of_the_clock() {
+    let start = Instant::now();
+    let mut clock = Clock { wall_ms: 1000, monotonic: start };
+    let mut advance = |wall_ms, seconds| clock.advance(wall_ms, start + Duration::from_secs(seconds));
+    assert_eq!(advance(601_500, 600), None);
+    assert_eq!(advance(605_500, 601), Some(601_500));
+    assert_eq!(advance(500_000, 602), None);
+}
+
+#[test]
+fn a_time_of_a_wrong_clock_hides_no_late_backup() {
+    let metrics = Metrics::new(false).unwrap();
+    for (now_ms, followed, expected) in
+        [(500_000, 59, 500), (900_000, 0, 500), (400_000, 0, UNVERIFIED), (500_000, 60, UNVERIFIED)]
+    {
+        publish(&metrics, Condition::Restorable(500_000));
+        withdraw(&metrics, now_ms, Duration::from_secs(followed));
+        assert_eq!(metrics.server.backup_archived.get(), expected);
+    }
+}

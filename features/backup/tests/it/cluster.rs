@@ -300,6 +300,12 @@ impl Cluster {
         }
     }
 
+    /// Lets the clock of the running leader jump ahead.
+    pub(crate) fn skip(&mut self, ms: u64) {
+        self.members[self.leader].archiver.skip(self.now_ms, self.now_ms + ms);
+        self.now_ms += ms;
+    }
+
     /// Index of the last entry up to a time.
     pub(crate) fn index_at(&self, time_ms: u64) -> u64 {
         self.log.iter().rev().find(|batch| batch.time_ms <= time_ms).map_or(0, Batch::last)

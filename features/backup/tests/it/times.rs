@@ -163,3 +163,60 @@ fn an_idle_leader_does_not_look_silent_while_its_clock_is_a_little_behind() {
     assert!(cluster.is_green() && !copy.is_green());
     assert_eq!(archive(&cluster).periods().len(), 1);
 }
+
+fn is_untimed(cluster: &Cluster, time_ms: u64) -> bool {
+    matches!(archive(cluster).plan(Point::Time(time_ms)), Err(Unreachable::Untimed { .. }))
+}
+
+#[test]
+fn times_that_the_clock_shows_twice_are_refused() {
+    for next_leader in [None, Some(1)] {
+        let mut cluster = in_1972();
+        let once = mark(&mut cluster, 10);
+        cluster.pass(40, true);
+        cluster.now_ms -= 30_000;
+        let twice_ms = cluster.now_ms + 15_000;
+        next_leader.into_iter().for_each(|leader| cluster.elect(leader));
+        let after = mark(&mut cluster, 40);
+        assert!(is_untimed(&cluster, twice_ms));
+        for (time_ms, state) in [once, after] {
+            assert_eq!(state_at(&cluster, time_ms), Ok(state));
+        }
+        assert_eq!(archive(&cluster).histories().count(), 1);
+    }
+}
+
+#[test]
+fn times_that_the_clock_has_skipped_before_a_write_are_refused() {
+    for jump_ms in [30_000, 3_600_000] {
+        let mut cluster = in_1972();
+        let before = mark(&mut cluster, 10);
+        cluster.pass(5, false);
+        let (skipped_ms, idle) = (cluster.now_ms + 10_000, cluster.newest());
+        cluster.skip(jump_ms);
+        cluster.pass(5, false);
+        assert_eq!(state_at(&cluster, skipped_ms).ok(), (jump_ms > 60_000).then_some(idle));
+        let after = mark(&mut cluster, 10);
+        assert!(is_untimed(&cluster, skipped_ms));
+        for (time_ms, state) in [before, after] {
+            assert_eq!(state_at(&cluster, time_ms), Ok(state));
+        }
+    }
+}
+
+#[test]
+fn a_reader_notices_a_leader_whose_clock_is_ahead() {
+    let mut cluster = in_1972();
+    let (before_ms, _) = mark(&mut cluster, 10);
+    let now_ms = cluster.now_ms + 10_000;
+    cluster.now_ms += 3_600_000;
+    cluster.elect(1);
+    let (leaders_ms, _) = mark(&mut cluster, 10);
+    let archive = archive(&cluster);
+    assert!(matches!(archive.check_time(now_ms - 5000, now_ms), Err(Unreachable::Future { .. })));
+    assert_eq!(archive.check_time(before_ms, now_ms), Ok(()));
+    assert_eq!(archive.check_time(leaders_ms, now_ms), Ok(()));
+    // For a reader with the new leader's clock, the cluster was down.
+    assert_eq!(archive.check_time(now_ms - 5000, cluster.now_ms), Ok(()));
+    assert!(archive.silence_at(archive.head().unwrap(), now_ms - 5000).is_some());
+}

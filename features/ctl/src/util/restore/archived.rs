@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use stanchion_backup::archive::{Archive, Point};
+use stanchion_backup::archive::{Archive, Point, Unreachable};
 use stanchion_backup::lineage::{Lineage, LineageFile};
 use stanchion_backup::name::{History, Position};
 use stanchion_backup::objects::Objects;
@@ -115,10 +115,22 @@ pub(in crate::util) fn run(context: &Context, restore: &Restore) -> Result<(), F
     let (from, objects) = (&restore.place.from, Objects::new(target, keys));
     let archive = Archive::read(&objects).map_err(error)?;
     let point = restore.point(&archive, now_ms())?;
+    let unreachable = |cause: Unreachable| refused(from, &cause.into());
+    let planned = archive.plan_in(restore.history, point);
     if let Point::Time(time_ms) = point {
         log::info("selected time", &[("at", time_text(time_ms).into())]);
+        if restore.history.is_none() {
+            archive.check_time(time_ms, now_ms()).map_err(unreachable)?;
+        }
+        let silence = planned.as_ref().ok().and_then(|plan| archive.silence_at(plan.base.history, time_ms));
+        if let Some((from_ms, to_ms)) = silence {
+            log::warn(
+                "nothing was archived around this time, so the state is the last one before; it is wrong if a clock has jumped",
+                &[("from", time_text(from_ms).into()), ("to", time_text(to_ms).into())],
+            );
+        }
     }
-    archive.plan_in(restore.history, point).map_err(|cause| refused(from, &cause.into()))?;
+    planned.map_err(unreachable)?;
     for problem in archive.problems() {
         log::warn("an object is unusable", &[("error", problem.into())]);
     }
