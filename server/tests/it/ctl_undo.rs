@@ -268,6 +268,13 @@ fn undo_and_rebuild_refuse_the_archive_from_before_an_empty_start() {
         let refused = fails(&server, &format!("undo /app/ --from {}", archive.display()));
         assert!(refused.contains("has other data than this cluster at revision 4"), "{refused}");
     }
+    // No key is left that could contradict the archive.
+    for command in ["del --prefix /app/", "compaction 8"] {
+        run(&server, command);
+    }
+    let refused = fails(&server, &format!("undo /app/ --from {} --to 4 --yes", archive.display()));
+    assert!(refused.contains("nothing shows that"), "{refused}");
+    assert_eq!(run(&server, "get --prefix /app/"), "");
     server.stop(Signal::TERM);
     let refused = util(dir.path(), "rebuild --data-dir data --from archive").unwrap_err();
     assert!(refused.contains("the member's log lacks its last entries"), "{refused}");

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use prost::Message as _;
-use stanchion_backup::archive::{Archive, Period, Plan, Point};
+use stanchion_backup::archive::{Archive, Period, Plan, Point, Unreachable};
 use stanchion_backup::name::History;
 use stanchion_backup::note::Cause;
 use stanchion_backup::replay::{self, Objects, Replay};
@@ -119,6 +119,11 @@ impl Backup {
                 "it lacks revision {revision} of this cluster; the abandoned history {} has another state with this number",
                 plan.base.history
             )));
+        }
+        if let Point::Time(time_ms) = point
+            && let Err(cause @ Unreachable::Future { .. }) = self.archive.check_time(time_ms, super::now_ms())
+        {
+            return Err(self.failed(cause));
         }
         self.restore((None, point), prefix, &dir.join("db"))
     }

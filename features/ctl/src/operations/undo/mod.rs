@@ -17,7 +17,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
@@ -47,6 +47,8 @@ use crate::v2_records::RecordFilter;
 const WRITES_AT_ONCE: usize = 8;
 /// Time by which the leader's clock may be ahead of this machine's.
 const CLOCK_DIFFERENCE_MS: u64 = 5 * 60 * 1000;
+/// Time in which a write reaches the archive.
+const ARCHIVED_AFTER: Duration = Duration::from_secs(5);
 
 /// Brings deleted keys back
 ///
@@ -90,9 +92,13 @@ pub(crate) struct Undo {
     credentials_file: Option<PathBuf>,
 }
 
-fn past_time(text: &str) -> Result<u64, String> {
+fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn past_time(text: &str) -> Result<u64, String> {
+    let now_ms = now_ms();
     let time_ms = parse_time(text, now_ms).map_err(|cause| cause.to_string())?;
     if time_ms > now_ms.saturating_add(CLOCK_DIFFERENCE_MS) {
         return Err(format!("{} is in the future; add the date or the time zone", time_text(time_ms)));
@@ -198,11 +204,6 @@ impl<'a> Run<'a> {
         read: impl FnOnce(&mut Backup, &[u8], &Path) -> Result<T, Failure> + Send + 'static,
     ) -> Result<Option<T>, Failure> {
         let Undo { from: Some(from), key_file, credentials_file, .. } = self.undo else { return Ok(None) };
-        let place = Place {
-            from: from.clone(),
-            key_file: key_file.clone(),
-            credentials_file: credentials_file.clone(),
-        };
         // Only the owner may read the decrypted data. An open database stays readable after its removal.
         let private = std::fs::Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix("stanchion-undo").permissions(private).tempdir();
@@ -210,11 +211,34 @@ impl<'a> Run<'a> {
             error(format_args!("{cause}; TMPDIR selects the place for a copy of the database"))
         })?;
         let (cluster_id, prefix, path) = (self.now.cluster_id, self.prefix().to_vec(), dir.path().to_owned());
-        let last = path.join("last");
-        let opening = tokio::task::spawn_blocking(move || Backup::open(&place, cluster_id, &last));
-        let (mut backup, last) = Progress::of(from, opening).await.map_err(error)??;
-        match descent::compare(self.client, &last, &prefix).await? {
+        // A list writes nothing, and needs no proof.
+        let needs_proof = self.undo.to.is_some();
+        let mut may_wait = needs_proof;
+        let (mut backup, last, found) = loop {
+            let place = Place {
+                from: from.clone(),
+                key_file: key_file.clone(),
+                credentials_file: credentials_file.clone(),
+            };
+            let last = path.join("last");
+            let opening = tokio::task::spawn_blocking(move || Backup::open(&place, cluster_id, &last));
+            let (backup, last) = Progress::of(from, opening).await.map_err(error)??;
+            let found = descent::compare(self.client, &last, &prefix).await?;
+            if found != Match::Unknown || !std::mem::take(&mut may_wait) {
+                break (backup, last, found);
+            }
+            // The cluster's own archive soon has a revision that is not compacted.
+            tokio::time::sleep(ARCHIVED_AFTER).await;
+        };
+        match found {
             Match::Same => {}
+            Match::Unknown if needs_proof => {
+                return Err(error(format_args!(
+                    "nothing shows that {from} belongs to this cluster: it ends at revision {}, of which the cluster has \
+                     nothing left to compare. {OTHER_CLUSTER}",
+                    last.revision
+                )));
+            }
             Match::Unknown => complain(&format!(
                 "{from} may belong to an earlier cluster with the same id: it ends at revision {}, of which this cluster has \
                  nothing left to compare",
