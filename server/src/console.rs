@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::Result;
+use stanchion_backup::lineage::LineageFile;
 use stanchion_backup::objects::Objects;
 use stanchion_backup::service::open_archive;
 use stanchion_console::{Backup, Console, Settings};
+use stanchion_disk::RealDisk;
+use stanchion_replica::boot::Layout;
 
 use crate::config::{self, Config};
 use crate::member::MemberHandle;
@@ -16,13 +19,15 @@ pub(crate) fn start(config: &Config, member: MemberHandle, metrics: Arc<Metrics>
     let settings = Settings {
         allows_changes: config.console_writes,
         needs_certificate: tls.client_cert_auth || !tls.trusted_ca_file.as_os_str().is_empty(),
-        backup: config.backup.as_ref().map(backup).transpose()?,
+        backup: config.backup.as_ref().map(|settings| backup(config, settings)).transpose()?,
     };
     Ok(Console::start(member, metrics, settings))
 }
 
-fn backup(config::Backup { to, key_file, credentials_file, .. }: &config::Backup) -> Result<Backup> {
+fn backup(config: &Config, settings: &config::Backup) -> Result<Backup> {
+    let config::Backup { to, key_file, credentials_file, .. } = settings;
+    let lineage = LineageFile::new(Arc::new(RealDisk), &Layout::new(&config.data_dir, Some(&config.wal_dir)));
     let (target, keys) = open_archive("--backup-to", to, key_file.as_deref(), credentials_file.as_deref())?;
-    Ok(Backup::new(to.clone(), Objects::new(target, keys))
+    Ok(Backup::new(to.clone(), Objects::new(target, keys), lineage)
         .with_files(key_file.as_deref(), credentials_file.as_deref()))
 }

@@ -27,10 +27,12 @@ export function judge({ to, listing, listing_seconds: waiting, refusal, is_elsew
   if (listing.error) return problem("Unreadable", `The archive cannot be listed: ${listing.error}.`);
   const newest = listing.periods.at(-1);
   if (!newest) return problem("Empty", "The archive has no restorable state. A first copy of the database may be on its way.");
-  if (!newest.is_own) return problem("Foreign", "The newest states of the archive are those of another cluster.", "restore the archive, or set --backup-to to an empty folder");
+  if (newest.is_own === false) return problem("Foreign", "The newest states of the archive are those of another cluster.", "restore the archive, or set --backup-to to an empty folder");
   const age = Math.max(0, (listing.at_ms - newest.to_ms) / 1000), text = `The newest restorable state was ${duration(age)} old at the last check.`;
   if (age > LATE) return problem("Late", text);
   if (isElsewhere) return problem("Elsewhere", "This member does not find the leader's writes in the archive.", "give it the --backup-to of the leader");
+  if (!newest.is_own) return { level: "warning", title: "Not verified", text: `${text} This member has no proof yet that it is a state of this cluster.` };
+  if (newest.to_ms - listing.at_ms > 1000 * LATE) return { level: "warning", title: "Clocks differ", text: `The archive ends in the future, at ${at(newest.to_ms)}, so its age is unknown.`, fix: "synchronize the clocks of the members" };
   if (leads && verified === null) return { level: "warning", title: "Not verified", text: `${text} The leader has not verified it yet.` };
   if (leads && verified > LATE) return problem("Late", `The newest state that the leader has verified is ${duration(verified)} old.`);
   if (listing.problems.length) return { level: "warning", title: "Damaged", text: `${text} Some files are unusable.` };

@@ -12,7 +12,7 @@ const MAGIC = [107, 56, 115, 0];
 const DEPTH_MAX = 24;
 
 /** Returns the fields of a message as pairs of number and value, or null if the bytes are no message. */
-function fields(bytes) {
+export function fields(bytes) {
   const found = [];
   let at = 0;
   const varint = () => {

@@ -5,6 +5,7 @@ import { call, change, readDeletions } from "./api.js";
 import { ask, selection } from "./change.js";
 import { ctl } from "./commands.js";
 import { button, card, command, h, input, patch } from "./dom.js";
+import { expiring, isRecord } from "./expiring.js";
 import { keyLabel } from "./label.js";
 import { table } from "./table.js";
 import { bytesOf, counted, keyBytes, keyText, link, number, prefixRange } from "./text.js";
@@ -44,7 +45,7 @@ async function* without(keys, others) {
 /** Returns the keys of a range that `revision` has deleted, that are missing at `seen`, and that the user may write. */
 async function restorable(session, range, revision, seen, signal) {
   const found = [], at = (state) => keysAt(range, state, signal);
-  for await (const key of without(without(at(revision - 1), at(revision)), at(seen))) if (mayWrite(session, { key })) found.push(key);
+  for await (const key of without(without(at(revision - 1), at(revision)), at(seen))) if (mayWrite(session, { key }) && !isRecord(key)) found.push(key);
   return found;
 }
 
@@ -77,13 +78,15 @@ async function write(pairs, outcome) {
   else for (const half of [pairs.slice(0, pairs.length >> 1), pairs.slice(pairs.length >> 1)]) await write(half, outcome);
 }
 
-/** Gives keys of a range their values of a revision. */
-async function restore(range, keys, revision, outcome, report) {
+/** Gives keys of a range their values of a revision, except for the pairs that `hadTtl` names. */
+async function restore(range, keys, revision, hadTtl, outcome, report) {
   const wanted = new Set(keys);
   for (let at = 0; at < keys.length;) {
     const { kvs = [] } = await call("kv/range", { ...range, key: keys[at], revision, limit: Math.min(PAIRS_MAX, keys.length - at), serializable: true });
     const pairs = kvs.filter(({ key }) => wanted.has(key));
-    await write(pairs, outcome);
+    const lasting = pairs.filter((pair) => !hadTtl(pair));
+    outcome.expiring += pairs.length - lasting.length;
+    await write(lasting, outcome);
     at += pairs.length;
     report(`${counted(outcome.restored, "key")} restored…`);
   }
@@ -98,6 +101,7 @@ async function undo(deletion, session, signal) {
   const keys = found.flat();
   if (!keys.length) return `All keys of this deletion${session.is_root ? "" : " that you may write"} exist again.`;
   const line = await hasCommand(session, deletion, signal) && ctl(session, ["undo", `--to=${old}`, `--seen=${seen}`, "--yes"], [prefix]);
+  const hadTtl = await expiring(session, prefix, old, seen, signal);
   const { element, chosen } = selection(keys);
   let outcome = null;
   const isDone = await ask({
@@ -109,13 +113,14 @@ async function undo(deletion, session, signal) {
     act: async (report) => {
       if (!chosen.size) throw new Error("Select a key first.");
       const wanted = found.map((part) => part.filter((key) => chosen.has(key)));
-      outcome = { restored: 0, exists: 0, ended: 0 };
-      for (const [place, range] of ranges.entries()) await restore(range, wanted[place], old, outcome, report);
+      outcome = { restored: 0, exists: 0, ended: 0, expiring: 0 };
+      for (const [place, range] of ranges.entries()) await restore(range, wanted[place], old, hadTtl, outcome, report);
     },
   });
   if (!outcome) return "";
   return [`${counted(outcome.restored, "key")} restored${isDone ? "" : " so far"}.`, outcome.exists && `${number(outcome.exists)} skipped, because they exist again.`,
-    outcome.ended && `${number(outcome.ended)} skipped, because their leases have ended.`].filter(Boolean).join(" ");
+    outcome.ended && `${number(outcome.ended)} skipped, because their leases have ended.`,
+    outcome.expiring && `${number(outcome.expiring)} skipped, because a TTL of the v2 API cannot be restored.`].filter(Boolean).join(" ");
 }
 
 /** Creates the card with the deletions below the prefix `argument`. `setArchive` takes the flags that open the backup. */

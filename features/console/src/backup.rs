@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use stanchion_backup::archive::{Archive, Period};
 use stanchion_backup::archiver::Refusal;
+use stanchion_backup::lineage::{Lineage, LineageFile};
+use stanchion_backup::name::History;
+use stanchion_backup::note::Descent;
 use stanchion_backup::objects::Objects;
 use stanchion_member::refusal::RpcError;
 use tokio::sync::oneshot;
@@ -32,6 +35,7 @@ pub struct Backup {
     key_file: Option<String>,
     credentials_file: Option<String>,
     objects: Objects,
+    lineage: LineageFile,
     state: Arc<Mutex<State>>,
 }
 
@@ -44,12 +48,12 @@ struct State {
 }
 
 impl Backup {
-    /// Takes the value of `--backup-to`, and the access to its objects.
+    /// Takes the value of `--backup-to`, the access to its objects, and the member's file about them.
     #[must_use]
-    pub fn new(address: String, objects: Objects) -> Backup {
+    pub fn new(address: String, objects: Objects, lineage: LineageFile) -> Backup {
         let address = if address.contains("://") { address } else { absolute(Path::new(&address)) };
         let objects = objects.with_requests(REQUESTS);
-        Backup { address, key_file: None, credentials_file: None, objects, state: Arc::default() }
+        Backup { address, key_file: None, credentials_file: None, objects, lineage, state: Arc::default() }
     }
 
     /// Names the files with keys and credentials, for the commands that the console offers.
@@ -68,8 +72,9 @@ impl Backup {
         state.last.take_if(|(_, due)| *due + PAUSE < began);
         let (objects, shared, (done, is_done)) =
             (self.objects.clone(), self.state.clone(), oneshot::channel());
+        let lineage = self.lineage.clone();
         let list = move || {
-            let listing = list(&objects, cluster_id);
+            let listing = list(&objects, cluster_id, &lineage);
             let due = Instant::now() + PAUSE.max(10 * began.elapsed());
             *shared.lock() = State { running: None, last: Some((listing, due)) };
             drop(done);
@@ -86,17 +91,31 @@ fn absolute(path: &Path) -> String {
     path::absolute(path).as_deref().unwrap_or(path).display().to_string()
 }
 
-fn list(objects: &Objects, cluster_id: u64) -> Value {
+/// Whether a history has this member's log; `None` without a proof. A cluster that has started empty has its old id.
+fn is_own(history: History, descent: Descent, cluster_id: u64, lineage: Option<Lineage>) -> Option<bool> {
+    match lineage {
+        // The restored cluster is about to begin its own history.
+        Some(Lineage::Restored(from)) if from == descent => None,
+        _ if history.cluster_id != cluster_id => Some(false),
+        Some(Lineage::Member(own)) if own == descent => Some(true),
+        Some(Lineage::Foreign(other)) if other == descent => Some(false),
+        _ => None,
+    }
+}
+
+fn list(objects: &Objects, cluster_id: u64, lineage: &LineageFile) -> Value {
     let at_ms = 1000.0 * unix_seconds();
     let archive = match Archive::read(objects) {
         Ok(archive) => archive,
         Err(error) => return json!({"error": error.to_string()}),
     };
+    // The backup's thread logs a file that cannot be read.
+    let lineage = lineage.read().ok().flatten();
     let describe = |period: &Period| {
         json!({
             "history": period.history.to_string(),
             "origin": archive.origin(period.history).map_or("unknown", |(cause, _)| cause.word()),
-            "is_own": period.history.cluster_id == cluster_id,
+            "is_own": is_own(period.history, archive.descent(period.history), cluster_id, lineage),
             "from_ms": period.from.time_ms,
             "to_ms": period.to.time_ms,
             "first_revision": period.from.revision,
@@ -151,5 +170,26 @@ impl Shared {
             "refusal": refusal.map(|refusal| json!({"fact": refusal.fact(), "remedy": refusal.remedy()})),
             "is_elsewhere": metrics.backup_elsewhere.get() == 1,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_lineage_proves_that_a_history_is_the_own_one() {
+        let [history, twin] = [1, 2].map(|began_ms| History { began_ms, cluster_id: 7 });
+        let [descent, other] = [history, twin].map(Descent::of_first);
+        for (cluster_id, lineage, expected) in [
+            (7, Some(Lineage::Member(descent)), Some(true)),
+            (7, Some(Lineage::Member(other)), None),
+            (7, None, None),
+            (7, Some(Lineage::Foreign(descent)), Some(false)),
+            (8, None, Some(false)),
+            (8, Some(Lineage::Restored(descent)), None),
+        ] {
+            assert_eq!(is_own(history, descent, cluster_id, lineage), expected, "{lineage:?}");
+        }
     }
 }

@@ -51,6 +51,7 @@ const FILES: &[File] = files! {
     "diff.js",
     "dom.js",
     "edit.js",
+    "expiring.js",
     "forms.js",
     "history.js",
     "json.js",

@@ -116,12 +116,13 @@ exports.judge = async (page, browser, settings, tools) => {
     const titles = await page.evaluate(async () => {
       const [{ judge }, { data }] = [await import('/console/backup.js'), await import('/console/api.js')];
       const real = await data('backup'), [period] = real.listing.periods;
-      const sound = { ...real, is_elsewhere: false, listing_seconds: null, listing: { ...real.listing, at_ms: period.to_ms } };
+      const sound = { ...real, is_elsewhere: false, listing_seconds: null, listing: { ...real.listing, periods: [{ ...period, is_own: true }], at_ms: period.to_ms } };
       const listed = (fields) => ({ listing: { ...sound.listing, ...fields } });
       return [{}, listed({ at_ms: period.to_ms + 61000 }), listed({ periods: [] }), listed({ periods: [{ ...period, is_own: false }] }), listed({ problems: ['x'] }),
-        { listing: { error: 'x' } }, { listing_seconds: 31 }, { leads: true, verified_seconds: 61 }, { refusal: {} }, { to: null }].map((fields) => judge({ ...sound, ...fields }).title);
+        { listing: { error: 'x' } }, { listing_seconds: 31 }, { leads: true, verified_seconds: 61 }, { refusal: {} }, { to: null },
+        listed({ periods: [{ ...period, is_own: null }] }), listed({ at_ms: period.to_ms - 61000 })].map((fields) => judge({ ...sound, ...fields }).title);
     });
-    same(titles.join(), 'Sound,Late,Empty,Foreign,Damaged,Unreadable,No answer,Late,Stopped,No backup');
+    same(titles.join(), 'Sound,Late,Empty,Foreign,Damaged,Unreadable,No answer,Late,Stopped,No backup,Not verified,Clocks differ');
   });
 
   await check('an undo skips keys that are back or whose lease has ended', async () => {
@@ -141,6 +142,20 @@ exports.judge = async (page, browser, settings, tools) => {
     await page.getByText('298 keys restored. 1 skipped, because they exist again. 1 skipped, because their leases have ended.').waitFor();
     same((await Promise.all([5, 71, 299].map((number) => get(page, `/undo/${number}`)))).join(), 'new,,old 299');
     same((await api(page, 'kv/range', { key: encode('/undo/72') })).kvs[0].lease, '72');
+  });
+
+  await check('an undo skips keys that had a TTL of the v2 API', async () => {
+    // Field 1 of a record marks a directory, and field 4 is the time of expiry.
+    const pairs = { '.etcd-v2/node/ttl/lock': '\x20\x01', '.etcd-v2/node/ttl/kept': '\x20\x01', '.etcd-v2/node/ttl/session': '\x08\x01\x20\x01',
+      '/ttl/kept': '1', '/ttl/lock': '1', '/ttl/session/key': '1', '/ttl/sessions': '1' };
+    await api(page, 'kv/txn', { success: Object.entries(pairs).map(([key, value]) => ({ request_put: { key: encode(key), value: encode(value) } })) });
+    await put(page, '/ttl/kept', '2');
+    await api(page, 'kv/txn', { success: Object.keys(pairs).map((key) => ({ request_delete_range: { key: encode(key) } })) });
+    await open(page, first, 'backup/%2Fttl%2F');
+    await page.getByRole('row', { name: '/ttl/kept 4' }).getByRole('button', { name: 'Undo' }).click();
+    await click('Restore');
+    await page.getByText('2 keys restored. 2 skipped, because a TTL of the v2 API cannot be restored.').waitFor();
+    same((await Promise.all(['kept', 'lock', 'session/key', 'sessions'].map((name) => get(page, `/ttl/${name}`)))).join(), '2,,,1');
   });
 
   await check('an undo restores only the selected keys of its deletion', async () => {
