@@ -38,12 +38,6 @@ var known = []knownFault{
 				(f.Member == "" || isIn(f.Member, cut))
 		},
 	},
-	{
-		"status counts on a member whose database or log is deleted",
-		func(_ Twins, f Finding) bool {
-			return f.Rule == statusCountsRight && (f.Subject == string(day.DeleteDB) || f.Subject == string(day.DeleteLog))
-		},
-	},
 }
 
 func (f Finding) is(rules ...Rule) bool { return slices.Contains(rules, f.Rule) }
