@@ -21,6 +21,8 @@ const SIZE_MAX: u64 = 1 << 20;
 /// Content of the file [`Layout::agreements`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Agreements {
+    /// A random number. Earlier releases derive an id from it, and ignore a file without it.
+    pub(super) number: u64,
     /// The new clusters to which the process has agreed. The last one is the one that it founds.
     pub(super) foundings: Vec<NewCluster>,
 }

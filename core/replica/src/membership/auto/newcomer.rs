@@ -83,7 +83,8 @@ impl Newcomer {
         random: u64,
     ) -> Result<Newcomer, BootError> {
         let kept = read_agreements(&*disk, &layout)?;
-        let agreements = kept.unwrap_or_default();
+        // The file must not reveal the id of this process.
+        let agreements = kept.unwrap_or(Agreements { number: !random, foundings: Vec::new() });
         // A killed process may have left the file without a sync.
         agreements.save(&*disk, &layout)?;
         let (own, missed, callers, agreed, obstacle) = Default::default();

@@ -38,6 +38,27 @@ fn an_agreement_on_the_disk_counts_only_while_no_founder_has_had_a_leader() {
 }
 
 #[test]
+fn the_file_of_agreements_has_the_format_of_the_first_release() {
+    const RELEASED: &str = r#"{"number":9449773173124024268,"foundings":[{"token":"f190855efac0da548d45d2995d8bd98f","members":[["m1",["http://127.0.0.1:27338"]],["m2",["http://127.0.0.1:27580"]]],"name":"m1"}]}"#;
+    let (disk, path, list) = (SimDisk::new(1), layout().agreements, list(&[1, 2]));
+    let write = |text: &str| crate::small_file::write(&disk, &path, text.as_bytes()).unwrap();
+    let read = || String::from_utf8(disk.read(&path).unwrap()).unwrap();
+    let own = newcomer(1, &disk, 5).ids(&list);
+    assert_eq!(read(), format!(r#"{{"number":{},"foundings":[]}}"#, !5u64));
+    assert_ne!(newcomer(1, &disk, !5).ids(&list), own, "the stored number gives another id");
+
+    write(RELEASED);
+    let founder = crate::membership::bootstrap_member_id(
+        &["http://127.0.0.1:27338".to_owned()],
+        "f190855efac0da548d45d2995d8bd98f",
+    );
+    let process = newcomer(1, &disk, 5);
+    assert_eq!(process.ids(&list), [founder, own[0]]);
+    assert!(process.urls(&list).contains("http://127.0.0.1:27580"));
+    assert_eq!(read(), RELEASED, "the process has written all fields again");
+}
+
+#[test]
 fn no_process_takes_an_id_that_has_started() {
     let (disk, mut cluster, list) = (SimDisk::new(1), Running::new(&[1, 2]), list(&[1, 2, 3]));
     let mut first = newcomer(3, &disk, 1);
