@@ -3,7 +3,7 @@
 //! The order keeps the number of members that may fail as high as possible:
 //!
 //! 1. Remove an id that has lost its log. It can never vote again. Remove a silent learner if another process needs its place.
-//! 2. Promote a learner that has been current for some seconds.
+//! 2. Promote a learner that has been current for some seconds. If it has moved, remove its stopped former id before.
 //! 3. Add a listed process as a learner.
 //! 4. Remove members that are not listed, those that do not run first.
 //!
@@ -18,7 +18,7 @@ use super::reconciler::Round;
 use super::{Descriptor, List, Step, Wait};
 use crate::corruption::Compared;
 use crate::is_mutant;
-use crate::membership::replacement::{Evidence, Plan, Replacement, called, overlap};
+use crate::membership::replacement::{Evidence, Plan, Replacement, ReplacementError, called, overlap};
 use crate::membership::{Change, Member};
 
 /// Time after which a learner that does not run loses its place to a waiting process. It has no vote, and only a copy of the data.
@@ -75,6 +75,7 @@ impl<'a> Changes<'a> {
     fn step(&self, change: Change, listed: &Listed, member: Option<&Member>) -> (u8, Step) {
         let other = self.round.view.cluster.member(change.id()).filter(|it| Some(*it) != member);
         let (order, reason) = match change {
+            Change::Remove(_) if other.is_some_and(|it| !it.is_learner) => (1, "it has moved to another URL"),
             Change::Remove(_) if other.is_some() => (1, "it is a silent learner, and another one waits"),
             Change::Remove(_) => (1, "it has lost its log"),
             Change::Promote(_) => (2, "it has caught up"),
@@ -124,13 +125,27 @@ impl<'a> Changes<'a> {
             (Some(member), Some(descriptor))
                 if self.round.is_steady(member.id) || is_mutant!(PromotedAtOnce) =>
             {
-                self.check_support(descriptor).map(|()| Some(Change::Promote(member.id)))
+                self.check_support(descriptor)?;
+                Ok(Some(self.moved_voter(descriptor).map_or(Change::Promote(member.id), Change::Remove)))
             }
             (Some(_), Some(_)) => Err("it is a learner, and votes when it has caught up".to_owned()),
             (Some(_), None) => Err(format!("it is a learner, and {}", answers.absence(&listed.peer_urls))),
             (None, Some(_)) => Err("it runs with an id that is no member".to_owned()),
             (None, None) => Err(format!("it is no member yet, and {}", answers.absence(&listed.peer_urls))),
         }
+    }
+
+    /// Returns the stopped voter whose name a learner has at another URL. It must not count towards the majority while further
+    /// members move.
+    fn moved_voter(&self, learner: &Descriptor) -> Option<u64> {
+        let has_moved = |it: &&Member| it.name == learner.name && !self.is_listed(it) && !self.round.runs(it);
+        let voter = self.round.view.cluster.voters().find(has_moved)?;
+        self.majority_has_list().then_some(voter.id)
+    }
+
+    fn majority_has_list(&self) -> bool {
+        let cluster = &self.round.view.cluster;
+        cluster.is_majority(cluster.voters().filter(|voter| self.has_list(voter)).count())
     }
 
     /// Checks that a voter matches its entry. A difference changes nothing now, but prevents its replacement later.
@@ -184,7 +199,14 @@ impl<'a> Changes<'a> {
             members.iter().filter(|member| self.round.runs(member)).map(|member| member.id).collect();
         let evidence = Evidence { running, alarmed: Vec::new(), data: Compared::Incomplete };
         let plan = Replacement::of_former_self(&descriptor.name, &descriptor.peer_urls, &members, &evidence);
-        if let Some(Plan::RemoveFirst { old }) = plan.map_err(|error| format!("it is refused: {error}"))? {
+        let plan = plan.map_err(|error| match error {
+            ReplacementError::NameTaken { id, .. } => format!(
+                "it is refused: the running member {id:x} has this name. Give the new process another name, or stop one such \
+                 member at a time until its successor votes"
+            ),
+            error => format!("it is refused: {error}"),
+        });
+        if let Some(Plan::RemoveFirst { old }) = plan? {
             let has_not_started = cluster.member(old).is_some_and(|it| it.is_learner && it.name.is_empty());
             let pause = PAUSE_PER_REMOVED.saturating_mul(cluster.removed().count() as u32);
             if has_not_started && self.round.absence(old) < pause {
@@ -268,8 +290,7 @@ impl<'a> Changes<'a> {
                 Some(_) => return Err(format!("{name} has been current for some seconds")),
             }
         }
-        let agreeing = cluster.voters().filter(|voter| self.has_list(voter)).count();
-        if agreeing <= cluster.voters().count() / 2 && !is_mutant!(OneListRemoves) {
+        if !self.majority_has_list() && !is_mutant!(OneListRemoves) {
             return Err("a majority of the voters has the same list".to_owned());
         }
         Ok(())

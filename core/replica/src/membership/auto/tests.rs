@@ -342,9 +342,28 @@ fn a_member_moves_only_after_its_old_process_has_ended() {
     cluster.give(&[1, 2], &moved);
     let descriptor = newcomer(3, &SimDisk::new(1), 1).descriptor(&moved);
     cluster.others.push(("http://new:2380".to_owned(), Answer::Descriptor(Box::new(descriptor))));
-    assert!(cluster.waits().starts_with("m3: it is refused: the member 3 has the name m3"));
+    assert!(cluster.waits().starts_with("m3: it is refused: the running member 3 has this name"));
     cluster.silence(3);
-    assert!(matches!(cluster.change(), Change::Add(_)), "the old member stays until the new one votes");
+    assert!(matches!(cluster.change(), Change::Add(_)), "the old member stays until the new one is current");
+}
+
+#[test]
+fn a_moved_member_loses_its_old_id_before_it_votes_although_others_have_not_moved() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    let moved = List::parse("m1=http://h1:2380,m2=http://h5:2380,m3=http://h4:2380").unwrap();
+    cluster.give(&[1, 2], &moved);
+    cluster.silence(3);
+    cluster.members.push(Member { name: "m3".to_owned(), ..member(4, 4, true) });
+    let mut successor = Reconciler::new(settings(3));
+    successor.current_rounds = STEADY_ROUNDS;
+    let descriptor = successor.descriptor(&cluster.view(4), Some(&moved));
+    cluster.others = vec![(url(4), Answer::Descriptor(Box::new(descriptor)))];
+    assert_eq!(cluster.change(), Change::Remove(3));
+    cluster.connected = vec![3];
+    assert_eq!(cluster.change(), Change::Promote(4), "the old one runs again");
+    cluster.connected.clear();
+    cluster.silence(2);
+    assert_eq!(cluster.change(), Change::Promote(4), "one list removes no voter");
 }
 
 #[test]
