@@ -83,7 +83,7 @@ impl Rounds {
 
     /// See [`Reconciler::delays_start`].
     pub(super) fn delays_start(&self, local: &Local) -> bool {
-        matches!(&local.list, Some(Ok(list)) if self.reconciler.delays_start(&local.cluster, list))
+        matches!(local.list, Some(Ok(_))) && self.reconciler.delays_start()
     }
 
     /// See [`Reconciler::remove_second_cluster`].

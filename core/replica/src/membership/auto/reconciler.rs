@@ -13,7 +13,6 @@ use super::rivals::Rivals;
 use super::{Answers, Descriptor, List, STEADY, STEADY_ROUNDS, Settings, Wait};
 use crate::boot::Identity;
 use crate::consensus::{Leadership, LogState};
-use crate::membership::replacement::overlap;
 use crate::membership::{Change, Cluster, Member};
 
 /// The own state of a member.
@@ -143,11 +142,10 @@ impl Reconciler {
         self.is_forked || self.rivals.yields()
     }
 
-    /// Whether a start must wait for more rounds. Listed processes that are no members may have a cluster of their own.
+    /// Whether a start must wait for more rounds. Any listed process may have a cluster of its own.
     #[must_use]
-    pub fn delays_start(&self, cluster: &Cluster, list: &List) -> bool {
-        let is_member = |urls: &[String]| cluster.members().any(|member| overlap(&member.peer_urls, urls));
-        !self.rivals.are_known() && !list.members().all(|listed| is_member(&listed.peer_urls))
+    pub fn delays_start(&self) -> bool {
+        !self.rivals.are_known()
     }
 
     /// Takes an operator's order to remove the member `id`. Returns whether this is the id of a second cluster instead. Its

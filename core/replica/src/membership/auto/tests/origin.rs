@@ -145,9 +145,9 @@ fn the_smaller_cluster_yields_unless_the_larger_one_is_empty_or_has_no_quorum() 
     for (revision, lagging, yields) in [(5, vec![], true), (1, vec![], false), (5, vec![2], false)] {
         let (mut alone, mut three) = two_sides(8);
         (three.revision, three.lagging) = (revision, lagging);
-        assert!(alone.reconciler.delays_start(&alone.view(1).cluster, &list(&[1, 2, 3])));
+        assert!(alone.reconciler.delays_start());
         assert_eq!((meet(&mut alone, &three, &[2]), alone.reconciler.yields()), (None, yields));
-        assert!(!alone.reconciler.delays_start(&alone.view(1).cluster, &list(&[1, 2, 3])));
+        assert!(!alone.reconciler.delays_start());
         assert_eq!((meet(&mut alone, &three, &[]), alone.reconciler.yields()), (None, yields), "silence");
         alone.start_empty(2);
         assert!(matches!(alone.change(), Change::Add(_)) && !alone.reconciler.yields());
@@ -155,6 +155,7 @@ fn the_smaller_cluster_yields_unless_the_larger_one_is_empty_or_has_no_quorum() 
     for (revision, yields) in [(5, false), (1, true)] {
         let (mut three, mut alone) = (Running::new(&[1, 2, 3]), Running::new(&[3]));
         (three.revision, alone.cluster_id) = (revision, 8);
+        assert!(three.reconciler.delays_start(), "the machine of a member may run another cluster");
         meet(&mut three, &alone, &[3]);
         assert!(!three.reconciler.yields(), "a cluster with a list of its own stops no other");
         alone.give(&[3], &list(&[1, 2, 3]));
@@ -193,7 +194,7 @@ fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_the_others_serve() 
         (None, false),
         "they may be new"
     );
-    assert!(alone.reconciler.delays_start(&alone.view(1).cluster, &list(&[1, 2, 3])));
+    assert!(alone.reconciler.delays_start());
     three.lagging = vec![2];
     for _ in 0..3 {
         assert_eq!((meet(&mut alone, &three, &[2]), alone.reconciler.yields()), (None, true));
