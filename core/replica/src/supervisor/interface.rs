@@ -56,6 +56,8 @@ pub struct Database {
     pub generation: u64,
     /// The current revision.
     pub revision: i64,
+    /// Number of keys at this revision.
+    pub keys: u64,
     /// Size of the file in bytes.
     pub size: u64,
     /// Bytes of the file that are not free.
@@ -73,6 +75,7 @@ impl Database {
         Database {
             generation,
             revision: store.revision(),
+            keys: store.key_count(),
             size: store.size(),
             in_use: store.size_in_use(),
             is_verified: store.is_verified(),

@@ -157,6 +157,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         is_current: has_passed_barrier && is_sound && local.disk == Disk::Usable,
         connected: local.connected.clone(),
         revision: local.database.revision,
+        keys: local.database.keys,
         in_use: local.database.in_use,
     }
 }

@@ -60,6 +60,9 @@ pub(super) struct Running {
     /// The revision of its store.
     #[serde(default)]
     pub(super) revision: i64,
+    /// Number of its keys.
+    #[serde(default)]
+    pub(super) keys: u64,
     /// Bytes of its database that are in use.
     #[serde(default)]
     pub(super) in_use: u64,

@@ -33,6 +33,8 @@ pub struct View {
     pub connected: Vec<u64>,
     /// The revision of the store.
     pub revision: i64,
+    /// Number of its keys.
+    pub keys: u64,
     /// Bytes of the database that are in use.
     pub in_use: u64,
 }
@@ -114,6 +116,7 @@ impl Reconciler {
             waits: self.waits.clone(),
             is_founding: view.leadership.log == LogState::Founding,
             revision: view.revision,
+            keys: view.keys,
             in_use: view.in_use,
             removed_sides: self.rivals.removed_sides().to_vec(),
         };

@@ -6,7 +6,7 @@
 //! - Or it has the same cluster id, and a member id that this member does not know after a later read barrier. The disk of this
 //!   member has then gone back to a time before that id, and has continued from there.
 //!
-//! Both sides compute the same [`rank`] from the descriptors, and the lower one yields: it refuses all keys, and keeps its files.
+//! Both sides compute from the descriptors which one [`outranks`] the other. The lower one yields: it refuses all keys, and keeps its files.
 //! The operator chooses the side that stays. Only a member that was set back to an earlier membership of its rival leaves by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,7 @@ struct Rival {
     /// It has been current, so its side has had a quorum.
     has_served: bool,
     /// The text for the operator, with the side and the decision that it describes. It does not follow each write.
-    shown: Option<((u64, bool), Wait)>,
+    shown: Option<((u64, bool, bool), Wait)>,
     name: String,
 }
 
@@ -81,9 +81,9 @@ impl Rivals {
         self.rounds = self.rounds.saturating_add(1);
         self.yields = self.known.values().any(|rival| rival.prevails(ours, list));
         for rival in self.known.values_mut() {
-            let state = (rival.running.side(), self.yields);
+            let state = (rival.running.side(), rival.has_served, self.yields);
             if rival.shown.as_ref().is_none_or(|(shown, _)| *shown != state) {
-                let reason = describe(ours, &rival.running, self.yields);
+                let reason = describe(ours, rival, self.yields);
                 rival.shown = Some((state, Wait::new(&rival.name, reason)));
             }
         }
@@ -131,7 +131,7 @@ impl Rival {
         if continues(&self.running, ours) {
             return self.has_served || ours.voters().count() <= list.members().count() / 2;
         }
-        self.has_served && rank(&self.running) > rank(ours)
+        self.has_served && outranks(&self.running, ours)
     }
 }
 
@@ -140,21 +140,30 @@ fn continues(theirs: &Running, ours: &Running) -> bool {
     theirs.cluster_id == ours.cluster_id && ours.members.iter().all(|member| theirs.knows(member.id))
 }
 
-/// The side with the higher rank serves. A store that has never had a key ranks lowest, because clients take it for a deletion of
-/// all their data.
-fn rank(running: &Running) -> (bool, usize, i64, u64) {
-    (running.revision > 1, running.voters().count(), running.revision, running.side())
+/// Whether side `a` serves instead of `b`. A nearly empty store ranks lowest, because clients take it for a deletion of their data.
+/// It has the few keys that they have written since its founding.
+fn outranks(a: &Running, b: &Running) -> bool {
+    let rank = |it: &Running, other: &Running| {
+        let writes = |side: &Running| side.revision.saturating_sub(1);
+        let is_nearly_empty = writes(it).saturating_mul(2) < writes(other) && it.keys <= other.keys / 2;
+        (!is_nearly_empty, it.voters().count(), it.revision, it.side())
+    };
+    rank(a, b) > rank(b, a)
 }
 
 /// Describes the data of each side, and the command that keeps the own one.
-fn describe(ours: &Running, theirs: &Running, yields: bool) -> String {
+fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
+    const NO_QUORUM: &str = ". That cluster has no quorum; to keep its data, start its other members, or start one of them once \
+                             with --force-new-cluster --auto-join=false";
+    let theirs = &rival.running;
     let side = |it: &Running| {
         let mut names: Vec<String> = it.voters().map(called).collect();
         names.sort_unstable();
         match it.revision {
             ..=1 => format!("that of {} has never had a key", names.join(", ")),
             revision => {
-                format!("that of {} has {} kB at revision {revision}", names.join(", "), it.in_use / 1000)
+                let (names, keys, size) = (names.join(", "), it.keys, it.in_use / 1000);
+                format!("that of {names} has {keys} keys in {size} kB at revision {revision}")
             }
         }
     };
@@ -163,11 +172,12 @@ fn describe(ours: &Running, theirs: &Running, yields: bool) -> String {
         (member.map(called).unwrap_or_default(), member.and_then(|it| it.client_urls.first()));
     format!(
         "it has the data of another cluster: {}; {}{}. To keep the data of {name}, run 'stanchion ctl --endpoints={} member \
-         remove {:x}'; the files of the other cluster then move to member.former",
+         remove {:x}'; the files of the other cluster then move to member.former{}",
         side(theirs),
         side(ours),
         if yields { ", and refuses all keys" } else { "" },
         endpoint.map_or("URL", String::as_str),
-        theirs.side()
+        theirs.side(),
+        if rival.has_served { "" } else { NO_QUORUM }
     )
 }

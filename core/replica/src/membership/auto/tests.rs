@@ -178,6 +178,7 @@ struct Running {
     now: Duration,
     cluster_id: u64,
     revision: i64,
+    keys: u64,
     removed: Vec<u64>,
 }
 
@@ -195,6 +196,7 @@ impl Running {
             now: Duration::ZERO,
             cluster_id: 7,
             revision: 10,
+            keys: 9,
             removed: Vec::new(),
         }
     }
@@ -223,6 +225,7 @@ impl Running {
             is_current: !self.lagging.contains(&member_id),
             connected: self.connected.clone(),
             revision: self.revision,
+            keys: self.keys.min(self.revision.cast_unsigned() - 1),
             in_use: 20_000,
         }
     }

@@ -142,7 +142,7 @@ fn meet(own: &mut Running, other: &Running, answering: &[u64]) -> Option<Step> {
 
 #[test]
 fn the_smaller_cluster_yields_unless_the_larger_one_is_empty_or_has_no_quorum() {
-    for (revision, lagging, yields) in [(5, vec![], true), (1, vec![], false), (5, vec![2], false)] {
+    for (revision, lagging, yields) in [(6, vec![], true), (1, vec![], false), (6, vec![2], false)] {
         let (mut alone, mut three) = two_sides(8);
         (three.revision, three.lagging) = (revision, lagging);
         assert!(alone.reconciler.delays_start());
@@ -152,7 +152,7 @@ fn the_smaller_cluster_yields_unless_the_larger_one_is_empty_or_has_no_quorum() 
         alone.start_empty(2);
         assert!(matches!(alone.change(), Change::Add(_)) && !alone.reconciler.yields());
     }
-    for (revision, yields) in [(5, false), (1, true)] {
+    for (revision, yields) in [(6, false), (1, true)] {
         let (mut three, mut alone) = (Running::new(&[1, 2, 3]), Running::new(&[3]));
         (three.revision, alone.cluster_id) = (revision, 8);
         assert!(three.reconciler.delays_start(), "the machine of a member may run another cluster");
@@ -160,6 +160,29 @@ fn the_smaller_cluster_yields_unless_the_larger_one_is_empty_or_has_no_quorum() 
         assert!(!three.reconciler.yields(), "a cluster with a list of its own stops no other");
         alone.give(&[3], &list(&[1, 2, 3]));
         assert_eq!((meet(&mut three, &alone, &[3]), three.reconciler.yields()), (None, yields));
+    }
+}
+
+#[test]
+fn a_larger_cluster_yields_only_with_far_fewer_writes_and_keys() {
+    for (small, large, large_yields) in [
+        ((900, 200), (4, 3), true),       // It has had a few writes since its founding.
+        ((2, 0), (1, 0), true),           // It has had none.
+        ((900, 200), (800, 3), false),    // Its clients have deleted keys.
+        ((9000, 200), (900, 210), false), // One member was restored with a higher revision.
+        ((4, 3), (900, 200), false),
+    ] {
+        let (mut alone, mut three) = (Running::new(&[3]), Running::new(&[1, 2, 3]));
+        alone.give(&[3], &list(&[1, 2, 3]));
+        ((alone.revision, alone.keys), (three.revision, three.keys), alone.cluster_id) = (small, large, 8);
+        meet(&mut three, &alone, &[3]);
+        let mut other = Reconciler::new(settings(3));
+        other.decide(Duration::ZERO, &alone.view(3), alone.list(3), &answers([three.descriptor(1)]));
+        assert_eq!(
+            (three.reconciler.yields(), other.yields()),
+            (large_yields, !large_yields),
+            "{small:?} {large:?}"
+        );
     }
 }
 
@@ -172,7 +195,7 @@ fn the_printed_command_makes_the_other_cluster_join() {
     meet(&mut kept, &other, &[2]);
     let waits = kept.waits();
     assert!(
-        waits.contains("that of m2 has never had a key; that of m1 has 20 kB at revision 10."),
+        waits.contains("that of m2 has never had a key; that of m1 has 9 keys in 20 kB at revision 10."),
         "{waits}"
     );
     let side =
@@ -199,8 +222,10 @@ fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_the_others_serve() 
     for _ in 0..3 {
         assert_eq!((meet(&mut alone, &three, &[2]), alone.reconciler.yields()), (None, true));
     }
+    assert!(alone.waits().contains("--force-new-cluster"), "the other side cannot take a command");
     three.lagging.clear();
     assert_eq!(meet(&mut alone, &three, &[2]), None);
+    assert!(!alone.waits().contains("--force-new-cluster"));
     assert_eq!(meet(&mut alone, &three, &[2, 3]), Some(Step::Rejoin));
 
     let mut unaware = Running::new(&[1]);
