@@ -75,7 +75,9 @@ impl Rivals {
             is_silent && list.covers(urls) && !self.removed_sides.contains(&rival.running.side())
         });
         self.known.append(&mut before);
-        if self.known.is_empty() {
+        // A silent process may not have seen the operator's order.
+        let mut others = list.members().filter(|listed| listed.name != own.name);
+        if self.known.is_empty() && others.all(|listed| answers.descriptor_at(&listed.peer_urls).is_some()) {
             self.removed_sides.clear();
         }
         self.rounds = self.rounds.saturating_add(1);
@@ -88,13 +90,13 @@ impl Rivals {
             }
         }
 
-        let current: Vec<&Running> = neighbours().map(|(_, it)| it).filter(|it| it.is_current).collect();
-        let serves_without_us = |theirs: &Running| {
-            let is_current = |id| current.iter().any(|it| it.member_id == id && it.side() == theirs.side());
-            theirs.voters().filter(|voter| is_current(voter.id)).count() > theirs.voters().count() / 2
+        // They need not be current. This member may prevent that, as the leader of its former learner.
+        let has_majority = |theirs: &Running| {
+            let runs = |id| neighbours().any(|(_, it)| it.member_id == id && it.side() == theirs.side());
+            theirs.voters().filter(|voter| runs(voter.id)).count() > theirs.voters().count() / 2
         };
-        current.iter().any(|it| it.removed_sides.contains(&ours.side()))
-            || self.known.values().any(|it| continues(&it.running, ours) && serves_without_us(&it.running))
+        neighbours().any(|(_, it)| it.is_current && it.removed_sides.contains(&ours.side()))
+            || self.known.values().any(|it| continues(&it.running, ours) && has_majority(&it.running))
     }
 
     /// Whether this member must refuse all keys.

@@ -207,10 +207,15 @@ fn the_printed_command_makes_the_other_cluster_join() {
     assert!(!kept.reconciler.remove_second_cluster(2) && decide(&kept).is_none());
     assert!(kept.reconciler.remove_second_cluster(side));
     assert_eq!(decide(&kept), Some(Step::Rejoin));
+    meet(&mut kept, &other, &[]);
+    assert_eq!(decide(&kept), Some(Step::Rejoin), "the order outlasts the silence of the other cluster");
+    kept.start_empty(2);
+    kept.change();
+    assert_eq!(decide(&kept), None);
 }
 
 #[test]
-fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_the_others_serve() {
+fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_a_majority_of_the_others_runs() {
     let (mut alone, mut three) = two_sides(7);
     assert_eq!(
         (meet(&mut alone, &three, &[2, 3]), alone.reconciler.yields()),
@@ -226,6 +231,7 @@ fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_the_others_serve() 
     three.lagging.clear();
     assert_eq!(meet(&mut alone, &three, &[2]), None);
     assert!(!alone.waits().contains("--force-new-cluster"));
+    three.lagging = vec![2, 3];
     assert_eq!(meet(&mut alone, &three, &[2, 3]), Some(Step::Rejoin));
 
     let mut unaware = Running::new(&[1]);
