@@ -27,19 +27,22 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
         };
         let event_loop_threads = event_loops.take_threads();
         let ending = tokio.block_on(serve_member(config, host, event_loops));
-        let (rejoins, repairs) = (ending == Ok(Ending::Rejoin), ending == Ok(Ending::Repair));
-        if !rejoins && !repairs {
+        let restart = ending.as_ref().ok().copied().filter(|ending| *ending != Ending::Stopped);
+        if restart.is_none() {
             host.report_end(ending.map(drop));
         }
         // The end of the workers cancels all tasks of the member, and closes its listeners.
         drop(tokio);
         drop(event_loop_threads);
-        if repairs {
-            tracing::warn!("the member starts again for its repair");
-        } else if !rejoins {
-            return;
-        } else if let Err(error) = auto_join::retire(config) {
-            return host.report_end(Err(error.into()));
+        match restart {
+            None | Some(Ending::Stopped) => return,
+            Some(Ending::Repair) => tracing::warn!("the member starts again for its repair"),
+            Some(Ending::Mounted) => {}
+            Some(Ending::Rejoin) => {
+                if let Err(error) = auto_join::retire(config) {
+                    return host.report_end(Err(error.into()));
+                }
+            }
         }
     }
 }
@@ -53,6 +56,8 @@ enum Ending {
     Rejoin,
     /// It has found damage, which its next start repairs.
     Repair,
+    /// A volume with another log was mounted over its directory, and `--auto-join` starts from that log.
+    Mounted,
 }
 
 /// Starts the workers, and the event loops for clients.

@@ -4,7 +4,9 @@
 //! `stanchion_replica::membership::auto` decides, and `stanchion-node` runs the rounds.
 
 use std::convert::Infallible;
+use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ use tokio::task::JoinSet;
 use crate::listeners::Bound;
 use crate::tls::Tls;
 
-/// Pause between two reads of `--initial-cluster-file`.
+/// Pause between two reads of `--initial-cluster-file`, and between two looks at the directory of the log.
 const FILE_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two requests to the DNS resolver, which has a cache.
 const DNS_PAUSE: Duration = Duration::from_secs(2);
@@ -116,6 +118,43 @@ impl<'a> AutoJoin<'a> {
     /// Whether the list names this member, so that it should join again after its removal. An unknown list may do so.
     pub fn is_listed(&self) -> bool {
         self.list.borrow().as_ref().map_or(true, |list| list.names(&self.config.name))
+    }
+}
+
+/// The directory in which a running member has opened its log.
+#[derive(Debug)]
+pub struct LogDirectory {
+    layout: Layout,
+    /// The open directory keeps its inode number on every file system.
+    opened: File,
+}
+
+impl LogDirectory {
+    /// Opens the directory. Returns `None` without `--auto-join`.
+    pub fn open(config: &Config) -> Result<Option<LogDirectory>> {
+        let open = |layout: Layout| {
+            let opened = File::open(&layout.wal)
+                .with_context(|| format!("{} cannot be opened", layout.wal.display()))?;
+            Ok(LogDirectory { layout, opened })
+        };
+        config.auto_join.then(|| open(layout(config))).transpose()
+    }
+
+    /// Waits until its path leads to another log. A volume was then mounted after the member had founded or joined without it.
+    pub async fn until_covered(&self) {
+        let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        loop {
+            if let (Ok(opened), Ok(named)) = (self.opened.metadata(), fs::metadata(&self.layout.wal))
+                && inode(opened) != inode(named)
+                && matches!(bootstrap_of_log(&RealDisk, &self.layout), Ok(Some(_)))
+            {
+                return tracing::warn!(
+                    log = %self.layout.wal.display(),
+                    "a volume with another log covers the files of this member; starting again from the volume"
+                );
+            }
+            tokio::time::sleep(FILE_PAUSE).await;
+        }
     }
 }
 

@@ -317,6 +317,32 @@ async fn a_cluster_moves_to_a_new_machine_and_survives_a_late_volume_and_an_empt
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_that_comes_after_the_founding_replaces_the_empty_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, data) = (machines(1, 1, dir.path(), "http"), dir.path().join("m0"));
+    let mount = |name: &str| {
+        fs::create_dir_all(dir.path().join(name)).unwrap();
+        std::os::unix::fs::symlink(name, data.with_extension("new")).unwrap();
+        fs::rename(data.with_extension("new"), &data).unwrap();
+    };
+    mount("volume");
+    members[0].start();
+    let ids = whole(&members).await;
+    put(&members[0], "k", "v").await;
+    members[0].stop().await;
+    mount("mount-point");
+    members[0].start();
+    assert_ne!(whole(&members).await, ids);
+    put(&members[0], "k", "covered").await;
+    mount("volume");
+    let serves_volume = async || (members[0].status().await?.header?.member_id == ids[0]).then_some(());
+    eventually("the start from the volume", serves_volume).await;
+    assert_eq!(whole(&members).await, ids);
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
+    assert!(dir.path().join("mount-point/member/snap/db").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, archive) = (machines(2, 1, dir.path(), "http"), dir.path().join("archive"));
