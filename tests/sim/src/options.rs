@@ -17,6 +17,7 @@ options of run and soak:
   --steps M          steps of the scheduler until faults stop (12000)
   --members N        founding members, 1 to 7 (drawn)
   --auto-join        members found, join and resize their cluster by themselves
+  --forks            disks of such members go back to any state, and second clusters begin
   --damage           files are damaged, and members repair them
   --clients N        clients (drawn)
   --watchers N       watching clients (drawn)
@@ -43,7 +44,7 @@ options of mutants:
 const THREADS_MAX: usize = 256;
 
 /// Known options: name, whether the option takes a value, and the commands that accept it.
-const KNOWN: [(&str, bool, &[Command]); 25] = {
+const KNOWN: [(&str, bool, &[Command]); 26] = {
     use Command::{Mutants, Run, Soak};
     const RUNS: &[Command] = &[Run, Soak];
     [
@@ -55,6 +56,7 @@ const KNOWN: [(&str, bool, &[Command]); 25] = {
         ("--members", true, RUNS),
         ("--auto-join", false, &[Run, Soak, Mutants]),
         ("--damage", false, &[Run, Soak, Mutants]),
+        ("--forks", false, RUNS),
         ("--clients", true, RUNS),
         ("--watchers", true, RUNS),
         ("--electors", true, RUNS),
@@ -104,6 +106,7 @@ pub(crate) struct Options {
     members: Option<usize>,
     pub(crate) auto_join: bool,
     pub(crate) damage: bool,
+    forks: bool,
     clients: Option<usize>,
     watchers: Option<usize>,
     electors: Option<usize>,
@@ -155,6 +158,9 @@ impl Options {
         if self.minutes.is_some() && self.seeds.is_some() {
             return Err("--minutes and --seeds both say when to end: give one of them".to_owned());
         }
+        if self.forks && self.damage {
+            return Err("--forks and --damage have different checkers: give one of them".to_owned());
+        }
         if self.seeds == Some(0) {
             return Err("--seeds: at least one seed must be run".to_owned());
         }
@@ -171,13 +177,15 @@ impl Options {
         let counts = [self.members, self.clients, self.watchers, self.electors, self.observers, self.users];
         let numbers = counts.iter().any(Option::is_some);
         let faults = self.with.is_some() || !self.without.is_empty() || !self.skip.is_empty();
-        numbers || faults || self.auto_join || self.damage || self.think_us.is_some() || self.steps != STEPS
+        let mode = self.auto_join || self.forks || self.damage;
+        numbers || faults || mode || self.think_us.is_some() || self.steps != STEPS
     }
 
     fn switch(&mut self, name: &str) {
         match name {
             "--shrink" => self.shrink = true,
             "--auto-join" => self.auto_join = true,
+            "--forks" => self.forks = true,
             "--damage" => self.damage = true,
             "--all" => self.all = true,
             _ => self.command = Command::Help,
@@ -217,7 +225,9 @@ impl Options {
     /// Returns the scenario of a seed with the values set on the command line.
     pub(crate) fn scenario(&self, seed: u64) -> Result<Scenario, String> {
         let mut scenario = Scenario::of_seed(seed, self.steps);
-        if self.auto_join {
+        if self.forks {
+            scenario = scenario.with_forks();
+        } else if self.auto_join {
             scenario = scenario.with_auto_join();
         }
         if self.damage {

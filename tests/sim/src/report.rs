@@ -16,7 +16,10 @@ pub const COMMIT: &str = env!("STANCHION_COMMIT");
 pub fn replay_arguments(scenario: &Scenario) -> String {
     let mut arguments = format!("run --seed {} --steps {}", scenario.seed, scenario.steps);
     let mut drawn = Scenario::of_seed(scenario.seed, scenario.steps);
-    if scenario.auto_join {
+    if scenario.forks {
+        arguments.push_str(" --forks");
+        drawn = drawn.with_forks();
+    } else if scenario.auto_join {
         arguments.push_str(" --auto-join");
         drawn = drawn.with_auto_join();
     }

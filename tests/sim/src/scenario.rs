@@ -100,6 +100,9 @@ pub struct Scenario {
     /// without this field.
     #[serde(default)]
     pub auto_join: bool,
+    /// Whether the history forks, in a run with `auto_join`. Defaults to false in replay files without this field.
+    #[serde(default)]
+    pub forks: bool,
     /// Longest interval between two damages of files, in microseconds. With it, the members have checksums and repair
     /// themselves. Defaults to none in replay files without this field.
     #[serde(default)]
@@ -262,6 +265,7 @@ impl Scenario {
             steps,
             members,
             auto_join: false,
+            forks: false,
             damage_us: None,
             wrong_value: false,
             restored: false,
@@ -308,6 +312,25 @@ impl Scenario {
         self.intervention_us = *random.pick(&[300_000, 1_000_000, 1_000_000, 3_000_000]);
         self.faults.extend(random.chance(0.5).then_some(Fault::Rollback));
         Scenario { auto_join: true, ..self }
+    }
+
+    /// Lets a disk return to any earlier state, or a second cluster begin. One client writes. Faults that silence a member are
+    /// off, because a fork can then lose writes.
+    #[must_use]
+    pub fn with_forks(mut self) -> Scenario {
+        self.faults.retain(|fault| matches!(fault, Fault::Clock | Fault::Duplication | Fault::Flags));
+        let quiet = Scenario {
+            watchers: 0,
+            electors: 0,
+            observers: 0,
+            users: 0,
+            lease_share: 0,
+            lock_share: 0,
+            ..self
+        };
+        let timing =
+            Scenario { think_us: 100_000, commit_us: 500_000, election_ticks: 10, pre_vote: true, ..quiet };
+        Scenario { auto_join: true, forks: true, clients: 1, quota_bytes: None, ..timing }
     }
 
     /// Adds damage. One run in ten has [wrong data](Self::with_wrong_data), and the others have

@@ -74,6 +74,14 @@ fn clusters_with_auto_join_become_whole() {
 }
 
 #[test]
+fn forks_end_in_one_cluster_and_lose_no_write() {
+    for seed in 1..=20 {
+        let run = run(&Scenario::of_seed(seed, 1).with_forks(), false);
+        assert_eq!(run.outcome, Outcome::Passed, "{}", run.story);
+    }
+}
+
+#[test]
 fn damaged_members_repair_themselves() {
     for seed in 1..=20 {
         let scenario = Scenario::of_seed(seed, 8000).with_damage();

@@ -71,6 +71,9 @@ impl World {
         self.queue.plan(self.now + INSPECT_US, Event::Inspect);
         self.start_added();
         self.tend_machines();
+        if self.scenario.forks {
+            return self.advance_forks();
+        }
         for slot in 0..self.slots.len() {
             if self.slots[slot].paused_until <= self.now && self.work_random.chance(0.5) {
                 self.examine(slot, false)?;

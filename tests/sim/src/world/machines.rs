@@ -72,7 +72,7 @@ pub(super) struct Life {
 }
 
 impl Machine {
-    fn set_size(&mut self, size: usize) {
+    pub(super) fn set_size(&mut self, size: usize) {
         self.size = size;
         self.sizes.insert(size);
     }
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// Begins to distribute another list. New machines start with it, and stopped ones return.
-    fn set_list(&mut self, size: usize) {
+    pub(super) fn set_list(&mut self, size: usize) {
         self.machines.size = size;
         for n in 0..size {
             if n == self.machines.all.len() {

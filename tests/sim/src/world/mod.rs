@@ -11,7 +11,7 @@
 //! - `leases`: renewals and expiry.
 //! - `supervisor`: executes the decisions of the members' supervisors.
 //! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for descriptors.
-//! - `rollback`: disks of such a run that return to an earlier state.
+//! - `rollback`: disks of such a run that return to an earlier state; `forks`: runs with two histories.
 //! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: wrong data without checksums;
 //!   `restored`: members that start from different snapshots; `impaired`: clusters with too few sound voters for a repair.
 //! - `finish`: inspections and the end of a run.
@@ -21,6 +21,7 @@ mod divergence;
 mod electors;
 mod evidence;
 mod finish;
+mod forks;
 mod impaired;
 mod interventions;
 mod leases;
@@ -49,6 +50,7 @@ use crate::trace::{Trace, What};
 
 use electors::{ELECTION, Elector};
 use finish::{FINISH_STEPS_MAX, Finish};
+use forks::Forks;
 use load::{LOCKS, Op};
 use machines::Machines;
 use node::{Clock, LEAST_TTL, Node, StartWith, Trouble};
@@ -164,6 +166,8 @@ pub struct World {
     held: BTreeMap<usize, (&'static str, i64)>,
     electors: Vec<Elector>,
     machines: Machines,
+    /// The state of a run with `--forks`. It replaces the checkers that know one history.
+    forks: Option<Forks>,
     interventions: u64,
     added: u64,
     finish: Option<Finish>,
@@ -212,6 +216,7 @@ impl World {
             held: BTreeMap::new(),
             electors: Vec::new(),
             machines: Machines::default(),
+            forks: None,
             interventions: 0,
             added: 0,
             finish: None,
@@ -242,7 +247,11 @@ impl World {
 
     /// Creates the initial members and clients, and schedules the first events.
     fn found(&mut self) {
-        if self.scenario.auto_join {
+        if self.scenario.forks {
+            let (forks, size) = Forks::of_seed(self.scenario.seed);
+            self.forks = Some(forks);
+            self.set_list(size);
+        } else if self.scenario.auto_join {
             self.found_machines();
         } else {
             self.found_members();
@@ -306,7 +315,7 @@ impl World {
     pub fn run(&mut self) -> Outcome {
         loop {
             match &self.finish {
-                None if self.steps >= self.scenario.steps => self.heal(),
+                None if self.steps >= self.scenario.steps && !self.scenario.forks => self.heal(),
                 Some(finish) if self.steps - finish.first_step > FINISH_STEPS_MAX => {
                     return Outcome::Failed(format!(
                         "{FINISH_STEPS_MAX} steps after the last fault, the members still keep each other busy"
@@ -364,6 +373,7 @@ impl World {
             Event::Deliver(message) => self.deliver(message)?,
             Event::Database(message, bytes) => self.deliver_database(message, &bytes)?,
             Event::Start(slot) => self.start(slot)?,
+            Event::Client(_) if self.scenario.forks => self.write_to_forks()?,
             Event::Client(client) => self.client_turn(client),
             Event::Arrive(op) => self.arrive(op)?,
             Event::Timeout(op) => self.time_out(op)?,
@@ -548,7 +558,8 @@ impl World {
     fn check_state(&mut self, node: &mut Node) -> Result<(), String> {
         let divergence =
             self.by_id.get(&node.id).and_then(|slot| self.slots[*slot].health.divergence.as_ref());
-        if node.is_stalled()
+        if self.scenario.forks
+            || node.is_stalled()
             || divergence.is_some_and(|divergence| divergence.kind != divergence::Kind::Value)
         {
             return Ok(());

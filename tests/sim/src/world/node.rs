@@ -105,6 +105,7 @@ impl Clock {
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: u64,
+    pub(crate) cluster_id: u64,
     /// Number of this process start, unique within the run.
     pub(crate) start: u64,
     /// Raft, with the operation numbers of waiting reads.
@@ -241,6 +242,7 @@ impl Node {
         }
         Ok(Node {
             id,
+            cluster_id: booted.identity.cluster_id,
             start: with.start,
             checkpoint_random,
             commit_index: consensus.committed(),

@@ -2,6 +2,7 @@
 //!
 //! Raft cannot survive every rollback of a voter. A log therefore returns only while all other members have the entries that it
 //! loses, and never to a time with fewer than three voters: the checkers know one history, and such a log could begin a second one.
+//! `forks` has those cases.
 
 use stanchion_disk::{Faults, SimDisk};
 use stanchion_replica::consensus::LogState;
@@ -43,7 +44,8 @@ impl World {
         }
     }
 
-    fn copy(&self, n: usize, slot: Option<usize>) -> Earlier {
+    /// Copies the disk of machine `n`. `slot` is that of its log.
+    pub(super) fn copy(&self, n: usize, slot: Option<usize>) -> Earlier {
         let disk =
             self.slots[self.machines.all[n].slot].disk.fork(self.steps).expect("a copy needs no system call");
         disk.set_faults(Faults::default());
@@ -99,7 +101,8 @@ impl World {
         }
     }
 
-    fn roll_back(&mut self, n: usize, Earlier { disk, slot }: Earlier) {
+    /// Restarts machine `n` with an earlier disk.
+    pub(super) fn roll_back(&mut self, n: usize, Earlier { disk, slot }: Earlier) {
         let current = self.machines.all[n].slot;
         if slot != Some(current) {
             self.wipe(n, false);

@@ -240,7 +240,9 @@ impl World {
             Bootstrap::Join(identity) => ("joins", *identity),
         };
         self.trace.add(self.now, Some(slot), What::Decided(what, identity.member_id));
-        if std::mem::replace(&mut self.cluster_id, identity.cluster_id) != identity.cluster_id {
+        if std::mem::replace(&mut self.cluster_id, identity.cluster_id) != identity.cluster_id
+            && !self.scenario.forks
+        {
             let all = &self.machines.all;
             let survivor = all.iter().position(|machine| machine.life.has_run);
             // The first machine is in every list, so it knows every agreement unless it has lost its disk.
@@ -276,7 +278,9 @@ impl World {
         self.trace.add(self.now, Some(slot), What::Decided(reason, change.id()));
         let process = self.process_of(slot).expect("it runs");
         let (size, cluster) = (process.size, process.cluster.clone());
-        self.check_change(size, &cluster, change)?;
+        if !self.scenario.forks {
+            self.check_change(size, &cluster, change)?;
+        }
         node.consensus.propose_change(change.to_raft(self.number()));
         self.hand_out(slot, node)
     }

@@ -158,9 +158,13 @@ impl World {
 
     fn lead(&mut self, slot: usize, node: &mut Node, leadership: Leadership) -> Result<(), Trouble> {
         let Leadership { leader, role, term, log } = leadership;
-        self.check_log_state(slot, log)?;
+        if !self.scenario.forks {
+            self.check_log_state(slot, log)?;
+        }
         if role == Role::Leader {
-            self.elections.leads(node.id, term)?;
+            if !self.scenario.forks {
+                self.elections.leads(node.id, term)?;
+            }
             self.trace.add(self.now, Some(slot), What::Leads(term));
         } else {
             self.trace.add(self.now, Some(slot), What::Follows(leader, term));
@@ -295,10 +299,13 @@ impl World {
         if node.is_stalled() {
             return Ok(());
         }
-        self.agree(node, &work)?;
+        let has_ledger = !self.scenario.forks;
+        if has_ledger {
+            self.agree(node, &work)?;
+        }
         let now_ms = node.clock.millis(self.now);
         let was_primary = node.applier().lessor().is_primary();
-        let is_right = !self.has_other_snapshot(slot);
+        let is_right = has_ledger && !self.has_other_snapshot(slot);
         let (ledger, member) = (&mut self.ledger, node.id);
         let mut checked = Ok(());
         let applied = node.machine.apply(now_ms, work, |_, entry, effect| {
@@ -373,6 +380,9 @@ impl World {
             {
                 change.node_id = 0;
             }
+        }
+        if let Some(forks) = &mut self.forks {
+            forks.acknowledge(slot, node.cluster_id, &effects);
         }
         let raft_first = report.precedes_responses();
         if raft_first {

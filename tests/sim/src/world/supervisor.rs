@@ -114,7 +114,8 @@ impl World {
         read >= BARRIER
     }
 
-    fn local(&self, slot: usize, node: &Node) -> Local {
+    /// The state of a member, as its supervisor sees it.
+    pub(super) fn local(&self, slot: usize, node: &Node) -> Local {
         let is_connected =
             |other: &usize| *other != slot && self.slots[*other].node.is_some() && !self.is_cut(*other, slot);
         let (applier, database) = (node.applier(), Database::of(node.applier().store(), node.installed));
@@ -270,8 +271,11 @@ impl World {
             (peer.consensus.leadership().leader, peer.supervisor.condition(&self.local(other, peer)));
         Some(PeerReport {
             is_current: leader != 0 && !peer.is_stalled(),
-            cluster_id: self.cluster_id,
-            members: self.most_advanced()?.applier().cluster().clone(),
+            cluster_id: peer.cluster_id,
+            members: if self.scenario.forks { peer } else { self.most_advanced()? }
+                .applier()
+                .cluster()
+                .clone(),
             status: Some(PeerStatus { member_id: peer.id, leads: leader == peer.id, condition })
                 .filter(|_| !self.is_like_etcd(other) || self.scenario.damage_us.is_none()),
         })
