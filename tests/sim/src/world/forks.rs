@@ -59,7 +59,7 @@ pub(super) struct Forks {
     since: u64,
     /// Size of the second list.
     size: usize,
-    /// The machine whose disk goes back. `None` if volumes are absent instead.
+    /// The machine that gets an earlier disk. `None` if volumes are absent instead.
     victim: Option<usize>,
     /// The disks that will return, by machine.
     disks: BTreeMap<usize, Earlier>,
@@ -207,7 +207,7 @@ impl World {
                 Stage::Growth
             }
             Stage::First => self.take_volumes(),
-            // The last writes must reach the machines whose disks stay.
+            // The last writes must reach the machines that keep their disks.
             Stage::Absence if is_writing => {
                 self.forks().is_writing = false;
                 return Ok(None);

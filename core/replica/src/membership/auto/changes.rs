@@ -135,7 +135,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Returns the stopped voter whose name a learner has at another URL. It must not count towards the majority while further
+    /// Returns the stopped voter that has the name of a learner at another URL. It must not count towards the majority while further
     /// members move.
     fn moved_voter(&self, learner: &Descriptor) -> Option<u64> {
         let has_moved = |it: &&Member| it.name == learner.name && !self.is_listed(it) && !self.round.runs(it);
