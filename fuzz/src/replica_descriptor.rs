@@ -37,6 +37,7 @@ pub(crate) fn run(input: &[u8]) {
         is_current: true,
         connected: Vec::new(),
         revision: 5,
+        keys: 1,
         in_use: 0,
     };
     let mut reconciler = Reconciler::new(settings);
