@@ -10,7 +10,7 @@ use stanchion_condition::{Condition, Damage};
 
 use super::donor::{WaitLog, choose_donor};
 use super::duty::{Context, Next, Task};
-use super::peers::Absence;
+use super::peers::{Absence, PeerReport};
 use super::{Exit, Job, Outcome, Plan};
 use crate::is_mutant;
 use crate::repair::{Part, peers_can_repair};
@@ -130,8 +130,8 @@ pub(super) struct Repair {
     known_from: Option<Duration>,
     /// The journal makes the next start repair the database.
     is_pending: bool,
-    /// Time of the last transfer of the leadership.
-    transferred: Option<Duration>,
+    /// Time and target of the last transfer of the leadership.
+    transferred: Option<(Duration, u64)>,
     waits: WaitLog,
 }
 
@@ -208,14 +208,26 @@ impl Repair {
 
     /// Gives the leadership to a sound voter, if the member [wants a successor](wants_successor).
     fn pass_leadership(&mut self, cx: &mut Context<'_>) {
-        if !wants_successor(cx) || self.transferred.is_some_and(|last| cx.now < last + TRANSFER_PAUSE) {
+        if !wants_successor(cx) || self.transferred.is_some_and(|(last, _)| cx.now < last + TRANSFER_PAUSE) {
             return;
         }
-        let sound =
-            cx.state.peers.current_voters(cx.now).find(|(.., it)| !it.says(Condition::has_damaged_database));
-        if let Some(successor) = sound.map(|(voter, ..)| voter.id) {
-            self.transferred = Some(cx.now);
+        if let Some(successor) = self.successor(cx) {
+            self.transferred = Some((cx.now, successor));
             cx.transfer_leader(successor, "the database of the leader is damaged");
         }
+    }
+
+    /// A current voter with a sound database. If no peer is current, commits may wait for a voter that needs the leader's
+    /// database. The sound voters are then tried in turn, because one of them may have all entries.
+    fn successor(&self, cx: &Context<'_>) -> Option<u64> {
+        let (peers, cluster) = (&cx.state.peers, &cx.local.cluster);
+        let is_sound = |report: &PeerReport| !report.says(Condition::has_damaged_database);
+        if peers.members().is_some() || !peers.others(cluster).all(|member| peers.has_probed(member)) {
+            return peers.current_voters(cx.now).find(|(.., it)| is_sound(it)).map(|(voter, ..)| voter.id);
+        }
+        let sound =
+            peers.others(cluster).filter(|it| !it.is_learner && peers.report(it).is_some_and(is_sound));
+        let last = self.transferred.map_or(0, |(_, id)| id);
+        sound.map(|voter| voter.id).min_by_key(|id| (*id <= last, *id))
     }
 }

@@ -299,6 +299,18 @@ fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
 }
 
 #[test]
+fn a_damaged_leader_without_a_current_peer_tries_the_sound_voters_in_turn() {
+    let mut driver = Driver::serving(5);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Rows);
+    for successor in [3, 5, 3] {
+        driver.answer(&[Peer::Silent, Peer::Lags, Peer::Stalled, Peer::Lags]);
+        assert_eq!(driver.take(), [Action::TransferLeader(successor)]);
+        driver.wait(10 * SECOND);
+    }
+}
+
+#[test]
 fn without_a_spare_voter_only_a_single_member_restarts_for_its_log() {
     let mut driver = Driver::serving(2);
     driver.find(Damage::Rows);
