@@ -93,6 +93,18 @@ fn damaged_members_repair_themselves() {
 }
 
 #[test]
+fn damage_without_a_donor_breaks_no_invariant() {
+    for (seed, what) in [
+        (10_033, "one of two voters votes without its database"),
+        (10_109, "one of two voters has neither its database nor its snapshot file"),
+        (10_159, "the only sound member needs the database of a damaged leader"),
+    ] {
+        let run = run(&Scenario::of_seed(seed, 12_000).with_damage(), false);
+        assert!(!matches!(run.outcome, Outcome::Failed(_)), "{what}: {}", run.story);
+    }
+}
+
+#[test]
 fn former_failures_do_not_return() {
     for (seed, what) in REGRESSIONS {
         let run = run(&Scenario::of_seed(seed, 12_000), false);

@@ -61,6 +61,8 @@ pub(super) struct Health {
     pub(super) lacks_donor: bool,
     /// Its peers have no majority without it, so its next start does not wait for them.
     pub(super) should_vote: bool,
+    /// Its commit index when a damaged leader could not send the database that it needed.
+    pub(super) stranded_at: Option<u64>,
     /// The database has wrong data that no checksum reveals.
     pub(super) divergence: Option<Divergence>,
     /// A program like etcd has written to the database.
@@ -72,7 +74,7 @@ pub(super) struct Health {
 }
 
 /// Opens a member like a server. `report` receives later damage. If `should_vote` is set, a member that needs a donor runs
-/// without its database; the second result says so.
+/// without its database, as does one of two voters. The second result says so.
 pub(super) fn open(
     start: &mut Start,
     report: &Reports,
@@ -91,6 +93,11 @@ pub(super) fn open(
         }
         Ok(Opened::Damaged(recipient)) => Err(Trouble::Damaged(Some(recipient))),
         Err(RepairError::NeedsNewId { .. }) => Err(Trouble::Damaged(None)),
+        Err(RepairError::Alone { .. }) => match start.open_to_vote() {
+            Ok(Some(booted)) => Ok((booted, true)),
+            Ok(None) => Err(Trouble::Damaged(None)),
+            Err(error) => Err(Trouble::Stopped(format!("start: {error}"))),
+        },
         Err(error) => Err(Trouble::Stopped(format!("start: {error}"))),
     }
 }
@@ -460,7 +467,8 @@ fn changed_pages<'a>(before: &'a [u8], after: &'a [u8]) -> impl Iterator<Item = 
 /// Changes a file from `before` to `after`, in memory and on the medium.
 pub(super) fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) {
     let changed = changed_pages(before, after);
-    for (offset, (old, new)) in changed.flat_map(|(start, (old, new))| (start..).zip(old.iter().zip(new))) {
+    let bytes = changed.flat_map(|(start, (old, new))| (start..).zip(old.iter().zip(new)));
+    for (offset, (old, new)) in bytes.filter(|(_, (old, new))| old != new) {
         for bit in (0..8).filter(|bit| (old ^ new) >> bit & 1 == 1) {
             disk.flip_bit(path, offset, bit).expect("the file has just been read");
         }

@@ -12,7 +12,7 @@ use stanchion_wal::{Options, Prepare};
 
 use super::damage::{NOW, journal};
 use super::node::{applier_config, layout};
-use super::{Outcome, World};
+use super::{Outcome, Slot, World};
 use crate::check::UNREADABLE;
 
 impl World {
@@ -22,10 +22,17 @@ impl World {
         voters.filter(|id| !self.is_gone(*id)).filter_map(|id| self.by_id.get(&id).copied()).collect()
     }
 
-    /// The slots of the voters that run, and have found no damage.
+    /// Whether a running member waits for the database of a damaged leader.
+    pub(super) fn is_stranded(&self, slot: usize) -> bool {
+        let Slot { node, health, .. } = &self.slots[slot];
+        node.as_ref().is_some_and(|node| health.stranded_at == Some(node.commit_index))
+    }
+
+    /// The slots of the voters that run, have found no damage, and are not stranded.
     fn sound_voters(&self) -> Vec<usize> {
         let is_sound = |slot: &usize| {
             self.slots[*slot].node.as_ref().is_some_and(|node| node.supervisor.damage().is_none())
+                && !self.is_stranded(*slot)
         };
         self.voter_slots().into_iter().filter(is_sound).collect()
     }

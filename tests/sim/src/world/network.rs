@@ -107,6 +107,10 @@ impl World {
             .get(&to)
             .is_some_and(|&other| self.slots[other].state == State::Up && !self.is_cut(slot, other));
         let Some((snapshot, bytes)) = (if reachable { node.database()? } else { None }) else {
+            if reachable {
+                let place = &mut self.slots[self.by_id[&to]];
+                place.health.stranded_at = place.node.as_ref().map(|receiver| receiver.commit_index);
+            }
             let at = self.now + 50_000;
             self.plan(slot, node, at, Work::SnapshotSent(to, false));
             return Ok(());
