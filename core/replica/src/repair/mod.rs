@@ -373,11 +373,15 @@ fn set_database_aside(disk: &dyn Disk, layout: &Layout, keep: bool) -> Result<()
         .map_err(|source| BootError::Io { path: layout.db.clone(), source })
 }
 
-/// Whether an error of a member's database is damage. No release writes another version of the file format.
+/// Whether an error of a member's database is damage. No release writes another version of the file format. The store creates
+/// only the buckets that it does not find, so one that exists then is out of order.
 fn is_damage(error: &stanchion_mvcc::Error) -> bool {
-    use stanchion_bolt::Error::Version;
+    use stanchion_bolt::Error::{BucketExists, Version};
     error.is_damage()
-        || matches!(error, stanchion_mvcc::Error::File(FileError::Bolt { source: Version { .. }, .. }))
+        || matches!(
+            error,
+            stanchion_mvcc::Error::File(FileError::Bolt { source: Version { .. } | BucketExists { .. }, .. })
+        )
 }
 
 fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
