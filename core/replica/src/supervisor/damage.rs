@@ -155,7 +155,10 @@ impl Task for Repair {
             return Next::Idle;
         }
         let delay = cx.state.peers.time_to_be_known(cx.config.request_timeout);
-        let absence = Absence::Planned { known_from: *self.known_from.get_or_insert(cx.now + delay) };
+        // A member that votes without its database has an empty store, whose revision is 1.
+        let is_empty = cx.state.findings.worst() == Some(Damage::Stalled) && cx.local.database.revision == 1;
+        let absence =
+            Absence::Planned { known_from: *self.known_from.get_or_insert(cx.now + delay), is_empty };
         let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         match (Repair::may_begin(cx, absence, database.is_some()), database) {
             // The record may take long, so the member asks again after it.

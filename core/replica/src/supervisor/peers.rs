@@ -58,7 +58,10 @@ pub(super) enum Absence {
     ///
     /// Damaged members take turns, in the order of their ids. So a damaged peer with a higher id does count, if it has answered
     /// at or after `known_from`. It can then no longer act on an answer in which this member was sound.
-    Planned { known_from: Duration },
+    ///
+    /// Peers in a dispute count only if this member `is_empty`. It then has no keys to give up, and their dispute cannot end
+    /// without its state.
+    Planned { known_from: Duration, is_empty: bool },
     /// It is out of service already, and is about to set its files aside. Each peer that votes counts.
     Ongoing,
 }
@@ -178,8 +181,11 @@ impl Peers {
         let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
             Absence::Ongoing => true,
             Absence::Planned { .. } if report.says(Condition::has_full_disk) => false,
-            Absence::Planned { known_from } if report.says(awaits_repair) => {
+            Absence::Planned { known_from, .. } if report.says(awaits_repair) => {
                 time >= known_from && self.identity.is_some_and(|own| own.member_id < id)
+            }
+            Absence::Planned { is_empty, .. } if report.says(|it| it.damage == Some(Damage::Disputed)) => {
+                is_empty
             }
             Absence::Planned { .. } => !report.says(|condition| condition.damage.is_some()),
         };

@@ -225,7 +225,11 @@ fn the_damaged_member_with_the_lowest_id_leaves_when_the_others_know_of_its_dama
             peers.begin_probe(&url(id));
             peers.record(SECOND, &url(id), peer.report(id, &cluster(3, 0)));
         }
-        assert!(peers.may_leave(SECOND, peers::Absence::Planned { known_from: Duration::ZERO }).is_err());
+        assert!(
+            peers
+                .may_leave(SECOND, peers::Absence::Planned { known_from: Duration::ZERO, is_empty: false })
+                .is_err()
+        );
     }
 }
 
