@@ -202,9 +202,11 @@ async fn hashes_of_compactions_reveal_a_changed_member() {
     corrupt(&members[victim]);
     members[victim].start();
     agreed_leader(&members).await;
-    let revision = put(&members[0], "k0", "false").await;
+    // The changed member refuses writes as soon as it has noticed the difference.
+    let sound = &members[(victim + 1) % 3];
+    let revision = put(sound, "k0", "false").await;
     let compact = pb::CompactionRequest { revision, physical: true };
-    match answered(async || members[0].kv().compact(compact).await).await {
+    match answered(async || sound.kv().compact(compact).await).await {
         Ok(_) => {}
         // An earlier attempt without a response may have succeeded.
         Err(refused) => {
