@@ -373,7 +373,7 @@ fn disguise_as_old(server: &mut Server) {
 #[test]
 fn a_server_without_progress_reports_is_searched_to_the_end() {
     let dir = tempfile::tempdir().unwrap();
-    let mut server = Server::start(dir.path(), &[]);
+    let mut server = Server::start(dir.path(), &["--bcrypt-cost=4"]);
     disguise_as_old(&mut server);
     assert!(run(&server, "endpoint status").contains(", 3.3."));
     assert_eq!(undo(&server, "")["deletions"], json!([]));
