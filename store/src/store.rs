@@ -122,7 +122,8 @@ impl Store {
         Transaction::begin(self.engine())
     }
 
-    /// Runs `work` in a transaction, and commits it. An error or a panic of `work` discards its changes.
+    /// Runs `work` in a transaction, and commits it. An error or a panic of `work` discards its changes. All that `work`
+    /// has read is durable when this returns its result, also an error.
     ///
     /// # Errors
     /// Those of [`begin`](Self::begin), `work` and [`Transaction::commit`].
@@ -131,15 +132,20 @@ impl Store {
         work: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut txn = self.begin()?;
-        let result = work(&mut txn)?;
-        txn.commit()?;
-        Ok(result)
+        let result = work(&mut txn);
+        if result.is_ok() {
+            txn.commit()?;
+        } else {
+            txn.discard()?;
+        }
+        result
     }
 
     /// Runs `work` like [`update`](Self::update), until it is ready. If it is pending, the store discards its changes, and runs it
     /// again after the next change or expiry of any key. Other threads can write meanwhile.
     ///
-    /// The wait has no time limit. To end it, write a key that `work` checks.
+    /// The wait has no time limit. To end it, write a key that `work` checks. [Without the thread](Options::without_thread),
+    /// an expiry ends it only when another thread writes or calls [`maintain`](Self::maintain).
     ///
     /// ```
     /// # use std::{task::Poll, time::Duration};
@@ -161,9 +167,16 @@ impl Store {
     ) -> Result<T, E> {
         loop {
             let mut txn = self.begin()?;
-            if let Poll::Ready(result) = work(&mut txn)? {
-                txn.commit()?;
-                return Ok(result);
+            match work(&mut txn) {
+                Ok(Poll::Ready(result)) => {
+                    txn.commit()?;
+                    return Ok(result);
+                }
+                Err(error) => {
+                    txn.discard()?;
+                    return Err(error);
+                }
+                Ok(Poll::Pending) => {}
             }
             let next = txn.revision();
             drop(txn);

@@ -139,4 +139,11 @@ impl<'s> Transaction<'s> {
         engine.make_durable(revision)?;
         Ok(revision.cast_unsigned())
     }
+
+    /// Discards the changes, and waits until the state that the transaction has read is durable.
+    pub(crate) fn discard(self) -> Result<()> {
+        let (engine, read) = (self.engine, self.revision - 1);
+        drop(self);
+        engine.make_durable(read.cast_signed())
+    }
 }

@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use stanchion_store::disk::{Disk as _, Faults, OpenOptions, SimDisk};
@@ -348,4 +349,19 @@ fn an_error_or_a_panic_discards_an_update() {
     let panics = || store.update(|txn| txn.put("key", "value").map(|()| panic!("in a transaction")));
     assert!(catch_unwind(AssertUnwindSafe(panics)).is_err());
     assert_eq!((store.get("key").unwrap(), store.put("next", "").unwrap()), (None, 2));
+}
+
+#[test]
+fn the_state_that_a_failed_update_has_read_is_durable() {
+    let clock = Clock::default();
+    let store = Store::open_with("db", clock.options(&SimDisk::new(1))).unwrap();
+    store.put_with_ttl("a", "", Duration::from_millis(10)).unwrap();
+    store.put_with_ttl("b", "", Duration::from_millis(20)).unwrap();
+    // Like the change of a concurrent writer, an expiry is in a transaction before it is durable.
+    clock.set(15);
+    assert!(store.update(|txn| txn.get("a")?.ok_or(Error::EmptyKey)).is_err());
+    assert_eq!(store.get("a").unwrap(), None);
+    clock.set(25);
+    assert!(store.update_when(|txn| txn.get("b")?.map(Poll::Ready).ok_or(Error::EmptyKey)).is_err());
+    assert_eq!(store.get("b").unwrap(), None);
 }
