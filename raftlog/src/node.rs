@@ -82,7 +82,8 @@ impl<M: StateMachine> Node<M> {
     /// Stores, sends and applies all output of the raft node, and creates the snapshots that are due.
     ///
     /// `send` takes each message as soon as it may leave. It may lose messages. It should keep the order of those to one node: a
-    /// snapshot that later messages overtake is sent again.
+    /// snapshot that later messages overtake is sent again. The node calls [`RawNode::report_snapshot`] itself and at once, so
+    /// a newer snapshot can follow while one is in transit. Limit the queue to each node, and drop messages when it is full.
     ///
     /// # Errors
     /// An error of the storage, of raft or of the state. After it, and after a panic, each call returns [`Error::Stopped`].
