@@ -30,7 +30,7 @@ pub(super) fn check(c: &Config, s: &Settings) -> Result<(), InvalidConfig> {
     let has_file = c.initial_cluster_file.is_some();
     let refusal = if has_file && (s.is_set("initial-cluster") || c.discovery_srv.is_some()) {
         "--initial-cluster-file replaces --initial-cluster and --discovery-srv; choose one of them".to_owned()
-    } else if has_file && !c.auto_join {
+    } else if has_file && !c.auto_join && !c.force_new_cluster {
         "--initial-cluster-file needs --auto-join".to_owned()
     } else if !c.auto_join {
         return Ok(());
@@ -78,6 +78,7 @@ mod tests {
         let both = list(&format!("{flags} --initial-cluster=default=http://localhost:2380"));
         assert!(both.unwrap_err().contains("choose one"));
         assert!(list(&format!("{flags} --auto-join=false")).unwrap_err().contains("needs --auto-join"));
+        assert!(list(&format!("{flags} --auto-join=false --force-new-cluster")).is_ok());
         for (text, words) in [
             ("\n".to_owned(), "it names no member"),
             ("a=http://a:1\nb=http://A:1".to_owned(), "occurs twice"),
