@@ -17,6 +17,13 @@ for name in "$@"; do
         echo "deploy: $name is no member with a folder; usage: deploy [-l LOGIN] [NAME...]" >&2
         exit 2
     }
+    # A new machine must not begin with a former secret.
+    for file in backup.keys backup.credentials; do
+        [ ! -e "$name/$file" ] || [ ! -e "admin/$file" ] || cmp -s "admin/$file" "$name/$file" || {
+            echo "deploy: $PWD/$name/$file differs from admin/$file. Copy the one that the members use over the other." >&2
+            exit 2
+        }
+    done
 done
 # sudo asks for a password only on a terminal.
 if [ -t 0 ]; then terminal=-t; else terminal=-T; fi

@@ -173,6 +173,18 @@ fn members_get_the_credentials_of_a_bucket() {
 }
 
 #[test]
+fn deploy_refuses_a_former_backup_key() {
+    let (_parent, dir) = created();
+    fs::write(dir.join("admin/backup.keys"), "changed\n").unwrap();
+    // `false` stands for ssh, so that the test reaches no machine.
+    std::os::unix::fs::symlink("/bin/false", dir.join("ssh")).unwrap();
+    let path = format!("{}:/usr/bin:/bin", dir.display());
+    let output = std::process::Command::new("sh").arg(dir.join("deploy")).env("PATH", path).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("a/backup.keys differs"));
+}
+
+#[test]
 fn a_refused_command_changes_nothing() {
     let (parent, dir) = created();
     init(&parent, "client app").unwrap();
