@@ -134,6 +134,7 @@ impl Refusal {
                     "Run 'compaction', 'defrag' and 'alarm disarm', or raise the server's --quota-backend-bytes."
                 }
                 Reason::Compacted => "Read the current revision with 'get KEY -w fields', and begin there.",
+                Reason::NotServing => "The member does not serve yet: 'status' names what it waits for.",
                 Reason::RequestTooLarge => "The server's --max-request-bytes sets the limit.",
                 _ => return None,
             },
@@ -191,5 +192,12 @@ mod tests {
         let unreachable = Refusal::new(Error::Unreachable { reason: "refused".to_owned() });
         assert_eq!(unreachable.as_in_etcd(), "context deadline exceeded");
         assert_eq!(unreachable.with_code(2).exit_code(), 2);
+    }
+
+    #[test]
+    fn a_waiting_member_has_advice() {
+        let message = "there is no connection available".to_owned();
+        let waiting = Refusal::new(Error::Refused { code: Code::Unavailable, message });
+        assert!(waiting.remedy().unwrap().contains("what it waits for"));
     }
 }
