@@ -192,13 +192,21 @@ impl Cluster {
         folder.finish()
     }
 
-    /// Checks that each listed member has its folder.
+    /// Checks that each listed member has its folder, and that it is for the listed host.
     fn check_folders(&self) -> Result<()> {
         for member in &self.members {
             let folder = self.dir.join(&member.name);
             ensure!(
                 folder.is_dir(),
                 "{} is missing. Put it back, or delete its line in {} and run: stanchion init member {}={}",
+                folder.display(),
+                self.dir.join(ADMIN).join("members").display(),
+                member.name,
+                member.host
+            );
+            ensure!(
+                read(&folder.join("stanchion.conf"))?.contains(&member.peer_url()),
+                "{} is for another host. Move it away, delete its line in {} and run: stanchion init member {}={}",
                 folder.display(),
                 self.dir.join(ADMIN).join("members").display(),
                 member.name,

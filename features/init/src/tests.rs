@@ -206,6 +206,13 @@ fn a_refused_command_changes_nothing() {
 }
 
 #[test]
+fn a_host_cannot_be_changed_in_the_list() {
+    let (parent, dir) = created();
+    fs::write(dir.join("admin/members"), "a=https://10.0.0.9:2380\n").unwrap();
+    assert!(init(&parent, "renew").unwrap_err().contains("stanchion init member a=10.0.0.9"));
+}
+
+#[test]
 fn mistakes_are_named_before_a_file_is_written() {
     let parent = TempDir::new().unwrap();
     for (line, words) in [
