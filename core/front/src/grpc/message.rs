@@ -26,6 +26,9 @@ use stanchion_member::{Deferred, Encoded};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+/// Maximum size of the data that the HTTP/2 library gets at once, in bytes. It gives a stream the connection's window for
+/// all of its data, so that a lease renewal would wait for a large part of each list on the connection.
+const TURN_BYTES: usize = 32 << 10;
 
 /// A received message with its memory from the budget, if it is large.
 pub(crate) struct Received {
@@ -239,17 +242,23 @@ pub(crate) enum Answer {
     Ended,
     /// A message in pieces, or plain HTTP.
     Any(Body),
+    /// The rest of a large frame, and the body that follows it.
+    Divided(Box<(Prefixed, Answer)>),
 }
 
-impl HttpBody for Answer {
-    type Data = Prefixed;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Prefixed>, Status>>> {
-        match &mut *self {
+impl Answer {
+    /// Returns the next frame. Only the rest of a divided one has a bounded size.
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Prefixed>, Status>>> {
+        match self {
+            Answer::Divided(divided) => {
+                let (rest, following) = &mut **divided;
+                if let Some(front) = rest.split_front(TURN_BYTES) {
+                    return Poll::Ready(Some(Ok(Frame::data(front))));
+                }
+                let last = std::mem::replace(rest, Prefixed::bare(Bytes::new()));
+                *self = std::mem::replace(following, Answer::Ended);
+                Poll::Ready(Some(Ok(Frame::data(last))))
+            }
             Answer::Message(message) => {
                 if let Some(message) = message.take() {
                     return Poll::Ready(Some(Ok(Frame::data(Prefixed::message(message)))));
@@ -270,10 +279,29 @@ impl HttpBody for Answer {
             }
         }
     }
+}
+
+impl HttpBody for Answer {
+    type Data = Prefixed;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Prefixed>, Status>>> {
+        self.poll_next(context).map_ok(|frame| {
+            frame.map_data(|mut data| {
+                let Some(front) = data.split_front(TURN_BYTES) else { return data };
+                let following = std::mem::replace(&mut *self, Answer::Ended);
+                *self = Answer::Divided(Box::new((data, following)));
+                front
+            })
+        })
+    }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Answer::Message(_) | Answer::Messages(_) => false,
+            Answer::Message(_) | Answer::Messages(_) | Answer::Divided(_) => false,
             Answer::Ended => true,
             Answer::Any(body) => body.is_end_stream(),
         }
@@ -282,7 +310,7 @@ impl HttpBody for Answer {
     fn size_hint(&self) -> SizeHint {
         match self {
             // gRPC responses have no `content-length`.
-            Answer::Message(_) | Answer::Messages(_) => SizeHint::default(),
+            Answer::Message(_) | Answer::Messages(_) | Answer::Divided(_) => SizeHint::default(),
             Answer::Ended => SizeHint::with_exact(0),
             Answer::Any(body) => body.size_hint(),
         }
@@ -354,6 +382,19 @@ mod tests {
         assert_eq!(received(pack(b"plain"), &HeaderMap::new()).await, Err(Code::Internal));
         assert_eq!(received(framed(1, b"no gzip"), &encoding("gzip")).await, Err(Code::Internal));
         assert_eq!(received(pack(b"plain"), &encoding("snappy")).await, Err(Code::Unimplemented));
+    }
+
+    #[tokio::test]
+    async fn a_large_response_takes_short_turns() {
+        let message: Bytes = (0..3 * TURN_BYTES + 1).map(|at| (at % 251) as u8).collect();
+        let parts = vec![message.slice(7..TURN_BYTES + 9), message.slice(TURN_BYTES + 9..)];
+        let mut body = answer(Encoded::<()>::from_parts(message.slice(..7), parts)).into_body();
+        let mut sent = Vec::new();
+        while let Ok(data) = body.frame().await.unwrap().unwrap().into_data() {
+            assert!(data.remaining() <= PREFIX_LEN + TURN_BYTES);
+            sent.put(data);
+        }
+        assert!(sent == framed(0, &message) && body.is_end_stream());
     }
 
     #[tokio::test]

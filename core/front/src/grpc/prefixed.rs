@@ -47,6 +47,25 @@ impl Prefixed {
         Prefixed { prefix: [0; PREFIX_LEN], sent: PREFIX_LEN, part: bytes, later: Vec::new(), later_len: 0 }
     }
 
+    /// Splits off the prefix and the next `len` bytes. Returns `None` unless more than these remain.
+    pub(crate) fn split_front(&mut self, len: usize) -> Option<Prefixed> {
+        if self.part.len() + self.later_len <= len {
+            return None;
+        }
+        let (mut later, mut left) = (Vec::new(), len);
+        while left > 0 {
+            let part = self.part.split_to(left.min(self.part.len()));
+            left -= part.len();
+            later.push(part);
+            self.skip_empty();
+        }
+        later.reverse();
+        let sent = std::mem::replace(&mut self.sent, PREFIX_LEN);
+        let mut front = Prefixed { prefix: self.prefix, sent, part: Bytes::new(), later, later_len: len };
+        front.skip_empty();
+        Some(front)
+    }
+
     fn skip_empty(&mut self) {
         while self.part.is_empty()
             && let Some(next) = self.later.pop()
