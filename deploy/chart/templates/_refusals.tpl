@@ -56,6 +56,10 @@
 {{- with $remedy -}}
 {{- fail (printf "%s in extraEnvVars is not available: remove it, and %s" $variable.name .) -}}
 {{- end -}}
+{{- $probed := printf `http://(0\.0\.0\.0|\[::\]|\[?\$\(\w+\)\]?):%d\b` (int $values.containerPorts.metrics) -}}
+{{- if and (eq $key "ETCD_LISTEN_METRICS_URLS") $variable.value (not (regexMatch $probed (toString $variable.value))) -}}
+{{- fail "ETCD_LISTEN_METRICS_URLS in extraEnvVars lacks the port of the probes: remove it, and set containerPorts.metrics" -}}
+{{- end -}}
 {{- if and (toString $variable.value | contains "/opt/bitnami/") (not (toJson $values.extraVolumeMounts | contains "/opt/bitnami")) -}}
 {{- fail (printf "%s in extraEnvVars names a path of Bitnami's image: use the folders client, peer, token and root in /etc/stanchion" $variable.name) -}}
 {{- end -}}

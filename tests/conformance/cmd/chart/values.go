@@ -132,6 +132,8 @@ func values(r *release) error {
 		"extraEnvVars[0].value=/opt/bitnami/etcd/a":  "/etc/stanchion",
 		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD":    "auth.rbac.rootPassword",
 
+		"extraEnvVars[0].name=ETCD_LISTEN_METRICS_URLS,extraEnvVars[0].value=http://0.0.0.0:2381": "set containerPorts.metrics",
+
 		"extraEnvVars[0].name=ETCD_START_FROM_SNAPSHOT,extraEnvVars[0].value=yes": "set restore.enabled",
 		"extraEnvVars[0].name=ETCD_CFG_MAX_WALS":                                  "set ETCD_MAX_WALS",
 		"extraVolumes[0].name=tmp":                                                "already has a volume tmp",
