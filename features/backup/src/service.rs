@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, anyhow};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use stanchion_disk::RealDisk;
 use stanchion_member::MemberHandle;
+use stanchion_member::condition::Phase;
 use stanchion_observe::metrics::Metrics;
 use stanchion_raft::Entry;
 use stanchion_replica::boot::Layout;
@@ -322,18 +323,28 @@ struct Leader {
     tokio: Handle,
 }
 
+impl Leader {
+    /// Whether the member may belong to a second cluster, which must not take the archive over. A start looks for one.
+    fn may_yield(&self) -> bool {
+        let condition = self.member.condition();
+        condition.yields || condition.phase == Phase::Starting
+    }
+}
+
 impl Source for Leader {
     fn cluster_id(&self) -> u64 {
         self.member.standing().cluster_id
     }
 
     fn has_leader(&self) -> bool {
-        self.member.standing().leader != 0
+        self.member.standing().leader != 0 && !self.may_yield()
     }
 
     fn leads(&self) -> bool {
         let standing = self.member.standing();
-        standing.leader == standing.member_id && standing.raft_term == self.member.raft_status().term
+        standing.leader == standing.member_id
+            && standing.raft_term == self.member.raft_status().term
+            && !self.may_yield()
     }
 
     fn image(&self) -> Result<Image, String> {

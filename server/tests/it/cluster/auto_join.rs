@@ -387,6 +387,39 @@ async fn an_archive_prevents_a_new_cluster_until_it_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_yields_leaves_the_archive_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, earlier) = (machines(3, 1, dir.path(), "http"), dir.path().join("earlier"));
+    let archive = dir.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    members.iter_mut().for_each(|member| member.set("backup-to", archive.to_str().unwrap()));
+    members[0].start();
+    whole(&members[..1]).await;
+    status_says(&members[0], "restorable").await;
+    members[0].stop().await;
+    copy(&members[0], &earlier);
+    write_list(&dir.path().join("members"), &members);
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    put(&members[0], "k", "v").await;
+    for member in &mut members {
+        member.stop().await;
+    }
+
+    // Without a quorum, the others write nothing. The wait is longer than a leader's wait for that silence.
+    put_back(&members[0], &earlier);
+    members[1].start();
+    eventually("the probes", async || probe(&members[1], "/livez")).await;
+    members[0].start();
+    members[0].until_said("refuses all keys").await;
+    tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+    assert!(!members[0].said("the backup begins with a new base"));
+    members[2].start();
+    whole(&members).await;
+    status_says(&members[1], "restorable").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_follows_the_priorities() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path());
