@@ -275,6 +275,11 @@ async fn an_empty_second_cluster_yields_and_the_operator_keeps_the_first() {
         let (_, text) = ctl(member, "put k other");
         assert!(text.contains("a second cluster has the same list"), "{text}");
     }
+    let save = format!("snapshot save {}", dir.path().join("empty.db").display());
+    for command in ["lease keep-alive --once 1", "lease timetolive 1", "lease list", save.as_str()] {
+        let (is_done, text) = ctl(&members[1], &format!("--command-timeout=2s {command}"));
+        assert!(!is_done && !text.contains("not found"), "{command}: {text}");
+    }
     let describes = |status: &String| status.contains("that of m0, m1, m2 has never had a key");
     let status =
         eventually("both sides", async || Some(ctl(&members[0], "status").1).filter(describes)).await;

@@ -265,6 +265,9 @@ impl Inspection for Handle {
     }
 
     fn image(&self) -> Answer<Image> {
+        if self.shared.supervision.yields() {
+            return refused(refusal::SECOND_CLUSTER);
+        }
         maintenance::open_image(self.shared.clone())
     }
 }
@@ -386,7 +389,12 @@ impl Writes for Handle {
 
 impl Leases for Handle {
     fn lease_renew(&self, caller: Caller, id: i64) -> Answer<i64> {
-        Box::pin(self.leases.clone().renew(caller, id))
+        let renewal = self.leases.clone().renew(caller, id);
+        if !self.shared.supervision.yields() {
+            return Box::pin(renewal);
+        }
+        // The other cluster may have the lease. Own ones stay, because the operator may keep this cluster.
+        Box::pin(async move { Some(renewal.await?).filter(|ttl| *ttl > 0).ok_or(refusal::SECOND_CLUSTER) })
     }
 
     fn lease_time_to_live(
@@ -394,10 +402,16 @@ impl Leases for Handle {
         caller: Caller,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Answer<pb::LeaseTimeToLiveResponse> {
+        if self.shared.supervision.yields() {
+            return refused(refusal::SECOND_CLUSTER);
+        }
         Box::pin(self.leases.clone().time_to_live(caller, request))
     }
 
     fn lease_ids(&self, caller: Caller) -> Answer<Vec<i64>> {
+        if self.shared.supervision.yields() {
+            return refused(refusal::SECOND_CLUSTER);
+        }
         Box::pin(self.leases.clone().ids(caller))
     }
 }
