@@ -6,7 +6,9 @@
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,6 +129,13 @@ pub struct LogDirectory {
     layout: Layout,
     /// The open directory keeps its inode number on every file system.
     opened: File,
+    /// Its first [`place`].
+    place: Option<PathBuf>,
+}
+
+/// The path of an open directory, if the system tells it. A move or a lazy unmount changes it, and a mount over it does not.
+fn place(directory: &File) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).ok()
 }
 
 impl LogDirectory {
@@ -135,7 +144,7 @@ impl LogDirectory {
         let open = |layout: Layout| {
             let opened = File::open(&layout.wal)
                 .with_context(|| format!("{} cannot be opened", layout.wal.display()))?;
-            Ok(LogDirectory { layout, opened })
+            Ok(LogDirectory { layout, place: place(&opened), opened })
         };
         config.auto_join.then(|| open(layout(config))).transpose()
     }
@@ -146,6 +155,7 @@ impl LogDirectory {
         loop {
             if let (Ok(opened), Ok(named)) = (self.opened.metadata(), fs::metadata(&self.layout.wal))
                 && inode(opened) != inode(named)
+                && place(&self.opened) == self.place
                 && matches!(bootstrap_of_log(&RealDisk, &self.layout), Ok(Some(_)))
             {
                 return tracing::warn!(

@@ -345,6 +345,14 @@ async fn a_volume_that_comes_after_the_founding_replaces_the_empty_cluster() {
     assert_eq!(whole(&members).await, ids);
     assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
     assert!(dir.path().join("mount-point/member/snap/db").exists());
+
+    // The volume leaves its place, as with a lazy unmount. The covered log must not replace it.
+    if cfg!(target_os = "linux") {
+        fs::rename(dir.path().join("volume"), dir.path().join("detached")).unwrap();
+        mount("mount-point");
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        assert_eq!(id_of(&members[0]).await, ids[0]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
