@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
@@ -23,6 +24,9 @@ use crate::flows::{Permit, READ_BYTES_MAX, Requester};
 const PIECE_WORK: usize = 4;
 /// Maximum size of a piece in bytes. Its work fits into the reserve of the processors, so it does not wait for long reads.
 const PIECE_BYTES_MAX: usize = READ_BYTES_MAX / 4 / PIECE_WORK;
+/// Maximum time for which a range with compacted rows may take no piece while its connection delivers other streams. It blocks
+/// a defragmentation meanwhile.
+const UNREAD_MAX: Duration = Duration::from_secs(60);
 
 /// Converts the encoded pairs of a piece for the wire. The second argument tells whether they are the first of their range.
 pub(crate) type Convert = fn(Bytes, bool) -> Result<Bytes, RpcError>;
@@ -99,16 +103,18 @@ impl Response {
     /// Waits until the next piece is due. Returns its size in bytes, and a processor.
     ///
     /// # Errors
-    /// The compacted rows do not fit into memory, and no stream of the connection has made progress within the request timeout.
+    /// The compacted rows do not fit into memory, and the connection has made no progress within the request timeout, or this
+    /// stream within [`UNREAD_MAX`].
     async fn next_turn(&mut self) -> Result<(usize, Permit), RpcError> {
         let Response { front, requester, rows, taken, ahead, .. } = self;
         if ahead.is_none() && refreshing(&mut **rows, taken.notified()).await.is_none() {
             let unread = rows.sizes().iter().sum();
             *ahead = front.flows.overdraw(unread);
             if ahead.is_none() {
+                let paused = requester.origin.account().paused(front.limits.request_timeout);
                 tokio::select! {
                     () = taken.notified() => {}
-                    () = requester.origin.account().paused(front.limits.request_timeout) => {
+                    _ = timeout(UNREAD_MAX, paused) => {
                         let client = &*requester.flow.client;
                         tracing::warn!(client, unread, "ended a paused range whose rows are compacted");
                         return Err(COMPACTED);
