@@ -33,15 +33,33 @@ pub struct Joined {
 /// # Errors
 /// [`JoinError`].
 pub async fn join(asker: &Asker, given: &NewCluster, max_learners: usize) -> Result<Joined, JoinError> {
-    let urls = urls_of_others(given);
-    let (cluster_id, members) = first_list(asker.within(LIST_TIMEOUT), &urls)
-        .await
-        .ok_or_else(|| JoinError::Silent { urls: urls.iter().cloned().collect::<Vec<_>>().join(", ") })?;
+    let (urls, mut refusal) = (urls_of_others(given), None);
+    // A member that cannot apply entries has an old list, so each one is asked.
+    for url in &urls {
+        let Some((cluster_id, members)) = list(&asker.within(LIST_TIMEOUT), url).await else { continue };
+        match find_in(asker, given, max_learners, cluster_id, &members).await {
+            Err(error @ (JoinError::Count { .. } | JoinError::Unmatched { .. })) => {
+                refusal.get_or_insert(error);
+            }
+            found => return found,
+        }
+    }
+    Err(refusal.unwrap_or_else(|| JoinError::Silent { urls: Vec::from_iter(urls).join(", ") }))
+}
+
+/// Finds this member in the list of a running one.
+async fn find_in(
+    asker: &Asker,
+    given: &NewCluster,
+    max_learners: usize,
+    cluster_id: u64,
+    members: &[MemberInfo],
+) -> Result<Joined, JoinError> {
     if members.len() != given.members.len() {
         return Err(JoinError::Count { running: members.len(), given: given.members.len() });
     }
     let mut own = None;
-    for member in &members {
+    for member in members {
         let unmatched = || JoinError::Unmatched { id: member.id, urls: member.peer_urls.join(", ") };
         let name = name_in(given, &member.peer_urls).await.ok_or_else(unmatched)?;
         if name == given.name {
@@ -91,15 +109,6 @@ fn urls_of_others(given: &NewCluster) -> BTreeSet<String> {
     let own = own_urls(given);
     let all = given.members.iter().flat_map(|(_, urls)| urls.clone());
     all.filter(|url| !own.contains(url)).collect()
-}
-
-async fn first_list(asker: Asker, urls: &BTreeSet<String>) -> Option<(u64, Vec<MemberInfo>)> {
-    for url in urls {
-        if let Some(list) = list(&asker, url).await {
-            return Some(list);
-        }
-    }
-    None
 }
 
 /// Requests the member list from one URL.
