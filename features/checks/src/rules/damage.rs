@@ -14,10 +14,12 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
 }
 
 pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
+    // While members differ, a damaged one may have the last right copy.
+    let members_differ = damage.iter().any(Damage::is_difference);
     let finding = |damage: Damage| {
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
-        } else if damage.is_difference() {
+        } else if members_differ {
             (Severity::Error, "see \"Members with different data\" in docs/emergencies.md")
         } else if cluster.membership().voters().count() > 2 {
             (

@@ -109,6 +109,17 @@ fn a_member_with_more_writes_or_with_checksums_is_not_outvoted() {
 }
 
 #[test]
+fn a_damaged_member_is_not_replaced_while_members_differ() {
+    use stanchion_member::condition::{self, Condition, Damage};
+    let mut cluster = cluster(3);
+    for (seen, damage) in cluster.members.iter_mut().zip([Damage::Rows, Damage::Disputed]) {
+        let condition = Condition { damage: Some(damage), ..Condition::default() };
+        seen.answer.as_mut().unwrap().status.errors = condition::to_errors(&condition);
+    }
+    assert!(super::damage::check(&cluster)[0].remedy.contains("Members with different data"));
+}
+
+#[test]
 fn a_healthy_cluster_has_no_findings() {
     assert_eq!(check(&cluster(3)), []);
     assert_eq!(check(&cluster(1)), []);
