@@ -226,7 +226,6 @@ impl Start {
                     Err(error) => return Err(error.into()),
                 };
                 if recipient.has_peers() {
-                    self.allow(journal, &what, now)?;
                     return Ok(Opened::Damaged(Box::new(recipient)));
                 }
                 drop(recipient);
@@ -285,8 +284,12 @@ impl Start {
         }
     }
 
-    /// Fails unless another repair is allowed.
-    fn allow(&self, journal: &Journal, what: &str, now: Now) -> Result<(), RepairError> {
+    /// Checks that another repair is allowed. After [`Opened::Damaged`], a refusal ends the member only when the others can
+    /// serve without it.
+    ///
+    /// # Errors
+    /// [`RepairError::Off`] and [`RepairError::BadDisk`].
+    pub fn allow(&self, journal: &Journal, what: &str, now: Now) -> Result<(), RepairError> {
         let (what, repairs) = (what.to_owned(), journal.repairs_within_a_day(now.seconds));
         match self.repairs_per_day {
             0 => Err(RepairError::Off { what, journal: self.layout.repairs.clone() }),

@@ -295,6 +295,22 @@ async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() 
     all_have_the_same_history(&members).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_repairs_votes_while_the_others_need_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("max-repairs-per-day", "0")])).await;
+    members[0].stop().await;
+    members[1].kill();
+    std::fs::write(file(&members[0], "member/snap/db"), vec![7; 1 << 16]).unwrap();
+    members[0].start();
+    members[0].until_said("votes without its database").await;
+    put(&members[2], "other", "with a voter without repairs").await;
+
+    members[1].start();
+    assert_eq!(members[0].ended().await.code(), Some(1));
+    assert!(members[0].said("repairs are off"));
+}
+
 /// The member used to leave as soon as it found the damage, which ended the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {

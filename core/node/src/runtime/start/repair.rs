@@ -41,7 +41,12 @@ pub(crate) async fn open_repaired(
             Err(error) => return Err(error.into()),
         };
         let hints = hints(&recipient, config);
+        let refusal = supervision.journal.change(|journal| {
+            let what = &journal.pending().expect("the repair has not ended").what;
+            start.allow(journal, what, now(&start.layout)).err()
+        });
         let repair = Repair {
+            refusal,
             asker: Asker::with_dialler(config.request_timeout, config.peers.dialler.clone()),
             identity: recipient.identity(),
             layout: &start.layout,
@@ -102,6 +107,8 @@ fn now(layout: &Layout) -> Now {
 
 /// The replacement of a damaged database.
 struct Repair<'a> {
+    /// The reason why no further repair is allowed.
+    refusal: Option<RepairError>,
     asker: Asker,
     identity: Identity,
     layout: &'a Layout,
@@ -132,14 +139,20 @@ impl From<BootError> for Failure {
 
 impl Repair<'_> {
     async fn run(
-        self,
+        mut self,
         hints: &BTreeSet<String>,
         election_timeout: Duration,
         may_vote: bool,
     ) -> Result<Ended, StartError> {
         let (mut search, clock) = (DonorSearch::new(Some(self.identity), election_timeout), Instant::now());
         loop {
-            match search_round(&mut search, &self.asker, hints, clock).await {
+            let plan = search_round(&mut search, &self.asker, hints, clock).await;
+            if matches!(plan, Plan::NewId | Plan::Fetch { .. })
+                && let Some(refusal) = self.refusal.take()
+            {
+                return Err(refusal.into());
+            }
+            match plan {
                 Plan::Wait(_) if may_vote && search.should_vote(clock.elapsed()) => {
                     return Ok(Ended::VoteNeeded);
                 }
