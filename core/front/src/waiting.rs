@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::ready;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::StatusCode;
@@ -12,7 +12,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use serde_json::json;
-use stanchion_member::refusal::NOT_SERVING_YET;
+use stanchion_member::Member;
+use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET};
 use stanchion_observe::metrics::Metrics;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -44,13 +45,15 @@ pub enum Awaited {
     /// A connection that can only carry gRPC is closed, so that clients choose another member before they send a call. With
     /// TLS, HTTP/2 also carries pages. Calls then get the refusal that etcd's client repeats, here or elsewhere.
     Vote,
+    /// The repair of its database. It votes, and its metrics have its condition. Calls are treated as with `Vote`.
+    Repair(Weak<dyn Member>),
     /// Its first data. Calls and probes fail at once with the reason.
     Data(Arc<dyn Obstacle>),
 }
 
 impl Awaited {
     fn closes_grpc(&self) -> bool {
-        matches!(self, Awaited::Vote)
+        matches!(self, Awaited::Vote | Awaited::Repair(_))
     }
 }
 
@@ -120,11 +123,16 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
     if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let mut response = text(StatusCode::OK, "application/grpc", "");
         let refused = match awaited {
-            Awaited::Vote => Status::from(NOT_SERVING_YET),
+            Awaited::Vote | Awaited::Repair(_) => Status::from(NOT_SERVING_YET),
             Awaited::Data(obstacle) => Status::failed_precondition(obstacle.reason()),
         };
         status::add(response.headers_mut(), &refused);
         return response;
+    }
+    if let Awaited::Repair(member) = awaited
+        && let Some(member) = member.upgrade()
+    {
+        member.refresh(metrics);
     }
     match request.uri().path() {
         "/livez" | "/livez/serializable_read" => text(StatusCode::OK, PLAIN, "ok\n"),
@@ -135,6 +143,7 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
         "/health" => {
             let reason = match awaited {
                 Awaited::Vote => "NO VOTER".to_owned(),
+                Awaited::Repair(_) => DAMAGED.to_string(),
                 Awaited::Data(obstacle) => obstacle.reason(),
             };
             let health = json!({ "health": "false", "reason": reason });
@@ -143,6 +152,7 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
         _ => {
             let reason = match awaited {
                 Awaited::Vote => "this process is no voter yet; see 'stanchion ctl status'".to_owned(),
+                Awaited::Repair(_) => DAMAGED.to_string(),
                 Awaited::Data(obstacle) => obstacle.reason(),
             };
             refusal(StatusCode::SERVICE_UNAVAILABLE, reason + "\n")

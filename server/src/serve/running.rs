@@ -8,7 +8,7 @@ use anyhow::Result;
 use stanchion_api::membershippb::Attributes;
 use stanchion_otlp::Exporter;
 use stanchion_startup::announce;
-use stanchion_startup::auto_join::LogDirectory;
+use stanchion_startup::auto_join::{LogDirectory, turn_clients_away};
 use stanchion_startup::bootstrap::{new_cluster, report_ignored_members};
 use stanchion_startup::settings::limits;
 use tokio::task::JoinSet;
@@ -18,7 +18,7 @@ use super::starting::{Parts, Step, failed};
 use crate::config::Config;
 use crate::embedded::Error;
 use crate::features::{http_services, start_tracing};
-use crate::front::{EventLoops, Front, Listener, Offer, Security, Servers};
+use crate::front::{Awaited, EventLoops, Front, Listener, Offer, Security, Servers};
 use crate::member::MemberHandle;
 use crate::member::condition::Damage;
 use crate::runtime::Runtime;
@@ -100,9 +100,16 @@ impl Running {
             }
             anyhow::Ok(())
         };
+        let probes = async {
+            if !only_votes(member) {
+                return parts.serve_probes(config.auto_join).await;
+            }
+            let awaited = Awaited::Repair(Arc::downgrade(member));
+            turn_clients_away(&parts.listeners, &parts.tls, &parts.metrics, awaited).await
+        };
         tokio::select! {
             ready = ready => ready?,
-            never = parts.serve_probes(config.auto_join || only_votes(member)) => match never? {},
+            never = probes => match never? {},
             never = peers::report_other_clusters(&parts.asker, member) => match never {},
         }
         // With --auto-join, the cluster follows the list.

@@ -282,6 +282,8 @@ async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() 
         put(&members[2], "other", "with a voter without a database").await;
     }
     assert_eq!(std::fs::read(&db).unwrap(), garbage);
+    let stalled = r#"stanchion_member_condition{cause="stalled"}"#;
+    eventually("the condition", async || super::backup::metric(&members[0], stalled)).await;
     for command in ["status", "doctor"] {
         eventually(command, async || {
             ctl(&members[2], command).1.contains("found its database damaged").then_some(())
