@@ -69,6 +69,9 @@ pub(super) struct Running {
     /// The [sides](Self::side) that the operator has removed.
     #[serde(default)]
     pub(super) removed_sides: Vec<u64>,
+    /// Whether it yields to a rival.
+    #[serde(default)]
+    pub(super) yields: bool,
 }
 
 impl Running {

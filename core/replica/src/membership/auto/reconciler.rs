@@ -119,6 +119,7 @@ impl Reconciler {
             keys: view.keys,
             in_use: view.in_use,
             removed_sides: self.rivals.removed_sides().to_vec(),
+            yields: self.rivals.yields(),
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
         Descriptor { name, peer_urls, list: list.cloned(), state: State::Running(running) }

@@ -133,7 +133,9 @@ impl Rival {
         if continues(&self.running, ours) {
             return self.has_served || ours.voters().count() <= list.members().count() / 2;
         }
-        self.has_served && outranks(&self.running, ours)
+        // The data of the serving side changes. If exactly one side yields, that decision stays.
+        let is_decided = ours.yields != self.running.yields;
+        self.has_served && if is_decided { ours.yields } else { outranks(&self.running, ours) }
     }
 }
 

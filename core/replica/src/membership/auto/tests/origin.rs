@@ -187,6 +187,22 @@ fn a_larger_cluster_yields_only_with_far_fewer_writes_and_keys() {
 }
 
 #[test]
+fn deletions_on_the_serving_side_do_not_swap_the_sides() {
+    let (mut alone, mut three) = (Running::new(&[3]), Running::new(&[1, 2, 3]));
+    alone.give(&[3], &list(&[1, 2, 3]));
+    (alone.revision, alone.keys, alone.cluster_id) = (100, 21, 8);
+    let (mut small, mut large) = (Reconciler::new(settings(3)), Reconciler::new(settings(1)));
+    for (revision, keys) in [(13, 12), (17, 8), (18, 7)] {
+        (three.revision, three.keys) = (revision, keys);
+        let shown = large.descriptor(&three.view(1), three.list(1));
+        small.decide(Duration::ZERO, &alone.view(3), alone.list(3), &answers([shown]));
+        let shown = small.descriptor(&alone.view(3), alone.list(3));
+        large.decide(Duration::ZERO, &three.view(1), three.list(1), &answers([shown]));
+        assert_eq!((small.yields(), large.yields()), (true, false), "{keys} keys");
+    }
+}
+
+#[test]
 fn the_printed_command_makes_the_other_cluster_join() {
     let (mut kept, mut other) = (Running::new(&[1]), Running::new(&[2]));
     kept.give(&[1], &list(&[1, 2]));
