@@ -280,6 +280,26 @@ fn undo_and_rebuild_refuse_the_archive_from_before_an_empty_start() {
     assert!(refused.contains("the member's log lacks its last entries"), "{refused}");
 }
 
+#[test]
+fn an_equal_old_key_does_not_prove_an_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let server = Server::start(dir.path(), &["--backup-to=archive"]);
+    for command in ["put /app/a twin", "put /version 1"] {
+        run(&server, command);
+    }
+    server.line("the backup has a new base");
+    server.stop(Signal::TERM);
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
+    let server = Server::start(dir.path(), &[]);
+    for command in ["put /app/a own", "put /version 1", "del /app/a", "compaction 4"] {
+        run(&server, command);
+    }
+    let refused = fails(&server, &format!("undo /app/ --from {} --to 3 --yes", archive.display()));
+    assert!(refused.contains("nothing shows that"), "{refused}");
+}
+
 /// Runs `stanchion util`, and returns its errors if it fails.
 fn util(dir: &Path, command: &str) -> Result<(), String> {
     let mut util = Command::new(env!("CARGO_BIN_EXE_stanchion"));

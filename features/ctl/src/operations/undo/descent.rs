@@ -15,7 +15,7 @@ const PAIRS: u8 = 16;
 /// Result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Match {
-    /// The cluster has compacted the state, and no compared key is as old.
+    /// The cluster has compacted the state, and no key contradicts it. Two clusters can begin with the same writes.
     Unknown,
     Same,
     Differs,
@@ -41,7 +41,7 @@ pub(super) async fn compare(client: &Client, state: &State, prefix: &[u8]) -> Re
                 let present = read(0).await.map_err(refused)?.kvs;
                 for pair in present.iter().filter(|pair| pair.create_revision <= state.revision) {
                     found = found.max(match state.pairs(&pair.key, &[], 1)?.0.first() {
-                        Some(old) if old == pair => Match::Same,
+                        Some(old) if old == pair => Match::Unknown,
                         Some(old)
                             if old.create_revision == pair.create_revision
                                 && pair.mod_revision > state.revision =>
