@@ -33,6 +33,9 @@
 {{- if and (toString $values.pdb.minAvailable) (toString $values.pdb.maxUnavailable) $values.pdb.create -}}
 {{- fail "pdb.minAvailable and pdb.maxUnavailable are both set: choose one" -}}
 {{- end -}}
+{{- if ne (values $values.containerPorts | toStrings | uniq | len) (len $values.containerPorts) -}}
+{{- fail "containerPorts has a port twice: give client, peer and metrics one each" -}}
+{{- end -}}
 {{- with $values.service -}}
 {{- if not (has (int .ports.client) (list 2379 (include "stanchion.port" $ | int))) -}}
 {{- fail "service.ports.client differs from service.port, to which the parent chart connects: set both to the same port" -}}

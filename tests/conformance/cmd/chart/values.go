@@ -113,6 +113,7 @@ func values(r *release) error {
 
 	for values, text := range map[string]string{
 		"replicaCount=2":                             "replicaCount",
+		"containerPorts.metrics=2379":                "a port twice",
 		"replicas=5":                                 "replicas",
 		"image.repository=":                          "push Stanchion's image",
 		"image.repository=bitnamilegacy/etcd":        "contains etcd",
