@@ -51,6 +51,9 @@
 {{- $switches := dict
   "ETCD_START_FROM_SNAPSHOT" "set restore.enabled and restore.snapshot"
   "ETCD_DISASTER_RECOVERY" "set backup.to or backup.existingClaim" -}}
+{{- /* The list of members depends on these settings. */ -}}
+{{- $settings := include "stanchion.settings" . | fromYaml -}}
+{{- $fixed := pick $settings "ETCD_AUTO_JOIN" "ETCD_NAME" "ETCD_INITIAL_CLUSTER_FILE" "ETCD_INITIAL_ADVERTISE_PEER_URLS" -}}
 {{- range $variable := include "stanchion.expand" (list . $values.extraEnvVars) | fromYamlArray -}}
 {{- $key := toString $variable.name -}}
 {{- $remedy := get $variables $key -}}
@@ -59,9 +62,18 @@
 {{- with $remedy -}}
 {{- fail (printf "%s in extraEnvVars is not available: remove it, and %s" $variable.name .) -}}
 {{- end -}}
-{{- $probed := printf `http://(0\.0\.0\.0|\[::\]|\[?\$\(\w+\)\]?):%d\b` (int $values.containerPorts.metrics) -}}
-{{- if and (eq $key "ETCD_LISTEN_METRICS_URLS") $variable.value (not (regexMatch $probed (toString $variable.value))) -}}
-{{- fail "ETCD_LISTEN_METRICS_URLS in extraEnvVars lacks the port of the probes: remove it, and set containerPorts.metrics" -}}
+{{- if and (hasKey $fixed $key) (ne (toString $variable.value) (get $fixed $key)) -}}
+{{- fail (printf "%s in extraEnvVars is not available: remove it; the chart's list of members needs %s" $key (get $fixed $key)) -}}
+{{- end -}}
+{{- /* The services, the peers and the probes connect to the pod's address, with the chart's scheme and port. */ -}}
+{{- range $kind, $port := $values.containerPorts -}}
+{{- if eq $key (printf "ETCD_LISTEN_%s_URLS" (upper $kind)) -}}
+{{- $url := get $settings $key -}}
+{{- $reached := printf `(^|,) *%s://(0\.0\.0\.0|\[::\]|\[?\$\(\w+\)\]?):%d *(,|$)` (splitList ":" $url | first) (int $port) -}}
+{{- if not (regexMatch $reached (toString $variable.value)) -}}
+{{- fail (printf "%s in extraEnvVars lacks %s: add that URL, or remove the variable and set containerPorts.%s" $key $url $kind) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- if and (toString $variable.value | contains "/opt/bitnami/") (not (toJson $values.extraVolumeMounts | contains "/opt/bitnami")) -}}
 {{- fail (printf "%s in extraEnvVars names a path of Bitnami's image: use the folders client, peer, token and root in /etc/stanchion" $variable.name) -}}

@@ -59,6 +59,7 @@ func values(r *release) error {
 		{"networkPolicy.allowExternalEgress=false,networkPolicy.extraEgress[0].ports[0].port=443,resourcesPreset=large,pdb.maxUnavailable=0," +
 			"metrics.useSeparateEndpoint=true,service.peerPortNameOverride=raft,auth.peer.secureTransport=true,auth.peer.useAutoTLS=true",
 			[]string{"port: 53", "port: 443", "memory: 3Gi", "maxUnavailable: 0", "targetPort: metrics", "raft-ssl"}},
+		{"extraEnvVars[0].name=ETCD_LISTEN_CLIENT_URLS,extraEnvVars[0].value=http://[::]:2379", []string{"http://[::]:2379"}},
 		{"podSecurityContext.enabled=false,extraEnvVars[0].name=A,extraEnvVars[0].value=$(MY_POD_IP)",
 			[]string{"runAsUser: 1001", "status.podIP"}},
 		{"replicaCount=1,restore.enabled=true,restore.snapshot=/saved.db,extraEnvVars[0].name=ETCD_WAL_DIR,extraEnvVars[0].value=/log/wal," +
@@ -134,6 +135,12 @@ func values(r *release) error {
 		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD":    "auth.rbac.rootPassword",
 
 		"extraEnvVars[0].name=ETCD_LISTEN_METRICS_URLS,extraEnvVars[0].value=http://0.0.0.0:2381": "set containerPorts.metrics",
+		"extraEnvVars[0].name=ETCD_LISTEN_METRICS_URLS,extraEnvVars[0].value=":                    "set containerPorts.metrics",
+		"extraEnvVars[0].name=ETCD_LISTEN_CLIENT_URLS,extraEnvVars[0].value=http://0.0.0.0:12379": "set containerPorts.client",
+		"extraEnvVars[0].name=ETCD_LISTEN_CLIENT_URLS,extraEnvVars[0].value=https://0.0.0.0:2379": "lacks http://0.0.0.0:2379",
+		"extraEnvVars[0].name=ETCD_LISTEN_PEER_URLS,extraEnvVars[0].value=http://127.0.0.1:2380":  "set containerPorts.peer",
+		"extraEnvVars[0].name=ETCD_NAME,extraEnvVars[0].value=a":                                  "list of members needs $(MY_POD_NAME)",
+		"extraEnvVars[0].name=ETCD_AUTO_JOIN,extraEnvVars[0].value=false":                         "list of members needs true",
 
 		"extraEnvVars[0].name=ETCD_START_FROM_SNAPSHOT,extraEnvVars[0].value=yes": "set restore.enabled",
 		"extraEnvVars[0].name=ETCD_CFG_MAX_WALS":                                  "set ETCD_MAX_WALS",
