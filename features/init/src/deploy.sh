@@ -9,12 +9,17 @@ if [ "${1:-}" = -l ] && [ $# -gt 1 ]; then
 fi
 cd "$(dirname "$0")"
 # Lines with a name and a host.
-members=$(sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p' admin/members)
+entries() { sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p' "$1"; }
+members=$(entries admin/members)
 host_of() { echo "$members" | awk -v "name=$1" '$1 == name { print $2 }'; }
 [ $# -gt 0 ] || set -- $(echo "$members" | cut -d ' ' -f 1)
 for name in "$@"; do
     [ -n "$(host_of "$name")" ] && [ -d "$name" ] || {
         echo "deploy: $name is no member with a folder; usage: deploy [-l LOGIN] [NAME...]" >&2
+        exit 2
+    }
+    [ "$(entries "$name/members" | sort)" = "$(echo "$members" | sort)" ] || {
+        echo "deploy: admin/members has changed. First run: stanchion init renew --dir '$PWD'" >&2
         exit 2
     }
     # A new machine must not begin with a former secret.

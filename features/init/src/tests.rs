@@ -172,16 +172,28 @@ fn members_get_the_credentials_of_a_bucket() {
     assert_eq!(fs::read(copy).unwrap(), fs::read(file).unwrap());
 }
 
-#[test]
-fn deploy_refuses_a_former_backup_key() {
+/// Returns the message of `deploy` after a change of a file.
+fn refusal_of_deploy(file: &str, content: &str) -> String {
     let (_parent, dir) = created();
-    fs::write(dir.join("admin/backup.keys"), "changed\n").unwrap();
+    fs::write(dir.join(file), content).unwrap();
     // `false` stands for ssh, so that the test reaches no machine.
     std::os::unix::fs::symlink("/bin/false", dir.join("ssh")).unwrap();
     let path = format!("{}:/usr/bin:/bin", dir.display());
     let output = std::process::Command::new("sh").arg(dir.join("deploy")).env("PATH", path).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("a/backup.keys differs"));
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn deploy_refuses_a_former_backup_key() {
+    assert!(refusal_of_deploy("admin/backup.keys", "changed\n").contains("a/backup.keys differs"));
+}
+
+#[test]
+fn deploy_refuses_a_former_list() {
+    for list in ["a=https://10.0.0.9:2380\n", "a=https://10.0.0.1:2380\n"] {
+        assert!(refusal_of_deploy("admin/members", list).contains("stanchion init renew"), "{list}");
+    }
 }
 
 #[test]
