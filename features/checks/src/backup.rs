@@ -56,6 +56,11 @@ impl Backup {
         } else {
             let remedy = "check the target of --backup-to: space, permissions and network; the leader's log has the error";
             match age_seconds {
+                // Only a leader reads the archive back.
+                None if leader.is_none() => {
+                    let remedy = "check the archive itself with `stanchion util backup verify`";
+                    Some(("no leader answers, so the state of the archive is unknown".to_owned(), remedy))
+                }
                 None => {
                     let remedy = "after a start, repeat this in a minute. If it lasts, check the target of --backup-to: \
                                   space, permissions and network; the leader's log has the error";
@@ -104,8 +109,12 @@ mod tests {
 
     /// The lines at the time 1000 for members with these metrics. The first one leads.
     fn lines(pages: &[&str]) -> Option<String> {
+        lines_with(1, pages)
+    }
+
+    fn lines_with(leader: u64, pages: &[&str]) -> Option<String> {
         let member = |(id, page): (u64, &&str)| {
-            let status = StatusResponse { leader: 1, ..Default::default() };
+            let status = StatusResponse { leader, ..Default::default() };
             let metrics = Ok(Metrics::parse(&format!("{ARCHIVED} {page}")));
             let member = Member { id, name: format!("m{id}"), ..Default::default() };
             Seen { member, answer: Ok(Answer { endpoint: String::new(), status, metrics }) }
@@ -113,6 +122,11 @@ mod tests {
         let members = (1..).zip(pages).map(member).collect();
         Backup::at(&Cluster { members, unusable: Vec::new(), at: Instant::now() }, 1000.0)
             .map(|it| it.lines())
+    }
+
+    #[test]
+    fn a_member_that_never_led_does_not_judge_the_archive() {
+        assert!(lines_with(0, &["1"]).unwrap().contains("the state of the archive is unknown"));
     }
 
     #[test]
