@@ -64,20 +64,25 @@ impl Shared {
         Ok(Some(self.member.members(false).await?.iter().map(describe).collect()))
     }
 
-    /// Returns the findings of `ctl doctor` that need no other member.
-    pub(crate) async fn checks(&self) -> Result<Value, RpcError> {
+    /// Returns the findings of `ctl doctor` that follow from this member's state and the reports of the others.
+    pub(crate) async fn checks(self: &Arc<Self>) -> Result<Value, RpcError> {
+        let members = self.member.members(false).await?;
+        self.ask_members(&members, WAIT).await;
+        let status_of =
+            |member: &pb::Member| Some((member.id, self.reports.current(member.id)?.status()?.clone()));
+        let reported = members.iter().filter_map(status_of).collect();
         let standing = self.member.standing();
         self.member.refresh(&self.metrics);
         let metrics = self.metrics.render().map_err(RpcError::unknown)?;
         let status = self.member.status().await?;
         let standpoint = Standpoint {
-            members: self.member.members(false).await?,
+            members,
             connected: self.connected(),
             status: pb::StatusResponse { header: Some(standing.header(standing.revision)), ..status },
             metrics: String::from_utf8_lossy(&metrics).into_owned(),
             has_access_control: self.member.auth_is_enabled(),
         };
-        Ok(json!({"findings": standpoint.check(unix_seconds())}))
+        Ok(json!({"findings": standpoint.check_with(reported, unix_seconds())}))
     }
 
     /// Returns the ids of the other members that are connected to this one.

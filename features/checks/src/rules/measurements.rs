@@ -74,7 +74,7 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
     ))
 }
 
-fn disk_space(seen: &Seen, answer: &Answer) -> Option<Finding> {
+pub(super) fn disk_space(seen: &Seen, answer: &Answer) -> Option<Finding> {
     let free = answer.disk_free().map(|free| format!(" ({} are free)", size(free))).unwrap_or_default();
     let (severity, fact) = match answer.space() {
         FreeSpace::Enough => return None,

@@ -1,5 +1,6 @@
 //! The checks of one member from inside its own process, for its console.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use stanchion_api::etcdserverpb as pb;
@@ -28,6 +29,12 @@ impl Standpoint {
     /// Runs the checks that need no other member, errors first. `now` is the Unix time in seconds.
     #[must_use]
     pub fn check(self, now: f64) -> Vec<Finding> {
+        self.check_with(BTreeMap::new(), now)
+    }
+
+    /// Same as [`check`](Self::check), with the statuses that other members have reported, by id.
+    #[must_use]
+    pub fn check_with(self, mut reported: BTreeMap<u64, pb::StatusResponse>, now: f64) -> Vec<Finding> {
         let own = self.status.header.as_ref().map_or(0, |header| header.member_id);
         let metrics = Metrics::parse(&self.metrics);
         let seen = |member: pb::Member| {
@@ -42,16 +49,14 @@ impl Standpoint {
         let members: Vec<Seen> = self.members.into_iter().map(seen).collect();
         let connected: Vec<String> =
             members.iter().filter(|seen| self.connected.contains(&seen.member.id)).map(Seen::name).collect();
-        let cluster = Cluster { members, unusable: Vec::new(), at: Instant::now() };
+        let mut cluster = Cluster { members, unusable: Vec::new(), at: Instant::now() };
         let mut findings = membership::check(&cluster, None);
         // A connected member works, although its status is unknown here.
         findings.retain(|finding| match finding.check {
             "unreachable" => !connected.contains(&finding.subject),
             check => check != "not-reached",
         });
-        findings.extend(alarms::check(&cluster, None));
         findings.extend(measurements::check(&cluster, now));
-        findings.extend(damage::check(&cluster));
         // Only the leader verifies the archive.
         if self.status.leader == own {
             findings.extend(backup::check(&cluster));
@@ -59,6 +64,16 @@ impl Standpoint {
         if !self.has_access_control {
             findings.extend(access::exposure(&access::open_addresses(&cluster)));
         }
+        // The cause of an alarm, and the remedy for damage, depend on the conditions of all members.
+        for seen in cluster.members.iter_mut().filter(|seen| seen.member.id != own) {
+            let Some(status) = reported.remove(&seen.member.id) else { continue };
+            let endpoint = seen.member.client_ur_ls.first().cloned().unwrap_or_default();
+            let answer = Answer { endpoint, status, metrics: Err("a report has none".to_owned()) };
+            findings.extend(measurements::disk_space(seen, &answer));
+            seen.answer = Ok(answer);
+        }
+        findings.extend(alarms::check(&cluster, None));
+        findings.extend(damage::check(&cluster));
         finding::sort(&mut findings);
         findings
     }
@@ -66,7 +81,29 @@ impl Standpoint {
 
 #[cfg(test)]
 mod tests {
+    use stanchion_member::condition::{Condition, Damage, Disk, to_errors};
+
     use super::*;
+
+    #[test]
+    fn a_member_reports_the_conditions_of_the_others() {
+        let alarms = vec![pb::AlarmMember { member_id: 2, alarm: pb::AlarmType::Nospace.into() }];
+        let full = Condition { disk: Disk::Full, alarms, ..Condition::default() };
+        let diverged = Condition { damage: Some(Damage::Diverged), ..Condition::default() };
+        let status =
+            |condition| pb::StatusResponse { leader: 1, errors: to_errors(condition), ..Default::default() };
+        let findings =
+            standpoint(vec![2, 3]).check_with([(2, status(&full)), (3, status(&diverged))].into(), 0.0);
+        for (check, subject, words) in [
+            ("alarm", "m2", "disk is full"),
+            ("disk-space", "m2", "disk is full"),
+            ("damage", "m3", "majority"),
+        ] {
+            let is_meant =
+                |one: &Finding| one.check == check && one.subject == subject && one.fact.contains(words);
+            assert!(findings.iter().any(is_meant), "{findings:?}");
+        }
+    }
 
     #[test]
     fn the_leader_reports_a_late_backup() {
