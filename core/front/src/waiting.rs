@@ -24,6 +24,7 @@ use crate::HttpResponse;
 use crate::connection::Offer;
 use crate::connection::accept::{Listener, Security, Socket, accept};
 use crate::grpc::status;
+use crate::http::health::Query;
 use crate::http::{METRICS, PLAIN, refusal, text};
 
 /// Maximum number of connections. Further ones are closed.
@@ -140,6 +141,10 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
             Ok(page) => text(StatusCode::OK, METRICS, page),
             Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         },
+        // Liveness probes ask this way. A restart would cost the cluster a vote that it needs.
+        "/health" if matches!(awaited, Awaited::Repair(_)) && Query::of(request).serializable => {
+            text(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#)
+        }
         "/health" => {
             let reason = match awaited {
                 Awaited::Vote => "NO VOTER".to_owned(),

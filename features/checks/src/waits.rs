@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stanchion_client::Client;
+use stanchion_member::condition::Damage;
 use stanchion_replica::membership::auto::Wait;
 use tokio::task::JoinSet;
 
@@ -15,6 +16,17 @@ const METRIC: &str = "stanchion_waiting_for_member";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// First words of the cause for an endpoint whose process is not a member yet.
 pub(crate) const IS_WAITING: &str = "the process runs, and waits for";
+/// The cause for an endpoint whose member only votes.
+pub const ONLY_VOTES: &str = "the member has found its database damaged, and only votes";
+
+/// Whether the member at one of the client's endpoints votes without its database.
+pub async fn finds_only_voting(client: &Client) -> bool {
+    metrics_at(client, silent(client, None)).await.values().any(only_votes)
+}
+
+fn only_votes(metrics: &Metrics) -> bool {
+    metrics.by_label("stanchion_member_condition", "cause").any(|(cause, _)| cause == Damage::Stalled.name())
+}
 
 /// Returns the waits of all members, and of the processes at endpoints that serve no calls. `cluster` is `None` if no
 /// endpoint does.
@@ -26,7 +38,8 @@ pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
 
 /// Says what the processes at the client's endpoints wait for. Returns `None` if none waits for its cluster.
 pub(crate) async fn cause_of_silence(client: &Client) -> Option<String> {
-    cause(metrics_at(client, silent(client, None)).await.values())
+    let all = metrics_at(client, silent(client, None)).await;
+    if all.values().any(only_votes) { Some(ONLY_VOTES.to_owned()) } else { cause(all.values()) }
 }
 
 /// Replaces the error of each process that waits for its cluster with the cause of the wait.

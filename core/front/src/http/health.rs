@@ -4,7 +4,7 @@ use http::{HeaderValue, StatusCode};
 use stanchion_api::etcdserverpb as pb;
 
 use crate::http::{PLAIN, refusal, text};
-use crate::{Front, HttpRequest, HttpResponse};
+use crate::{Front, HttpResponse};
 use stanchion_member::Caller;
 use stanchion_member::condition::{Condition, Phase};
 use stanchion_member::refusal::{DAMAGED, SECOND_CLUSTER};
@@ -12,12 +12,12 @@ use stanchion_member::refusal::{DAMAGED, SECOND_CLUSTER};
 /// Query parameters of the health endpoints.
 pub(crate) struct Query {
     exclude: Vec<String>,
-    serializable: bool,
+    pub(crate) serializable: bool,
     verbose: bool,
 }
 
 impl Query {
-    pub(crate) fn of(request: &HttpRequest) -> Self {
+    pub(crate) fn of<B>(request: &http::Request<B>) -> Self {
         let mut query = Query { exclude: Vec::new(), serializable: false, verbose: false };
         for (name, value) in url::form_urlencoded::parse(request.uri().query().unwrap_or("").as_bytes()) {
             match name.as_ref() {

@@ -3,10 +3,14 @@
 use stanchion_client::Reason;
 
 use crate::survey::IS_PROXY;
-use crate::waits::IS_WAITING;
+use crate::waits::{IS_WAITING, ONLY_VOTES};
 
 /// Words in the error of an endpoint, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 11] = [
+const REMEDIES: [(&str, &str); 12] = [
+    (
+        ONLY_VOTES,
+        "keep it running and start the missing members; name another member in --endpoints for the details",
+    ),
     (IS_WAITING, "correct the cause in this message, if it lasts; the process then goes on by itself"),
     (IS_PROXY, "name a member in --endpoints"),
     ("the standby has no data", "correct the cause in this message; the standby tries again each second"),

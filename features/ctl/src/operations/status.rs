@@ -6,7 +6,7 @@ use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
 use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Survey};
-use stanchion_checks::waits;
+use stanchion_checks::{rules, waits};
 use stanchion_client::Client;
 use stanchion_client::proto::MemberListRequest;
 use stanchion_replica::membership::auto::Wait;
@@ -32,6 +32,10 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
     let waits = waits::ask(client, surveyed.as_ref().ok()).await;
     let cluster = match surveyed {
         Ok(cluster) => cluster,
+        Err(_) if waits::finds_only_voting(client).await => {
+            let (cause, remedy) = (waits::ONLY_VOTES, rules::connection_remedy(waits::ONLY_VOTES));
+            return Err(Failure::new(exit_code::ERROR, format!("{cause}\nfix: {remedy}")));
+        }
         Err(error) if waits.is_empty() => return Err(unsurveyed(error)),
         Err(_) => {
             let text =

@@ -289,6 +289,8 @@ async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() 
             ctl(&members[2], command).1.contains("found its database damaged").then_some(())
         })
         .await;
+        let own = ctl(&members[0], command).1;
+        assert!(own.contains("only votes"), "{own}");
     }
 
     members[1].start();
