@@ -16,14 +16,19 @@ pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
     let membership = async {
         // Also etcd answers this after a linearizable read.
         let is_current = asker.downgrade_enabled(url).await.is_ok();
-        (is_current, asker.members(url).await)
+        asker.members(url).await.map(|members| (is_current, members))
     };
-    let ((is_current, members), report) = tokio::join!(membership, asker.report(url));
-    let (cluster_id, members) = members.ok()?;
+    let report = async {
+        match asker.report(url).await {
+            Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
+            answer => answer.map(Some),
+        }
+    };
+    // The first failure ends the probe, so a process that hangs costs only one time limit.
+    let ((is_current, (cluster_id, members)), report) = tokio::try_join!(membership, report).ok()?;
     let status = match report {
-        Ok(report) => Some(peer_status(&report.status?)?),
-        Err(AskError::Refused { status: StatusCode::NOT_FOUND, .. }) => None,
-        Err(_) => return None,
+        Some(report) => Some(peer_status(&report.status?)?),
+        None => None,
     };
     Some(PeerReport {
         is_current,
