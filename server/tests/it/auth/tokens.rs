@@ -49,6 +49,16 @@ async fn a_simple_token_has_the_index_before_its_login_or_that_of_the_login() {
     }
 }
 
+/// A client keeps such a token across a restore. It logs in again only if the refusal comes before its timeout.
+#[tokio::test]
+async fn a_token_with_an_index_beyond_the_log_is_refused_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    // The request timeout is then 105 s.
+    let guarded = Guarded::start(dir.path(), &["--election-timeout=50000"]).await;
+    let read = tokio::time::timeout(std::time::Duration::from_secs(60), guarded.read("abcdef.1000000"));
+    assert_eq!(read.await, Ok(Err(INVALID.into())));
+}
+
 /// Users persist across a restart, simple tokens do not.
 #[tokio::test]
 async fn users_survive_a_restart_and_simple_tokens_do_not() {

@@ -171,6 +171,7 @@ impl State for Handle {
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
         let index = self.shared.access.index_of(caller).filter(|index| *index >= self.shared.applied())?;
         let (shared, caller, wait) = (self.shared.clone(), caller.clone(), self.config.request_timeout);
+        let proposer = self.proposer.clone();
         Some(Box::pin(async move {
             let applied = async {
                 shared.await_applied(index).await;
@@ -178,7 +179,15 @@ impl State for Handle {
                     shared.await_applied(index.saturating_add(1)).await;
                 }
             };
-            timeout(wait, applied).await.map_err(|_| refusal::INVALID_TOKEN)
+            // After a restore, a token can have an index that the new log lacks. Its client must log in again.
+            let is_decided = async {
+                tokio::select! {
+                    biased;
+                    () = applied => {}
+                    Ok(()) = async { proposer.barrier().await } => {}
+                }
+            };
+            timeout(wait, is_decided).await.map_err(|_| refusal::INVALID_TOKEN)
         }))
     }
 }
