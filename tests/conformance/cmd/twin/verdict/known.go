@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"slices"
+	"strings"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
@@ -36,6 +37,16 @@ var known = []knownFault{
 			cut := t.during(f, day.Cut)
 			return f.Rule.Verdict == NeverWorse && t.Day.Has(day.Priority) && isIn("a", cut) && f.Member != "a" &&
 				(f.Member == "" || isIn(f.Member, cut))
+		},
+	},
+	{
+		"a damaged member leaves although the majority then needs a member with a slow disk",
+		func(t Twins, f Finding) bool {
+			slow := t.during(f, day.SlowDisk)
+			return f.Rule.Verdict == NeverWorse && slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
+				others := strings.ReplaceAll(slow, member, "")
+				return others != "" && t.Day.Size-1-len(others) < t.Day.Majority() && t.mayRepair(member, f.Widen(notice, 0))
+			})
 		},
 	},
 }
