@@ -71,7 +71,11 @@
 {{- $url := get $settings $key -}}
 {{- $reached := printf `(^|,) *%s://(0\.0\.0\.0|\[::\]|\[?\$\(\w+\)\]?):%d *(,|$)` (splitList ":" $url | first) (int $port) -}}
 {{- if not (regexMatch $reached (toString $variable.value)) -}}
-{{- fail (printf "%s in extraEnvVars lacks %s: add that URL, or remove the variable and set containerPorts.%s" $key $url $kind) -}}
+{{- /* A plain URL next to one with TLS would admit clients without a certificate. */ -}}
+{{- if and (ne $kind "metrics") (hasPrefix "http:" $url) (toString $variable.value | contains "https:") -}}
+{{- fail (printf "%s in extraEnvVars has TLS, but the chart's is off: replace the variables for TLS by auth.%s.secureTransport, .existingSecret and .enableAuthentication" $key $kind) -}}
+{{- end -}}
+{{- fail (printf "%s in extraEnvVars lacks %s: make that its only URL with this port, or remove the variable and set containerPorts.%s" $key $url $kind) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
