@@ -36,6 +36,11 @@
 {{- if ne (values $values.containerPorts | toStrings | uniq | len) (len $values.containerPorts) -}}
 {{- fail "containerPorts has a port twice: give client, peer and metrics one each" -}}
 {{- end -}}
+{{- range include "stanchion.expand" (list . $values.sidecars) | fromYamlArray }}{{ range .ports -}}
+{{- if eq (int .containerPort) (int $values.containerPorts.metrics) -}}
+{{- fail "a sidecar has the port of the member's probes: set containerPorts.metrics to a free one" -}}
+{{- end -}}
+{{- end }}{{ end -}}
 {{- with $values.service -}}
 {{- if not (has (int .ports.client) (list 2379 (include "stanchion.port" $ | int))) -}}
 {{- fail "service.ports.client differs from service.port, to which the parent chart connects: set both to the same port" -}}

@@ -115,6 +115,7 @@ func values(r *release) error {
 	for values, text := range map[string]string{
 		"replicaCount=2":                             "replicaCount",
 		"containerPorts.metrics=2379":                "a port twice",
+		"sidecars[0].ports[0].containerPort=9090":    "a free one",
 		"replicas=5":                                 "replicas",
 		"image.repository=":                          "push Stanchion's image",
 		"image.repository=bitnamilegacy/etcd":        "contains etcd",
