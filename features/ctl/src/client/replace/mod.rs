@@ -153,7 +153,12 @@ async fn remove_and_add(
     promotes: bool,
 ) -> Result<u64, Failure> {
     let voters = remove(client, old).await?.members.iter().filter(|member| !member.is_learner).count();
-    let added = match patiently(|| add(client, request, true)).await {
+    let mut added = patiently(|| add(client, request, true)).await;
+    // A leader drops a change without an answer until it has applied the removal itself.
+    if added.as_ref().is_err_and(|refusal| refusal.is(Reason::TimedOut)) {
+        added = patiently(|| add(client, request, true)).await;
+    }
+    let added = match added {
         // Two voters keep their majority while a third one starts.
         Err(refusal) if refusal.is(Reason::TooManyLearners) && promotes && voters >= 2 => {
             patiently(|| add(client, request, false)).await
