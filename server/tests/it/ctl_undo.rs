@@ -192,8 +192,6 @@ fn compacted_keys_come_back_from_the_archive() {
     let from = format!("--from {}", archive.display());
     let server = Server::start(dir.path(), &["--backup-to=archive"]);
     server.line("the backup has a new base");
-    // After the compaction, this key shows that the archive belongs to the cluster.
-    run(&server, "put /lasting 1");
     fill(&server, 1100);
     let (before, to) = (pairs(&server), revision(&server));
     run(&server, "del --prefix /app/");
@@ -202,6 +200,11 @@ fn compacted_keys_come_back_from_the_archive() {
     run(&server, &format!("compaction {}", to + 3));
 
     let deadline = Instant::now() + TIMEOUT;
+    // The list warns until the archive has a state that the cluster has not compacted.
+    while !ctl(&server, &["undo", "/app/", "--from", archive.to_str().unwrap()], "").2.is_empty() {
+        assert!(Instant::now() < deadline, "the archive stays behind");
+        thread::sleep(Duration::from_millis(100));
+    }
     let time = loop {
         let listed = undo(&server, &from);
         if let [deletion] = &listed["deletions"].as_array().unwrap()[..] {
