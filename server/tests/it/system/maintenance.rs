@@ -128,23 +128,20 @@ async fn a_full_database_frees_its_space_without_an_operator() {
     let server = Server::start(dir.path(), &["--auto-free-space", "--quota-backend-bytes=16777216"]);
     let mut kv = pb::kv_client::KvClient::new(channel(&server).await);
     let value = || vec![7; 1 << 20];
-    // A compaction alone is enough if the last value is not at the end of the file.
-    let is_defragmented = || {
+    // A single alarm may need only one of the two steps.
+    let has_compacted_and_defragmented = || {
         let metrics = String::from_utf8(http(&server.address, "GET", "/metrics", "").2).unwrap();
-        !metrics.contains("\netcd_disk_backend_defrag_duration_seconds_count 0\n")
+        !metrics.contains("\netcd_debugging_mvcc_compact_revision -1\n")
+            && !metrics.contains("\netcd_disk_backend_defrag_duration_seconds_count 0\n")
     };
-    // Only the first alarm is sure to need a compaction.
-    let mut compaction = Some("compacted old revisions");
-    while !is_defragmented() {
+    while !has_compacted_and_defragmented() {
         let refusal = loop {
             if let Err(refusal) = kv.put(put("same".into(), value())).await {
                 break refusal;
             }
         };
         assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
-        for action in compaction.take().into_iter().chain(["disarmed the alarm NOSPACE"]) {
-            server.wait_for_line(action);
-        }
+        server.wait_for_line("disarmed the alarm NOSPACE");
         kv.put(put("same".into(), value())).await.unwrap();
     }
 }
