@@ -127,11 +127,18 @@ impl Asker {
     }
 
     /// The card of the process at `url`; see [`Endpoints::card`](crate::Endpoints::card). `None` for a member without one.
-    /// A member passes its peer URLs, which tell a waiting process that a cluster exists.
     ///
     /// # Errors
     /// [`AskError`].
-    pub async fn card(&self, url: &str, own_urls: &[String]) -> Result<Option<Bytes>, AskError> {
+    pub async fn card(&self, url: &str) -> Result<Option<Bytes>, AskError> {
+        self.card_as(url, &[]).await
+    }
+
+    /// Same as [`card`](Self::card), for a member with these peer URLs. They tell a waiting process that a cluster exists.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn card_as(&self, url: &str, own_urls: &[String]) -> Result<Option<Bytes>, AskError> {
         let own = HeaderValue::from_str(&own_urls.join(",")).ok().filter(|own| !own.is_empty());
         self.optional(url, CARD, own.into_iter().map(|own| (PEER_URLS, own)).collect()).await
     }

@@ -33,7 +33,7 @@ pub type MemberList = watch::Receiver<Result<List, String>>;
 /// Requests the descriptors at all URLs at the same time. `own` are the peer URLs of a member; a process without a log has none.
 pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>, own: &[String]) -> Answers {
     let ask = async |url: String| {
-        let answer = match asker.card(&url, own).await {
+        let answer = match asker.card_as(&url, own).await {
             Ok(Some(descriptor)) => Answer::from_json(&descriptor),
             Ok(None) => Answer::Plain,
             // A member that refuses the address of a certificate closes the connection without an alert.

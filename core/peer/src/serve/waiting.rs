@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -34,12 +34,19 @@ pub struct WaitingPort(Arc<Mutex<Waiting>>);
 struct Waiting {
     card: Option<Bytes>,
     callers: BTreeSet<Vec<String>>,
+    last_caller: Option<(Instant, Vec<String>)>,
 }
 
 impl WaitingPort {
     /// Sets the response to requests for the card.
     pub fn show(&self, card: Bytes) {
         self.0.lock().card = Some(card);
+    }
+
+    /// Time of the last request of a member, and its peer URLs. That member expects another one at this port.
+    #[must_use]
+    pub fn last_caller(&self) -> Option<(Instant, Vec<String>)> {
+        self.0.lock().last_caller.clone()
     }
 
     /// The peer URLs of each member that has sent a request since the last call. It expects another member at this port.
@@ -50,8 +57,11 @@ impl WaitingPort {
 
     fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
         let mut waiting = self.0.lock();
-        if waiting.callers.len() < CALLERS_MAX {
-            waiting.callers.extend(sender_urls(request.headers()));
+        if let Some(urls) = sender_urls(request.headers()) {
+            if waiting.callers.len() < CALLERS_MAX {
+                waiting.callers.insert(urls.clone());
+            }
+            waiting.last_caller = Some((Instant::now(), urls));
         }
         match waiting.card.clone().filter(|_| request.method() == Method::GET && request.uri().path() == CARD)
         {
