@@ -47,7 +47,7 @@
 {{- end -}}
 {{- end -}}
 {{- $variables := dict
-  "ETCD_ROOT_PASSWORD" "set auth.rbac.rootPassword or auth.rbac.existingSecret"
+  "ETCD_ROOT_PASSWORD" "set auth.rbac.create=true with auth.rbac.rootPassword or auth.rbac.existingSecret"
   "ETCD_INITIAL_CLUSTER" "set replicaCount"
   "ETCD_CONFIG_FILE" "move the settings to extraEnvVars"
   "ETCD_CONF_FILE" "move the settings to extraEnvVars"

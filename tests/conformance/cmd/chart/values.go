@@ -133,7 +133,7 @@ func values(r *release) error {
 		"service.port=1,service.ports.client=2":      "the same port",
 		`podLabels.app\.kubernetes\.io/component=db`: "selects the members",
 		"extraEnvVars[0].value=/opt/bitnami/etcd/a":  "/etc/stanchion",
-		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD":    "auth.rbac.rootPassword",
+		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD":    "auth.rbac.create=true",
 
 		"extraEnvVars[0].name=ETCD_LISTEN_METRICS_URLS,extraEnvVars[0].value=http://0.0.0.0:2381": "set containerPorts.metrics",
 		"extraEnvVars[0].name=ETCD_LISTEN_METRICS_URLS,extraEnvVars[0].value=":                    "set containerPorts.metrics",
