@@ -21,7 +21,7 @@ kubeVersion: {remedy: use --kube-version}
 namespaceOverride: {remedy: use --namespace}
 podAffinityPreset: {remedy: use affinity}
 nodeAffinityPreset.type: {remedy: use affinity or nodeSelector}
-extraVolumeClaimTemplates: {remedy: use extraVolumes}
+extraVolumeClaimTemplates: {remedy: "also their mounts and ETCD_WAL_DIR; if a cluster has data or its log on such claims, restore a backup into a new release"}
 persistence.accessMode: {only: ReadWriteOnce, remedy: use persistence.accessModes}
 client.secureTransport: {remedy: use auth.client.secureTransport}
 peer.secureTransport: {remedy: use auth.peer.secureTransport}

@@ -146,6 +146,7 @@ func values(r *release) error {
 
 		"extraEnvVars[0].name=ETCD_START_FROM_SNAPSHOT,extraEnvVars[0].value=yes": "set restore.enabled",
 		"extraEnvVars[0].name=ETCD_CFG_MAX_WALS":                                  "set ETCD_MAX_WALS",
+		"extraVolumeClaimTemplates[0].metadata.name=wal":                          "also their mounts",
 		"extraVolumes[0].name=tmp":                                                "already has a volume tmp",
 		"extraVolumeMounts[0].name=data,extraVolumeMounts[0].mountPath=/tmp/":     "mounts /tmp/ itself",
 		"extraVolumeMounts[0].name=empty-dir":                                     "empty-dir, which the pod lacks",
