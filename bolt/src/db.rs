@@ -184,6 +184,14 @@ impl Db {
         let file = open::open_file(&*disk, &path, &options)?;
         let meta = open::read_metas(&*file, &path)?;
         let io = |operation, source| Error::Io { operation, path: path.clone(), source };
+        if !options.read_only && !options.no_sync {
+            // A killed process may not have synced its last meta page. The next commit overwrites pages of the one before.
+            file.sync_data().map_err(|e| io("sync", e))?;
+            // Nor may it have synced the name of a new file.
+            if meta.txid <= 1 {
+                disk.sync_ancestors(&path).map_err(|e| io("sync the directories of", e))?;
+            }
+        }
         let map = open::map(&*file, meta, options.initial_map_size).map_err(|e| io("map", e))?;
         let mut snapshot = Snapshot::new(meta, Arc::new(map), 0, 0);
         let mut freelist = Freelist::default();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use stanchion_bolt::{Db, Error, Options, ReadTx, Result};
-use stanchion_disk::SimDisk;
+use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
 
 use crate::seeds::each_seed;
 
@@ -266,4 +266,24 @@ fn a_shrunken_file_is_whole_by_its_older_meta_page_too() {
         }
         assert!(steps > 3, "{steps} steps");
     }
+}
+
+#[test]
+fn opening_syncs_the_last_commit_of_a_killed_process() {
+    let disk = SimDisk::new(1);
+    let options = Options { page_size: 1024, no_sync: true, ..Options::default() };
+    let db = Db::open(Arc::new(disk.clone()), "db", options).unwrap();
+    db.update(|tx| tx.create_bucket_if_not_exists("b")?.put("key", "value")).unwrap();
+    drop(db);
+    drop(open(&disk, false).unwrap());
+    (0..8).for_each(|seed| survivors(&disk, seed, 0, |found| found.len() == 1));
+}
+
+#[test]
+fn opening_syncs_the_name_of_a_file_whose_creator_was_killed() {
+    let (other, disk, path) = (SimDisk::new(1), SimDisk::new(1), Path::new("db"));
+    drop(open(&other, false).unwrap());
+    disk.open(path, OpenOptions::create()).unwrap().write_all_at(&other.read(path).unwrap(), 0).unwrap();
+    drop(open(&disk, false).unwrap());
+    assert!((0..20).all(|seed| disk.after_power_cut(seed).exists(path).unwrap()));
 }
