@@ -66,7 +66,8 @@ pub async fn serve_waiting(
     metrics: Arc<Metrics>,
     awaited: Awaited,
 ) -> Infallible {
-    let is_closed = offer == Offer::Grpc && awaited.closes_grpc();
+    // `ctl` knows only this port, and reads the condition of a member that only votes from its metrics.
+    let is_closed = offer == Offer::Grpc && matches!(awaited, Awaited::Vote);
     let mut connections = JoinSet::new();
     loop {
         let accepted = listener.accept().await;

@@ -79,7 +79,7 @@ impl Damage {
     /// Returns the damage of the members that vote without a database. They serve no calls, but their metrics.
     pub async fn of_silent(client: &Client, cluster: &Cluster) -> Vec<Damage> {
         let mut all = Vec::new();
-        for seen in cluster.members.iter().filter(|seen| seen.answer.is_err() && cluster.runs(seen)) {
+        for seen in cluster.members.iter().filter(|seen| seen.answer.is_err()) {
             let Some(endpoint) = seen.member.client_ur_ls.first() else { continue };
             let Ok(client) = client.at(endpoint) else { continue };
             let Ok(metrics) = Metrics::fetch(&client, endpoint, METRICS_TIMEOUT).await else { continue };

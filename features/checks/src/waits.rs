@@ -45,7 +45,8 @@ pub(crate) async fn cause_of_silence(client: &Client) -> Option<String> {
 /// Replaces the error of each process that waits for its cluster with the cause of the wait.
 pub(crate) async fn explain(client: &Client, cluster: &mut Cluster) {
     for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster))).await {
-        let Some(cause) = cause([&metrics]) else { continue };
+        let cause = if only_votes(&metrics) { Some(ONLY_VOTES.to_owned()) } else { cause([&metrics]) };
+        let Some(cause) = cause else { continue };
         let unusable = cluster.unusable.iter_mut().filter(|(known, _)| *known == endpoint);
         let members = cluster.members.iter_mut().filter(|seen| seen.member.client_ur_ls.contains(&endpoint));
         let errors = members.filter_map(|seen| seen.answer.as_mut().err());

@@ -79,9 +79,9 @@ impl Known {
         self.has_failed || (self.is_asking && self.asked.is_some_and(|asked| asked.elapsed() > CURRENT))
     }
 
-    /// Returns the last report, unless the member is silent.
+    /// Returns the last report, unless it is old or the member is silent.
     fn current(&self) -> Option<&Moment> {
-        self.latest.as_ref().filter(|_| !self.is_silent())
+        self.latest.as_ref().filter(|latest| !self.is_silent() && latest.at.elapsed() < CURRENT + PAUSE)
     }
 
     /// Returns reads and writes per second. `None` until there are two reports since the member's start.
@@ -224,6 +224,13 @@ mod tests {
         known.is_asking = false;
         known.learn(Instant::now(), None);
         assert!(known.is_silent());
+    }
+
+    #[test]
+    fn an_old_report_is_not_current() {
+        let mut known = Known::default();
+        known.learn(Instant::now().checked_sub(2 * CURRENT).unwrap(), report(0));
+        assert!(known.current().is_none());
     }
 
     #[test]

@@ -51,7 +51,16 @@ fn no_space(cluster: &Cluster, id: u64, is_corrupt: bool) -> (String, String) {
     let has_space = cluster
         .answers()
         .all(|(_, answer)| answer.quota().is_some_and(|quota| answer.status.db_size < quota / 2));
-    if has_space {
+    let is_silent = cluster.members.iter().any(|seen| seen.member.id == id && seen.answer.is_err());
+    let is_below_quota = cluster
+        .answers()
+        .all(|(_, answer)| answer.quota().is_some_and(|quota| answer.status.db_size < quota / 10 * 9));
+    if is_silent && is_below_quota {
+        (
+            fact("the member does not answer, so it is unknown whether its disk or its database is full"),
+            format!("{DISARM} # then check the free space on its disk, and start it"),
+        )
+    } else if has_space {
         (
             fact("the database has space now, but the alarm is active"),
             format!("{DISARM} # only if it returns: {freeing}"),

@@ -36,6 +36,16 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             .map_or_else(|| format!("remove it from --endpoints, or {start}"), str::to_owned);
         findings.push(Finding::new(Severity::Error, "endpoint", endpoint, reason, remedy));
     }
+    let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
+    if yields {
+        findings.push(Finding::new(
+            Severity::Error,
+            "second-cluster",
+            "cluster",
+            "the cluster refuses all keys, because a second one has its list",
+            "remove no member before you have compared both, at a member of each: stanchion ctl status",
+        ));
+    }
     findings.extend(voters(cluster));
     findings.extend(versions(cluster));
     findings.extend(ignored_members(cluster));
@@ -58,6 +68,8 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             // A member with wrong data must not be promoted.
             Ok(_) if data.is_some_and(|data| data.damaged().contains(&seen.member.id)) => {}
             Ok(answer) => findings.extend(progress(seen, answer, committed, is_on_trial(cluster, seen))),
+            // It may run in the other cluster, so neither a start nor a removal helps.
+            Err(_) if yields => {}
             Err(reason) if cluster.runs(seen) => findings.push(Finding::new(
                 Severity::Warning,
                 "not-reached",

@@ -106,6 +106,17 @@ mod tests {
     }
 
     #[test]
+    fn the_quota_is_not_blamed_for_the_alarm_of_a_silent_member() {
+        let alarms = vec![pb::AlarmMember { member_id: 2, alarm: pb::AlarmType::Nospace.into() }];
+        let mut own = standpoint(vec![3]);
+        own.status.errors = to_errors(&Condition { alarms, ..Condition::default() });
+        (own.status.db_size, own.status.db_size_quota) = (700, 1000);
+        let findings = own.check(0.0);
+        let alarm = findings.iter().find(|one| one.check == "alarm").unwrap();
+        assert!(alarm.fact.contains("its disk") && !alarm.remedy.contains("compact"), "{alarm:?}");
+    }
+
+    #[test]
     fn the_leader_reports_a_late_backup() {
         let is_reported = |leader| {
             let mut standpoint = standpoint(vec![2, 3]);

@@ -274,6 +274,8 @@ async fn an_empty_second_cluster_yields_and_the_operator_keeps_the_first() {
         assert_eq!(probe(member, "/livez"), Some(200));
         let (_, text) = ctl(member, "put k other");
         assert!(text.contains("a second cluster has the same list"), "{text}");
+        let (_, text) = ctl(member, "doctor");
+        assert!(text.contains("[second-cluster]") && !text.contains("member remove"), "{text}");
     }
     let save = format!("snapshot save {}", dir.path().join("empty.db").display());
     for command in ["lease keep-alive --once 1", "lease timetolive 1", "lease list", save.as_str()] {

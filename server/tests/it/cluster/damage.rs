@@ -300,6 +300,20 @@ async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_only_votes_is_named_at_a_port_for_grpc() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    members[0].stop().await;
+    members[1].kill();
+    std::fs::write(file(&members[0], "member/snap/db"), vec![7; 1 << 16]).unwrap();
+    members[0].args.push(format!("--listen-client-http-urls=http://127.0.0.1:{}", ports(1)[0]));
+    members[0].start();
+    for (asked, words) in [(0, "only votes"), (2, "found its database damaged")] {
+        eventually(words, async || ctl(&members[asked], "status").1.contains(words).then_some(())).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_repairs_votes_while_the_others_need_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("max-repairs-per-day", "0")])).await;
