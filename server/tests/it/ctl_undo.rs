@@ -29,6 +29,19 @@ fn undo(server: &Server, flags: &str) -> Value {
     serde_json::from_str(&run(server, format!("undo /app/ -w json {flags}").trim())).unwrap()
 }
 
+/// Waits until the archive has a state that the cluster has not compacted. The list of deletions warns before.
+fn until_comparable(server: &Server, archive: &Path) {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let (_, _, warning) = ctl(server, &["undo", "/app/", "--from", archive.to_str().unwrap()], "");
+        if warning.is_empty() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{warning}");
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
 fn revision(server: &Server) -> i64 {
     let found: Value = serde_json::from_str(&run(server, "get / -w json")).unwrap();
     found["header"]["revision"].as_i64().unwrap()
@@ -200,11 +213,7 @@ fn compacted_keys_come_back_from_the_archive() {
     run(&server, &format!("compaction {}", to + 3));
 
     let deadline = Instant::now() + TIMEOUT;
-    // The list warns until the archive has a state that the cluster has not compacted.
-    while !ctl(&server, &["undo", "/app/", "--from", archive.to_str().unwrap()], "").2.is_empty() {
-        assert!(Instant::now() < deadline, "the archive stays behind");
-        thread::sleep(Duration::from_millis(100));
-    }
+    until_comparable(&server, &archive);
     let time = loop {
         let listed = undo(&server, &from);
         if let [deletion] = &listed["deletions"].as_array().unwrap()[..] {
@@ -344,6 +353,7 @@ fn the_list_omits_deletions_whose_revisions_the_cluster_has_used_again() {
     server.line("the backup has a new base");
     for command in ["put /app/new 1", "put /app/new 2", "compaction 6"] {
         run(&server, command);
+        until_comparable(&server, &archive);
         let listed = undo(&server, &format!("--from {}", archive.display()));
         let [deletion] = &listed["deletions"].as_array().unwrap()[..] else { panic!("{listed}") };
         assert_eq!(deletion["first_key"], "/app/early");

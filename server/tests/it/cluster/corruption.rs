@@ -176,9 +176,13 @@ async fn a_changed_leader_is_named_and_no_sound_member_is_removed() {
         ctl(sound, &format!("member replace {} --name=new --peer-urls=http://127.0.0.1:1", sound.name));
     assert!(!is_done && text.contains(&format!("the data of m{victim} differs")), "{text}");
 
-    eventually("the changed leader", async || {
+    // The changed member gives the leadership away, maybe before its next check.
+    eventually("the check of the changed leader", async || {
         let leader = agreed_leader(&members).await;
-        (leader == victim || ctl(&members[leader], &format!("move-leader {id:x}")).0).then_some(())
+        if leader != victim {
+            ctl(&members[leader], &format!("move-leader {id:x}"));
+        }
+        ctl(sound, "alarm list").1.contains("CORRUPT").then_some(())
     })
     .await;
     alarmed(&members, id).await;
