@@ -220,7 +220,6 @@ async function judge(browser) {
       return names();
     };
     await page.getByLabel('Filter prefixes').fill('reader');
-    await prefixes.getByRole('button', { name: 'Prefix' }).or(page.getByText('No row matches the filter.')).waitFor();
     await until(async () => (await repeated()).split(',').sort().join(), '/app/,/app/lock/');
     await prefixes.getByRole('button', { name: 'Prefix' }).click();
     await until(repeated, '/app/,/app/lock/');
