@@ -18,16 +18,7 @@ impl Reserved {
         if self.0.is_empty() {
             return Ok(());
         }
-        let request = request.clone();
-        let decoded = match kind {
-            RequestKind::Put => pb::PutRequest::decode(request).map(Request::RequestPut),
-            RequestKind::DeleteRange => {
-                pb::DeleteRangeRequest::decode(request).map(Request::RequestDeleteRange)
-            }
-            RequestKind::Txn => pb::TxnRequest::decode(request).map(Request::RequestTxn),
-            _ => return Ok(()),
-        };
-        each_write(&decoded.map_err(RpcError::unknown)?, &|key, range_end| self.check_range(key, range_end))
+        each_encoded_write(kind, request.clone(), &|key, range_end| self.check_range(key, range_end))
     }
 
     /// Checks both branches of a transaction.
@@ -59,6 +50,21 @@ type Check<'a> = &'a dyn Fn(&[u8], &[u8]) -> Result<(), RpcError>;
 pub(crate) fn writes_of(txn: &pb::TxnRequest, check: Check<'_>) -> Result<(), RpcError> {
     let mut requests = txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref());
     requests.try_for_each(|request| each_write(request, check))
+}
+
+/// Checks each key and range that an encoded request can write.
+pub(crate) fn each_encoded_write(
+    kind: RequestKind,
+    request: Bytes,
+    check: Check<'_>,
+) -> Result<(), RpcError> {
+    let decoded = match kind {
+        RequestKind::Put => pb::PutRequest::decode(request).map(Request::RequestPut),
+        RequestKind::DeleteRange => pb::DeleteRangeRequest::decode(request).map(Request::RequestDeleteRange),
+        RequestKind::Txn => pb::TxnRequest::decode(request).map(Request::RequestTxn),
+        _ => return Ok(()),
+    };
+    each_write(&decoded.map_err(RpcError::unknown)?, check)
 }
 
 /// Checks each key and range that an operation can write.

@@ -10,12 +10,12 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_member::flows::Usage;
-use stanchion_member::refusal::RpcError;
+use stanchion_member::refusal::{RpcError, TOO_MANY_REQUESTS};
 use stanchion_member::{Answer, Caller, Encoded, has_queue};
 use tokio::runtime::Handle;
 
 use crate::Front;
-use crate::calls::reserved::each_write;
+use crate::calls::reserved::{each_encoded_write, each_write};
 use crate::connection::origin::Origin;
 use crate::flows::{
     Claim, Flow, LARGE, Prefix, READ_BYTES_MAX, Requester, RequesterParts, Resource, WriteTurn,
@@ -71,10 +71,18 @@ impl Front {
             _ => Vec::new(),
         };
         let turn = self.flows.begin_write(requester, request.len(), work).await?;
-        let result = member.write(caller, kind, request);
+        let result = member.write(caller, kind, request.clone());
         let response = Proposal { front: self, held: Some((result, turn, claims)) }.await?;
         let response = self.until_sent(requester, response.retyped());
-        if let Some(events_sent) = self.fan_out.end_of(&requester.flow.prefix) {
+        let events_sent = self.fan_out.end_of(&requester.flow.prefix, &|busy| {
+            // Any error ends the search.
+            let check = |key: &[u8], end: &[u8]| {
+                if busy.concerns(key, end) { Err(TOO_MANY_REQUESTS) } else { Ok(()) }
+            };
+            each_encoded_write(kind, request.clone(), &check).is_err()
+        });
+        drop(request);
+        if let Some(events_sent) = events_sent {
             events_sent.await;
         }
         Ok(response)

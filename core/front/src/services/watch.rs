@@ -26,6 +26,7 @@ use crate::calls::spans::WatcherSpans;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester};
+use crate::services::fan_out::Keys;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
@@ -84,6 +85,8 @@ struct Session {
     requests: Option<Inbound<pb::WatchRequest>>,
     /// Cancelled watchers of which the member still has deliveries. Those are dropped.
     cancelled: Vec<i64>,
+    /// The ranges of the watchers of several keys.
+    ranges: HashMap<i64, Keys>,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
@@ -166,6 +169,7 @@ impl Session {
             permitting: None,
             requests: Some(requests),
             cancelled: Vec::new(),
+            ranges: HashMap::new(),
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
@@ -179,13 +183,14 @@ impl Session {
     /// Builds the next response of `parts`, or starts a task for a large or a joined one.
     fn build(&mut self, parts: Parts) -> Option<Cut> {
         let events = &parts.events[parts.next.clone()];
-        Arc::make_mut(&mut self.requester).flow.prefix =
-            Prefix::of(events.first().and_then(|event| key_of(event)).unwrap_or_default());
+        let key = events.first().and_then(|event| key_of(event)).unwrap_or_default();
+        Arc::make_mut(&mut self.requester).flow.prefix = Prefix::of(key);
         let (flows, bytes) = (&self.front.flows, parts.bytes());
         let has_memory = || bytes < COUNTED || !flows.transfers.is_used_up_by(&self.requester.origin);
         if parts.is_joined && has_memory() {
+            let watched = self.ranges.get(&parts.id).cloned().unwrap_or_else(|| [key.into(), Box::default()]);
             let (busy, (sender, cut)) =
-                (self.front.fan_out.begin(self.requester.flow.prefix), oneshot::channel());
+                (self.front.fan_out.begin(self.requester.flow.prefix, watched), oneshot::channel());
             let response = parts.cut_counted(flows, &self.requester);
             tokio::spawn(async move {
                 yield_now().await;
@@ -348,6 +353,8 @@ impl Session {
 
     fn create_permitted(&mut self, create: pb::WatchCreateRequest) -> Code {
         let traced = self.spans.as_mut().map(|spans| (spans, create.clone()));
+        let range: Option<Keys> = (!create.range_end.is_empty())
+            .then(|| [Box::from(&create.key[..]), Box::from(&create.range_end[..])]);
         let created = self.control.create(NewWatcher {
             id: create.watch_id,
             no_put: create.filters.contains(&NO_PUT),
@@ -362,6 +369,7 @@ impl Session {
         match created {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
+                self.ranges.extend(range.map(|range| (created.id, range)));
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
@@ -392,6 +400,7 @@ impl Session {
     }
 
     fn cancel(&mut self, id: i64, context: &mut Context<'_>) {
+        self.ranges.remove(&id);
         if !self.control.cancel(id) {
             return;
         }
@@ -434,6 +443,7 @@ impl Session {
                 self.send(pb::WatchResponse { header, watch_id: id, ..Default::default() });
             }
             WatchDelivery::Compacted { id, compact_revision } => {
+                self.ranges.remove(&id);
                 let header = Some(self.front.backend.header(0));
                 self.send(pb::WatchResponse {
                     header,
