@@ -10,10 +10,11 @@ use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use stanchion_member::SeenRevision;
+use tokio::io::{copy, sink};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
-use tokio::time::Sleep;
+use tokio::time::{Sleep, timeout};
 use tonic::body::Body;
 
 use crate::connection::accept::{Client, ClientInfo, Listener, Security, Socket, Stream, accept};
@@ -29,6 +30,8 @@ use crate::{Front, grpc, http as plain, methods};
 
 /// Minimum interval between two warnings about the number of connections.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
+/// Time without progress after which a stop no longer waits for the transfers of a connection.
+const TRANSFER_PAUSE: Duration = Duration::from_millis(400);
 
 /// Listeners that are served together and stop together. Dropping them ends their connections.
 pub struct Servers {
@@ -55,8 +58,14 @@ impl Servers {
         self.front.end_streams();
     }
 
-    /// Waits until the calls in progress have ended, at most until `limit`. Call [`begin_stop`](Self::begin_stop) first.
+    /// Waits until the calls in progress have ended, at most until `limit`. Connections that keep moving data get up to a
+    /// request timeout more. Call [`begin_stop`](Self::begin_stop) first.
     pub async fn finish(&mut self, limit: Sleep) {
+        let limit = async {
+            limit.await;
+            // A connection drops its receiver when it pauses.
+            let _ = timeout(self.front.limits.request_timeout, self.stop.closed()).await;
+        };
         tokio::select! {
             biased;
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
@@ -122,6 +131,7 @@ pub async fn serve_with(
             admit(&mut connections, front.clone(), socket, security.clone(), permit, offer, stop.clone());
         }
     }
+    drop(stop);
     while connections.join_next().await.is_some() {}
     Ok(())
 }
@@ -222,13 +232,27 @@ async fn connection(
         async move { Ok::<_, Infallible>(answer.await) }
     });
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+    let mut input = writer.clone();
     let until_stopped = async {
         tokio::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => ended,
             () = stopping(&mut stop) => {
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                // Boxed, because the future of each connection would otherwise have room for the timers.
+                let mut finished = Box::pin(async {
+                    let ended = connection.as_mut().await;
+                    if is_http2 && ended.is_ok() {
+                        // A window update would reset a closed socket, which discards the end of the last response.
+                        let _ = timeout(TRANSFER_PAUSE, copy(&mut input, &mut sink())).await;
+                    }
+                    ended
+                });
+                tokio::select! {
+                    ended = &mut finished => return ended,
+                    () = Box::pin(origin.account().paused(TRANSFER_PAUSE)) => drop(stop),
+                }
+                finished.await
             }
         }
     };

@@ -151,8 +151,8 @@ impl Embedded {
         self.order.send_replace(Order::Stop);
     }
 
-    /// Stops the member. A leader transfers its leadership first, and requests in progress get 0.4 s. The ports and the data
-    /// directory are free afterwards, also after an error.
+    /// Stops the member. A leader transfers its leadership first, and requests in progress get 0.4 s, or a request timeout
+    /// more while their data moves. The ports and the data directory are free afterwards, also after an error.
     ///
     /// # Errors
     /// The reason why the member had ended by itself.

@@ -1,12 +1,14 @@
 //! Tests of the memory for clients and of the window of writes, with clients that stall or give up.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
-use stanchion_front::Limits;
+use stanchion_front::{EventLoops, Front, Limits, Listener, Offer, Security, Servers};
+use stanchion_observe::metrics::Metrics;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::wire::{self, ANY, DATA, END_STREAM, Frames, HEADERS, WINDOW_UPDATE};
@@ -158,6 +160,31 @@ async fn a_range_in_pieces_does_not_wait_for_an_unread_stream_of_its_connection(
             received += data.len();
         }
     }
+}
+
+#[tokio::test]
+async fn a_stop_waits_for_a_list_that_moves_but_not_for_an_unread_one() {
+    let server = server_with_list().await;
+    let backend = stanchion_member::Backend::Member(Arc::new(server.fake.clone()));
+    let limits = Limits { request_timeout: NEVER, ..Limits::default() };
+    let metrics = Arc::new(Metrics::new(false).unwrap());
+    let mut servers =
+        Servers::new(Front::new(backend, limits, metrics, EventLoops::here(), None, Vec::new()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = Running { address: listener.local_addr().unwrap().to_string(), ..server };
+    servers.add(Listener::Tcp(listener), Security::Plain, Offer::Everything);
+    let _unread = not_reading(&server, list()).await;
+    let mut moving = not_reading(&server, list()).await;
+    servers.begin_stop();
+    tokio::join!(async move { servers.finish(tokio::time::sleep(Duration::ZERO)).await }, async {
+        for _ in 0..40 {
+            let mut frames = Frames::default();
+            frames.add(WINDOW_UPDATE, 0, 1, &50_000_u32.to_be_bytes());
+            frames.send(&mut moving).await;
+            moving.read_exact(&mut vec![0; 50_000]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
 }
 
 #[tokio::test]
