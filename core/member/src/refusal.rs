@@ -295,7 +295,7 @@ catalogue! {
         "Use another member, and start the missing ones. Rebuild one of fewer than three with `stanchion util rebuild`.";
     /// A defragmentation has waited 10 s for a reader of the database, such as a slow snapshot. etcd has no such refusal.
     DEFRAGMENTATION_BLOCKED = Aborted "etcdserver: a running snapshot blocks the defragmentation",
-        "Repeat the defragmentation after the snapshot, or end the client that reads it. No data is lost.";
+        "Repeat it after the snapshot or a large unread range, or end their client. No data is lost.";
     /// The client of a snapshot has read nothing for 60 s. etcd has no such refusal.
     SNAPSHOT_STALLED = Aborted "etcdserver: the snapshot was not read for too long",
         "Save the snapshot to a local file, and copy it from there.";
