@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::Front;
-use crate::connection::connection_limits::STREAM_WINDOW;
+use crate::connection::connection_limits::stream_window;
 use crate::flows::{LARGE, Permit, Requester, Resource};
 
 /// Time without data after which a request gives its turn back. It exceeds the round trip of any link.
@@ -60,7 +60,7 @@ impl<'a> Upload<'a> {
             let (transfers, size) =
                 (&front.flows.transfers, size.unwrap_or(front.limits.max_message_bytes()));
             if turn.is_none() && transfers.is_half_used() {
-                let buffered = size.min(received + STREAM_WINDOW as usize).max(received);
+                let buffered = size.min(received + stream_window(&front.limits) as usize).max(received);
                 *turn =
                     Some(front.flows.take(Resource::Memory, requester, size.max(received), buffered).await?);
             }

@@ -29,8 +29,8 @@ const ABANDONED_CALLS: usize = 65_536;
 /// half of the window for the overhead of small DATA frames, of which each counts as 256 bytes.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
-/// Flow-control window of a stream for unread request bytes.
-pub(crate) const STREAM_WINDOW: u32 = 256 << 10;
+/// Smallest flow-control window of a stream for unread request bytes.
+const STREAM_WINDOW: u32 = 256 << 10;
 
 /// Largest window that HTTP/2 allows, in bytes.
 const WINDOW_MAX: u32 = (1 << 31) - 1;
@@ -55,10 +55,20 @@ const HTTP1_HEADERS: usize = 1000;
 /// KiB.
 const UNSENT_BYTES: usize = 32 << 10;
 
+/// Returns the part of a connection's window for requests that wait for their turn, in bytes.
+fn waiting_window(limits: &Limits) -> u32 {
+    Budget(limits.client_memory).waiting().min((WINDOW_MAX - CONNECTION_WINDOW) as usize) as u32
+}
+
+/// Returns the window of a stream in bytes. The largest request needs 8 round trips, as long as 128 of them can wait with full
+/// windows. That share also fits into the budget for small frames.
+pub(crate) fn stream_window(limits: &Limits) -> u32 {
+    let wanted = u32::try_from(limits.max_message_bytes() / 8).unwrap_or(u32::MAX);
+    wanted.min(waiting_window(limits) / 128).max(STREAM_WINDOW)
+}
+
 /// Creates a builder for connections that run their calls on `executor`.
 pub(crate) fn builder(limits: &Limits, executor: CallExecutor) -> auto::Builder<CallExecutor> {
-    // Waiting requests must not use up the window, because those that have their turn could then not arrive.
-    let waiting = Budget(limits.client_memory).waiting().min((WINDOW_MAX - CONNECTION_WINDOW) as usize);
     let mut builder = auto::Builder::new(executor);
     builder
         .http1()
@@ -75,11 +85,25 @@ pub(crate) fn builder(limits: &Limits, executor: CallExecutor) -> auto::Builder<
         .max_concurrent_streams(limits.max_concurrent_streams)
         .max_pending_accept_reset_streams(ABANDONED_CALLS)
         .max_local_error_reset_streams(None)
-        .initial_connection_window_size(CONNECTION_WINDOW + waiting as u32)
-        .initial_stream_window_size(STREAM_WINDOW)
+        // Waiting requests must not use up the window, because those that have their turn could then not arrive.
+        .initial_connection_window_size(CONNECTION_WINDOW + waiting_window(limits))
+        .initial_stream_window_size(stream_window(limits))
         .max_header_list_size(GRPC_HEADER_BYTES)
         .max_send_buf_size(UNSENT_BYTES)
         .keep_alive_interval(limits.keepalive_interval)
         .keep_alive_timeout(limits.keepalive_timeout);
     builder
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_of_a_stream_grows_with_the_largest_request() {
+        assert_eq!(stream_window(&Limits::default()), STREAM_WINDOW);
+        let large = Limits { max_request_bytes: 10 << 20, ..Limits::default() };
+        assert_eq!(stream_window(&large), 1344 << 10);
+        assert_eq!(stream_window(&Limits { client_memory: 128 << 20, ..large }), 512 << 10);
+    }
 }
