@@ -155,6 +155,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         cluster: local.cluster.clone(),
         leadership: local.leadership,
         is_current: has_passed_barrier && is_sound && local.disk == Disk::Usable,
+        is_damaged: cx.state.is_disputed || cx.state.findings.worst().is_some(),
         connected: local.connected.clone(),
         revision: local.database.revision,
         keys: local.database.keys,

@@ -270,6 +270,8 @@ impl<'a> Changes<'a> {
     fn check_rest(&self, leaving: &Member) -> Result<(), String> {
         let cluster = &self.round.view.cluster;
         let roles = |member: &Member| (member.id, member.is_learner);
+        // Its files may be the last right ones. The removal of a voter that is down can only help a repair.
+        let is_spare = !leaving.is_learner && self.round.runs(leaving);
         for (listed, member) in &self.entries {
             let name = listed.called();
             let Some(voter) = member.filter(|member| !member.is_learner) else {
@@ -283,6 +285,9 @@ impl<'a> Changes<'a> {
                 None => return Err(format!("{name} runs with --auto-join")),
                 Some(_) if !self.has_list(voter) && !is_mutant!(OneListRemoves) => {
                     return Err(format!("{name} has the same list"));
+                }
+                Some((_, running)) if running.is_damaged && is_spare => {
+                    return Err(format!("{name} is sound; 'stanchion ctl doctor' names its damage"));
                 }
                 Some((_, running))
                     if self.round.is_steady(voter.id)

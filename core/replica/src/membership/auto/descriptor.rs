@@ -72,6 +72,9 @@ pub(super) struct Running {
     /// Whether it yields to a rival.
     #[serde(default)]
     pub(super) yields: bool,
+    /// See [`View::is_damaged`](super::View::is_damaged).
+    #[serde(default)]
+    pub(super) is_damaged: bool,
 }
 
 impl Running {

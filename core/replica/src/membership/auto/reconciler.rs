@@ -29,6 +29,8 @@ pub struct View {
     pub leadership: Leadership,
     /// Whether the barrier has succeeded in time, and the member can write. It then has all committed entries.
     pub is_current: bool,
+    /// Whether it has damage, or is in a dispute. Its files may then need those of the others.
+    pub is_damaged: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,
     /// The revision of the store.
@@ -120,6 +122,7 @@ impl Reconciler {
             in_use: view.in_use,
             removed_sides: self.rivals.removed_sides().to_vec(),
             yields: self.rivals.yields(),
+            is_damaged: view.is_damaged,
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
         Descriptor { name, peer_urls, list: list.cloned(), state: State::Running(running) }

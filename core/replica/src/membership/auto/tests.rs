@@ -170,6 +170,7 @@ struct Running {
     lists: Vec<(u64, List)>,
     priorities: Vec<(u64, u32)>,
     lagging: Vec<u64>,
+    damaged: Vec<u64>,
     connected: Vec<u64>,
     /// Further answers.
     others: Vec<(String, Answer)>,
@@ -189,6 +190,7 @@ impl Running {
             lists: voters.iter().map(|n| (*n, list(voters))).collect(),
             priorities: Vec::new(),
             lagging: Vec::new(),
+            damaged: Vec::new(),
             connected: Vec::new(),
             others: Vec::new(),
             leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
@@ -223,6 +225,7 @@ impl Running {
             cluster: Cluster::new(self.members.clone(), self.removed.clone()),
             leadership: self.leadership,
             is_current: !self.lagging.contains(&member_id),
+            is_damaged: self.damaged.contains(&member_id),
             connected: self.connected.clone(),
             revision: self.revision,
             keys: self.keys.min(self.revision.cast_unsigned() - 1),
@@ -385,6 +388,19 @@ fn a_removal_needs_all_that_remain_and_begins_with_members_that_are_down() {
     cluster.members.pop();
     cluster.leadership.leader = 4;
     assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1..=3, .. }, _))));
+}
+
+#[test]
+fn a_running_voter_stays_while_one_that_remains_is_damaged() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.give(&[1, 2], &list(&[1]));
+    cluster.damaged = vec![1];
+    cluster.silence(3);
+    assert_eq!(cluster.change(), Change::Remove(3));
+    cluster.members.pop();
+    assert!(cluster.waits().contains("is removed when m1 is sound"));
+    cluster.damaged = vec![2];
+    assert_eq!(cluster.change(), Change::Remove(2));
 }
 
 #[test]
