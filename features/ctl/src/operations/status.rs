@@ -49,10 +49,7 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
         }
     };
     let mut report = Report { waits, ..Report::new(&cluster, has_quorum(client, &cluster).await) };
-    for damage in Damage::of_silent(client, &cluster).await {
-        report.may_fail = report.may_fail.saturating_sub(1);
-        report.damage.push(damage);
-    }
+    report.damage.extend(Damage::of_silent(client, &cluster).await);
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
 }
@@ -76,8 +73,11 @@ async fn has_quorum(client: &Client, cluster: &Cluster) -> bool {
 struct Report {
     /// A majority works and has space on its disks, and no alarm prevents writes.
     accepts_writes: bool,
-    /// Number of voting members that may fail before the cluster loses its majority.
+    /// Number of voting members that may fail before the cluster loses its majority. Only those that answer count as sound.
     may_fail: usize,
+    /// The same if all that cannot be reached are sound.
+    #[serde(skip)]
+    may_fail_at_best: usize,
     voters: usize,
     /// Voting members that are down, or do not know the leader.
     failed: Vec<String>,
@@ -165,7 +165,6 @@ impl Report {
         let damage = Damage::of(cluster);
         let is_sound = |line: &Line| damage.iter().all(|it| it.is_repaired || it.member != line.name);
         let sound = names(&|line| !fails(line) && line.space != FreeSpace::Full && is_sound(line)).len();
-        let unknown = names(&|line| line.role == "unknown").len();
         let alarms = cluster.alarms();
         let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
         let not_reached = names(&|line| matches!(line.role, "connected" | "unknown"));
@@ -178,7 +177,8 @@ impl Report {
                 && alarms.is_empty()
                 && !yields
                 && !refuses_keys,
-            may_fail: if has_quorum { sound.saturating_sub(unknown + majority) } else { 0 },
+            may_fail: if has_quorum { sound.saturating_sub(not_reached.len() + majority) } else { 0 },
+            may_fail_at_best: sound.saturating_sub(majority),
             voters,
             failed: names(&fails),
             not_reached,
@@ -257,7 +257,7 @@ impl Report {
                 let disks: String = self.disks().map(|warning| format!("; {warning}")).collect();
                 format!("AT RISK: the only member works, and no other one can replace it{disks}")
             }
-            0 if self.members.iter().any(|line| line.role == "unknown") => {
+            0 if self.may_fail_at_best > 0 => {
                 format!("UNKNOWN: the cluster works, but it is not known whether a member may fail; {failed}")
             }
             0 => format!("AT RISK: the cluster works, but no other member may fail; {failed}"),
@@ -370,7 +370,8 @@ mod tests {
     #[test]
     fn members_out_of_reach_are_not_called_down() {
         for (connected, has_quorum, words) in [
-            (&[2, 3][..], true, "SAFE: one more member may fail; 2 of 3 voting members cannot be reached"),
+            // A connected member may hang, or have damage or a full disk.
+            (&[2, 3][..], true, "UNKNOWN: the cluster works"),
             (
                 &[2],
                 true,

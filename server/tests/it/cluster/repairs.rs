@@ -160,9 +160,8 @@ async fn one_reachable_member_tells_the_state_of_the_cluster() {
             async || Some(shell(member, "stanchion ctl status")).filter(|(_, text)| text.starts_with(words));
         eventually(words, status).await.0
     };
-    assert!(
-        verdict(&members[0], "SAFE: one more member may fail; 2 of 3 voting members cannot be reached").await
-    );
+    let unknown = "UNKNOWN: the cluster works, but it is not known whether a member may fail; 2 of 3";
+    assert!(verdict(&members[0], unknown).await);
     let found = ctl(&members[0], "doctor").1;
     assert!(found.contains("[not-reached]") && !found.contains("member remove"), "{found}");
     members[2].kill();
