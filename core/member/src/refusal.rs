@@ -126,9 +126,9 @@ catalogue! {
     /// The revision is above the current one.
     FUTURE_REVISION = OutOfRange "etcdserver: mvcc: required revision is a future revision",
         "Use a revision of this cluster. After a restore, restart the client.";
-    /// Quota reached or NOSPACE alarm active.
+    /// Alarm NOSPACE: quota reached or disk full.
     NO_SPACE = ResourceExhausted "etcdserver: mvcc: database space exceeded",
-        "Compact, defragment and disarm the alarm, or raise `--quota-backend-bytes`.";
+        "`stanchion ctl doctor` names the cause and remedy.";
     /// No such lease.
     LEASE_NOT_FOUND = NotFound "etcdserver: requested lease not found",
         "Grant a new lease: this one has expired or was revoked.";

@@ -131,7 +131,7 @@ impl Refusal {
                 Reason::NoUser => "The cluster has access control: sign in with --user.",
                 Reason::PermissionDenied => "'role grant-permission' gives a role the right to these keys.",
                 Reason::NoSpace => {
-                    "Run 'compaction', 'defrag' and 'alarm disarm', or raise the server's --quota-backend-bytes."
+                    "The database has reached its quota, or a disk is full: 'stanchion ctl doctor' names the remedy."
                 }
                 Reason::Compacted => "Read the current revision with 'get KEY -w fields', and begin there.",
                 Reason::NotServing => "The member does not serve yet: 'status' names what it waits for.",
@@ -192,6 +192,13 @@ mod tests {
         let unreachable = Refusal::new(Error::Unreachable { reason: "refused".to_owned() });
         assert_eq!(unreachable.as_in_etcd(), "context deadline exceeded");
         assert_eq!(unreachable.with_code(2).exit_code(), 2);
+    }
+
+    #[test]
+    fn the_advice_for_the_alarm_nospace_names_both_causes() {
+        let message = "etcdserver: mvcc: database space exceeded".to_owned();
+        let advice = Refusal::new(Error::Refused { code: Code::ResourceExhausted, message }).remedy();
+        assert!(advice.is_some_and(|text| text.contains("quota") && text.contains("disk")));
     }
 
     #[test]
