@@ -159,9 +159,13 @@ pub(crate) async fn collect(mut body: Incoming, limit: usize) -> io::Result<Byte
 }
 
 /// Adds all causes, such as a refused certificate, to an error of the HTTP library. The last one tells most.
+/// A stream that has ended early keeps its kind.
 pub(crate) fn with_cause(error: hyper::Error) -> io::Error {
-    let causes = iter::successors(error.source(), |&cause| cause.source());
-    io::Error::other(causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+    let causes = || iter::successors(error.source(), |&cause| cause.source());
+    let kinds = causes().filter_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind);
+    let kind = kinds.last().filter(|kind| *kind == io::ErrorKind::UnexpectedEof);
+    let text = causes().fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
+    io::Error::new(kind.unwrap_or(io::ErrorKind::Other), text)
 }
 
 pub(crate) fn timed_out(what: &str) -> io::Error {

@@ -29,6 +29,10 @@ impl Query {
         }
         query
     }
+
+    fn excludes(&self, name: &str) -> bool {
+        self.exclude.iter().any(|excluded| excluded == name)
+    }
 }
 
 /// Runs a test read. The key need not exist.
@@ -54,14 +58,20 @@ async fn probe(front: &Front, condition: &Condition, serializable: bool) -> Resu
 }
 
 pub(crate) async fn health(front: &Front, query: &Query) -> HttpResponse {
-    match unhealthy(front, query).await {
+    let condition = front.backend.condition();
+    let alarm = alarm(&condition, query);
+    let reason = match alarm {
+        Some(name) => Some(format!("ALARM {name}")),
+        None => unhealthy(front, &condition, query).await,
+    };
+    match reason {
         None => {
             front.metrics.health.successes.inc();
             text(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#)
         }
         Some(reason) => {
             front.metrics.health.failures.inc();
-            let what = if reason.starts_with("ALARM ") { " due to an alarm" } else { "" };
+            let what = if alarm.is_some() { " due to an alarm" } else { "" };
             tracing::warn!(%reason, "serving /health false{what}");
             let body = serde_json::json!({"health": "false", "reason": reason});
             tracing::warn!(output = %body, "/health error");
@@ -70,27 +80,25 @@ pub(crate) async fn health(front: &Front, query: &Query) -> HttpResponse {
     }
 }
 
-async fn unhealthy(front: &Front, query: &Query) -> Option<String> {
-    let is_excluded = |name| query.exclude.iter().any(|excluded| excluded == name);
-    let condition = front.backend.condition();
-    for alarm in &condition.alarms {
-        let name = match alarm.alarm() {
-            pb::AlarmType::Nospace => "NOSPACE",
-            pb::AlarmType::Corrupt => "CORRUPT",
-            pb::AlarmType::None => "UNKNOWN",
-        };
-        if !is_excluded(name) {
-            return Some(format!("ALARM {name}"));
-        }
-    }
+/// The name of the first alarm that the query does not exclude.
+fn alarm(condition: &Condition, query: &Query) -> Option<&'static str> {
+    let mut names = condition.alarms.iter().map(|alarm| match alarm.alarm() {
+        pb::AlarmType::Nospace => "NOSPACE",
+        pb::AlarmType::Corrupt => "CORRUPT",
+        pb::AlarmType::None => "UNKNOWN",
+    });
+    names.find(|name| !query.excludes(name))
+}
+
+async fn unhealthy(front: &Front, condition: &Condition, query: &Query) -> Option<String> {
     // Liveness probes exclude NOSPACE, because a restart frees no space.
-    if condition.has_full_disk() && !is_excluded("NOSPACE") {
+    if condition.has_full_disk() && !query.excludes("NOSPACE") {
         return Some("DISK FULL".into());
     }
     if !query.serializable && condition.lacks_leader {
         return Some("RAFT NO LEADER".into());
     }
-    probe(front, &condition, query.serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
+    probe(front, condition, query.serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
 }
 
 const LIVE: &[&str] = &["serializable_read"];
@@ -118,7 +126,7 @@ pub(crate) async fn checks(front: &Front, path: &str, query: &Query) -> HttpResp
     let names = checks_of(path).unwrap_or_default();
     let (condition, mut lines) = (front.backend.condition(), String::new());
     let mut failed = false;
-    for name in names.into_iter().filter(|name| !query.exclude.iter().any(|excluded| excluded == name)) {
+    for name in names.into_iter().filter(|name| !query.excludes(name)) {
         let outcome = check(front, &condition, name).await;
         count(front, path, name, outcome.is_ok());
         match outcome {

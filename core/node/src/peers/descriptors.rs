@@ -2,12 +2,13 @@
 //! operators. `stanchion_replica::membership::auto` decides.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use stanchion_observe::metrics::Metrics;
-use stanchion_peer::{Asker, MemberInfo, WaitingPort};
+use stanchion_peer::{AskError, Asker, MemberInfo, WaitingPort};
 use stanchion_replica::boot::{BootError, Bootstrap};
 use stanchion_replica::membership::Member;
 use stanchion_replica::membership::auto::{
@@ -37,7 +38,7 @@ pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>, own: 
             Ok(Some(descriptor)) => Answer::from_json(&descriptor),
             Ok(None) => Answer::Plain,
             // A member that refuses the address of a certificate closes the connection without an alert.
-            Err(error) if error.to_string().contains("without sending TLS close_notify") => Answer::Silent(
+            Err(AskError::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => Answer::Silent(
                 "it ends the connection; if its log has \"rejected connection\", that is the cause"
                     .to_owned(),
             ),

@@ -54,12 +54,13 @@ const MEMBER_WAITS: &str = "the member hangs, or it has no quorum, which --user 
                             are lost, see \"No quorum\" in docs/troubleshooting.md";
 
 /// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is not an HTTP/2 frame.
+/// Each has a blank, so that no host name matches.
 const ACCEPTED: [&str; 6] = [
     "broken pipe",
     "connection reset",
     "the server ended the connection",
     "connection closed",
-    "frame",
+    "frame with invalid size",
     "connection error",
 ];
 
@@ -116,6 +117,8 @@ mod tests {
             ("no answer within 2s", "no quorum"),
             ("no server can be reached: http://a:1: no answer within 2s", "systemctl start"),
             ("https://a:1: broken pipe", "systemctl start"),
+            ("http://a:1: connection error detected: frame with invalid size", "https://"),
+            ("http://mainframe:1: Connection refused (os error 111)", "systemctl start"),
             ("http://a:1: Connection refused (os error 111)", "systemctl start"),
         ] {
             assert!(remedy(error).contains(words), "{error}: {}", remedy(error));

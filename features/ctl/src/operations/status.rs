@@ -8,7 +8,7 @@ use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Survey};
 use stanchion_checks::{rules, waits};
 use stanchion_client::Client;
-use stanchion_client::proto::MemberListRequest;
+use stanchion_client::proto::{AlarmType, MemberListRequest};
 use stanchion_replica::membership::auto::Wait;
 use stanchion_replica::space::disk::FreeSpace;
 
@@ -90,6 +90,9 @@ struct Report {
     /// The cluster refuses all keys in favour of a second one.
     #[serde(skip)]
     yields: bool,
+    /// The alarm `CORRUPT` is active.
+    #[serde(skip)]
+    is_corrupt: bool,
     /// Each voter that runs refuses all keys.
     #[serde(skip)]
     refuses_keys: bool,
@@ -185,6 +188,7 @@ impl Report {
             full_disks: names(&|line| line.space == FreeSpace::Full),
             has_quorum,
             yields,
+            is_corrupt: cluster.answers().any(|(_, answer)| answer.condition().has_alarm(AlarmType::Corrupt)),
             refuses_keys,
             leader: leader.map(|id| cluster.name(id)),
             alarms,
@@ -233,7 +237,7 @@ impl Report {
                 "DOWN: the cluster refuses all keys, because a second one has its list; {failed}"
             );
         }
-        if self.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
+        if self.is_corrupt {
             return format!("DOWN: the cluster refuses writes because of the alarm CORRUPT; {failed}");
         }
         if self.refuses_keys {
