@@ -272,7 +272,7 @@ impl Shared {
 
     /// Number of reads and applied entries so far.
     pub(crate) fn requests(&self) -> u64 {
-        self.applied.load(Ordering::Relaxed) + self.metrics.mvcc.ranges.get()
+        self.applied.load(Ordering::Relaxed) + self.request_metrics.reads.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_defragmenting(&self) -> bool {

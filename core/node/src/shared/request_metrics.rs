@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use prometheus::Histogram;
@@ -132,6 +133,8 @@ impl ApplyMetrics {
 #[derive(Debug)]
 pub(crate) struct RequestMetrics {
     pub(crate) metrics: Arc<Metrics>,
+    /// Number of reads that have bypassed the log, for the pacer.
+    pub(super) reads: AtomicU64,
     warn_after: Duration,
     proposed: RwLock<BTreeMap<(RequestKind, bool), Histogram>>,
     /// Indexed by success: 0 for failed, 1 for successful requests.
@@ -148,6 +151,7 @@ impl RequestMetrics {
         };
         RequestMetrics {
             warn_after,
+            reads: AtomicU64::new(0),
             proposed: RwLock::default(),
             ranges: ["false", "true"].map(|success| server.range_duration.with_label_values(&[success])),
             range_requests: requests("Range"),
@@ -173,6 +177,7 @@ impl RequestMetrics {
     pub(crate) fn range(&self, request: &pb::RangeRequest, began: Instant, rows: Option<usize>) {
         let took = began.elapsed();
         let success = usize::from(rows.is_some());
+        self.reads.fetch_add(1, Ordering::Relaxed);
         self.metrics.mvcc.ranges.inc();
         self.ranges[success].observe(took.as_secs_f64());
         self.range_requests[success].observe(took.as_secs_f64());
@@ -187,6 +192,7 @@ impl RequestMetrics {
     pub(crate) fn read_txn(&self, request: &pb::TxnRequest, began: Instant, success: bool) {
         let took = began.elapsed();
         let ops = request.success.len().max(request.failure.len());
+        self.reads.fetch_add(1, Ordering::Relaxed);
         self.metrics.mvcc.ranges.inc_by(ops as u64);
         self.read_txns[usize::from(success)].observe(took.as_secs_f64());
         if took > self.warn_after {
