@@ -51,9 +51,13 @@ impl Standpoint {
             members.iter().filter(|seen| self.connected.contains(&seen.member.id)).map(Seen::name).collect();
         let mut cluster = Cluster { members, unusable: Vec::new(), at: Instant::now() };
         let mut findings = membership::check(&cluster, None);
+        let has_stanchion_voter =
+            cluster.members.iter().any(|it| !it.member.is_learner && reported.contains_key(&it.member.id));
         // A connected member works, although its status is unknown here.
         findings.retain(|finding| match finding.check {
             "unreachable" => !connected.contains(&finding.subject),
+            // etcd reports no status.
+            "trial" => !has_stanchion_voter,
             check => check != "not-reached",
         });
         findings.extend(measurements::check(&cluster, now));
@@ -114,6 +118,18 @@ mod tests {
         let findings = own.check(0.0);
         let alarm = findings.iter().find(|one| one.check == "alarm").unwrap();
         assert!(alarm.fact.contains("its disk") && !alarm.remedy.contains("compact"), "{alarm:?}");
+    }
+
+    #[test]
+    fn a_learner_next_to_stanchion_is_not_on_trial() {
+        let is_on_trial = |reported| {
+            let mut own = standpoint(vec![2, 3]);
+            (own.members[0].is_learner, own.status.is_learner, own.status.leader) = (true, true, 2);
+            own.metrics = "stanchion_disk_free_bytes 1e12".to_owned();
+            own.check_with(reported, 0.0).iter().any(|finding| finding.check == "trial")
+        };
+        assert!(is_on_trial(BTreeMap::new()));
+        assert!(!is_on_trial([(2, pb::StatusResponse::default())].into()));
     }
 
     #[test]
