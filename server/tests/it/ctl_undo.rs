@@ -361,6 +361,25 @@ fn the_list_omits_deletions_whose_revisions_the_cluster_has_used_again() {
 }
 
 #[test]
+fn the_archive_works_before_the_first_write_after_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let server = Server::start(dir.path(), &["--backup-to=archive"]);
+    server.line("the backup has a new base");
+    for command in ["put /app/a 1", "del /app/a"] {
+        run(&server, command);
+    }
+    server.stop(Signal::TERM);
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
+    util(dir.path(), "restore --from archive --data-dir data").unwrap();
+    let server = Server::start(dir.path(), &["--backup-to=archive"]);
+    server.line("the backup has a new base");
+    let report = undo(&server, &format!("--from {} --to 2 --yes", archive.display()));
+    assert_eq!(report["restored"]["keys"], json!(["/app/a"]));
+}
+
+#[test]
 fn keys_with_a_ttl_of_v2_stay_missing() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path(), &["--enable-v2"]);

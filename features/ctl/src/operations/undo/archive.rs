@@ -272,6 +272,8 @@ impl State {
     /// Returns the first keys that the last revision has changed.
     pub(super) fn last_keys(&self, limit: usize) -> Result<Vec<Vec<u8>>, Failure> {
         let history = self.store.read().history(Prefix::new(b"").range(), self.revision, 1).map_err(error)?;
-        Ok(history.events.iter().take(limit).map(|event| event.key.to_vec()).collect())
+        // A restore skips revisions with a put of the empty key, which no request may name.
+        let events = history.events.iter().filter(|event| !event.key.is_empty());
+        Ok(events.take(limit).map(|event| event.key.to_vec()).collect())
     }
 }
