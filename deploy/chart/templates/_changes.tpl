@@ -12,6 +12,10 @@
 {{- if and $existing (ne (empty $existing.spec.volumeClaimTemplates) (not $values.persistence.enabled)) -}}
 {{- fail "persistence.enabled cannot change in an existing cluster: restore a backup into a new release" -}}
 {{- end -}}
+{{- $isEtcd := not (include "stanchion.existingSetting" (list . "ETCD_AUTO_JOIN")) -}}
+{{- if and $isEtcd (gt (dig "spec" "replicas" 0 $existing | int) 1) (not $values.persistence.enabled) -}}
+{{- fail "the members still run etcd and have no volumes, so none of them would add a restarted pod again: save a snapshot, and restore it into a new release" -}}
+{{- end -}}
 {{- range $claim := dig "spec" "volumeClaimTemplates" list $existing -}}
 {{- if eq $claim.metadata.name "data" -}}
 {{- $have := mergeOverwrite (dict "accessModes" (list "ReadWriteOnce")) $claim.spec $claim.metadata -}}

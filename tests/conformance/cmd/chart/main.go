@@ -20,7 +20,7 @@ type scenario struct {
 
 var scenarios = []scenario{
 	{"wipe", wipe}, {"scale", scale}, {"upgrade", upgrade}, {"takeover", takeover}, {"secure", secure}, {"single", single},
-	{"labels", labels}, {"snapshot", snapshot}, {"bitnami", bitnami}, {"empty", empty},
+	{"labels", labels}, {"snapshot", snapshot}, {"bitnami", bitnami}, {"empty", empty}, {"ephemeral", ephemeral},
 }
 
 func main() {

@@ -124,6 +124,15 @@ func upgrade(r *release) error {
 // takeover upgrades a release of etcd to the chart, and rolls it back.
 func takeover(r *release) error { return r.takeOver("", "auth.rbac.create=false") }
 
+// ephemeral checks that members of etcd without volumes are not taken over.
+func ephemeral(r *release) error {
+	former := filepath.Join(harness.Root(), "cmd", "chart", "testdata", "etcd")
+	if _, err := r.run("helm", "install", "app", former, "--set", "image=etcd:3.5,ephemeral=true"); err != nil {
+		return err
+	}
+	return errors.Join(r.cluster.AwaitRollout(r.namespace, set), refused(r.helm("persistence.enabled=false"), "have no volumes"))
+}
+
 // labels is a takeover of pods with a name that other components share.
 func labels(r *release) error {
 	other := `{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "other", "namespace": "labels",

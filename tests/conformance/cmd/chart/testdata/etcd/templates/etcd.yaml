@@ -46,6 +46,10 @@ spec:
           ports: [{name: client, containerPort: 2379}, {name: peer, containerPort: 2380}]
           readinessProbe: {httpGet: {path: /health, port: client}, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /bitnami/etcd}]
+  {{- if .Values.ephemeral }}
+      volumes: [{name: data, emptyDir: {}}]
+  {{- else }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}
+  {{- end }}
