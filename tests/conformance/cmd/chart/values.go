@@ -50,7 +50,8 @@ func values(r *release) error {
 			"global.imageRegistry=registry.example.com,priorityClassName=high,nodeSelector.disk=ssd,persistence.storageClass=-",
 			[]string{`"1000000"`, "registry.example.com/stanchion:0.1.0", `storageClassName: ""`}},
 		// A copy of Bitnami's values has these defaults.
-		{"nameOverride=,namespaceOverride=,nodeAffinityPreset.type=,networkPolicy.allowExternalEgress=true,service.externalTrafficPolicy=Cluster",
+		{"nameOverride=,namespaceOverride=,nodeAffinityPreset.type=,networkPolicy.allowExternalEgress=true,service.externalTrafficPolicy=Cluster," +
+			"common.exampleValue=common-chart",
 			[]string{"serviceName: app-etcd-headless", "memory: 128Mi"}},
 		{"resources.limits.memory=100Mi,schedulerName=own,persistentVolumeClaimRetentionPolicy.enabled=true,service.type=LoadBalancer," +
 			"service.loadBalancerClass=example.com/own,service.externalTrafficPolicy=Local," +
