@@ -1,6 +1,7 @@
 #!/bin/sh
 # Copies each member's folder to its machine with ssh, runs the script `install` there as root, and deletes the copy.
 #   deploy [-l LOGIN] [NAME...]      default: all members in admin/members
+# Before that, each member that leaves gets the new list.
 set -eu
 login=
 if [ "${1:-}" = -l ] && [ $# -gt 1 ]; then
@@ -11,7 +12,8 @@ cd "$(dirname "$0")"
 # Lines with a name and a host.
 entries() { sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p' "$1"; }
 members=$(entries admin/members)
-host_of() { echo "$members" | awk -v "name=$1" '$1 == name { print $2 }'; }
+# host_of NAME [LIST]
+host_of() { entries "${2:-admin/members}" | awk -v "name=$1" '$1 == name { print $2 }'; }
 [ $# -gt 0 ] || set -- $(echo "$members" | cut -d ' ' -f 1)
 for name in "$@"; do
     [ -n "$(host_of "$name")" ] && [ -d "$name" ] || {
@@ -33,13 +35,30 @@ done
 # sudo asks for a password only on a terminal.
 if [ -t 0 ]; then terminal=-t; else terminal=-T; fi
 
+# send HOST COMMAND ARGUMENT...: copies the files that tar selects with these arguments, and runs one of them as root.
+send() {
+    machine=$login$1 command=$2
+    shift 2
+    copy=$(tar -cf - "$@" | ssh "$machine" 'copy=$(mktemp -d) && tar -xof - -C $copy && echo $copy' | tail -n 1)
+    [ -n "$copy" ] &&
+        ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/$command"
+}
+
+# A removal needs the new list on a majority. New members that no old one calls would found a second, empty cluster.
+for list in */members; do
+    name=${list%/members}
+    host=$(host_of "$name" "$list")
+    [ -n "$host" ] && [ -z "$(host_of "$name")" ] || continue
+    send "$host" 'install --leave' -C "$PWD/$name" install stanchion.conf peer-key.pem -C "$PWD/admin" members || {
+        echo "deploy: $name leaves, but has not got the new list. If its machine is lost, delete $PWD/$name. Then run this again." >&2
+        exit 1
+    }
+    cp admin/members "$list"
+done
+
 failed=
 for name in "$@"; do
-    machine=$login$(host_of "$name")
-    copy=$(tar -cf - -C "$name" . | ssh "$machine" 'copy=$(mktemp -d) && tar -xof - -C $copy && echo $copy' | tail -n 1)
-    [ -n "$copy" ] &&
-        ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/install" ||
-        failed="$failed $name"
+    send "$(host_of "$name")" install -C "$name" . || failed="$failed $name"
 done
 [ -z "$failed" ] || {
     echo "deploy: not installed:$failed. Correct the cause above, and run: $0${login:+ -l ${login%@}}$failed" >&2

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Makes this machine the member of this folder, which `stanchion init` has written. Needs root and the package stanchion.
 # A later run updates the certificates and the list of members without a restart. It keeps keys, passwords and settings.
+# With --leave, it updates only the list, and only if the machine is still this member.
 set -eu
 cd "$(dirname "$0")"
 to=/etc/stanchion
@@ -19,6 +20,12 @@ copy() {
 
 name=$(setting NAME)
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
+if [ "${1:-}" = --leave ]; then
+    cmp -s peer-key.pem $to/peer-key.pem || exit 0
+    copy root 644 members
+    echo "$name has the list of members, and leaves."
+    exit
+fi
 [ -e $to/stanchion.conf ] && id etcd >/dev/null 2>&1 || refuse "install the package stanchion first"
 if [ -e $to/peer-key.pem ]; then
     cmp -s peer-key.pem $to/peer-key.pem ||

@@ -197,6 +197,28 @@ fn deploy_refuses_a_former_list() {
 }
 
 #[test]
+fn deploy_gives_the_list_first_to_a_member_that_leaves() {
+    let (parent, dir) = created();
+    fs::write(dir.join("admin/members"), "a=https://10.0.0.1:2380\n").unwrap();
+    init(&parent, "renew").unwrap();
+    // This ssh reaches no machine. It records each call, and fails for c.
+    let ssh = "#!/bin/sh\necho \"$*\" >>calls\ncat >/dev/null\n[ \"$1\" != 10.0.0.3 ] && echo copy\n";
+    crate::folder::write(&dir.join("ssh"), ssh, crate::folder::EXECUTABLE).unwrap();
+    let deploy = || {
+        fs::write(dir.join("calls"), "").unwrap();
+        let path = format!("{}:/usr/bin:/bin", dir.display());
+        let output = std::process::Command::new("sh").arg(dir.join("deploy")).env("PATH", path).output();
+        (output.unwrap().status.success(), fs::read_to_string(dir.join("calls")).unwrap())
+    };
+    let (is_done, calls) = deploy();
+    assert!(!is_done && calls.contains("b.example") && calls.contains("install --leave"), "{calls}");
+    assert!(!calls.contains("10.0.0.1"), "{calls}");
+    fs::remove_dir_all(dir.join("c")).unwrap();
+    let (is_done, calls) = deploy();
+    assert!(is_done && calls.lines().all(|call| call.contains("10.0.0.1")), "{calls}");
+}
+
+#[test]
 fn a_refused_command_changes_nothing() {
     let (parent, dir) = created();
     init(&parent, "client app").unwrap();
