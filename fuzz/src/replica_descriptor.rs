@@ -35,6 +35,7 @@ pub(crate) fn run(input: &[u8]) {
         cluster: Cluster::new([member(1, "a"), member(2, "b")], []),
         leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
         is_current: true,
+        is_damaged: false,
         connected: Vec::new(),
         revision: 5,
         keys: 1,
