@@ -72,6 +72,8 @@ pub struct Wal {
     pending: Vec<u8>,
     /// Offset of `pending` in the file of the last segment.
     written: u64,
+    /// Value of `written` at the last successful sync.
+    synced: u64,
     /// Zeros behind the log in the file of the last segment.
     zeros: Zeros,
     /// An empty buffer to exchange with `pending`.
@@ -124,6 +126,7 @@ impl Wal {
             held: start.held,
             pending: Vec::new(),
             written: start.written,
+            synced: start.written,
             zeros: Zeros::new(start.written),
             spare: Vec::new(),
             needs_sync: false,
@@ -292,6 +295,7 @@ impl Wal {
         }
         self.crc = crc;
         self.written = head.len() as u64;
+        self.synced = self.written;
         self.zeros.restart(self.written);
         self.held.push_back(HeldSegment { name, file: next });
         Ok(())
@@ -418,6 +422,8 @@ impl Wal {
                 bytes.clear();
                 bytes.shrink_to(BUFFER_KEEP_MAX);
                 self.spare = bytes;
+                // Nothing else writes to the file during a job.
+                self.synced = self.written;
                 Ok(())
             }
             Err(failure) => {
@@ -438,7 +444,13 @@ impl Wal {
         self.zeros.restart(self.written);
         match failure {
             Failure::NotWritten(source) => Error::io("write", &self.tail_path(), source),
-            Failure::NotSynced(source) => self.poisoned_by(Error::io("sync", &self.tail_path(), source)),
+            Failure::NotSynced(source) => {
+                // Linux keeps the pages of a failed sync in its cache, and never writes them. The next start would replay
+                // them, and append behind a hole. Report the error of the sync, not that of the truncation.
+                let _ = self.tail_segment().file.set_len(self.synced);
+                // This is no `NoSpace` even on a full disk, because the call cannot be repeated.
+                self.poisoned_by(Error::Io { op: "sync", path: self.tail_path(), source })
+            }
         }
     }
 
@@ -540,6 +552,7 @@ impl Wal {
         if self.options.sync {
             self.tail_segment().file.sync_data().map_err(|e| self.failed(Failure::NotSynced(e)))?;
         }
+        self.synced = self.written;
         self.needs_sync = false;
         self.dirty = false;
         Ok(())

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_disk::{Disk, SimDisk};
+use stanchion_disk::{Disk, Faults, SimDisk};
 use stanchion_wal::{Options, Prepare, Record, Records, Result, Wal};
 
 fn data(index: u64) -> Vec<u8> {
@@ -106,6 +106,28 @@ fn bookmarks_of_the_writer_and_of_a_replay_lead_to_their_entries() -> Result<()>
             }
         }
         assert!(found.into_iter().eq((first..=30).map(data)), "from {first} on");
+    }
+    Ok(())
+}
+
+/// A real disk would show the next start records that it has not stored.
+#[test]
+fn a_failed_sync_truncates_the_segment_to_its_durable_records() -> Result<()> {
+    // Some of the counts end at the start of a segment.
+    for count in 0..20 {
+        let disk = SimDisk::new(1);
+        let (mut wal, _) = open(&disk)?;
+        push(&mut wal, count)?;
+        wal.sync()?;
+        wal.cut_if_due()?;
+        let (name, end) = wal.tail();
+        push(&mut wal, 1)?;
+        disk.set_faults(Faults { sync_error: 1.0, ..Faults::default() });
+        assert!(wal.sync().is_err());
+        disk.set_faults(Faults::default());
+        assert_eq!(disk.metadata(&wal.dir().join(name.to_string())).unwrap().len, end);
+        drop(wal);
+        assert_eq!(open(&disk)?.1, 1..count + 1);
     }
     Ok(())
 }
