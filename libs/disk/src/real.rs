@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use stanchion_system::file::{sync_all, sync_data};
 
@@ -26,7 +27,7 @@ impl Disk for RealDisk {
             .truncate(options.truncate)
             .mode(if options.mode == 0 { 0o600 } else { options.mode })
             .open(path)?;
-        Ok(Arc::new(RealFile { file, platform: platform::current() }))
+        Ok(Arc::new(RealFile { file, platform: platform::current(), was_locked: false.into() }))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
@@ -98,6 +99,17 @@ fn dirs_above_link_and_target(path: &Path) -> io::Result<BTreeSet<PathBuf>> {
 struct RealFile {
     file: fs::File,
     platform: &'static dyn Platform,
+    /// Whether this handle has taken a lock of the kind [`LockKind::OfdExclusive`].
+    was_locked: AtomicBool,
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that another thread is starting shares the lock until its `exec`.
+        if *self.was_locked.get_mut() {
+            let _ = self.platform.unlock(&self.file);
+        }
+    }
 }
 
 impl File for RealFile {
@@ -161,7 +173,10 @@ impl File for RealFile {
 
     fn try_lock(&self, kind: LockKind) -> io::Result<bool> {
         match kind {
-            LockKind::OfdExclusive => self.platform.try_lock(&self.file),
+            LockKind::OfdExclusive => self
+                .platform
+                .try_lock(&self.file)
+                .inspect(|&taken| _ = self.was_locked.fetch_or(taken, Relaxed)),
             LockKind::FlockExclusive => flocked(self.file.try_lock()),
             LockKind::FlockShared => flocked(self.file.try_lock_shared()),
         }
@@ -182,6 +197,20 @@ impl File for RealFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dropped_handle_leaves_no_lock_with_a_child_process() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let file = fs::File::create(&path).unwrap();
+        let _inherited = file.try_clone().unwrap();
+        let first = RealFile { file, platform: platform::current(), was_locked: false.into() };
+        let second = RealDisk.open(&path, OpenOptions::write()).unwrap();
+        assert!(first.try_lock(LockKind::OfdExclusive).unwrap());
+        assert!(!second.try_lock(LockKind::OfdExclusive).unwrap());
+        drop(first);
+        assert!(second.try_lock(LockKind::OfdExclusive).unwrap());
+    }
 
     #[test]
     fn the_directories_above_the_target_of_a_link_are_synced() {
