@@ -140,6 +140,9 @@ impl Snapshotter {
 
     /// Loads the newest valid snapshot. Renames newer invalid files to `<name>.broken` and returns them.
     ///
+    /// If a process was killed in [`Snapshotter::save`], a power cut can still remove that snapshot. Call [`Disk::sync_dir`]
+    /// before you discard the records that it replaces.
+    ///
     /// # Errors
     /// [`Error::Io`]. A file that cannot be read does not count as invalid.
     pub fn load_newest(&self) -> Result<(Option<Snapshot>, Vec<Broken>)> {
