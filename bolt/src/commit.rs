@@ -158,7 +158,7 @@ impl WriteTx {
         if crate::mutant::active(crate::mutant::Mutant::MetaNotSynced) {
             return Ok(());
         }
-        self.sync()
+        self.sync().inspect_err(|_| crate::open::rewrite_meta(&*shared.file, meta))
     }
 
     fn sync(&self) -> Result<()> {

@@ -186,7 +186,7 @@ impl Db {
         let io = |operation, source| Error::Io { operation, path: path.clone(), source };
         if !options.read_only && !options.no_sync {
             // A killed process may not have synced its last meta page. The next commit overwrites pages of the one before.
-            file.sync_data().map_err(|e| io("sync", e))?;
+            file.sync_data().inspect_err(|_| open::rewrite_meta(&*file, &meta)).map_err(|e| io("sync", e))?;
             // Nor may it have synced the name of a new file.
             if meta.txid <= 1 {
                 disk.sync_ancestors(&path).map_err(|e| io("sync the directories of", e))?;

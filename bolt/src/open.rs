@@ -149,6 +149,14 @@ pub(crate) fn read_metas(file: &dyn File, path: &Path) -> Result<Meta> {
     Ok(meta)
 }
 
+/// Writes the meta page of `meta` again after a failed sync. Linux keeps such a page in its cache as if it were stored. The
+/// next start would build on it, and overwrite pages that the meta page on the disk uses.
+pub(crate) fn rewrite_meta(file: &dyn File, meta: &Meta) {
+    let (mut bytes, offset) = ([0; META_PAGE_BYTES], meta.txid % 2 * u64::from(meta.page_size));
+    // The caller reports the error of the sync.
+    let _ = file.read_exact_at(&mut bytes, offset).and_then(|()| file.write_all_at(&bytes, offset));
+}
+
 /// Searches the second meta page without knowing the page size.
 fn find_second(
     at: &dyn Fn(u64) -> Result<std::result::Result<Meta, MetaFault>>,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use stanchion_bolt::{Db, Error, Options, ReadTx, Result};
-use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
+use stanchion_disk::{Disk as _, Faults, OpenOptions, SimDisk};
 
 use crate::seeds::each_seed;
 
@@ -286,4 +286,18 @@ fn opening_syncs_the_name_of_a_file_whose_creator_was_killed() {
     disk.open(path, OpenOptions::create()).unwrap().write_all_at(&other.read(path).unwrap(), 0).unwrap();
     drop(open(&disk, false).unwrap());
     assert!((0..20).all(|seed| disk.after_power_cut(seed).exists(path).unwrap()));
+}
+
+/// Otherwise the next sync of a real disk would skip the page.
+#[test]
+fn the_meta_page_is_written_again_after_a_failed_sync() {
+    let disk = SimDisk::new(1);
+    open(&disk, false).unwrap().update(|tx| tx.create_bucket("b").map(drop)).unwrap();
+    let changes = |sync_error| {
+        disk.set_faults(Faults { sync_error, ..Faults::default() });
+        let before = disk.changes();
+        assert_eq!(open(&disk, false).is_ok(), sync_error == 0.0);
+        disk.changes() - before
+    };
+    assert_eq!(changes(1.0), changes(0.0) + 1);
 }
