@@ -55,7 +55,8 @@ impl Directory {
     /// Reads the properties of the directory at `path`.
     pub fn read(path: &Path) -> io::Result<Directory> {
         let metadata = std::fs::metadata(path)?;
-        if !path.join("member").is_dir() {
+        // Without the right to enter the directory, this fails.
+        if !path.join("member").try_exists()? {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 "this is no data directory: it has no folder `member`",
@@ -175,6 +176,16 @@ mod tests {
             free_bytes: 10 << 30,
             database_bytes: 1 << 30,
         }
+    }
+
+    #[test]
+    fn only_a_missing_folder_is_called_missing() {
+        let kind = |path: &str| {
+            Directory::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap_err().kind()
+        };
+        assert_eq!(kind("src"), io::ErrorKind::NotFound);
+        // Root may enter any directory, so another error stands for the lack of a permission.
+        assert_eq!(kind("Cargo.toml"), io::ErrorKind::NotADirectory);
     }
 
     #[test]
