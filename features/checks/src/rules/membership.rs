@@ -280,11 +280,12 @@ fn progress(seen: &Seen, answer: &Answer, committed: Option<u64>, is_on_trial: b
         findings.push(Finding::new(Severity::Warning, "lag", seen.name(), fact, remedy));
     }
     if is_on_trial {
+        let runs = if answer.metrics.is_ok() { "runs" } else { "may run" };
         findings.push(Finding::new(
             Severity::Note,
             "trial",
             seen.name(),
-            "this learner runs Stanchion and copies the data of an etcd cluster; it does not vote",
+            format!("this learner {runs} Stanchion and copies the data of an etcd cluster; it does not vote"),
             format!("to end the trial: stanchion ctl member remove {:x}", seen.member.id),
         ));
     }

@@ -399,6 +399,8 @@ fn no_advice_gives_a_vote_to_a_learner_that_may_be_on_trial() {
         let findings = membership::check(&with_learner(programs.len() as u64, programs), None);
         assert!(findings.len() == 1 && findings[0].remedy.starts_with(remedy), "{programs:?}: {findings:#?}");
     }
+    let unknown = membership::check(&with_learner(4, &[etcd, None, None, None]), None).remove(0);
+    assert!(unknown.fact.contains("may run Stanchion"), "{unknown:?}");
     let repair = remedies(with_learner(4, &[]), &[7, 7, 7, 8]).remove(0);
     assert!(repair.contains("add m4 again without data (a learner with --learner)"), "{repair}");
 }
