@@ -21,6 +21,7 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_raft::Entry;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::observer::AppliedObserver;
+use stanchion_text::shell_word;
 use stanchion_wal::{Replay, read_entry};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -114,8 +115,9 @@ impl Backup {
     #[must_use]
     pub fn with_files(self, key_file: Option<&Path>, credentials_file: Option<&Path>) -> Backup {
         let flags = [("key-file", key_file), ("credentials-file", credentials_file)];
-        let given =
-            flags.into_iter().filter_map(|(flag, file)| Some(format!(" --{flag} {}", file?.display())));
+        let given = flags
+            .into_iter()
+            .filter_map(|(flag, file)| Some(format!(" --{flag} {}", shell_word(&file?.to_string_lossy()))));
         Backup { access: given.collect(), ..self }
     }
 
@@ -138,11 +140,13 @@ impl Backup {
             Ok(Ok(Ok(false))) => return None,
             Ok(Ok(Ok(true))) => {
                 return Some(format!(
-                    "all members are empty, but {0} has the archive of an earlier cluster. Restore it on one member, after \
-                     stopping it and deleting its directory: stanchion util restore --from {0}{1} --data-dir DIR --name NAME \
+                    "all members are empty, but {} has the archive of an earlier cluster. Restore it on one member, after \
+                     stopping it and deleting its directory: stanchion util restore --from {}{} --data-dir DIR --name NAME \
                      --initial-advertise-peer-urls URL --initial-cluster NAME=URL. The others then join it. For a new \
                      cluster, choose another --backup-to",
-                    self.to, self.access
+                    self.to,
+                    shell_word(&self.to),
+                    self.access
                 ));
             }
             Ok(Ok(Err(error))) => error.to_string(),

@@ -1,5 +1,7 @@
 //! Sizes and shell commands in texts for operators.
 
+pub use stanchion_text::shell_word;
+
 /// Formats a size in decimal units, with one decimal place below ten: `20 kB`, `2.1 GB`.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -14,16 +16,6 @@ pub fn size(bytes: u64) -> String {
     let rounded = (value * 10.0 + 0.5).floor() / 10.0;
     let decimals = usize::from(rounded < 10.0);
     format!("{rounded:.decimals$} {}", UNITS[unit])
-}
-
-/// Returns `text` as one word of a shell command, in quotes if necessary.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/=@+%".contains(letter);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use stanchion_text::shell_word;
 
 use crate::folder::read;
 use crate::member::Member;
-use crate::steps::quoted;
 
 /// The target of the continuous backup.
 pub(crate) struct Backup {
@@ -93,5 +93,5 @@ pub(crate) fn variables(admin: &Path, members: &[Member]) -> Result<String> {
         ("CERT", format!("{admin}/root.pem")),
         ("KEY", format!("{admin}/root-key.pem")),
     ];
-    Ok(variables.map(|(name, value)| format!("export ETCDCTL_{name}={}\n", quoted(&value))).concat())
+    Ok(variables.map(|(name, value)| format!("export ETCDCTL_{name}={}\n", shell_word(&value))).concat())
 }

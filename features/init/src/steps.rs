@@ -2,17 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use stanchion_text::shell_word as quoted;
+
 use crate::cluster::{ADMIN, DAYS, DEPLOY};
 use crate::member::Member;
 use crate::settings::{Backup, installed};
-
-/// Quotes a word for a shell, if it needs that.
-pub(crate) fn quoted(word: &str) -> String {
-    if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.,/:=@".contains(letter)) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
 
 fn path(dir: &Path, file: &str) -> String {
     quoted(&dir.join(file).to_string_lossy())

@@ -1,6 +1,7 @@
 //! Reads the text files that people write: settings, lists, limits and secrets.
 //!
 //! Editors and shells on Windows write a byte order mark, CR LF or UTF-16. All of them give the same text as plain UTF-8.
+//! [`shell_word`] quotes the values in commands that people copy.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -68,6 +69,16 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
     String::from_utf16(&units).ok().filter(|_| rest.is_empty()).ok_or(Error::DamagedUtf16)
 }
 
+/// Returns `text` as one word of a shell command, in quotes if necessary.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/=@+%".contains(letter);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,6 +96,13 @@ mod tests {
             }
         }
         assert_eq!(decode(b""), Ok(String::new()));
+    }
+
+    #[test]
+    fn a_word_has_quotes_only_if_a_shell_needs_them() {
+        for (text, word) in [("s3://b/f", "s3://b/f"), ("/a b", "'/a b'"), ("a's", r"'a'\''s'"), ("", "''")] {
+            assert_eq!(shell_word(text), word);
+        }
     }
 
     #[test]
