@@ -14,7 +14,7 @@ use std::time::Duration;
 use der::EncodePem as _;
 use der::asn1::{Ia5String, ObjectIdentifier};
 use der::flagset::FlagSet;
-use der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
+use der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
 use der::pem::LineEnding;
 use p256::SecretKey;
 use p256::ecdsa::{DerSignature, SigningKey};
@@ -123,8 +123,7 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<Pair, 
 /// A certificate authority for demo clusters. Its private key stays in memory.
 pub struct Authority {
     folder: PathBuf,
-    name: Name,
-    key: SigningKey,
+    issuer: Issuer,
 }
 
 impl std::fmt::Debug for Authority {
@@ -140,19 +139,9 @@ impl Authority {
     /// [`IssueError`].
     pub fn new(folder: &Path) -> Result<Authority, IssueError> {
         create_folder(folder)?;
-        let name = Name::from_str("CN=Stanchion trial CA")?;
-        let profile = Profile {
-            subject: name.clone(),
-            issuer: None,
-            hosts: Vec::new(),
-            is_authority: true,
-            usages: KeyUsages::KeyCertSign | KeyUsages::CRLSign,
-            purposes: Vec::new(),
-        };
-        let key = SecretKey::generate();
-        let signer = key.clone().into();
-        let authority = Authority { folder: folder.to_owned(), name, key: signer };
-        write_whole(&authority.certificate(), &profile.sign(&key, &authority.key, YEAR)?, 0o644)?;
+        let own = Issuer::generate("CN=Stanchion trial CA", YEAR)?;
+        let authority = Authority { folder: folder.to_owned(), issuer: Issuer::open(&own)? };
+        write_whole(&authority.certificate(), &own.certificate, 0o644)?;
         Ok(authority)
     }
 
@@ -167,17 +156,9 @@ impl Authority {
     /// # Errors
     /// [`IssueError`].
     pub fn issue(&self, common_name: &str, hosts: &[String]) -> Result<Pair, IssueError> {
-        let profile = Profile {
-            subject: Name::from_str(&format!("CN={common_name}"))?,
-            issuer: Some(self.name.clone()),
-            hosts: hosts.to_vec(),
-            is_authority: false,
-            usages: KeyUsages::DigitalSignature | KeyUsages::KeyEncipherment,
-            purposes: vec![ID_KP_SERVER_AUTH, ID_KP_CLIENT_AUTH],
-        };
-        let key = SecretKey::generate();
+        let issued = self.issuer.issue(&format!("CN={common_name}"), Purpose::Server(hosts), YEAR)?;
         let pair = Pair::named(&self.folder, &format!("{common_name}-"));
-        pair.write(&profile.sign(&key, &self.key, YEAR)?, &pem_of(&key)?)?;
+        pair.write(&issued.certificate, &issued.key)?;
         Ok(pair)
     }
 }
