@@ -31,7 +31,7 @@ const REMEDIES: [(&str, &str); 12] = [
     ),
     (
         "certificate is valid for",
-        "use one of these names in --endpoints, or issue the member's certificate for the other name too",
+        "use the member's advertised address in --endpoints, or issue its certificate for this name too",
     ),
     (
         "failed to verify certificate",
@@ -105,7 +105,7 @@ mod tests {
                  is not yet valid: current time",
                 "clock",
             ),
-            ("https://a:1: x509: certificate is valid for b, not a", "one of these names"),
+            ("https://a:1: x509: certificate is valid for b, not a", "advertised address"),
             ("https://a:1: tls: first record does not look like a TLS handshake", "http://"),
             ("http://a:1: broken pipe", "https://"),
             ("no server can be reached: http://a:1: connection reset", "https://"),
