@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use stanchion_peer::{AskError, Asker};
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout};
 use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
 use stanchion_replica::supervisor::{Damage, DonorSearch, FetchFailure, Finding, Plan};
-use stanchion_sync::Mutex;
 
 use crate::peers::search_round;
 use crate::runtime::config::RuntimeConfig;

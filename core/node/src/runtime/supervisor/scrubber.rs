@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use stanchion_mvcc::Store;
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::repair::{Part, read_log_end};
 use stanchion_replica::snapshot::of_image;
 use stanchion_replica::supervisor::{Damage, Outcome};
-use stanchion_sync::{Mutex, Queue};
+use stanchion_sync::Queue;
 
 use crate::channel::Channel;
 use crate::inboxes::ToWriter;
