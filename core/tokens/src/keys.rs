@@ -95,6 +95,7 @@ const ENCRYPTED: &str = "it is encrypted; give a key without passphrase";
 /// The content of the first PEM block of a file that is a key or certificate.
 fn pem(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = std::str::from_utf8(text).map_err(|_| "it is not in PEM format".to_owned())?;
+    let text = text.trim_start_matches('\u{feff}');
     // `openssl ecparam -genkey` writes the name of the curve as a block before the key.
     let begins = |line: &str| line.starts_with("-----BEGIN ") && !line.ends_with(" PARAMETERS-----");
     let mut lines = text.lines().map(str::trim).skip_while(|line| !begins(line));

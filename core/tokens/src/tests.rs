@@ -71,6 +71,12 @@ fn keys_are_read_in_all_usual_formats() {
 }
 
 #[test]
+fn a_key_may_have_a_byte_order_mark() {
+    let key = format!("\u{feff}{}", std::fs::read_to_string(file("p256.pkcs8.pem")).expect("the key"));
+    assert!(matches!(SignedTokens::new("ES256", Some(key.as_bytes()), None, DEFAULT_TTL), Some(Ok(_))));
+}
+
+#[test]
 fn a_token_must_pass_every_check() {
     let [method, key, token] = &tokens_of_go()[3];
     let tokens = signed(&format!("jwt,sign-method={method},pub-key={}", file("rsa.pub.pem")));
