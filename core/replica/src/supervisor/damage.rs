@@ -166,6 +166,7 @@ impl Task for Repair {
                 self.is_pending = true;
                 Next::Run(Job::Record { finding, is_pending: true })
             }
+            (Ok(()), _) if self.hands_over(cx) => Next::Idle,
             (Ok(()), _) => cx.exit(Exit::Repair(if has_damaged_log { Part::Log } else { Part::Database })),
             (Err(reason), database) => {
                 self.wait(cx, &reason, if database.is_some() { Part::Database } else { Part::Log });
@@ -207,6 +208,14 @@ impl Repair {
             self.waits.note(cx.now, part, reason);
             self.pass_leadership(cx);
         }
+    }
+
+    /// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would choose the
+    /// successor by its connection, which may be a member that leaves too.
+    fn hands_over(&mut self, cx: &mut Context<'_>) -> bool {
+        self.pass_leadership(cx);
+        let is_recent = self.transferred.is_some_and(|(last, _)| cx.now < last + cx.config.election_timeout);
+        wants_successor(cx) && is_recent
     }
 
     /// Gives the leadership to a sound voter, if the member [wants a successor](wants_successor).

@@ -303,6 +303,20 @@ fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
 }
 
 #[test]
+fn a_damaged_leader_chooses_a_sound_successor_before_it_leaves() {
+    let mut driver = Driver::serving(5);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Damaged, Peer::Follows, Peer::Follows, Peer::Follows]);
+    driver.finish(Outcome::Done);
+    assert_eq!(driver.take(), [Action::TransferLeader(3)]);
+    driver.local.leadership =
+        Leadership { leader: 3, role: Role::Follower, term: 2, ..Leadership::default() };
+    driver.wait(Duration::ZERO);
+    assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Database))]);
+}
+
+#[test]
 fn a_damaged_leader_without_a_current_peer_tries_the_sound_voters_in_turn() {
     let mut driver = Driver::serving(5);
     driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
