@@ -45,6 +45,10 @@ ETCD_AUTO_JOIN: "true"
 ETCD_NAME: $(MY_POD_NAME)
 ETCD_DATA_DIR: /bitnami/etcd/data
 ETCD_INITIAL_CLUSTER_FILE: /etc/stanchion/members/list
+{{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
+{{- /* As in Bitnami's chart, a list in these sources has no effect. */}}
+ETCD_INITIAL_CLUSTER: ""
+{{- end }}
 ETCD_INITIAL_CLUSTER_TOKEN: {{ quote .Values.initialClusterToken }}
 ETCD_INITIAL_ADVERTISE_PEER_URLS: {{ include "stanchion.url" (list . "$(MY_POD_NAME)" "peer") }}
 ETCD_ADVERTISE_CLIENT_URLS: {{ include "stanchion.url" (list . "$(MY_POD_NAME)" "client") }}

@@ -110,6 +110,9 @@ func values(r *release) error {
 	}
 	r.j.Check(errors.Join(err, again), "equal values yield equal objects")
 
+	objects, err = render("extraEnvVarsCM=settings")
+	r.j.Check(errors.Join(err, contains(objects, "name: ETCD_INITIAL_CLUSTER\n")), "the chart hides a list of members in a ConfigMap")
+
 	objects, err = r.run("helm", "template", "my.app", chart(), "--set", quick)
 	r.j.Check(errors.Join(err, r.accepts(objects), contains(objects, "my-app-etcd-headless")), "the name of a release may have a dot")
 
