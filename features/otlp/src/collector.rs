@@ -68,7 +68,8 @@ struct Connection {
 
 impl Collector {
     pub(crate) fn new(address: &str, options: Options) -> Collector {
-        let plain = ["dns:///", "http://"].iter().find_map(|scheme| address.strip_prefix(scheme));
+        let schemes = ["dns:///", "dns:", "passthrough:///", "http://"];
+        let plain = schemes.iter().find_map(|scheme| address.strip_prefix(scheme));
         Collector { address: plain.unwrap_or(address).to_owned(), options, connection: None }
     }
 
@@ -169,4 +170,16 @@ pub(crate) fn framed(message: &[u8], compresses: bool) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(message)?;
     Ok(prefixed(&encoder.finish()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_may_have_a_scheme_of_grpc() {
+        for scheme in ["", "dns:", "dns:///", "passthrough:///", "http://"] {
+            assert_eq!(Collector::new(&format!("{scheme}a:1"), Options::read(&|_| None)).address, "a:1");
+        }
+    }
 }
