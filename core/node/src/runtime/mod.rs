@@ -118,7 +118,7 @@ impl Runtime {
         PeerServer::new(self.handle.peers.transport().clone(), Arc::new(questions))
     }
 
-    /// Starts a leadership transfer to the voter that has been connected for the longest time. Returns `None`
+    /// Starts a leadership transfer to the voter that the supervisor chooses. Returns `None`
     /// if this member is not the leader or no voter is connected.
     #[must_use]
     pub fn transfer_leadership(&self) -> Option<Answer<()>> {

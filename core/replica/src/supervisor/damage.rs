@@ -210,8 +210,8 @@ impl Repair {
         }
     }
 
-    /// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would choose the
-    /// successor by its connection, which may be a member that leaves too.
+    /// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would also
+    /// accept a successor that is not current.
     fn hands_over(&mut self, cx: &mut Context<'_>) -> bool {
         self.pass_leadership(cx);
         let is_recent = self.transferred.is_some_and(|(last, _)| cx.now < last + cx.config.election_timeout);

@@ -166,6 +166,27 @@ impl Supervisor {
         self.tasks.membership.remove_second_cluster(id)
     }
 
+    /// Chooses the voter that takes over from the leader `leaving`, which stops or is removed. `connected` has the other
+    /// members with a connection, the longest connected first.
+    ///
+    /// This member comes before them. Voters with known damage, a full disk or an alarm come last.
+    #[must_use]
+    pub fn successor(&self, local: &Local, leaving: u64, connected: &[u64]) -> Option<u64> {
+        let own = self.state.identity.member_id;
+        let is_unfit = |condition: &Condition| condition.damage.is_some() || condition.has_full_disk();
+        let members = std::iter::once(&own).chain(connected).filter_map(|id| local.cluster.member(*id));
+        let voters = members.filter(|member| !member.is_learner && member.id != leaving);
+        // Among equals, `min_by_key` takes the first.
+        let successor = voters.min_by_key(|voter| {
+            let says_so = match voter.id == own {
+                true => is_unfit(&self.condition(local)),
+                false => self.state.peers.report(voter).is_some_and(|report| report.says(is_unfit)),
+            };
+            says_so || local.alarms.iter().any(|alarm| alarm.member_id == voter.id)
+        });
+        successor.map(|voter| voter.id)
+    }
+
     /// See [`Condition::yields`].
     #[must_use]
     pub fn yields(&self) -> bool {

@@ -317,6 +317,26 @@ fn a_damaged_leader_chooses_a_sound_successor_before_it_leaves() {
 }
 
 #[test]
+fn the_successor_is_the_longest_connected_voter_without_a_known_fault() {
+    let successor = |driver: &Driver, leaving: u64, connected: &[u64]| {
+        driver.supervisor.successor(&driver.local, leaving, connected)
+    };
+    let mut driver = Driver::serving(5);
+    driver.local.cluster = cluster(5, 1);
+    assert_eq!(successor(&driver, 1, &[6, 4, 3]), Some(4), "a learner cannot lead");
+    assert_eq!(successor(&driver, 1, &[6]), None);
+    assert_eq!(successor(&driver, 2, &[2, 3]), Some(1), "this member comes first");
+
+    driver.local.cluster = cluster(5, 0);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Damaged, Peer::FullDisk, Peer::Follows, Peer::Etcd]);
+    driver.local.alarms = vec![AlarmMember { member_id: 4, alarm: NO_SPACE }];
+    assert_eq!(successor(&driver, 1, &[2, 3, 4, 5]), Some(5));
+    assert_eq!(successor(&driver, 2, &[2, 5]), Some(5), "this member is damaged");
+    assert_eq!(successor(&driver, 1, &[3, 2, 4]), Some(3), "any successor saves an election");
+}
+
+#[test]
 fn a_damaged_leader_without_a_current_peer_tries_the_sound_voters_in_turn() {
     let mut driver = Driver::serving(5);
     driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };

@@ -91,7 +91,15 @@ impl Handle {
             applier,
             peers: peers.clone(),
         };
-        let transfers = Transfers { shared: shared.clone(), proposer: proposer.clone() };
+        let reports = Reports {
+            shared: shared.clone(),
+            watch: watch.clone(),
+            peers: peers.clone(),
+            disk: disk.clone(),
+            config: config.clone(),
+        };
+        let transfers =
+            Transfers { shared: shared.clone(), proposer: proposer.clone(), reports: reports.clone() };
         Handle {
             leases: Arc::new(leases),
             reconfiguration: Reconfiguration {
@@ -101,13 +109,7 @@ impl Handle {
                 peers: peers.clone(),
                 config: config.clone(),
             },
-            reports: Reports {
-                shared: shared.clone(),
-                watch: watch.clone(),
-                peers: peers.clone(),
-                disk: disk.clone(),
-                config: config.clone(),
-            },
+            reports,
             transfers,
             shared,
             watch,

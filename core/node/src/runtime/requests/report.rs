@@ -26,6 +26,7 @@ use crate::shared::Shared;
 const DEFAULT_QUOTA: i64 = 2 * 1024 * 1024 * 1024;
 
 /// The parts of a member that its report describes.
+#[derive(Clone)]
 pub(crate) struct Reports {
     pub(crate) shared: Arc<Shared>,
     pub(crate) watch: Arc<WatchHub>,

@@ -2,7 +2,6 @@
 //! an election timeout.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use stanchion_member::Answer;
 use stanchion_member::refusal::{self, RpcError};
@@ -10,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::inboxes::ToRaft;
 use crate::runtime::requests::proposals::Proposer;
+use crate::runtime::requests::report::Reports;
 use crate::shared::Shared;
 
 /// The parts of a member that transfer leadership.
@@ -17,6 +17,7 @@ use crate::shared::Shared;
 pub(crate) struct Transfers {
     pub(crate) shared: Arc<Shared>,
     pub(crate) proposer: Proposer,
+    pub(crate) reports: Reports,
 }
 
 impl Transfers {
@@ -80,14 +81,12 @@ impl Transfers {
         }
     }
 
-    /// The voter that has been connected for the longest time, other than `leaving`. This member comes first.
+    /// Asks the supervisor for the voter that takes over from `leaving`.
     fn successor(&self, leaving: u64) -> Option<u64> {
-        let own = self.shared.identity.member_id;
-        let connected = self.shared.connected_since.lock().clone();
-        let view = self.shared.view.read();
-        let since = |id: u64| if id == own { Some(None) } else { connected.get(&id).copied().map(Some) };
-        let voters = view.cluster.voters().map(|voter| voter.id).filter(|id| *id != leaving);
-        let reached = voters.filter_map(|id| Some((since(id)?, id)));
-        reached.min().map(|(_, id): (Option<Instant>, u64)| id)
+        let since = self.shared.connected_since.lock().clone();
+        let mut connected: Vec<u64> = since.keys().copied().collect();
+        connected.sort_by_key(|id| since[id]);
+        let local = self.reports.local();
+        self.shared.supervision.with(|supervisor| supervisor.successor(&local, leaving, &connected))
     }
 }
