@@ -245,8 +245,9 @@ catalogue! {
     /// Strict reconfiguration check: no safe quorum is connected.
     UNHEALTHY = Unavailable "etcdserver: unhealthy cluster",
         "Wait until all members are connected, then repeat the request.";
-    /// CORRUPT alarm active.
-    CORRUPT = DataLoss "etcdserver: corrupt cluster", "Replace the member whose store differs, then disarm the alarm.";
+    /// The alarm CORRUPT is active, or a majority has other data than this member.
+    CORRUPT = DataLoss "etcdserver: corrupt cluster",
+        "Use another member if no alarm is active. `stanchion ctl doctor` names the member whose data differs: replace it, then disarm any alarm.";
     /// A learner does not serve this.
     LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner",
         "Use another member, or promote this one.";
