@@ -8,6 +8,9 @@ pub use stanchion_condition::{Condition, Damage, Disk, Phase};
 
 use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER};
 
+/// The first words in the status of a standby.
+const STANDBY: &str = "this is a standby, ";
+
 /// The text for each kind of damage. That of a damaged database follows [`DAMAGED`], which is all that older releases know.
 const DAMAGE_TEXTS: [(Damage, &str); 4] = [
     (Damage::Disputed, "etcdserver: the members have different data"),
@@ -61,6 +64,18 @@ pub fn alarm_name(alarm: &AlarmMember) -> &'static str {
     AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name())
 }
 
+/// The text in the status of a standby.
+#[must_use]
+pub fn standby_error(lag_seconds: u64) -> String {
+    format!("{STANDBY}{lag_seconds} s behind the archive")
+}
+
+/// Reads the lag in seconds from [`standby_error`]. Returns `None` for the status of a member.
+#[must_use]
+pub fn standby_lag(status: &StatusResponse) -> Option<u64> {
+    status.errors.iter().find_map(|text| text.strip_prefix(STANDBY)?.split(' ').next()?.parse().ok())
+}
+
 /// Formats an alarm in protobuf's text format, which omits zero values.
 fn alarm_text(alarm: &AlarmMember) -> String {
     match alarm.member_id {
@@ -103,5 +118,11 @@ mod tests {
         let alarms = of_status(&status(errors.map(str::to_owned).to_vec())).alarms;
         let alarms: Vec<_> = alarms.iter().map(|alarm| (alarm.member_id, alarm_name(alarm))).collect();
         assert_eq!(alarms, [(5_485_004_264_193_368_478, "NOSPACE"), (0, "CORRUPT")]);
+    }
+
+    #[test]
+    fn only_a_standby_has_a_lag() {
+        assert_eq!(standby_lag(&status(vec![standby_error(7)])), Some(7));
+        assert_eq!(standby_lag(&status(vec![NO_LEADER.to_string()])), None);
     }
 }

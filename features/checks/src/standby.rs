@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use stanchion_client::Client;
 use stanchion_client::proto::StatusRequest;
+use stanchion_member::condition::standby_lag;
 use tokio::task::JoinSet;
 
 use crate::backup::LATE_SECONDS;
@@ -33,10 +34,7 @@ impl Standby {
         let mut standbys = Vec::new();
         while let Some(answer) = asked.join_next().await {
             if let Ok((endpoint, Ok(status))) = answer {
-                standbys.push(Standby {
-                    endpoint,
-                    lag_seconds: status.errors.iter().find_map(|text| lag(text))?,
-                });
+                standbys.push(Standby { endpoint, lag_seconds: standby_lag(&status)? });
             }
         }
         standbys.sort_by(|a, b| a.endpoint.cmp(&b.endpoint));
@@ -52,9 +50,4 @@ impl Standby {
     pub fn fact(&self) -> String {
         format!("the standby is {} s behind its cluster, and refuses writes", self.lag_seconds)
     }
-}
-
-/// Reads the lag in seconds from an error in the status of a standby.
-fn lag(text: &str) -> Option<u64> {
-    text.strip_prefix("this is a standby, ")?.split(' ').next()?.parse().ok()
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_auth::AuthStore;
+use stanchion_member::condition::standby_error;
 use stanchion_member::refusal::STANDBY_READ;
 use stanchion_member::{
     Answer, Budget, Caller, Encoded, Image, Inspection, RaftStatus, Reads, ResponseLimit, Space, Standing,
@@ -286,7 +287,7 @@ impl Inspection for ReadReplica {
             raft_index: raft.commit,
             raft_term: raft.term,
             raft_applied_index: raft.applied,
-            errors: vec![format!("this is a standby, {lag} s behind the archive")],
+            errors: vec![standby_error(lag)],
             db_size_in_use: store.size_in_use().cast_signed(),
             is_learner: false,
             storage_version: versions.storage.unwrap_or_default(),
