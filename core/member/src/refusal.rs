@@ -27,6 +27,11 @@ impl RpcError {
         RpcError { code: Code::Unknown, message: Cow::Owned(message.to_string()) }
     }
 
+    /// Whether this is the error `kind` of the catalogue, with or without details after its message.
+    pub fn is(&self, kind: &RpcError) -> bool {
+        self.code == kind.code && self.message.starts_with(&*kind.message)
+    }
+
     /// Formats the status as Go does inside another message, for example in the cancel reason of a watch.
     pub fn go_text(&self) -> String {
         format!("rpc error: code = {:?} desc = {}", self.code, self.message)

@@ -112,7 +112,7 @@ impl From<RpcError> for Error {
             return Error::unauthorized();
         }
         // Go clients would send a request with status 500 to every member.
-        let is_too_large = error == REQUEST_TOO_LARGE || error.message.starts_with(&*PREFIX_FULL.message);
+        let is_too_large = error == REQUEST_TOO_LARGE || error.is(&PREFIX_FULL);
         let code = if is_too_large { Code::InvalidForm } else { Code::Raft };
         Error::new(code, error.message)
     }
