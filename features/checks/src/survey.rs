@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::collections::HashMap;
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{Member, MemberListRequest, StatusRequest, StatusResponse};
@@ -32,7 +33,7 @@ pub struct Cluster {
     /// All members, sorted by name.
     pub members: Vec<Seen>,
     /// Configured endpoints at which no member of the cluster answers, with the reason.
-    pub unusable: Vec<(String, String)>,
+    pub unusable: Vec<(String, Silence)>,
     /// End of the round.
     pub at: Instant,
 }
@@ -43,7 +44,34 @@ pub struct Seen {
     /// The entry of the member list.
     pub member: Member,
     /// The response, or the reason why there is none.
-    pub answer: Result<Answer, String>,
+    pub answer: Result<Answer, Silence>,
+}
+
+/// The reason why a member or an endpoint has no usable answer.
+#[derive(Clone, Debug)]
+pub enum Silence {
+    /// The call has failed.
+    Failed(Error),
+    /// A member of the cluster with this id answers.
+    OtherCluster(u64),
+    /// The member votes without its database.
+    OnlyVotes,
+    /// The process is no member yet. The text names what it waits for.
+    Waits(String),
+    /// A reason without a remedy of its own.
+    Other(&'static str),
+}
+
+impl fmt::Display for Silence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Silence::Failed(error) => write!(f, "{error}"),
+            Silence::OtherCluster(id) => write!(f, "belongs to another cluster, {id:x}"),
+            Silence::OnlyVotes => f.write_str("the member has found its database damaged, and only votes"),
+            Silence::Waits(awaited) => write!(f, "the process runs, and waits for {awaited}"),
+            Silence::Other(reason) => f.write_str(reason),
+        }
+    }
 }
 
 /// The response of one member.
@@ -206,17 +234,14 @@ impl Survey {
                 Ok(answer) if answer.cluster_id() == cluster_id => {
                     answers.entry(answer.member_id()).or_insert(answer);
                 }
-                Ok(answer) => {
-                    let reason = format!("belongs to another cluster, {:x}", answer.cluster_id());
-                    unusable.push((endpoint, reason));
-                }
+                Ok(answer) => unusable.push((endpoint, Silence::OtherCluster(answer.cluster_id()))),
                 Err(reason) => unusable.push((endpoint, reason)),
             }
         }
         let missing = listed.members.iter().filter(|member| !answers.contains_key(&member.id));
         let known: Vec<&String> = unusable.iter().map(|(endpoint, _)| endpoint).collect();
         let urls = missing.flat_map(|member| &member.client_ur_ls).filter(|url| !known.contains(url));
-        let mut reasons: HashMap<String, String> = unusable.iter().cloned().collect();
+        let mut reasons: HashMap<String, Silence> = unusable.iter().cloned().collect();
         for (endpoint, answer) in self.ask_at(urls.cloned().collect()).await {
             match answer {
                 Ok(answer) => drop(answers.entry(answer.member_id()).or_insert(answer)),
@@ -246,7 +271,7 @@ impl Survey {
         Flows::of(asked.join_all().await)
     }
 
-    async fn ask_at(&mut self, endpoints: Vec<String>) -> Vec<(String, Result<Answer, String>)> {
+    async fn ask_at(&mut self, endpoints: Vec<String>) -> Vec<(String, Result<Answer, Silence>)> {
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
             let client = self.client_at(&endpoint);
@@ -255,7 +280,7 @@ impl Survey {
                     Ok(client) => ask_one(&endpoint, &client).await,
                     Err(error) => Err(error),
                 };
-                (endpoint, answer.map_err(|error| error.to_string()))
+                (endpoint, answer.map_err(Silence::Failed))
             });
         }
         asked.join_all().await
@@ -278,10 +303,10 @@ async fn ask_one(endpoint: &str, client: &Client) -> Result<Answer, Error> {
 }
 
 /// Returns the reason why a member did not answer.
-fn silence(member: &Member, reasons: &HashMap<String, String>) -> String {
+fn silence(member: &Member, reasons: &HashMap<String, Silence>) -> Silence {
     if member.client_ur_ls.is_empty() {
-        return "it has not started yet, or advertises no client URL".to_owned();
+        return Silence::Other("it has not started yet, or advertises no client URL");
     }
     let reason = member.client_ur_ls.iter().find_map(|url| reasons.get(url));
-    reason.cloned().unwrap_or_else(|| "another member answers at its client URL".to_owned())
+    reason.cloned().unwrap_or(Silence::Other("another member answers at its client URL"))
 }

@@ -9,15 +9,11 @@ use stanchion_replica::membership::auto::Wait;
 use tokio::task::JoinSet;
 
 use crate::metrics::Metrics;
-use crate::survey::{Cluster, Seen};
+use crate::survey::{Cluster, Seen, Silence};
 
 const METRIC: &str = "stanchion_waiting_for_member";
 /// Time limit for the metrics of a process that has not answered a call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// First words of the cause for an endpoint whose process is not a member yet.
-pub(crate) const IS_WAITING: &str = "the process runs, and waits for";
-/// The cause for an endpoint whose member only votes.
-pub const ONLY_VOTES: &str = "the member has found its database damaged, and only votes";
 
 /// Whether the member at one of the client's endpoints votes without its database.
 pub async fn finds_only_voting(client: &Client) -> bool {
@@ -37,15 +33,15 @@ pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
 }
 
 /// Says what the processes at the client's endpoints wait for. Returns `None` if none waits for its cluster.
-pub(crate) async fn cause_of_silence(client: &Client) -> Option<String> {
+pub(crate) async fn cause_of_silence(client: &Client) -> Option<Silence> {
     let all = metrics_at(client, silent(client, None)).await;
-    if all.values().any(only_votes) { Some(ONLY_VOTES.to_owned()) } else { cause(all.values()) }
+    if all.values().any(only_votes) { Some(Silence::OnlyVotes) } else { cause(all.values()) }
 }
 
 /// Replaces the error of each process that waits for its cluster with the cause of the wait.
 pub(crate) async fn explain(client: &Client, cluster: &mut Cluster) {
     for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster))).await {
-        let cause = if only_votes(&metrics) { Some(ONLY_VOTES.to_owned()) } else { cause([&metrics]) };
+        let cause = if only_votes(&metrics) { Some(Silence::OnlyVotes) } else { cause([&metrics]) };
         let Some(cause) = cause else { continue };
         let unusable = cluster.unusable.iter_mut().filter(|(known, _)| *known == endpoint);
         let members = cluster.members.iter_mut().filter(|seen| seen.member.client_ur_ls.contains(&endpoint));
@@ -82,14 +78,14 @@ fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
 }
 
 /// Describes the waits of the processes without an id. Those of a member do not explain why it serves no calls.
-fn cause<'a>(all: impl IntoIterator<Item = &'a Metrics>) -> Option<String> {
+fn cause<'a>(all: impl IntoIterator<Item = &'a Metrics>) -> Option<Silence> {
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for wait in waits(all.into_iter().filter(|metrics| metrics.value("etcd_server_id").is_none())) {
         members.entry(wait.reason).or_default().push(wait.member);
     }
     let texts: Vec<String> =
         members.iter().map(|(reason, names)| format!("{}: {reason}", names.join(" and "))).collect();
-    (!texts.is_empty()).then(|| format!("{IS_WAITING} {}", texts.join("; and for ")))
+    (!texts.is_empty()).then(|| Silence::Waits(texts.join("; and for ")))
 }
 
 #[cfg(test)]
@@ -102,9 +98,9 @@ mod tests {
         let member = Metrics::parse(&(waiting("d", "it is late") + "etcd_server_id{server_id=\"1\"} 1\n"));
         let [a, b, c] = [("a", "no list"), ("b", "no list"), ("c", "off")]
             .map(|(member, reason)| Metrics::parse(&waiting(member, reason)));
-        assert_eq!(cause([&member]), None);
+        assert!(cause([&member]).is_none());
         assert_eq!(
-            cause([&member, &a, &b, &c]).unwrap(),
+            cause([&member, &a, &b, &c]).unwrap().to_string(),
             "the process runs, and waits for a and b: no list; and for c: off"
         );
     }

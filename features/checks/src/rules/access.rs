@@ -6,6 +6,7 @@ use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeTo
 use stanchion_client::{Client, Error, Reason};
 use tokio::task::JoinSet;
 
+use super::connection::without_addresses;
 use super::finding::{Finding, Severity};
 use crate::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
 use crate::survey::Cluster;
@@ -32,9 +33,16 @@ pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Tells whether the cluster has access control and accepts the request only from another user.
-pub fn wants_user(error: &str) -> bool {
+pub fn wants_user(error: &Error) -> bool {
+    match error {
+        Error::TimedOut { cause: Some(cause), .. } => wants_user(cause),
+        _ => is_about_user(error.reason()),
+    }
+}
+
+fn is_about_user(reason: Option<Reason>) -> bool {
     matches!(
-        Reason::of_message(error),
+        reason,
         Some(Reason::PermissionDenied | Reason::NoUser | Reason::UnknownUser | Reason::InvalidToken)
     )
 }
@@ -51,7 +59,7 @@ pub(super) fn unchecked(what: &str, error: &Error) -> Finding {
 
 /// Returns the remedy for a check that has ended with `error`.
 pub(super) fn retry(error: &str) -> &'static str {
-    if wants_user(error) {
+    if is_about_user(Reason::of_message(&without_addresses(error))) {
         "run the command as root of the cluster: --user root"
     } else {
         "fix the other findings, then run the command again"
@@ -185,6 +193,8 @@ mod tests {
     #[test]
     fn a_certificate_without_a_user_gets_the_advice_to_use_root() {
         assert!(retry("etcdserver: user name not found").contains("--user root"));
+        let error = Error::Unreachable { reason: "unix:/srv/permission denied/a: refused".to_owned() };
+        assert!(!wants_user(&error) && !retry(&error.to_string()).contains("--user root"));
     }
 
     #[test]

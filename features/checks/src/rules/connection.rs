@@ -1,20 +1,12 @@
 //! Remedies for endpoints that cannot be reached.
 
-use stanchion_client::Reason;
+use stanchion_client::{Error, Reason};
 
-use crate::survey::IS_PROXY;
-use crate::waits::{IS_WAITING, ONLY_VOTES};
+use crate::survey::{IS_PROXY, Silence};
 
-/// Words in the error of an endpoint, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 12] = [
-    (
-        ONLY_VOTES,
-        "keep it running and start the missing members; name another member in --endpoints for the details",
-    ),
-    (IS_WAITING, "correct the cause in this message, if it lasts; the process then goes on by itself"),
-    (IS_PROXY, "name a member in --endpoints"),
+/// Words that a server, TLS or the system has put into an error, and the remedy. The first row with matching words counts.
+const REMEDIES: [(&str, &str); 8] = [
     ("the standby has no data", "correct the cause in this message; the standby tries again each second"),
-    ("belongs to another cluster", "remove it from --endpoints"),
     ("tls: certificate required", "the member requires a client certificate: add --cert FILE and --key FILE"),
     (
         "remote error: tls:",
@@ -64,17 +56,43 @@ const ACCEPTED: [&str; 6] = [
     "connection error",
 ];
 
-/// Returns the remedy for the error of an endpoint.
-pub fn remedy(error: &str) -> &'static str {
-    let is_connected = !error.starts_with("no server can be reached");
-    let is_unanswered = error.contains("no answer within")
-        || matches!(Reason::of_message(error), Some(Reason::NoLeader | Reason::TimedOut));
-    let waits = is_connected && is_unanswered;
-    specific_remedy(error).unwrap_or(if waits { MEMBER_WAITS } else { MEMBER_IS_DOWN })
+/// Returns the remedy for an endpoint without a usable answer.
+pub fn remedy(silence: &Silence) -> &'static str {
+    let waits = match silence {
+        Silence::Failed(Error::TimedOut { .. }) => true,
+        Silence::Failed(error) => matches!(error.reason(), Some(Reason::NoLeader | Reason::TimedOut)),
+        _ => false,
+    };
+    specific_remedy(silence).unwrap_or(if waits { MEMBER_WAITS } else { MEMBER_IS_DOWN })
 }
 
-/// Returns the remedy for an error that shows that a server runs at the endpoint.
-pub(super) fn specific_remedy(error: &str) -> Option<&'static str> {
+/// Returns the remedy for a silence that shows that a server runs at the endpoint.
+pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
+    match silence {
+        Silence::OnlyVotes => Some(
+            "keep it running and start the missing members; name another member in --endpoints for the details",
+        ),
+        Silence::Waits(_) => {
+            Some("correct the cause in this message, if it lasts; the process then goes on by itself")
+        }
+        Silence::OtherCluster(_) => Some("remove it from --endpoints"),
+        Silence::Failed(Error::Invalid(text)) if text == IS_PROXY => Some("name a member in --endpoints"),
+        Silence::Failed(error) => remedy_of_text(&without_addresses(&error.to_string())),
+        Silence::Other(_) => None,
+    }
+}
+
+/// Cuts each address in an error down to its scheme, so that words in a path do not match. An address ends at `: `.
+pub(super) fn without_addresses(error: &str) -> String {
+    fn cut(part: &str) -> &str {
+        let ends =
+            ["://", "unix:", "unixs:"].into_iter().filter_map(|mark| Some(part.find(mark)? + mark.len()));
+        &part[..ends.min().unwrap_or(part.len())]
+    }
+    error.split(": ").map(cut).collect::<Vec<_>>().join(": ")
+}
+
+fn remedy_of_text(error: &str) -> Option<&'static str> {
     match Reason::of_message(error) {
         Some(Reason::Learner) => {
             return Some("a learner does not list the members: add a voting member to --endpoints");
@@ -95,6 +113,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_type_of_a_silence_selects_its_remedy() {
+        let reason = "http://a:1: no answer within 2s".to_owned();
+        let limit = std::time::Duration::from_secs(2);
+        for (silence, words) in [
+            (Silence::Waits("c: tls: certificate required".to_owned()), "goes on by itself"),
+            (Silence::Failed(Error::TimedOut { limit, cause: None }), "no quorum"),
+            (Silence::Failed(Error::Unreachable { reason }), "systemctl start"),
+            (Silence::Failed(Error::Invalid(IS_PROXY.to_owned())), "name a member"),
+        ] {
+            assert!(remedy(&silence).contains(words), "{silence}: {}", remedy(&silence));
+        }
+    }
+
+    #[test]
     fn errors_of_certificates_have_remedies_of_their_own() {
         for (error, words) in [
             ("https://a:1: remote error: tls: certificate required", "--cert FILE"),
@@ -108,20 +140,19 @@ mod tests {
             ("https://a:1: x509: certificate is valid for b, not a", "advertised address"),
             ("https://a:1: tls: first record does not look like a TLS handshake", "http://"),
             ("http://a:1: broken pipe", "https://"),
-            ("no server can be reached: http://a:1: connection reset", "https://"),
+            ("http://a:1: connection reset", "https://"),
             ("a:1: Connection reset by peer (os error 104)", "https://"),
             ("a:1: Broken pipe (os error 32)", "https://"),
             ("etcdserver: rpc not supported for learner", "a voting member"),
             ("there is no connection available", "does not serve yet"),
-            ("the process runs, and waits for c: tls: certificate required", "goes on by itself"),
-            ("no answer within 2s", "no quorum"),
-            ("no server can be reached: http://a:1: no answer within 2s", "systemctl start"),
+            ("unix:/srv/broken pipe/a: No such file or directory (os error 2)", "systemctl start"),
             ("https://a:1: broken pipe", "systemctl start"),
             ("http://a:1: connection error detected: frame with invalid size", "https://"),
             ("http://mainframe:1: Connection refused (os error 111)", "systemctl start"),
             ("http://a:1: Connection refused (os error 111)", "systemctl start"),
         ] {
-            assert!(remedy(error).contains(words), "{error}: {}", remedy(error));
+            let found = remedy(&Silence::Failed(Error::Unreachable { reason: error.to_owned() }));
+            assert!(found.contains(words), "{error}: {found}");
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
         }
         let remedy = connection::specific_remedy(reason)
             .map_or_else(|| format!("remove it from --endpoints, or {start}"), str::to_owned);
-        findings.push(Finding::new(Severity::Error, "endpoint", endpoint, reason, remedy));
+        findings.push(Finding::new(Severity::Error, "endpoint", endpoint, reason.to_string(), remedy));
     }
     let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
     if yields {

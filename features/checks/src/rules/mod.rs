@@ -26,7 +26,7 @@ pub use self::standpoint::Standpoint;
 use crate::damage::Damage;
 use crate::data::Data;
 use crate::standby::Standby;
-use crate::survey::Survey;
+use crate::survey::{Silence, Survey};
 use crate::waits;
 
 /// Runs all checks of a cluster. With `skips_data`, the members do not hash their data.
@@ -37,11 +37,12 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     let mut survey = Survey::new(client);
     let mut cluster = match survey.ask().await {
         Ok(cluster) => cluster,
-        Err(error) if access::wants_user(&error.to_string()) => {
+        Err(error) if access::wants_user(&error) => {
             return vec![Finding { severity: Severity::Error, ..access::unchecked("members", &error) }];
         }
         Err(error) => {
-            let cause = waits::cause_of_silence(client).await.unwrap_or_else(|| error.to_string());
+            let cause =
+                waits::cause_of_silence(client).await.unwrap_or_else(|| Silence::Failed(error.clone()));
             let remedy = connection::remedy(&cause);
             let fact = match error {
                 stanchion_client::Error::Invalid(text) => text,

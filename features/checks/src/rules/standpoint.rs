@@ -8,7 +8,7 @@ use stanchion_api::etcdserverpb as pb;
 use super::finding::{self, Finding};
 use super::{access, alarms, backup, damage, measurements, membership};
 use crate::metrics::Metrics;
-use crate::survey::{Answer, Cluster, Seen};
+use crate::survey::{Answer, Cluster, Seen, Silence};
 
 /// Knowledge of one member about its cluster, without requests to other members.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl Standpoint {
                 let endpoint = member.client_ur_ls.first().cloned().unwrap_or_default();
                 Ok(Answer { endpoint, status: self.status.clone(), metrics: Ok(metrics.clone()) })
             } else {
-                Err("it is not connected to this one".to_owned())
+                Err(Silence::Other("it is not connected to this one"))
             };
             Seen { member, answer }
         };

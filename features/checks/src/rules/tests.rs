@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use stanchion_client::Error;
 use stanchion_client::proto::{Member, ResponseHeader, StatusResponse};
 use stanchion_member::refusal::DISK_RESERVE;
 use stanchion_replica::corruption::compare;
@@ -11,7 +12,7 @@ use super::finding::{Finding, Severity};
 use super::{alarms, measurements, membership};
 use crate::data::Data;
 use crate::metrics::Metrics;
-use crate::survey::{Answer, Cluster, Seen};
+use crate::survey::{Answer, Cluster, Seen, Silence};
 
 const MANUAL: &str = include_str!("../../../../docs/troubleshooting.md");
 /// The time 2026-01-01 00:00 UTC.
@@ -64,7 +65,7 @@ fn check(cluster: &Cluster) -> Vec<Finding> {
 /// Returns the remedies for a cluster whose first members have these hashes, while an alarm blames the member 2.
 fn remedies(mut cluster: Cluster, hashes: &[u32]) -> Vec<String> {
     status(&mut cluster, 0).errors = vec!["memberID:2 alarm:CORRUPT".to_owned()];
-    cluster.members[hashes.len()..].iter_mut().for_each(|seen| seen.answer = Err("refused".to_owned()));
+    cluster.members[hashes.len()..].iter_mut().for_each(|seen| seen.answer = Err(Silence::Other("refused")));
     let hashes = (1..).zip(hashes.iter().copied()).collect();
     let compared = compare(&cluster.membership(), &hashes);
     let data = Data { compared, revision: 500, hashes, skipped: BTreeMap::new(), revisions: BTreeMap::new() };
@@ -153,20 +154,20 @@ fn mistakes_of_the_membership_are_found() {
     let four = check(&cluster(4));
     assert_eq!(four[0].fact, "4 members vote; a cluster of 4 survives the loss of 1, the same as one of 3");
     expect(Error, "endpoint", "another cluster", |cluster| {
-        cluster.unusable.push(("10.9.9.9:2379".to_owned(), "belongs to another cluster, 7f".to_owned()));
+        cluster.unusable.push(("10.9.9.9:2379".to_owned(), Silence::OtherCluster(0x7f)));
     });
     expect(Error, "unreachable", "m2: the member does not answer: refused", |cluster| {
-        cluster.members[1].answer = Err("refused".to_owned());
-        cluster.unusable.push(("10.0.0.2:2379".to_owned(), "refused".to_owned()));
+        cluster.members[1].answer = Err(Silence::Other("refused"));
+        cluster.unusable.push(("10.0.0.2:2379".to_owned(), Silence::Other("refused")));
     });
     expect(Error, "unreachable", "m2: the member has never joined the cluster", |cluster| {
         cluster.members[1].member.client_ur_ls.clear();
-        cluster.members[1].answer = Err("no URL".to_owned());
+        cluster.members[1].answer = Err(Silence::Other("no URL"));
     });
     expect(Warning, "not-started", "member remove 4", |cluster| {
         let mut added = member(4);
         added.member = Member { id: 4, is_learner: true, ..Default::default() };
-        added.answer = Err("no URL".to_owned());
+        added.answer = Err(Silence::Other("no URL"));
         cluster.members.push(added);
     });
     expect(Error, "no-leader", "m3: the member knows no leader", |cluster| status(cluster, 2).leader = 0);
@@ -201,8 +202,8 @@ fn mistakes_of_the_membership_are_found() {
 fn no_member_is_removed_without_a_quorum() {
     let mut cluster = cluster(3);
     status(&mut cluster, 0).leader = 0;
-    cluster.members[1].answer = Err("refused".to_owned());
-    cluster.members[2].answer = Err("no URL".to_owned());
+    cluster.members[1].answer = Err(Silence::Other("refused"));
+    cluster.members[2].answer = Err(Silence::Other("no URL"));
     cluster.members[2].member.name.clear();
     let findings = check(&cluster);
     let checks: Vec<&str> = findings.iter().map(|finding| finding.check).collect();
@@ -234,14 +235,18 @@ fn only_a_majority_of_hashes_leads_to_a_removal() {
 #[test]
 fn a_member_that_runs_is_neither_started_nor_removed() {
     expect(Severity::Warning, "not-reached", "add an address that reaches it", |cluster| {
-        cluster.members[1].answer = Err("refused".to_owned());
+        cluster.members[1].answer = Err(Silence::Other("refused"));
         measure(cluster, 0, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1\n");
     });
     expect(Severity::Error, "unreachable", "/ add --cacert FILE", |cluster| {
-        cluster.members[1].answer = Err("x509: certificate signed by unknown authority".to_owned());
+        cluster.members[1].answer =
+            Err(Silence::Failed(Error::Invalid("x509: certificate signed by unknown authority".to_owned())));
     });
     expect(Severity::Error, "endpoint", "write https://", |cluster| {
-        cluster.unusable.push(("10.9.9.9:2379".to_owned(), "http://10.9.9.9:2379: broken pipe".to_owned()));
+        cluster.unusable.push((
+            "10.9.9.9:2379".to_owned(),
+            Silence::Failed(Error::Invalid("http://10.9.9.9:2379: broken pipe".to_owned())),
+        ));
     });
 }
 
@@ -249,7 +254,7 @@ fn a_member_that_runs_is_neither_started_nor_removed() {
 fn the_fix_for_space_depends_on_the_cause() {
     let remedy = |db_size, errors: &[&str]| {
         let mut cluster = cluster(3);
-        cluster.members[2].answer = Err("refused".to_owned());
+        cluster.members[2].answer = Err(Silence::Other("refused"));
         let errors = errors.iter().chain(&["memberID:1 alarm:NOSPACE"]).map(ToString::to_string).collect();
         (status(&mut cluster, 0).db_size, status(&mut cluster, 0).errors) = (db_size, errors);
         let findings = alarms::check(&cluster, None);
@@ -411,8 +416,8 @@ fn a_cluster_with_etcd_gets_no_command_for_the_service_of_stanchion() {
         let mut cluster = cluster(3);
         runs_stanchion.iter().for_each(|at| measure(&mut cluster, *at, STANCHION));
         status(&mut cluster, 0).version = "3.7.5".to_owned();
-        cluster.members[2].answer = Err("refused".to_owned());
-        cluster.unusable.push(("10.9.9.9:2379".to_owned(), "refused".to_owned()));
+        cluster.members[2].answer = Err(Silence::Other("refused"));
+        cluster.unusable.push(("10.9.9.9:2379".to_owned(), Silence::Other("refused")));
         let findings = membership::check(&cluster, None);
         findings
             .iter()

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _};
 
 use serde_json::Value;
 use stanchion_checks::rules::connection_remedy;
+use stanchion_checks::survey::Silence;
 use stanchion_client::grpc::{Call, Method};
 use stanchion_client::proto::StatusRequest;
 use stanchion_client::{Client, Code, Error, Reason};
@@ -121,7 +122,7 @@ impl Refusal {
     fn remedy(&self) -> Option<String> {
         let advice = match &self.0 {
             Error::Unreachable { .. } => {
-                return Some(format!("fix: {}", connection_remedy(&self.0.to_string())));
+                return Some(format!("fix: {}", connection_remedy(&Silence::Failed(self.0.clone()))));
             }
             Error::TimedOut { .. } => {
                 let advice = "The member may have no leader: see 'endpoint status --cluster'. --command-timeout gives it more time.";

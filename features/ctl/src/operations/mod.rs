@@ -15,6 +15,7 @@ mod top;
 mod undo;
 
 use stanchion_checks::rules;
+use stanchion_checks::survey::Silence;
 use stanchion_client::{Client, Reason};
 
 use crate::failure::{Failure, exit_code};
@@ -55,21 +56,18 @@ pub(crate) async fn run(
 /// Converts a failed request to a command failure.
 fn refused(error: stanchion_client::Error) -> Failure {
     let text = error.to_string();
-    let remedy = if Reason::of_message(&text) == Some(Reason::NoUser) {
-        "\nAccess control is on: add --user=NAME"
-    } else {
-        ""
-    };
+    let remedy =
+        if error.reason() == Some(Reason::NoUser) { "\nAccess control is on: add --user=NAME" } else { "" };
     Failure::new(exit_code::ERROR, text + remedy)
 }
 
 /// Converts the failure of a survey to a command failure, with the remedy of `doctor`.
 pub(crate) fn unsurveyed(error: stanchion_client::Error) -> Failure {
-    let text = error.to_string();
-    if rules::wants_user(&text) {
+    if rules::wants_user(&error) {
         return refused(error);
     }
-    Failure::new(exit_code::ERROR, format!("{text}\nfix: {}", rules::connection_remedy(&text)))
+    let silence = Silence::Failed(error);
+    Failure::new(exit_code::ERROR, format!("{silence}\nfix: {}", rules::connection_remedy(&silence)))
 }
 
 /// Tells whether `--write-out` selects JSON. These commands support only text and JSON.

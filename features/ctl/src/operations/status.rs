@@ -5,7 +5,7 @@ use serde_json::json;
 use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
 use stanchion_checks::standby::{REMEDY, Standby};
-use stanchion_checks::survey::{Cluster, Seen, Survey};
+use stanchion_checks::survey::{Cluster, Seen, Silence, Survey};
 use stanchion_checks::{rules, waits};
 use stanchion_client::Client;
 use stanchion_client::proto::{AlarmType, MemberListRequest};
@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
     let cluster = match surveyed {
         Ok(cluster) => cluster,
         Err(_) if waits::finds_only_voting(client).await => {
-            let (cause, remedy) = (waits::ONLY_VOTES, rules::connection_remedy(waits::ONLY_VOTES));
+            let (cause, remedy) = (Silence::OnlyVotes, rules::connection_remedy(&Silence::OnlyVotes));
             return Err(Failure::new(exit_code::ERROR, format!("{cause}\nfix: {remedy}")));
         }
         Err(error) if waits.is_empty() => return Err(unsurveyed(error)),
@@ -136,7 +136,7 @@ impl Line {
             },
             Err(reason) => {
                 let role = if cluster.runs(seen) { "connected" } else { line.role };
-                Line { error: Some(reason.clone()), role, ..line }
+                Line { error: Some(reason.to_string()), role, ..line }
             }
         }
     }
@@ -344,7 +344,7 @@ mod tests {
             let answer =
                 status.map(|status| Answer { endpoint: String::new(), status, metrics: Err(String::new()) });
             let member = Member { id, name: format!("m{id}"), ..Default::default() };
-            Seen { member, answer: answer.ok_or_else(|| "refused".to_owned()) }
+            Seen { member, answer: answer.ok_or(Silence::Other("refused")) }
         };
         let members = (1..).zip(leaders).map(member).collect();
         Cluster { members, unusable: Vec::new(), at: Instant::now() }

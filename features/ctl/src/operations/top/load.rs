@@ -34,9 +34,12 @@ pub(super) fn loads(now: &Cluster, before: Option<&Cluster>) -> Vec<Load> {
             before.and_then(|before| before.members.iter().find(|one| one.member.id == seen.member.id));
         match &seen.answer {
             Ok(answer) => running(seen, answer, committed, earlier.and_then(Seen::metrics), seconds),
-            Err(reason) => {
-                Load { name: seen.name(), role: seen.role(), error: Some(reason.clone()), ..Load::default() }
-            }
+            Err(reason) => Load {
+                name: seen.name(),
+                role: seen.role(),
+                error: Some(reason.to_string()),
+                ..Load::default()
+            },
         }
     };
     now.members.iter().map(load).collect()

@@ -176,7 +176,7 @@ mod tests {
 
     use super::*;
     use stanchion_checks::metrics::Metrics;
-    use stanchion_checks::survey::{Answer, Seen};
+    use stanchion_checks::survey::{Answer, Seen, Silence};
 
     fn round(at: Instant, calls: u64) -> Cluster {
         let member = |id: u64| {
@@ -200,7 +200,7 @@ mod tests {
             ));
             let answer = Answer { endpoint: String::new(), status, metrics: Ok(metrics) };
             let member = Member { id, name: format!("m{id}"), ..Default::default() };
-            Seen { member, answer: if id == 3 { Err("refused".to_owned()) } else { Ok(answer) } }
+            Seen { member, answer: if id == 3 { Err(Silence::Other("refused")) } else { Ok(answer) } }
         };
         Cluster { members: (1..=3).map(member).collect(), unusable: Vec::new(), at }
     }
