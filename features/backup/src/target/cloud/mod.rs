@@ -89,7 +89,7 @@ impl Bucket {
                 Ok(Some(_)) => return Ok(self.root.get_or_init(|| root.clone()).clone()),
                 Ok(None) => {}
                 // A policy may allow only the folder in the address.
-                Err(error) if is_escaped && error.to_string().contains("403 Forbidden") => {}
+                Err(error) if is_escaped && failure::is_forbidden(&error) => {}
                 Err(error) => return Err(error),
             }
         }

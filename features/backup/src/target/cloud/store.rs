@@ -12,6 +12,7 @@ use object_store::path::Path;
 use object_store::{ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, Result, RetryConfig};
 use parking_lot::Mutex;
 
+use super::failure::{is_about_feature, is_about_form};
 use super::http::Http;
 use super::proxy::Proxies;
 use super::settings::Settings;
@@ -162,17 +163,4 @@ fn configured<B, K: FromStr<Err = Error>>(
     settings
         .options()
         .try_fold(builder, |builder, (name, value)| Ok(set(builder, name.parse()?, value.to_owned())))
-}
-
-/// Tells whether a service may have refused a header. `object_store` has the status only in its text.
-fn is_about_form(error: &Error) -> bool {
-    let text = error.to_string();
-    text.contains("400 Bad Request") || text.contains("501 Not Implemented")
-}
-
-/// Tells whether a service says that it lacks a feature of the request.
-fn is_about_feature(error: &Error) -> bool {
-    let text = error.to_string().to_lowercase();
-    is_about_form(error)
-        && ["implemented", "supported", "if-none-match"].iter().any(|word| text.contains(word))
 }
