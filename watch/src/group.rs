@@ -267,15 +267,15 @@ impl Hub {
 
     /// Keeps `response` for a watcher whose stream is full.
     pub(crate) fn enter_victims(&mut self, slot: u32, response: Response) {
-        self.wait_for_room(slot, Group::Victim);
+        self.wait_for_space(slot, Group::Victim);
         self.slow.victims.insert(slot, response);
     }
 
     fn enter_parked(&mut self, slot: u32) {
-        self.wait_for_room(slot, Group::Parked);
+        self.wait_for_space(slot, Group::Parked);
     }
 
-    fn wait_for_room(&mut self, slot: u32, group: Group) {
+    fn wait_for_space(&mut self, slot: u32, group: Group) {
         let watcher = self.watchers.get_mut(slot).expect("a slot in use holds a watcher");
         if watcher.group == Group::Synced {
             self.synced.remove(&watcher.range, slot);

@@ -380,7 +380,7 @@ impl Hub {
 
     /// Whether the stream has reached its limit of responses or of event bytes.
     pub fn is_full(&self, stream: StreamId) -> bool {
-        self.streams.get(&stream).is_some_and(|open| self.lacks_room(open))
+        self.streams.get(&stream).is_some_and(|open| self.lacks_space(open))
     }
 
     /// Maximum number of event bytes of a scan: an eighth of a stream's share of the memory, within limits.
@@ -389,7 +389,7 @@ impl Hub {
         (self.memory / self.streams.len().max(1) / 8).clamp(MIN, CATCH_UP_BYTES_MAX)
     }
 
-    fn lacks_room(&self, open: &Stream) -> bool {
+    fn lacks_space(&self, open: &Stream) -> bool {
         // Streams may hold more than their share since there were fewer of them, so the total is limited, too.
         let exceeds_memory =
             || open.bytes.saturating_mul(self.streams.len()) >= self.memory || self.queued >= self.memory;

@@ -57,7 +57,7 @@ struct Gathering {
 
 impl Gathering {
     /// Whether a member is among the first `size`, or can still be.
-    fn has_room_for(&self, key: &[u8]) -> bool {
+    fn has_space_for(&self, key: &[u8]) -> bool {
         self.founders.len() < self.size || self.founders[..self.size].iter().any(|f| f.key == key)
     }
 
@@ -154,7 +154,7 @@ impl Registry {
         founders.sort_by_key(|founder| founder.since);
         let revision = header.map_or(0, |header| header.revision);
         let gathering = Gathering { size, founders, revision };
-        if gathering.has_room_for(key) { Ok(gathering) } else { Err(RegistryError::Full) }
+        if gathering.has_space_for(key) { Ok(gathering) } else { Err(RegistryError::Full) }
     }
 
     /// Watches the registry until all expected entries exist.
@@ -186,13 +186,13 @@ mod tests {
     #[test]
     fn the_first_members_form_the_cluster() {
         let mut gathering = Gathering { size: 2, founders: vec![founder(1)], revision: 5 };
-        assert!(gathering.has_room_for(&[2]) && !gathering.is_complete());
+        assert!(gathering.has_space_for(&[2]) && !gathering.is_complete());
         gathering.add(founder(1));
         assert!(!gathering.is_complete(), "an entry that is written again is the same");
         gathering.add(founder(2));
         gathering.add(founder(3));
         assert!(gathering.is_complete());
-        assert!(gathering.has_room_for(&[2]) && !gathering.has_room_for(&[3]));
+        assert!(gathering.has_space_for(&[2]) && !gathering.has_space_for(&[3]));
         assert_eq!(gathering.initial_cluster(), "m1=http://h1:1,m2=http://h2:1");
     }
 }

@@ -205,7 +205,7 @@ fn too_large(size: usize, limit: usize) -> Status {
 }
 
 /// Maximum ratio of JSON to message size, including base64, field names and whitespace.
-const JSON_ROOM: usize = 4;
+const JSON_EXPANSION: usize = 4;
 
 /// Work for a byte of an encoded response that becomes JSON, relative to a byte of a range.
 const JSON_WORK: usize = 3;
@@ -217,11 +217,12 @@ async fn receive(
     body: Body,
 ) -> Result<(Bytes, Option<Box<Permit>>), Status> {
     let limit = front.limits.max_message_bytes();
-    Upload::new(front, &call_info.requester).whole(body, limit * JSON_ROOM).await.map_err(|error| match error
-    {
-        BodyError::TooLarge(size) => too_large(size, limit),
-        BodyError::Cut(status) => *status,
-        BodyError::Refused(refusal) => refusal.into(),
+    Upload::new(front, &call_info.requester).whole(body, limit * JSON_EXPANSION).await.map_err(|error| {
+        match error {
+            BodyError::TooLarge(size) => too_large(size, limit),
+            BodyError::Cut(status) => *status,
+            BodyError::Refused(refusal) => refusal.into(),
+        }
     })
 }
 
@@ -246,7 +247,7 @@ async fn read_all<Req: FromJson>(
         };
         text.extend_from_slice(&data);
         // Parsing a large message after each of its frames would take quadratic time.
-        if !ended && (LARGE..=limit * JSON_ROOM).contains(&text.len()) && !data.contains(&b'}') {
+        if !ended && (LARGE..=limit * JSON_EXPANSION).contains(&text.len()) && !data.contains(&b'}') {
             continue;
         }
         let (before, messages) = (text.len(), complete(&mut text, ended, limit));
@@ -285,7 +286,7 @@ fn complete<Req: FromJson>(text: &mut BytesMut, ended: bool, limit: usize) -> Ve
         taken = values.byte_offset();
     }
     let _ = text.split_to(taken);
-    if text.len() > limit * JSON_ROOM {
+    if text.len() > limit * JSON_EXPANSION {
         messages.push(Err(too_large(text.len(), limit)));
     }
     messages

@@ -18,7 +18,7 @@ use crate::dialler::Dialler;
 use crate::handler::{HashKv, MemberInfo, VersionInfo};
 use crate::identity::{CLUSTER_ID, PEER_URLS};
 use crate::idle::{Idle, Question};
-use crate::serve::{CARD, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
+use crate::serve::{DESCRIPTOR, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
 use crate::url::{PeerUrl, PeerUrlError};
 
 /// Largest response in bytes. The keys of a lease can be many.
@@ -126,7 +126,7 @@ impl Asker {
         MemberReport::decode(whole.body).map_err(|e| AskError::Garbled { path: PATH, what: e.to_string() })
     }
 
-    /// The card of the process at `url`; see [`Endpoints::card`](crate::Endpoints::card). `None` for a member without one.
+    /// The descriptor of the process at `url`; see [`Endpoints::card`](crate::Endpoints::card). `None` for a member without one.
     ///
     /// # Errors
     /// [`AskError`].
@@ -140,7 +140,7 @@ impl Asker {
     /// [`AskError`].
     pub async fn card_as(&self, url: &str, own_urls: &[String]) -> Result<Option<Bytes>, AskError> {
         let own = HeaderValue::from_str(&own_urls.join(",")).ok().filter(|own| !own.is_empty());
-        self.optional(url, CARD, own.into_iter().map(|own| (PEER_URLS, own)).collect()).await
+        self.optional(url, DESCRIPTOR, own.into_iter().map(|own| (PEER_URLS, own)).collect()).await
     }
 
     /// The load of the clients at `url`; see [`Endpoints::flows`](crate::Endpoints::flows). `None` for a member that runs etcd.

@@ -134,19 +134,19 @@ impl Objects {
     }
 
     /// Creates the object called `name`.
-    pub(crate) fn seal(&self, name: &str, content: &[u8]) -> Bytes {
+    pub(crate) fn pack(&self, name: &str, content: &[u8]) -> Bytes {
         seal(name, content, &self.keys)
     }
 
     /// Writes an object and reads it back.
     pub(crate) fn write(&self, name: impl ToString, content: &[u8]) -> Result<(), Error> {
         let name = name.to_string();
-        self.write_sealed(&name, &self.seal(&name, content))
+        self.write_packed(&name, &self.pack(&name, content))
     }
 
-    /// Writes the result of [`seal`](Self::seal) and reads it back. Deletes another object of this name, so that a repetition
+    /// Writes the result of [`pack`](Self::pack) and reads it back. Deletes another object of this name, so that a repetition
     /// can succeed.
-    pub(crate) fn write_sealed(&self, name: &str, object: &Bytes) -> Result<(), Error> {
+    pub(crate) fn write_packed(&self, name: &str, object: &Bytes) -> Result<(), Error> {
         self.target.put(name, object.clone())?;
         let stored = self.get(name)?;
         // An earlier attempt has another salt.

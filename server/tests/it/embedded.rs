@@ -23,7 +23,7 @@ fn alone(dir: &Path) -> Builder {
 }
 
 /// Returns a client that tolerates a busy machine.
-fn patient(member: &Embedded) -> Client {
+fn waiting_client(member: &Embedded) -> Client {
     member.client().with_timeout(TIMEOUT)
 }
 
@@ -40,7 +40,7 @@ async fn a_member_without_ports_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let member = alone(dir.path()).start().await.unwrap();
     assert!(member.client_urls().is_empty() && member.config().listen_peer_urls.is_empty());
-    let client = patient(&member);
+    let client = waiting_client(&member);
     let mut watcher = client.watch("greeting").open().await.unwrap();
     client.put("greeting", "hello").await.unwrap();
     assert_eq!(watcher.next().await.unwrap().events.len(), 1);
@@ -50,7 +50,7 @@ async fn a_member_without_ports_keeps_its_data() {
     assert_eq!(client.get("greeting").await.unwrap_err().to_string(), "the member has stopped");
     assert_eq!(watcher.next().await.unwrap_err().code(), Some(Code::FailedPrecondition));
     let member = alone(dir.path()).start().await.unwrap();
-    assert_eq!(value(&patient(&member), "greeting").await, "hello");
+    assert_eq!(value(&waiting_client(&member), "greeting").await, "hello");
     member.stop().await.unwrap();
 }
 
@@ -98,7 +98,7 @@ async fn a_failed_start_names_its_cause_and_keeps_nothing() {
     let first = new().start().await.unwrap();
     let second = new().start().await.unwrap_err();
     assert!(matches!(&second, Error::Start(text) if text.contains("locked")), "{second}");
-    patient(&first).put("still", "served").await.unwrap();
+    waiting_client(&first).put("still", "served").await.unwrap();
     first.stop().await.unwrap();
 }
 
@@ -123,7 +123,7 @@ async fn a_member_stops_while_it_waits_for_a_majority() {
 async fn a_member_joins_and_learns_of_its_removal() {
     let dir = tempfile::tempdir().unwrap();
     let first = alone(dir.path()).name("a").listen_peer_urls(ANY_PORT).start().await.unwrap();
-    let (client, port) = (patient(&first), FreePort::reserve().unwrap());
+    let (client, port) = (waiting_client(&first), FreePort::reserve().unwrap());
     client.put("key", "old").await.unwrap();
     client.call(&MemberAddRequest { peer_ur_ls: vec![port.url()], is_learner: true }).await.unwrap();
     let second = Embedded::builder()
@@ -134,8 +134,8 @@ async fn a_member_joins_and_learns_of_its_removal() {
         .initial_cluster([("a", first.config().listen_peer_urls[0].to_string()), ("b", port.url())])
         .initial_cluster_state(InitialClusterState::Existing);
     let second = second.start().await.unwrap();
-    assert_eq!(patient(&second).get("key").serializable().await.unwrap().kvs[0].value, "old");
-    let id = patient(&second).call(&StatusRequest {}).await.unwrap().header.unwrap().member_id;
+    assert_eq!(waiting_client(&second).get("key").serializable().await.unwrap().kvs[0].value, "old");
+    let id = waiting_client(&second).call(&StatusRequest {}).await.unwrap().header.unwrap().member_id;
     client.call(&MemberRemoveRequest { id }).await.unwrap();
     assert_eq!(second.ended().await, Err(Error::Removed));
     assert_eq!(second.stop().await, Err(Error::Removed));
@@ -162,7 +162,7 @@ async fn routes_share_the_client_port() {
         (status, String::from_utf8(body).unwrap())
     };
     assert_eq!(post("/app/color", "red"), (201, "stored".to_owned()));
-    assert_eq!(value(&patient(&member), "/app/color").await, "red");
+    assert_eq!(value(&waiting_client(&member), "/app/color").await, "red");
     assert_eq!(post("/app/name", ""), (200, "exact".to_owned()));
     assert_eq!(
         post("/app/long", &"x".repeat(1001)),
@@ -178,7 +178,7 @@ async fn routes_share_the_client_port() {
 async fn the_own_client_needs_the_same_permissions_as_others() {
     let dir = tempfile::tempdir().unwrap();
     let member = alone(dir.path()).bcrypt_cost(4).start().await.unwrap();
-    let (client, root) = (patient(&member), || "root".to_owned());
+    let (client, root) = (waiting_client(&member), || "root".to_owned());
     client
         .call(&AuthUserAddRequest { name: root(), password: "secret".into(), ..Default::default() })
         .await
@@ -201,7 +201,7 @@ async fn members_have_their_own_metrics_and_audit_logs() {
     }
     for (puts, member) in (1..).zip(&members) {
         for _ in 0..puts {
-            patient(member).put("key", "").await.unwrap();
+            waiting_client(member).put("key", "").await.unwrap();
         }
     }
     for ((puts, member), dir) in (1..).zip(members).zip(&dirs) {

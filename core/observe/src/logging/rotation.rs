@@ -83,7 +83,7 @@ pub(super) struct RotatingFile {
     files: Files,
     file: File,
     /// Bytes that may still be written before the next rotation.
-    room: u64,
+    bytes_left: u64,
     /// The last rotation has failed. Each write repeats it, without another warning.
     is_overdue: bool,
     /// Wakes the thread that removes and compresses old files. A compression takes too long for the writer of lines.
@@ -110,7 +110,7 @@ impl RotatingFile {
             }
         })?;
         Ok(RotatingFile {
-            room: files.rotation.bytes_max.saturating_sub(file.metadata()?.len()),
+            bytes_left: files.rotation.bytes_max.saturating_sub(file.metadata()?.len()),
             is_overdue: false,
             files,
             file,
@@ -131,9 +131,9 @@ impl RotatingFile {
 
 impl Write for RotatingFile {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        if lines.len() as u64 > self.room {
+        if lines.len() as u64 > self.bytes_left {
             match self.rotate() {
-                Ok(()) => (self.room, self.is_overdue) = (self.files.rotation.bytes_max, false),
+                Ok(()) => (self.bytes_left, self.is_overdue) = (self.files.rotation.bytes_max, false),
                 Err(_) if self.is_overdue => {}
                 Err(error) => {
                     self.is_overdue = true;
@@ -141,7 +141,7 @@ impl Write for RotatingFile {
                 }
             }
         }
-        self.room = self.room.saturating_sub(lines.len() as u64);
+        self.bytes_left = self.bytes_left.saturating_sub(lines.len() as u64);
         self.file.write_all(lines).map(|()| lines.len())
     }
 

@@ -13,8 +13,8 @@ use crate::handler::{Endpoints, HashError, LeaseError, MemberInfo, PromoteError}
 use crate::identity::CLUSTER_ID;
 use crate::transport::Transport;
 
-/// Path of the card of a process.
-pub(crate) const CARD: &str = "/members/card";
+/// Path of the descriptor of a process.
+pub(crate) const DESCRIPTOR: &str = "/members/card";
 /// Largest request body in bytes.
 const BODY_LIMIT: usize = 64 << 10;
 /// Path for renewals of many leases, which etcd lacks. The request has their ids, and the response their TTLs or 0.
@@ -56,9 +56,9 @@ pub(super) async fn answer(
         "/members/flows" => endpoints
             .flows()
             .map_or_else(reply::not_found, |flows| reply::with_type(StatusCode::OK, PROTOBUF, flows)),
-        CARD => endpoints
+        DESCRIPTOR => endpoints
             .card()
-            .map_or_else(reply::not_found, |card| reply::with_type(StatusCode::OK, JSON, card)),
+            .map_or_else(reply::not_found, |descriptor| reply::with_type(StatusCode::OK, JSON, descriptor)),
         "/leases" => renew_lease(endpoints, request).await,
         RENEWALS => renew_leases(endpoints, request).await,
         "/leases/internal" => lease_time_to_live(endpoints, request).await,

@@ -9,7 +9,7 @@ mod reply;
 mod waiting;
 
 pub use cluster::RENEWALS_PER_REQUEST_MAX;
-pub(crate) use cluster::{CARD, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
+pub(crate) use cluster::{DESCRIPTOR, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
 pub use waiting::WaitingPort;
 
 use std::convert::Infallible;
@@ -205,8 +205,8 @@ impl PeerServer {
             }
             "/raft/probing" => reply::with_type(StatusCode::OK, "text/plain; charset=utf-8", probe::answer()),
             "/raft/stream" => reply::redirect("/raft/stream/"),
-            "/version" | "/members" | CARD | "/members/status" | "/members/flows" | "/members/hashkv"
-            | "/members/digest" | "/downgrade/enabled"
+            "/version" | "/members" | DESCRIPTOR | "/members/status" | "/members/flows"
+            | "/members/hashkv" | "/members/digest" | "/downgrade/enabled"
                 if !is(&Method::GET) =>
             {
                 reply::not_allowed(Some("GET"))

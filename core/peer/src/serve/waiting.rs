@@ -1,4 +1,4 @@
-//! The peer port of a process that waits to become a member. It serves only the card of this process.
+//! The peer port of a process that waits to become a member. It serves only the descriptor of this process.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -17,7 +17,7 @@ use stanchion_sync::Mutex;
 use stanchion_tls::Acceptor;
 use tokio::task::JoinSet;
 
-use super::cluster::{CARD, JSON};
+use super::cluster::{DESCRIPTOR, JSON};
 use super::{HEAD_TIMEOUT, PeerListener, reply};
 use crate::client::Body;
 use crate::identity::sender_urls;
@@ -32,15 +32,15 @@ pub struct WaitingPort(Arc<Mutex<Waiting>>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    card: Option<Bytes>,
+    descriptor: Option<Bytes>,
     callers: BTreeSet<Vec<String>>,
     last_caller: Option<(Instant, Vec<String>)>,
 }
 
 impl WaitingPort {
-    /// Sets the response to requests for the card.
-    pub fn show(&self, card: Bytes) {
-        self.0.lock().card = Some(card);
+    /// Sets the response to requests for the descriptor.
+    pub fn show(&self, descriptor: Bytes) {
+        self.0.lock().descriptor = Some(descriptor);
     }
 
     /// Time of the last request of a member, and its peer URLs. That member expects another one at this port.
@@ -63,16 +63,19 @@ impl WaitingPort {
             }
             waiting.last_caller = Some((Instant::now(), urls));
         }
-        match waiting.card.clone().filter(|_| request.method() == Method::GET && request.uri().path() == CARD)
+        match waiting
+            .descriptor
+            .clone()
+            .filter(|_| request.method() == Method::GET && request.uri().path() == DESCRIPTOR)
         {
-            Some(card) => reply::with_type(StatusCode::OK, JSON, card),
+            Some(descriptor) => reply::with_type(StatusCode::OK, JSON, descriptor),
             None => reply::error(StatusCode::SERVICE_UNAVAILABLE, "this process waits to become a member"),
         }
     }
 }
 
 impl PeerListener {
-    /// Answers requests for the card of `port`, and all others with status 503. Dropping the future closes the
+    /// Answers requests for the descriptor of `port`, and all others with status 503. Dropping the future closes the
     /// connections. A [`PeerListener::Tls`] refuses every connection without `tls`.
     pub async fn serve_waiting(&self, tls: Option<&Acceptor>, port: &WaitingPort) -> Infallible {
         let is_tls = matches!(self, PeerListener::Tls(_));

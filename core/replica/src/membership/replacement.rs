@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_makes_room_for_its_successor() {
+    fn a_learner_gives_way_to_its_successor() {
         let (all, learner) = (running(&[1, 2, 3, 4]), || Some(member(4, "w", true)));
         assert_eq!(plan(("w", "v", 5), learner(), &all), Ok(RemoveFirst { old: 4 }));
         let differs = Evidence { data: Compared::Minority(vec![4]), ..all };

@@ -79,7 +79,7 @@ impl Segments {
             for note in notes {
                 objects.write(note, &[])?;
             }
-            objects.write_sealed(&segment.to_string(), object)?;
+            objects.write_packed(&segment.to_string(), object)?;
             self.at = Position { time_ms: segment.last.time_ms.max(self.at.time_ms), ..segment.last };
             (self.draft, self.written_ms) = (None, now_ms);
             recent.release(self.at.index);
@@ -169,7 +169,7 @@ impl Segments {
         });
         let notes =
             untimed.into_iter().chain(self.silence(batches.iter().map(|batch| batch.time_ms))).collect();
-        Some(Draft { segment, object: objects.seal(&segment.to_string(), &encode(&batches)), notes })
+        Some(Draft { segment, object: objects.pack(&segment.to_string(), &encode(&batches)), notes })
     }
 
     /// Returns the next entries after the archived ones.

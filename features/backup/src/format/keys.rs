@@ -54,8 +54,8 @@ impl Key {
     /// Encrypts `body` and appends the tag.
     pub(super) fn encrypt(&self, salt: &Salt, context: &[u8], body: &mut Vec<u8>) {
         let nonce = aead::Nonce::assume_unique_for_key([0; aead::NONCE_LEN]);
-        let sealed = self.of_object(salt).seal_in_place_append_tag(nonce, aead::Aad::from(context), body);
-        sealed.expect("an object is shorter than the limit of AES-GCM");
+        let encrypted = self.of_object(salt).seal_in_place_append_tag(nonce, aead::Aad::from(context), body);
+        encrypted.expect("an object is shorter than the limit of AES-GCM");
     }
 
     /// Decrypts `body` in place.

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_responses_make_room() {
+    async fn the_oldest_responses_are_evicted() {
         let (cache, feed, _listener) = cache().await;
         let now = Instant::now();
         let request = |number: u32| Bytes::from(number.to_string());

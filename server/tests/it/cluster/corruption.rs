@@ -28,14 +28,14 @@ async fn written(dir: &Path, more: &[(&str, &str)]) -> (Vec<Member>, usize) {
 }
 
 /// Commits to a database like etcd, which invalidates its checksums.
-pub(super) fn unseal(path: &Path) {
+pub(super) fn void_checksums(path: &Path) {
     RecordEditor::open(Arc::new(RealDisk), path, None).unwrap().commit().unwrap();
 }
 
 /// Corrupts the database of a stopped member: changes one byte in every stored copy of a value. No checksum reveals that.
 fn corrupt(member: &Member) {
     let path = Path::new(&flag(member, "data-dir")).join("member/snap/db");
-    unseal(&path);
+    void_checksums(&path);
     let mut file = std::fs::read(&path).unwrap();
     let needle = b"true";
     let places: Vec<usize> = (0..file.len() - 4).filter(|at| file[*at..].starts_with(needle)).collect();

@@ -108,7 +108,7 @@ async fn a_database_without_checksums_is_compared_before_it_is_served() {
     let mut members = with_balance(three(dir.path())).await;
     members[0].stop().await;
     let db = file(&members[0], "member/snap/db");
-    super::corruption::unseal(&db);
+    super::corruption::void_checksums(&db);
     flip(&db, BALANCE).await;
     agreed_leader(&members).await;
     members[0].start();
@@ -131,7 +131,7 @@ async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
     }
     members[0].stop().await;
     let db = file(&members[0], "member/snap/db");
-    super::corruption::unseal(&db);
+    super::corruption::void_checksums(&db);
     flip(&db, BALANCE).await;
     agreed_leader(&members).await;
     members[0].start();
@@ -145,7 +145,7 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
     for member in &mut members[1..] {
         member.stop().await;
         let db = file(member, "member/snap/db");
-        super::corruption::unseal(&db);
+        super::corruption::void_checksums(&db);
         flip(&db, BALANCE).await;
     }
     members[1..].iter_mut().for_each(Member::start);

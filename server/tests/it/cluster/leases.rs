@@ -14,7 +14,7 @@ use super::{Member, agreed_leader, answered, eventually, founders, three_with};
 use crate::grpc_proxy::metric;
 
 /// Flags of a cluster whose leader never changes by a timeout.
-const PATIENT: [(&str, &str); 2] = [("election-timeout", "50000"), ("raft-read-timeout", "100s")];
+const LONG_TIMEOUTS: [(&str, &str); 2] = [("election-timeout", "50000"), ("raft-read-timeout", "100s")];
 
 async fn grant(member: &Member, ttl: i64) -> i64 {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
@@ -87,7 +87,7 @@ async fn a_leader_without_its_quorum_confirms_renewals_for_at_most_half_an_elect
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmed_leader_renews_without_a_round_trip_unless_the_lease_is_being_revoked() {
     let dir = tempfile::tempdir().unwrap();
-    let members = founders(2, dir.path(), &PATIENT);
+    let members = founders(2, dir.path(), &LONG_TIMEOUTS);
     let (held, revoked) = (grant(&members[0], 600).await, grant(&members[0], 600).await);
     let leader = agreed_leader(&members).await;
     let (leader, follower) = (&members[leader], &members[1 - leader]);
@@ -127,7 +127,7 @@ async fn a_confirmed_leader_renews_without_a_round_trip_unless_the_lease_is_bein
 async fn thousands_of_renewals_pass_one_that_waits() {
     const COUNT: usize = 3000;
     let dir = tempfile::tempdir().unwrap();
-    let members = founders(2, dir.path(), &PATIENT);
+    let members = founders(2, dir.path(), &LONG_TIMEOUTS);
     let id = grant(&members[0], 600).await;
     let leader = agreed_leader(&members).await;
     let (leader, follower) = (&members[leader], &members[1 - leader]);
@@ -156,7 +156,7 @@ async fn thousands_of_renewals_pass_one_that_waits() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_renewals_of_a_stream_are_answered_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let members = founders(2, dir.path(), &PATIENT);
+    let members = founders(2, dir.path(), &LONG_TIMEOUTS);
     let expected =
         [(grant(&members[0], 600).await, 600), (7, 0), (grant(&members[0], 700).await, 700)].repeat(100);
     // More than a stream has in progress.
@@ -174,7 +174,7 @@ async fn concurrent_renewals_of_a_stream_are_answered_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_extends_leases_by_two_election_timeouts() {
     let dir = tempfile::tempdir().unwrap();
-    let mut members = three_with(dir.path(), &PATIENT);
+    let mut members = three_with(dir.path(), &LONG_TIMEOUTS);
     let leader = agreed_leader(&members).await;
     let id = grant(&members[leader], 600).await;
     members[leader].stop().await;

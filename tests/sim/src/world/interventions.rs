@@ -66,8 +66,8 @@ impl World {
                 self.trouble_disk(slot, faults, random);
             }
             Fault::DiskFull => {
-                let room = random.below(64 << 10);
-                let space_bytes = Some(self.slots[slot].disk.used_bytes() + room);
+                let free_bytes = random.below(64 << 10);
+                let space_bytes = Some(self.slots[slot].disk.used_bytes() + free_bytes);
                 self.trouble_disk(slot, Faults { space_bytes, ..Faults::default() }, random);
             }
             Fault::Clock => {

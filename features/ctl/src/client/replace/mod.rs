@@ -50,9 +50,9 @@ pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<Stri
             }
             added => added.map_err(|refusal| explained(refusal, &before))?,
         },
-        Plan::AddFirst { runs: true, .. } => {
-            patiently(|| add(&client, request, true)).await.map_err(|refusal| explained(refusal, &before))?
-        }
+        Plan::AddFirst { runs: true, .. } => with_retries(|| add(&client, request, true))
+            .await
+            .map_err(|refusal| explained(refusal, &before))?,
         Plan::Continue { new, .. } => new,
     };
     let members = list(&client).await?.members;
@@ -153,15 +153,15 @@ async fn remove_and_add(
     promotes: bool,
 ) -> Result<u64, Failure> {
     let voters = remove(client, old).await?.members.iter().filter(|member| !member.is_learner).count();
-    let mut added = patiently(|| add(client, request, true)).await;
+    let mut added = with_retries(|| add(client, request, true)).await;
     // A leader drops a change without an answer until it has applied the removal itself.
     if added.as_ref().is_err_and(|refusal| refusal.is(Reason::TimedOut)) {
-        added = patiently(|| add(client, request, true)).await;
+        added = with_retries(|| add(client, request, true)).await;
     }
     let added = match added {
         // Two voters keep their majority while a third one starts.
         Err(refusal) if refusal.is(Reason::TooManyLearners) && promotes && voters >= 2 => {
-            patiently(|| add(client, request, false)).await
+            with_retries(|| add(client, request, false)).await
         }
         added => added,
     };
@@ -177,7 +177,7 @@ async fn add(client: &Client, request: Replacement<'_>, is_learner: bool) -> Res
 
 /// Removes a member and returns the remaining ones.
 async fn remove(client: &Client, id: u64) -> Result<MemberListResponse, Failure> {
-    let removed = patiently(|| quietly(client, MemberRemoveRequest { id })).await.map_err(|refusal| {
+    let removed = with_retries(|| quietly(client, MemberRemoveRequest { id })).await.map_err(|refusal| {
         error(format_args!(
             "{refusal}\nThe old member is not removed. See 'doctor', then: member remove {id:x}"
         ))
@@ -191,7 +191,9 @@ async fn quietly<C: Call + Sync>(client: &Client, request: C) -> Result<C::Answe
 }
 
 /// Repeats a change while the cluster calls itself unhealthy.
-async fn patiently<T, F: Future<Output = Result<T, Refusal>>>(change: impl Fn() -> F) -> Result<T, Refusal> {
+async fn with_retries<T, F: Future<Output = Result<T, Refusal>>>(
+    change: impl Fn() -> F,
+) -> Result<T, Refusal> {
     for _ in 1..ATTEMPTS {
         match change().await {
             Err(refusal) if refusal.is(Reason::Unhealthy) => tokio::time::sleep(PAUSE).await,

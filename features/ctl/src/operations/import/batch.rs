@@ -33,7 +33,7 @@ pub(super) struct Batch {
 impl Batch {
     /// Tells whether the entry fits. An empty batch accepts any entry, because the server decides about its
     /// size.
-    pub(super) fn has_room_for(&self, entry: &Entry) -> bool {
+    pub(super) fn has_space_for(&self, entry: &Entry) -> bool {
         self.entries.is_empty()
             || (self.entries.len() < PAIRS_MAX
                 && self.bytes + entry.bytes() <= BYTES_MAX
@@ -58,18 +58,18 @@ mod tests {
     #[test]
     fn a_batch_stays_below_the_limits_of_a_transaction() {
         let mut batch = Batch::default();
-        assert!(batch.has_room_for(&entry("large", 4 << 20)));
+        assert!(batch.has_space_for(&entry("large", 4 << 20)));
         for number in 0..PAIRS_MAX {
             let next = entry(&number.to_string(), 10);
-            assert!(batch.has_room_for(&next), "{number}");
+            assert!(batch.has_space_for(&next), "{number}");
             batch.add(next);
         }
-        assert!(!batch.has_room_for(&entry("one more", 10)));
+        assert!(!batch.has_space_for(&entry("one more", 10)));
 
         let mut batch = Batch::default();
         batch.add(entry("a", 1 << 19));
-        assert!(!batch.has_room_for(&entry("b", 1 << 19)), "the overhead counts");
-        assert!(batch.has_room_for(&entry("b", (1 << 19) - 1000)));
-        assert!(!batch.has_room_for(&entry("a", 1)), "a transaction writes a key only once");
+        assert!(!batch.has_space_for(&entry("b", 1 << 19)), "the overhead counts");
+        assert!(batch.has_space_for(&entry("b", (1 << 19) - 1000)));
+        assert!(!batch.has_space_for(&entry("a", 1)), "a transaction writes a key only once");
     }
 }

@@ -130,7 +130,7 @@ async fn copy(
                 if records.leaves_out(&entry.key).await.map_err(failed)? {
                     continue;
                 }
-                if !batch.has_room_for(&entry) {
+                if !batch.has_space_for(&entry) {
                     store.store(std::mem::take(&mut batch)).await?;
                     progress.show(|| format!("line {number}"));
                 }

@@ -79,8 +79,8 @@ impl<R: BufRead> Reader<R> {
     fn line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         loop {
-            let room = LINE_BYTES_MAX.saturating_sub(line.len() as u64);
-            let mut rest = self.input.by_ref().take(room);
+            let bytes_left = LINE_BYTES_MAX.saturating_sub(line.len() as u64);
+            let mut rest = self.input.by_ref().take(bytes_left);
             let length = rest.read_until(self.end, &mut line)?;
             match self.encoding {
                 _ if length == 0 => {}
