@@ -131,7 +131,8 @@ pub async fn serve_with(
             admit(&mut connections, front.clone(), socket, security.clone(), permit, offer, stop.clone());
         }
     }
-    drop(stop);
+    // An open port would hold new clients in its backlog. A refusal sends them to another member at once.
+    drop((listener, waiting, stop));
     while connections.join_next().await.is_some() {}
     Ok(())
 }

@@ -177,7 +177,10 @@ async fn a_stop_waits_for_a_list_that_moves_but_not_for_an_unread_one() {
     let mut moving = not_reading(&server, list()).await;
     servers.begin_stop();
     tokio::join!(async move { servers.finish(tokio::time::sleep(Duration::ZERO)).await }, async {
-        for _ in 0..40 {
+        for round in 0..40 {
+            if round == 10 {
+                TcpStream::connect(&server.address).await.expect_err("a stop closes the port at once");
+            }
             let mut frames = Frames::default();
             frames.add(WINDOW_UPDATE, 0, 1, &50_000_u32.to_be_bytes());
             frames.send(&mut moving).await;
