@@ -44,21 +44,51 @@ send() {
         ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/$command"
 }
 
-# A removal needs the new list on a majority. New members that no old one calls would found a second, empty cluster.
+# remember NAME HOST: keeps what `install --leave` needs, because the folder of a member may be replaced or deleted.
+remember() {
+    mkdir -p "admin/machines/$2"
+    (umask 077 && cp "$1/install" "$1/stanchion.conf" "$1/peer-key.pem" "$1/members" "admin/machines/$2")
+}
+# has_host LIST HOST
+has_host() { entries "$1" | cut -d ' ' -f 2 | grep -qxF "$2"; }
+# serves FOLDER
+serves() {
+    ETCDCTL_ENDPOINTS=$(sed -n 's/^ETCD_ADVERTISE_CLIENT_URLS=//p' "$1/stanchion.conf") ETCDCTL_CACERT=admin/ca.pem \
+        ETCDCTL_CERT=admin/root.pem ETCDCTL_KEY=admin/root-key.pem stanchion ctl endpoint status >/dev/null 2>&1
+}
+
+# Another copy of this directory may have installed a member that leaves.
 for list in */members; do
     name=${list%/members}
     host=$(host_of "$name" "$list")
     [ -n "$host" ] && [ -z "$(host_of "$name")" ] || continue
-    send "$host" 'install --leave' -C "$PWD/$name" install stanchion.conf peer-key.pem -C "$PWD/admin" members || {
-        echo "deploy: $name leaves, but has not got the new list. If its machine is lost, delete $PWD/$name. Then run this again." >&2
-        exit 1
-    }
+    has_host admin/members "$host" || remember "$name" "$host"
     cp admin/members "$list"
 done
 
+# A removal needs the new list on a majority. New members that no old one calls would found a second, empty cluster.
+missed=
+for folder in admin/machines/*; do
+    host=${folder##*/}
+    [ -d "$folder" ] && ! has_host admin/members "$host" && ! cmp -s admin/members "$folder/members" || continue
+    # The list has changed again. The member needs it only if it has not left yet.
+    if ! has_host "$folder/members" "$host" && ! serves "$folder"; then
+        rm -r "$folder"
+        continue
+    fi
+    send "$host" 'install --leave' -C "$PWD/$folder" install stanchion.conf peer-key.pem -C "$PWD/admin" members || {
+        echo "deploy: $host leaves, but has not got the new list. If this machine is lost, delete $PWD/$folder. Then run this again." >&2
+        missed=yes
+        continue
+    }
+    cp admin/members "$folder"
+done
+[ -z "$missed" ] || exit 1
+
 failed=
 for name in "$@"; do
-    send "$(host_of "$name")" install -C "$name" . || failed="$failed $name"
+    host=$(host_of "$name")
+    if send "$host" install -C "$name" .; then remember "$name" "$host"; else failed="$failed $name"; fi
 done
 [ -z "$failed" ] || {
     echo "deploy: not installed:$failed. Correct the cause above, and run: $0${login:+ -l ${login%@}}$failed" >&2

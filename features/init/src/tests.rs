@@ -213,9 +213,24 @@ fn deploy_gives_the_list_first_to_a_member_that_leaves() {
     let (is_done, calls) = deploy();
     assert!(!is_done && calls.contains("b.example") && calls.contains("install --leave"), "{calls}");
     assert!(!calls.contains("10.0.0.1"), "{calls}");
-    fs::remove_dir_all(dir.join("c")).unwrap();
+    fs::remove_dir_all(dir.join("admin/machines/10.0.0.3")).unwrap();
     let (is_done, calls) = deploy();
     assert!(is_done && calls.lines().all(|call| call.contains("10.0.0.1")), "{calls}");
+
+    // a keeps its name at another address, and its former folder is gone. Of the members that leave, only a still serves.
+    let ctl = "#!/bin/sh\n[ $ETCDCTL_ENDPOINTS = https://10.0.0.1:2379 ]\n";
+    crate::folder::write(&dir.join("stanchion"), ctl, crate::folder::EXECUTABLE).unwrap();
+    fs::remove_dir_all(dir.join("a")).unwrap();
+    fs::write(dir.join("admin/members"), "c=https://10.0.0.3:2380\n").unwrap();
+    init(&parent, "member a=10.0.0.4").unwrap();
+    fs::remove_dir_all(dir.join("c")).unwrap();
+    fs::write(dir.join("admin/members"), "a=https://10.0.0.4:2380\n").unwrap();
+    for change in ["renew", "member d=10.0.0.5"] {
+        init(&parent, change).unwrap();
+        let (is_done, calls) = deploy();
+        assert!(is_done && calls.starts_with("10.0.0.1 ") && !calls.contains("b.example"), "{calls}");
+    }
+    assert!(!deploy().1.contains("10.0.0.1"));
 }
 
 #[test]
