@@ -100,7 +100,7 @@ impl Cluster {
         admin.finish()?;
         draft.write(DEPLOY, include_str!("deploy.sh"), EXECUTABLE)?;
         let cluster = Cluster::open(draft.path())?;
-        members.iter().try_for_each(|member| cluster.write_member(member))?;
+        members.iter().try_for_each(|member| cluster.write_member(member, ""))?;
         draft.finish()
     }
 
@@ -136,7 +136,7 @@ impl Cluster {
         self.check_folders()?;
         self.members.push(member.clone());
         member::check_distinct(&self.members)?;
-        self.write_member(member)?;
+        self.write_member(member, settings::JOINS)?;
         write(&self.dir.join(ADMIN).join("members"), member::list(&self.members), PUBLIC)?;
         self.distribute_list()
     }
@@ -174,7 +174,8 @@ impl Cluster {
         Ok(programs)
     }
 
-    fn write_member(&self, member: &Member) -> Result<()> {
+    /// Writes the folder of a member, with `further` settings after its own.
+    fn write_member(&self, member: &Member, further: &str) -> Result<()> {
         let (folder, admin) = (Draft::new(&self.dir.join(&member.name))?, self.dir.join(ADMIN));
         let own = [member.host.clone()];
         let with_loopback = [member.host.as_str(), "127.0.0.1", "localhost"].map(str::to_owned);
@@ -186,7 +187,7 @@ impl Cluster {
         for secret in SECRETS.iter().filter(|secret| common.contains(&settings::installed(secret))) {
             folder.write(secret, read(&admin.join(secret))?, SECRET)?;
         }
-        folder.write("stanchion.conf", settings::own(member) + &common, PUBLIC)?;
+        folder.write("stanchion.conf", settings::own(member) + further + &common, PUBLIC)?;
         folder.write("members", member::list(&self.members), PUBLIC)?;
         folder.write("install", include_str!("install.sh"), EXECUTABLE)?;
         folder.finish()

@@ -52,6 +52,10 @@ pub(crate) fn installed(file: &str) -> String {
     format!("/etc/stanchion/{file}")
 }
 
+/// The setting of a member that is added later. Without it, a list of only such members would found an empty cluster.
+pub(crate) const JOINS: &str =
+    "# This member joins a cluster, and never founds one.\nETCD_INITIAL_CLUSTER_STATE=existing\n\n";
+
 /// Returns the settings that differ between the members.
 pub(crate) fn own(member: &Member) -> String {
     let (clients, peers) = member.listen_urls();

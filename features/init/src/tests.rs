@@ -234,6 +234,17 @@ fn deploy_gives_the_list_first_to_a_member_that_leaves() {
 }
 
 #[test]
+fn only_the_first_members_may_found_a_cluster() {
+    let (parent, dir) = created();
+    init(&parent, "member d=10.0.0.4").unwrap();
+    let joins = |name: &str| {
+        let settings = fs::read_to_string(dir.join(name).join("stanchion.conf")).unwrap();
+        settings.lines().any(|line| line == "ETCD_INITIAL_CLUSTER_STATE=existing")
+    };
+    assert!(joins("d") && !joins("a"));
+}
+
+#[test]
 fn a_refused_command_changes_nothing() {
     let (parent, dir) = created();
     init(&parent, "client app").unwrap();
