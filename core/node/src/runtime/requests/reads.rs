@@ -235,7 +235,10 @@ pub(crate) fn work(store: &Store, request: &pb::RangeRequest) -> usize {
     let (txn, range) = (store.read(), KeyRange::from_request(&request.key, &request.range_end));
     let keys = txn.count(range, 0).unwrap_or(0);
     let rows = if request.limit > 0 { keys.min(request.limit.unsigned_abs()) } else { keys };
-    let row_bytes = if request.keys_only { 0 } else { store.size_in_use() / store.key_count().max(1) };
+    // The size includes the history, which has at least one pair for each revision.
+    let pairs = store.key_count().max(store.revision().abs_diff(store.compact_revision())).max(1);
+    // The single row that a lock asks for costs no more than a point read.
+    let row_bytes = if request.keys_only || request.limit == 1 { 0 } else { store.size_in_use() / pairs };
     // Sorting and filters visit all keys.
     let options = range_options(request).map(|options| RangeOptions { revision: 0, ..options });
     let visited = options.ok().and_then(|options| txn.pairs_at_most(range, &options)).unwrap_or(keys);
@@ -275,6 +278,22 @@ mod tests {
     use stanchion_mvcc::{Put, StoreOptions};
 
     use super::*;
+
+    #[test]
+    fn history_does_not_enlarge_the_work_of_a_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let (store, _) = Store::open(Arc::new(RealDisk), &path, &StoreOptions::default()).unwrap();
+        for _ in 0..200 {
+            let mut txn = store.write();
+            txn.put(Put::new(b"k1", &[0; 10_000])).unwrap();
+            let _ = txn.end();
+        }
+        store.commit().unwrap();
+        let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+        assert!((5_000..50_000).contains(&work(&store, &all)));
+        assert!(work(&store, &pb::RangeRequest { limit: 1, ..all }) < 1_000);
+    }
 
     #[test]
     fn short_reads_have_few_pairs_and_few_bytes() {
