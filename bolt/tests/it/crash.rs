@@ -239,7 +239,8 @@ fn a_power_cut_while_the_file_shrinks_loses_nothing() {
                 Err(_) => (start.clone(), start.clone()),
             };
             if !disk.is_crashed() {
-                let pages = open(&disk, false).unwrap().stats().pages;
+                // The copy has no planned power cut, which the sync of this opening could meet.
+                let pages = open(&disk.fork(0).unwrap(), false).unwrap().stats().pages;
                 assert!(pages < 130, "seed {seed}: the file has shrunk to {pages} pages only");
                 break;
             }
