@@ -253,6 +253,10 @@ impl Committer {
         }
         let step = store.shrink_step((defragmentation.steps.scale * DEFRAGMENTATION_PAGES) as u64)?;
         defragmentation.steps.stepped(began.elapsed(), step.pages_moved > 0);
+        if step.pages_moved > 0 {
+            // With slow syncs, a commit would be due after each step. Many changes or a full write buffer still cause one.
+            self.schedule.begin_interval(self.clock.elapsed());
+        }
         let timed_out =
             defragmentation.count_wait(store.size(), step.waits_for_readers) > READERS_MAX && !step.done;
         if !step.done && !timed_out {

@@ -1,7 +1,8 @@
 //! Times and sizes of the steps of a compaction or defragmentation, which the committer runs between its commits.
 //!
 //! Each step syncs twice, so larger steps finish sooner. But a commit or a sync of the log may wait for a step. Steps therefore
-//! double while they take at most [`EXTRA_TIME`] longer than the shortest one, which shows the cost of the syncs.
+//! double while their size adds less than [`EXTRA_TIME`], or less than the syncs cost. The last step of the first size shows
+//! that cost.
 
 use std::time::{Duration, Instant};
 
@@ -18,22 +19,23 @@ pub(crate) struct Steps {
     pub(crate) next: Instant,
     /// Size of the next step, as a multiple of the first one.
     pub(crate) scale: usize,
-    /// Time of the shortest step that has changed the file.
-    shortest: Duration,
+    /// Time of the last step of the first size that has changed the file. A minimum would make all later steps small after
+    /// one with quick syncs.
+    base: Duration,
 }
 
 impl Steps {
     pub(crate) fn new() -> Steps {
-        Steps { next: Instant::now(), scale: 1, shortest: Duration::MAX }
+        Steps { next: Instant::now(), scale: 1, base: Duration::ZERO }
     }
 
     /// Plans the next step after one that took `worked`. Only a step that has changed the file tells how long a larger one
     /// would take.
     pub(crate) fn stepped(&mut self, worked: Duration, has_written: bool) {
-        if has_written {
-            self.shortest = self.shortest.min(worked);
+        if has_written && self.scale == 1 {
+            self.base = worked;
         }
-        let grows = has_written && worked - self.shortest < EXTRA_TIME;
+        let grows = has_written && worked < self.base + self.base.max(EXTRA_TIME);
         self.scale = if grows { 2 * self.scale } else { self.scale / 2 }.clamp(1, SCALE_MAX);
         self.next = Instant::now() + PAUSE;
     }
@@ -43,17 +45,25 @@ impl Steps {
 mod tests {
     use super::*;
 
+    /// Returns the sizes after steps whose syncs take these times.
+    fn scales(steps: &mut Steps, syncs_ms: [u64; 6]) -> [usize; 6] {
+        syncs_ms.map(|syncs_ms| {
+            steps.stepped(Duration::from_millis(syncs_ms + 4 * steps.scale as u64), true);
+            steps.scale
+        })
+    }
+
     #[test]
-    fn steps_grow_to_the_same_size_however_long_their_syncs_take() {
-        for syncs_ms in [1, 600] {
-            let mut steps = Steps::new();
-            let scales = [(); 6].map(|()| {
-                steps.stepped(Duration::from_millis(syncs_ms + 4 * steps.scale as u64), true);
-                steps.scale
-            });
-            assert_eq!(scales, [2, 4, 8, 4, 8, 4]);
-            steps.stepped(Duration::ZERO, false);
-            assert_eq!(steps.scale, 2);
-        }
+    fn steps_stay_short_if_their_syncs_are() {
+        let mut steps = Steps::new();
+        assert_eq!(scales(&mut steps, [1; 6]), [2, 4, 8, 4, 8, 4]);
+        steps.stepped(Duration::ZERO, false);
+        assert_eq!(steps.scale, 2);
+    }
+
+    #[test]
+    fn steps_grow_with_slow_and_uneven_syncs() {
+        assert_eq!(scales(&mut Steps::new(), [600; 6]), [2, 4, 8, 16, 16, 16]);
+        assert_eq!(scales(&mut Steps::new(), [10, 100, 90, 140, 60, 120]), [2, 1, 2, 4, 8, 16]);
     }
 }
