@@ -448,8 +448,7 @@ impl Wal {
                 // Linux keeps the pages of a failed sync in its cache, and never writes them. The next start would replay
                 // them, and append behind a hole. Report the error of the sync, not that of the truncation.
                 let _ = self.tail_segment().file.set_len(self.synced);
-                // This is no `NoSpace` even on a full disk, because the call cannot be repeated.
-                self.poisoned_by(Error::Io { op: "sync", path: self.tail_path(), source })
+                self.poisoned_by(Error::io("sync", &self.tail_path(), source))
             }
         }
     }
@@ -491,6 +490,11 @@ impl Wal {
     }
 
     fn poisoned_by(&mut self, error: Error) -> Error {
+        // This is no `NoSpace` even on a full disk, because the call cannot be repeated.
+        let error = match error {
+            Error::NoSpace { op, path, source } => Error::Io { op, path, source },
+            other => other,
+        };
         self.poison.get_or_insert_with(|| error.to_string());
         error
     }
