@@ -160,13 +160,18 @@ fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
     const NO_QUORUM: &str = ". That cluster has no quorum; to keep its data, start its other members, or start one of them once \
                              with --force-new-cluster --auto-join=false";
     let theirs = &rival.running;
-    let side = |it: &Running| {
+    let voters = |it: &Running| {
         let mut names: Vec<String> = it.voters().map(called).collect();
         names.sort_unstable();
+        names.join(", ")
+    };
+    let side = |it: &Running, holder: &str| {
+        // Two clusters of one list often have the same names. Only the member that has the data then tells them apart.
+        let names = if voters(ours) == voters(theirs) { holder.to_owned() } else { voters(it) };
         match it.revision {
-            ..=1 => format!("that of {} has never had a key", names.join(", ")),
+            ..=1 => format!("that of {names} has never had a key"),
             revision => {
-                let (names, keys, size) = (names.join(", "), it.keys, it.in_use / 1000);
+                let (keys, size) = (it.keys, it.in_use / 1000);
                 format!("that of {names} has {keys} keys in {size} kB at revision {revision}")
             }
         }
@@ -177,8 +182,8 @@ fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
     format!(
         "it has the data of another cluster: {}; {}{}. To keep the data of {name}, run 'stanchion ctl --endpoints={} member \
          remove {:x}'; the files of the other cluster then move to member.former{}",
-        side(theirs),
-        side(ours),
+        side(theirs, &rival.name),
+        side(ours, &name),
         if yields { ", and refuses all keys" } else { "" },
         endpoint.map_or("URL", String::as_str),
         theirs.side(),

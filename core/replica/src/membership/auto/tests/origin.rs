@@ -203,6 +203,18 @@ fn deletions_on_the_serving_side_do_not_swap_the_sides() {
 }
 
 #[test]
+fn two_clusters_with_the_same_names_are_told_apart() {
+    let (mut empty, mut other) = (Running::new(&[1, 2, 3]), Running::new(&[1, 2, 3]));
+    (empty.cluster_id, empty.revision) = (8, 1);
+    meet(&mut empty, &other, &[3]);
+    let waits = empty.waits();
+    assert!(
+        waits.contains("that of m3 has 9 keys in 20 kB at revision 10; that of m1 has never had a key"),
+        "{waits}"
+    );
+}
+
+#[test]
 fn the_printed_command_makes_the_other_cluster_join() {
     let (mut kept, mut other) = (Running::new(&[1]), Running::new(&[2]));
     kept.give(&[1], &list(&[1, 2]));
