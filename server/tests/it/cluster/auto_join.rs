@@ -282,6 +282,10 @@ async fn an_empty_second_cluster_yields_and_the_operator_keeps_the_first() {
         let (is_done, text) = ctl(&members[1], &format!("--command-timeout=2s {command}"));
         assert!(!is_done && !text.contains("not found"), "{command}: {text}");
     }
+    for command in ["lease revoke 1", "compaction 1"] {
+        let (is_done, text) = ctl(&members[1], &format!("--command-timeout=2s {command}"));
+        assert!(!is_done && text.contains("a second cluster has the same list"), "{command}: {text}");
+    }
     let describes = |status: &String| status.contains("that of m0, m1, m2 has never had a key");
     let status =
         eventually("both sides", async || Some(ctl(&members[0], "status").1).filter(describes)).await;

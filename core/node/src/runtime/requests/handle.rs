@@ -54,6 +54,25 @@ fn needs_space(kind: RequestKind) -> bool {
     has_queue(kind) || kind == RequestKind::Compaction
 }
 
+/// Whether a request changes data, so that its client must go to the cluster that serves.
+fn needs_serving_cluster(caller: &Caller, kind: RequestKind) -> bool {
+    match kind {
+        RequestKind::Compaction | RequestKind::LeaseRevoke => *caller != Caller::Server,
+        // The steps of `--root-password-file` are anonymous, and a start waits for them.
+        RequestKind::AuthDisable
+        | RequestKind::AuthUserAdd
+        | RequestKind::AuthUserDelete
+        | RequestKind::AuthUserChangePassword
+        | RequestKind::AuthUserGrantRole
+        | RequestKind::AuthUserRevokeRole
+        | RequestKind::AuthRoleAdd
+        | RequestKind::AuthRoleDelete
+        | RequestKind::AuthRoleGrantPermission
+        | RequestKind::AuthRoleRevokePermission => *caller != Caller::Anonymous,
+        _ => has_queue(kind),
+    }
+}
+
 /// A running member.
 pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
@@ -302,7 +321,7 @@ impl Writes for Handle {
         if self.shared.disk_is_full.load(Ordering::Relaxed) && needs_space(kind) {
             return refused(refusal::DISK_FULL);
         }
-        if self.shared.supervision.yields() && has_queue(kind) {
+        if self.shared.supervision.yields() && needs_serving_cluster(&caller, kind) {
             return refused(refusal::SECOND_CLUSTER);
         }
         match self.shared.supervision.refuses_keys() {

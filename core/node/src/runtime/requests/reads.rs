@@ -196,6 +196,10 @@ async fn begin_read(
     trace: &mut Trace,
     may_read: impl FnOnce(&Identity) -> Result<(), RpcError>,
 ) -> Result<(Option<Identity>, Instant), RpcError> {
+    // A cluster that yields may have no quorum. Its clients should not wait for one.
+    if shared.supervision.yields() {
+        return Err(refusal::SECOND_CLUSTER);
+    }
     if let Some(barrier) = barrier {
         barrier.await?;
         // etcd's name of the step.
