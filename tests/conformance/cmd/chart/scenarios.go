@@ -223,6 +223,10 @@ func secure(r *release) error {
 		func() error { return r.step("all volumes are lost, and the backup is restored", 1, r.restore(values)) },
 		func() error { return r.step("the restored pod is back", 1, r.replacing(0, 1, r.killAll)) },
 		func() error { return r.step("1 to 3 after the restore", 3, r.replacing(2, 3, r.rollout(values))) },
+		func() error {
+			notes, err := r.run("helm", "get", "notes", "app")
+			return errors.Join(err, contains(notes, "Do not run `helm rollback`"))
+		},
 	)
 }
 
