@@ -2,7 +2,7 @@
 //! a separate process, so users can kill and restart it. `server` has the form for tests, `--json`.
 
 use std::ffi::OsString;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::iter;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
@@ -16,6 +16,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser};
 use stanchion_lifecycle::{Signals, Stop};
 use stanchion_tls::Authority;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Start three members on this machine, for a first look or for tests
 ///
@@ -197,6 +198,7 @@ pub fn run(demo: &Demo) -> Result<Stop> {
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio.block_on(async {
         let mut signals = Signals::install().context("signals cannot be handled")?;
+        let hangup = hangup(io::stdout().is_terminal()).context("signals cannot be handled")?;
         demo.check_ports()?;
         std::fs::create_dir_all(&demo.data_dir)
             .with_context(|| format!("{} cannot be made", demo.data_dir.display()))?;
@@ -216,12 +218,24 @@ pub fn run(demo: &Demo) -> Result<Stop> {
         greet(demo, program, &members);
         let stop = tokio::select! {
             stop = signals.stop() => stop,
+            () = hangup => Stop::Terminate,
             ended = all_ended(&mut members) => return Err(ended?),
         };
         for member in &mut members {
             member.end().await?;
         }
         Ok(stop)
+    })
+}
+
+/// Waits until the terminal is closed. The members do not get this signal. Without a terminal, it stays as `nohup` has set it.
+fn hangup(has_terminal: bool) -> io::Result<impl Future<Output = ()>> {
+    let signal = has_terminal.then(|| signal(SignalKind::hangup())).transpose()?;
+    Ok(async move {
+        match signal {
+            Some(mut signal) => signal.recv().await.unwrap_or_default(),
+            None => std::future::pending().await,
+        }
     })
 }
 
@@ -356,6 +370,14 @@ mod tests {
         let flags = demo.flags(0);
         assert!(flags.contains(&"--listen-peer-urls=https://127.0.0.1:12380".to_owned()));
         assert!(flags.contains(&format!("--peer-key-file={}", demo.certificate("member-key.pem"))));
+    }
+
+    #[tokio::test]
+    async fn only_a_terminal_that_closes_ends_the_members() {
+        let (with, without) = (hangup(true).unwrap(), hangup(false).unwrap());
+        rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::HUP).unwrap();
+        with.await;
+        assert!(tokio::time::timeout(LOOK, without).await.is_err());
     }
 
     #[test]
