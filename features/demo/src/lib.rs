@@ -120,6 +120,17 @@ impl Demo {
         self.data_dir.join("certificates").join(name).display().to_string()
     }
 
+    /// Checks that existing members keep their scheme, by which they know each other.
+    fn check_scheme(&self) -> Result<()> {
+        let has_tls = Path::new(&self.certificate("client-key.pem")).exists();
+        if self.tls != has_tls && self.data_dir.join(NAMES[0]).exists() {
+            let (kind, change) = if has_tls { ("with", "add") } else { ("without", "omit") };
+            let dir = self.data_dir.display();
+            bail!("{dir} has a cluster {kind} TLS: {change} --tls, or add --data-dir=NEW_DIR");
+        }
+        Ok(())
+    }
+
     /// Generates the certificates unless they exist.
     fn make_certificates(&self) -> Result<()> {
         let folder = self.data_dir.join("certificates");
@@ -202,6 +213,7 @@ pub fn run(demo: &Demo) -> Result<Stop> {
         demo.check_ports()?;
         std::fs::create_dir_all(&demo.data_dir)
             .with_context(|| format!("{} cannot be made", demo.data_dir.display()))?;
+        demo.check_scheme()?;
         demo.make_certificates().context("certificates cannot be made")?;
         let mut members = Vec::new();
         for (place, name) in (0..).zip(NAMES) {
@@ -357,6 +369,20 @@ mod tests {
         assert_eq!(taken_ports(free.parse().unwrap()).unwrap(), [""; 0]);
         std::fs::create_dir(dir.path().join("s1")).unwrap();
         assert!(demo.check_ports().unwrap_err().to_string().ends_with(" --data-dir=NEW_DIR"));
+    }
+
+    #[test]
+    fn existing_members_keep_their_scheme() {
+        let dir = tempfile::tempdir().unwrap();
+        let plain = Demo { data_dir: dir.path().into(), ..parse(&[]).unwrap() };
+        let secure = Demo { tls: true, ..plain.clone() };
+        assert!(plain.check_scheme().is_ok() && secure.check_scheme().is_ok());
+        std::fs::create_dir(dir.path().join("s1")).unwrap();
+        plain.check_scheme().unwrap();
+        assert!(secure.check_scheme().unwrap_err().to_string().contains("omit --tls"));
+        secure.make_certificates().unwrap();
+        secure.check_scheme().unwrap();
+        assert!(plain.check_scheme().unwrap_err().to_string().contains("add --tls"));
     }
 
     #[test]
