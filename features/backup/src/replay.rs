@@ -48,7 +48,7 @@ pub enum Error {
     #[error("entry {} has revision {}", .0.index, .0.revision)]
     OtherRevision(Position),
     /// The newest objects of a history have an unknown key.
-    #[error("the archive is encrypted with a key that the key file lacks")]
+    #[error("the archive is encrypted with a key that the key file lacks, or no key file is given")]
     Locked,
     /// A trial restore has nothing to compare with.
     #[error(

@@ -64,7 +64,9 @@ impl Backup {
                 None => {
                     let remedy = "after a start, repeat this in a minute. If it lasts, check the target of --backup-to: \
                                   space, permissions and network; the leader's log has the error";
-                    Some(("the archive has no verified state; a base may be on its way".to_owned(), remedy))
+                    let problem =
+                        "the archive has no verified state: the leader has just begun, or cannot write to it";
+                    Some((problem.to_owned(), remedy))
                 }
                 Some(age) => (age > LATE_SECONDS).then(|| ("the backup is late".to_owned(), remedy)),
             }
@@ -135,7 +137,7 @@ mod tests {
         assert_eq!(lines(&["997", "1"]).unwrap(), "backup  the newest restorable state is 3 s old\n");
         for (pages, words) in [
             (["900", "1"], "late; the newest restorable state is 100 s old\n        fix: check the target"),
-            (["1", "999"], "no verified state"),
+            (["1", "999"], "no verified state: the leader has just begun, or cannot write to it"),
             (["1", "1"], "fix: after a start, repeat"),
             (["997", "1\nstanchion_backup_elsewhere 1"], "m2 does not find this backup"),
             (["0", "990"], "the leader m1 has no --backup-to; the newest restorable state is 10 s old"),

@@ -81,6 +81,8 @@ impl ApplyMetrics {
         match &effect.result {
             // As in etcd, a request for a compacted revision is not logged.
             Ok(_) | Err(ApplyError::Compacted) => {}
+            // With `--root-password-file`, all members of a new cluster propose this, and only the first one succeeds.
+            Err(ApplyError::Auth(stanchion_auth::Error::UserEmpty)) if kind == RequestKind::AuthEnable => {}
             Err(refusal) => {
                 tracing::warn!(?took, request = request_text(entry), error = %refusal, "failed to apply request");
             }

@@ -62,7 +62,7 @@ impl Refusal {
                 "the archive has the data of another cluster, or of this one before it started empty"
             }
             Refusal::Replaced => "a restored cluster or a copy of this one has continued the archive",
-            Refusal::Busy => "the cluster that this one replaces still writes to the archive",
+            Refusal::Busy => "the cluster that this one replaces has just written to the archive",
             Refusal::Key => "the archive is encrypted with a key that the leader lacks",
         }
     }
@@ -79,7 +79,8 @@ impl Refusal {
                 "stop the cluster with the wrong data; if this one stays, set its --backup-to to an empty folder"
             }
             Refusal::Busy => {
-                "stop the old cluster; if this one is a copy for tests, set its --backup-to to an empty folder"
+                "this ends some seconds after the old cluster has stopped; if this one is a copy for tests, set its \
+                 --backup-to to an empty folder"
             }
             Refusal::Key => "give all members a --backup-key-file with the keys of the archive",
         }

@@ -52,7 +52,7 @@ pub enum Damage {
         found: u32,
     },
     /// The object is encrypted with an unknown key.
-    #[error("it is encrypted with the key {0:08x}, which the key file lacks")]
+    #[error("it is encrypted with the key {0:08x}, which the key file lacks, or no key file is given")]
     MissingKey(u32),
     /// The decryption failed: the object was changed or renamed.
     #[error("it was changed or renamed after it had been encrypted")]

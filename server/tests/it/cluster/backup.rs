@@ -147,7 +147,7 @@ async fn every_past_revision_can_be_restored() {
     }
     let refused = util(dir.path(), &["restore", "--from", &archive, "--data-dir", "x"]);
     let errors = String::from_utf8(refused.stderr).unwrap();
-    assert!(!refused.status.success() && errors.contains("which the key file lacks"), "{errors}");
+    assert!(!refused.status.success() && errors.contains("no key file is given"), "{errors}");
     let refused = util(dir.path(), &[&["restore", "--at", "1000", "--data-dir", "x"], &from[..]].concat());
     let errors = String::from_utf8(refused.stderr).unwrap();
     assert!(errors.contains("the archive ends at revision") && !dir.path().join("x").exists(), "{errors}");
