@@ -225,6 +225,15 @@ def test_a_silent_metadata_service_is_given_up_soon() -> None:
     assert "no connection within 1s" in text, text
 
 
+def test_a_metadata_service_that_only_accepts_is_named() -> None:
+    # A container on EC2 sees this if the hop limit is 1.
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        variables = {"STANCHION_IDENTITY": "machine", "AWS_EC2_METADATA_SERVICE_ENDPOINT": url, "AWS_ENDPOINT_URL": url}
+        _, text = Program("s3://b", variables).util("backup", "list")
+    assert "/latest/api/token" in text and "hop limit" in text, text
+
+
 def test_a_wrong_service_or_file_gets_one_line_with_a_remedy() -> None:
     answers: list[Answer] = []
     program = on(Services(lambda _: answers[-1]))

@@ -9,7 +9,7 @@ use object_store::Error;
 const CHARACTERS_MAX: usize = 1000;
 
 /// Parts of errors, and their remedies.
-const REMEDIES: [(&str, &str); 8] = [
+const REMEDIES: [(&str, &str); 9] = [
     ("<Code>NoSuchBucket", "create the bucket, or correct its name; the endpoint must not contain it"),
     ("<Code>InvalidAccessKeyId", "check AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL"),
     ("<Code>SignatureDoesNotMatch", "check AWS_SECRET_ACCESS_KEY"),
@@ -18,6 +18,7 @@ const REMEDIES: [(&str, &str); 8] = [
     ("incorrectly configured region", "set AWS_REGION to the region of the bucket"),
     ("does not look like a TLS handshake", "check the port, or use http:// in the endpoint"),
     ("407 Proxy Authentication", "check the user and the password in the proxy's URL"),
+    ("metadata service is silent", "a container on EC2 needs a hop limit of 2 in the metadata options"),
 ];
 
 /// The error for credentials with characters that no URL or header can contain. `object_store` would panic.

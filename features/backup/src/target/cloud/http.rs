@@ -1,6 +1,7 @@
 //! HTTP client for `object_store`, with the TLS of the other components.
 
 use std::io;
+use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderValue, StatusCode, Uri};
@@ -16,11 +17,15 @@ use super::failure::UNFIT;
 use super::proxy::Proxies;
 use crate::format::MAX_OBJECT_BYTES;
 
+/// Time in which a metadata service must answer. Four attempts fit into the time limit of an operation.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A client with one connection for each request that runs at the same time.
 #[derive(Clone, Debug)]
 pub(super) struct Http {
     client: stanchion_http::Http<HttpRequestBody>,
     needs_tls: bool,
+    is_for_metadata: bool,
 }
 
 impl Http {
@@ -28,7 +33,7 @@ impl Http {
     pub(super) fn new(proxies: Proxies) -> Result<Http, String> {
         let tls = Connector::new(Settings::default()).map_err(|error| error.to_string())?;
         let client = stanchion_http::Http::with_proxies(Some(tls), move |uri| proxies.select(uri).cloned());
-        Ok(Http { client, needs_tls: false })
+        Ok(Http { client, needs_tls: false, is_for_metadata: false })
     }
 }
 
@@ -65,6 +70,7 @@ impl HttpConnector for Http {
         Ok(HttpClient::new(Http {
             client: self.client.connecting_within(timeout.unwrap_or(CONNECT_TIMEOUT)),
             needs_tls: options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() != Some("true"),
+            is_for_metadata: timeout.is_some_and(|timeout| timeout < CONNECT_TIMEOUT),
         }))
     }
 }
@@ -76,7 +82,14 @@ impl HttpService for Http {
         if self.needs_tls && !is_secure(&uri) {
             return Err(failed(HttpErrorKind::Unknown, "this service needs an https URL".to_owned()));
         }
-        let response = self.client.send(request, MAX_OBJECT_BYTES).await.map_err(|error| match error {
+        let response = self.client.send(request, MAX_OBJECT_BYTES);
+        let response = if self.is_for_metadata {
+            let silent = |_| failed(HttpErrorKind::Timeout, "the metadata service is silent".to_owned());
+            tokio::time::timeout(METADATA_TIMEOUT, response).await.map_err(silent)?
+        } else {
+            response.await
+        };
+        let response = response.map_err(|error| match error {
             Error::Connect(cause) => failed(HttpErrorKind::Connect, cause),
             Error::Closed(cause) | Error::Request(cause) => failed(HttpErrorKind::Request, cause),
             Error::Body(cause) => failed(HttpErrorKind::Interrupted, cause),
