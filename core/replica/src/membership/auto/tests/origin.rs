@@ -204,7 +204,7 @@ fn deletions_on_the_serving_side_do_not_swap_the_sides() {
 
 #[test]
 fn two_clusters_with_the_same_names_are_told_apart() {
-    let (mut empty, mut other) = (Running::new(&[1, 2, 3]), Running::new(&[1, 2, 3]));
+    let (mut empty, other) = (Running::new(&[1, 2, 3]), Running::new(&[1, 2, 3]));
     (empty.cluster_id, empty.revision) = (8, 1);
     meet(&mut empty, &other, &[3]);
     let waits = empty.waits();
