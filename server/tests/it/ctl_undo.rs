@@ -361,39 +361,6 @@ fn the_list_omits_deletions_whose_revisions_the_cluster_has_used_again() {
 }
 
 #[test]
-fn the_writes_of_an_earlier_disk_do_not_count_after_the_cluster_has_taken_the_archive_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let [archive, data, earlier, later] =
-        ["archive", "data", "earlier", "later"].map(|name| dir.path().join(name));
-    std::fs::create_dir(&archive).unwrap();
-    let serve = |commands: &[&str]| {
-        let server = Server::start(dir.path(), &["--backup-to=archive"]);
-        server.line("the backup has a new base");
-        commands.iter().for_each(|command| _ = run(&server, command));
-        server
-    };
-    let server = serve(&["put /lasting 1"]);
-    server.stop(Signal::TERM);
-    assert!(Command::new("cp").arg("-a").args([&data, &earlier]).status().unwrap().success());
-    let server = Server::start(dir.path(), &["--backup-to=archive"]);
-    server.line("the backup continues");
-    for command in ["put /app/a own", "del /app/a", "put /app/b own", "del /app/b"] {
-        run(&server, command);
-    }
-    server.stop(Signal::TERM);
-    std::fs::rename(&data, &later).unwrap();
-    std::fs::rename(&earlier, &data).unwrap();
-    serve(&["put /app/a other"]).stop(Signal::TERM);
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&later, &data).unwrap();
-    let server = serve(&["compaction 6"]);
-    for (revision, key) in [(3, "/app/a"), (5, "/app/b")] {
-        undo(&server, &format!("--from {} --to {revision} --yes", archive.display()));
-        assert_eq!(run(&server, &format!("get {key} --print-value-only")).trim(), "own");
-    }
-}
-
-#[test]
 fn the_archive_works_before_the_first_write_after_a_restore() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("archive");

@@ -8,7 +8,6 @@
 //! | the same, but another process has announced itself as the writer of this term | a new timeline begins when the old one is silent |
 //! | the log no longer has them, and the member remembers the history's timeline | a history of the same timeline begins |
 //! | the member was restored from the archive, or its log left the remembered timeline | a new timeline begins when the old one is silent |
-//! | the newest history is a fork of this cluster, and ends at an earlier revision than the member's timeline | the same |
 //! | anything else | refusal |
 //!
 //! A member that has joined later remembers nothing. The others pass their lineage on through the archive: a follower writes the
@@ -288,9 +287,6 @@ impl Admission {
                 after_gap
             }
             _ => match known {
-                Some(Lineage::Member(own)) if has_ended && member.is_ahead(archive, own, history) => {
-                    begin(Cause::Fork, Some(descent))
-                }
                 Some(Lineage::Member(own) | Lineage::Restored(own)) if own.root == descent.root => {
                     Decision::Refuse(Refusal::Replaced)
                 }
@@ -365,20 +361,6 @@ impl Member<'_> {
     /// Whether another process has announced itself as the writer of this member's term, or of a later one.
     pub(super) fn has_rival(&self, archive: &Archive, history: History) -> bool {
         archive.writers(history).any(|(term, id)| term >= self.newest.term && id != self.writer)
-    }
-
-    /// Whether `fork` is a history of this cluster that has not got as far as the member's own timeline had before it.
-    ///
-    /// It then comes from an earlier disk, such as that of a former only voter. Later writes of this cluster do not count, so
-    /// two copies never take the archive in turns.
-    fn is_ahead(&self, archive: &Archive, own: Descent, fork: History) -> bool {
-        let revision = |history| archive.end(history).map(|end| end.revision);
-        let timeline = archive.histories().filter(|history| archive.descent(*history) == own);
-        let reached = timeline.filter_map(revision).max();
-        fork.cluster_id == self.source.cluster_id()
-            && archive.descent(fork).root == own.root
-            && revision(fork) < reached
-            && reached <= Some(self.newest.revision)
     }
 
     /// The last origin that a cluster with this id has written behind the head, and whether this member's log has reached it.

@@ -152,32 +152,6 @@ fn an_older_copy_of_a_lost_cluster_begins_a_fork() {
 }
 
 #[test]
-fn a_cluster_takes_the_archive_back_from_an_earlier_disk_that_has_stopped() {
-    let mut original = archived(Keys::default());
-    let mut earlier = original.copy(2);
-    original.pass(20, true);
-    original.pass(8, false);
-    earlier.now_ms = original.now_ms;
-    earlier.pass(1, true);
-    earlier.pass(14, false);
-    original.now_ms = earlier.now_ms;
-    original.restart_all();
-    for _ in 0..60 {
-        original.pass(1, true);
-        earlier.pass(1, false);
-    }
-    assert!(earlier.is_green());
-    assert_eq!(original.condition(), Condition::Refused(Refusal::Replaced));
-    original.pass(60, true);
-    original.pass(3, false);
-    assert!(original.is_green());
-    assert_eq!(newest_archived(&original), original.newest());
-    earlier.now_ms = original.now_ms;
-    earlier.restart_all();
-    assert_refused(&mut earlier, Refusal::Replaced);
-}
-
-#[test]
 fn a_leader_leaves_a_history_that_a_copy_has_continued_during_its_pause() {
     let mut original = archived(Keys::default());
     let mut copy = original.copy(2);

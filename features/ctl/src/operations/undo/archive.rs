@@ -79,27 +79,9 @@ impl Backup {
                 || archive.is_related(own, *other)
                     && archive.end(*other).is_some_and(|end| end.revision <= first)
         };
-        let earlier = archive.histories().filter(|other| *other <= own && !self.is_dead_end(*other));
-        let kept: BTreeSet<History> = earlier.filter(is_ancestor).collect();
+        let kept: BTreeSet<History> =
+            archive.histories().filter(|other| *other <= own).filter(is_ancestor).collect();
         self.archive.retain(|history| kept.contains(&history));
-    }
-
-    /// Whether a history comes from an earlier disk, from which the cluster has taken the archive back.
-    ///
-    /// Its timeline is a fork that ends below a history before it, and the next fork begins at or above the end of that one.
-    fn is_dead_end(&self, history: History) -> bool {
-        let archive = &self.archive;
-        let timeline = |history: History| archive.descent(history).timeline;
-        let end = |history: History| archive.end(history).map(|end| end.revision);
-        let is_fork = |history: History| matches!(archive.origin(history), Some((Cause::Fork, _)));
-        let fork = timeline(history);
-        let reached = archive.histories().filter(|other| timeline(*other) == fork).filter_map(end).max();
-        let later = archive.histories().filter(|other| (history..=self.own).contains(other));
-        let next =
-            later.filter(|other| timeline(*other) != fork).find_map(|other| archive.bases(other).next());
-        let resumed = next.filter(|base| is_fork(base.history)).map(|base| base.at.revision);
-        let mut before = archive.histories().filter(|other| *other < fork).map(end);
-        is_fork(fork) && before.any(|left| reached < left && left <= resumed)
     }
 
     /// The revision from which the numbers of a history mean other states in the cluster, if it has left that history's log.
