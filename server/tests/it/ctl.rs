@@ -51,6 +51,7 @@ fn a_terminal_shows_that_the_connection_is_refused() {
         let mut said = BufReader::new(master).lines().map_while(Result::ok);
         let cause = said.find(|said| said.contains("Connection refused"));
         assert!(cause.as_ref().is_some_and(|cause| !cause.contains('{')), "{line}: {cause:?}");
+        assert!(line != "get a" || cause.unwrap().contains("Error: context deadline exceeded"));
         child.kill().unwrap();
         child.wait().unwrap();
     }

@@ -159,7 +159,8 @@ impl fmt::Display for Refusal {
             Error::Unreachable { .. } | Error::TimedOut { cause: Some(_), .. }
                 if io::stderr().is_terminal() =>
             {
-                self.0.fmt(f)
+                // Scripts that run on a terminal also look for etcd's words.
+                write!(f, "{}: {}", self.as_in_etcd(), self.0)
             }
             _ => f.write_str(&self.as_in_etcd()),
         }
