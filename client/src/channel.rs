@@ -85,7 +85,8 @@ impl Channel {
 
     fn current(&self) -> Option<Connection> {
         let mut state = self.state.lock();
-        if state.connection.as_ref().is_some_and(Connection::is_closed) {
+        // A crowded connection keeps its calls. The next one goes to the same server.
+        if state.connection.as_ref().is_some_and(|current| current.is_closed() || current.is_crowded()) {
             state.connection = None;
         }
         state.connection.clone()

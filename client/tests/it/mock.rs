@@ -14,6 +14,8 @@ use tokio::sync::{Notify, mpsc};
 
 /// Size of the gRPC message header.
 const HEAD_BYTES: usize = 5;
+/// Limit for the concurrent calls of a connection, as with `--max-concurrent-streams`.
+pub(crate) const STREAMS_MAX: u32 = 100;
 
 pub(crate) struct Server {
     address: SocketAddr,
@@ -55,7 +57,11 @@ impl Server {
 }
 
 async fn serve(socket: TcpStream, calls: mpsc::UnboundedSender<Call>, disconnect: Arc<Notify>) {
-    let mut connection = h2::server::handshake(socket).await.unwrap();
+    let mut connection = h2::server::Builder::new()
+        .max_concurrent_streams(STREAMS_MAX)
+        .handshake::<_, Bytes>(socket)
+        .await
+        .unwrap();
     let disconnected = disconnect.notified();
     let accepted = async {
         while let Some(Ok((request, respond))) = connection.accept().await {

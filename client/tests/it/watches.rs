@@ -5,7 +5,7 @@ use stanchion_client::grpc::Method;
 use stanchion_client::proto::watch_request::RequestUnion;
 use stanchion_client::proto::{ResponseHeader, StatusRequest, StatusResponse, WatchRequest, WatchResponse};
 
-use crate::mock::{Call, Server};
+use crate::mock::{Call, STREAMS_MAX, Server};
 
 /// Watch id of the answers to progress requests.
 const ALL_WATCHES: i64 = -1;
@@ -24,6 +24,19 @@ async fn created(server: &mut Server) -> (Call, i64) {
     };
     call.send(&WatchResponse { created: true, ..response(0, 5) });
     (call, request.start_revision)
+}
+
+#[tokio::test]
+async fn watches_may_exceed_the_servers_limit_of_streams() {
+    let mut server = Server::start().await;
+    let client = Client::new([server.endpoint()]).unwrap();
+    let mut open = Vec::new();
+    for _ in 0..=STREAMS_MAX {
+        let opening = async { tokio::join!(client.watch("k").open(), created(&mut server)) };
+        let (watcher, (call, _)) =
+            tokio::time::timeout(std::time::Duration::from_secs(20), opening).await.unwrap();
+        open.push((watcher.unwrap(), call));
+    }
 }
 
 #[tokio::test]
