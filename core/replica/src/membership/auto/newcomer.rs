@@ -357,7 +357,11 @@ impl Newcomer {
 
     fn own_obstacle(&self) -> Result<Option<String>, BootError> {
         if !self.settings.may_found {
-            return Ok(Some("all members are empty, but it has --initial-cluster-state=existing".to_owned()));
+            return Ok(Some(
+                "all members are empty, but it has --initial-cluster-state=existing. Only if the cluster has never \
+                 had data, remove this flag or ETCD_INITIAL_CLUSTER_STATE from its settings, and restart it"
+                    .to_owned(),
+            ));
         }
         // After an agreement, files can only be those of an interrupted founding.
         let found = remains(&*self.disk, &self.layout)?.filter(|_| self.agreements.foundings.is_empty());

@@ -57,6 +57,15 @@ fn three() -> Vec<Newcomer> {
 }
 
 #[test]
+fn a_process_that_may_not_found_names_its_setting() {
+    let (mut all, list) = (three(), list(&[1, 2, 3]));
+    let joining = Settings { may_found: false, ..settings(3) };
+    all[2] = Newcomer::open(Arc::new(SimDisk::new(4)), layout(), joining, 4).unwrap();
+    round(&mut all, &list, None);
+    assert!(reasons(round(&mut all, &list, None).remove(0)).contains("ETCD_INITIAL_CLUSTER_STATE"));
+}
+
+#[test]
 fn a_founding_needs_the_agreement_of_all() {
     let (mut all, list) = (three(), list(&[1, 2, 3]));
     for _ in 0..3 {
