@@ -54,7 +54,9 @@ export function assess(cluster) {
   if (cluster.alarms.length) {
     const causes = cluster.alarms.map(({ type, member }) => {
       const owner = cluster.members.find(({ id }) => id === member);
-      const space = hasFullDisk(owner) ? "a disk is full" : "the database has reached its quota";
+      // The member's report can be older than the alarm.
+      const other = reports(owner, "alarm") ? "the database has reached its quota" : "the database or a disk is full";
+      const space = hasFullDisk(owner) ? "a disk is full" : other;
       const cause = { NOSPACE: space, CORRUPT: "the data of members differs" }[type] ?? "an alarm is active";
       return `${cause} (alarm ${type}${owner ? ` of ${names([owner])}` : ""})`;
     });
