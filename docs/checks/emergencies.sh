@@ -23,6 +23,9 @@ fill() {
         head -c 1000000 /dev/zero | "$STANCHION" ctl put filler || true
     done
     grep -q '"fatal: .*No space left on device' stanchion.log
+    # The member may have held a preallocated segment, which its end or its next start releases.
+    rm -f c/member/wal/0.tmp
+    ! cat /dev/zero >>c/backup-monday.db
 }
 fill
 
