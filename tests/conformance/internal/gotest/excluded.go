@@ -41,6 +41,8 @@ var Excluded = map[string]string{
 	"TestWatchDelayForManualProgressNotification":   unsteady,
 	"TestWatchDelayForPeriodicProgressNotification": unsteady,
 
+	"TestEtcdDeprecatedFlags/v2-deprecation": "it expects a warning that the flag is ignored, but Stanchion applies the flag",
+
 	"TestHTTPHealthHandler/overloaded_server_slow_apply":                  failpoints,
 	"TestHTTPHealthHandler/raft_loop_deadlock":                            failpoints,
 	"TestHTTPHealthHandler/slow_buffer_write_back_with_auth_enabled":      failpoints,
