@@ -2,6 +2,9 @@
 //!
 //! All calls of a client share one connection, so that its reads see one member. Each client starts with a
 //! random endpoint, which spreads many clients over the members.
+//!
+//! A server may limit the streams of a connection. Many calls then use further connections to the same endpoint, because
+//! any call may last long: a watch, a lock, a stream of renewals, or a write without a quorum.
 
 use std::time::Duration;
 
@@ -30,7 +33,8 @@ struct State {
     endpoints: Vec<Endpoint>,
     /// Index of the endpoint to try first.
     first: usize,
-    connection: Option<Connection>,
+    /// The connections for new calls, all to one endpoint. The one that was used last comes first.
+    connections: Vec<Connection>,
 }
 
 impl Channel {
@@ -38,7 +42,7 @@ impl Channel {
         let first = usize::try_from(random() % endpoints.len() as u64).unwrap_or_default();
         Channel {
             dialer: Arc::new(dialer),
-            state: Mutex::new(State { endpoints, first, connection: None }),
+            state: Mutex::new(State { endpoints, first, connections: Vec::new() }),
             dialing: tokio::sync::Mutex::new(()),
         }
     }
@@ -47,17 +51,15 @@ impl Channel {
         self.state.lock().endpoints.clone()
     }
 
-    /// Replaces the endpoints. The current connection is kept if its server is among them.
+    /// Replaces the endpoints. The connections are kept if their server is among them.
     pub(crate) fn set_endpoints(&self, endpoints: Vec<Endpoint>) {
         let mut state = self.state.lock();
-        let kept = state
-            .connection
-            .take()
-            .filter(|connection| endpoints.iter().any(|one| one.to_string() == connection.endpoint()));
-        *state = State { first: 0, endpoints, connection: kept };
+        let mut connections = std::mem::take(&mut state.connections);
+        connections.retain(|connection| endpoints.iter().any(|one| one.to_string() == connection.endpoint()));
+        *state = State { first: 0, endpoints, connections };
     }
 
-    /// Returns the current connection, or connects to the first server that answers.
+    /// Returns a connection with room for a call, or connects to the first server that answers.
     pub(crate) async fn connection(&self) -> Result<Connection, Error> {
         if let Some(connection) = self.current() {
             return Ok(connection);
@@ -79,33 +81,36 @@ impl Channel {
         {
             state.first = place;
         }
-        state.connection = Some(connection.clone());
+        state.connections.retain(|other| other.endpoint() == connection.endpoint());
+        state.connections.insert(0, connection.clone());
         Ok(connection)
     }
 
     fn current(&self) -> Option<Connection> {
         let mut state = self.state.lock();
-        // A crowded connection keeps its calls. The next one goes to the same server.
-        if state.connection.as_ref().is_some_and(|current| current.is_closed() || current.is_crowded()) {
-            state.connection = None;
+        // If the server hangs, each of its other connections would take seconds to show it. They keep their calls.
+        if state.connections.iter().any(Connection::is_closed) {
+            state.connections.clear();
         }
-        state.connection.clone()
+        let place = state.connections.iter().position(|connection| !connection.is_crowded())?;
+        state.connections.swap(0, place);
+        state.connections.first().cloned()
     }
 
-    /// Stops using `connection` for new calls. The next connection attempt starts with the next endpoint.
+    /// Stops using the server of `connection` for new calls. The next connection attempt starts with the next endpoint.
     pub(crate) fn leave(&self, connection: &Connection) {
         self.leave_if(|current| current.is_same(connection));
     }
 
-    /// Stops using the connection of `stream` for new calls. Otherwise the same as [`leave`](Self::leave).
+    /// Stops using the server of `stream` for new calls. Otherwise the same as [`leave`](Self::leave).
     pub(crate) fn leave_server_of(&self, stream: &Stream) {
         self.leave_if(|current| current.carries(stream));
     }
 
-    fn leave_if(&self, is_left: impl FnOnce(&Connection) -> bool) {
+    fn leave_if(&self, is_left: impl FnMut(&Connection) -> bool) {
         let mut state = self.state.lock();
-        if state.connection.as_ref().is_some_and(is_left) {
-            state.connection = None;
+        if state.connections.iter().any(is_left) {
+            state.connections.clear();
             state.first = (state.first + 1) % state.endpoints.len().max(1);
         }
     }

@@ -65,8 +65,6 @@ pub(crate) struct Shared {
     uris: Vec<Uri>,
     pub(crate) message_bytes_max: usize,
     pub(crate) open_calls: AtomicUsize,
-    /// Number of watches among them.
-    pub(crate) open_watches: AtomicUsize,
     /// Number of received parts of responses. It grows while the server answers.
     pub(crate) received: AtomicUsize,
     closed: AtomicBool,
@@ -156,7 +154,6 @@ impl Connection {
             uris: Method::ALL.iter().map(uri).collect::<Result<_, _>>()?,
             message_bytes_max: terms.message_bytes_max,
             open_calls: AtomicUsize::new(0),
-            open_watches: AtomicUsize::new(0),
             received: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
             doubt: Notify::new(),
@@ -206,10 +203,11 @@ impl Connection {
         self.shared.closed.load(Ordering::Acquire)
     }
 
-    /// Tells whether watches take half of the streams that the server allows. They never end, so further ones could block all calls.
+    /// Tells whether calls take half of the streams that the server allows. The other half is for the calls that have chosen
+    /// this connection and are not open yet.
     pub(crate) fn is_crowded(&self) -> bool {
-        let watches = self.shared.open_watches.load(Ordering::Relaxed);
-        watches > 0 && watches >= self.sender.current_max_send_streams() / 2
+        let calls = self.shared.open_calls.load(Ordering::Relaxed);
+        calls > 0 && calls >= self.sender.current_max_send_streams() / 2
     }
 
     pub(crate) fn is_same(&self, other: &Connection) -> bool {

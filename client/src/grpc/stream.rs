@@ -78,9 +78,6 @@ impl fmt::Debug for Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.shared.open_calls.fetch_sub(1, Ordering::Relaxed);
-        if self.method == Method::Watch {
-            self.shared.open_watches.fetch_sub(1, Ordering::Relaxed);
-        }
     }
 }
 
@@ -92,9 +89,6 @@ impl Stream {
         response: ResponseFuture,
     ) -> Stream {
         shared.open_calls.fetch_add(1, Ordering::Relaxed);
-        if method == Method::Watch {
-            shared.open_watches.fetch_add(1, Ordering::Relaxed);
-        }
         Stream { method, shared, send, receive: Receive::Head(response), buffer: Bytes::new() }
     }
 

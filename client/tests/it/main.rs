@@ -1,5 +1,6 @@
 //! Tests against a mock server, for orders of events that real servers produce rarely.
 
+mod connections;
 mod failover;
 mod leases;
 mod locks;

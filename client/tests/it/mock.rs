@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::server::SendResponse;
@@ -21,6 +22,7 @@ pub(crate) struct Server {
     address: SocketAddr,
     calls: mpsc::UnboundedReceiver<Call>,
     disconnect: Arc<Notify>,
+    accepted: Arc<AtomicUsize>,
 }
 
 impl Server {
@@ -30,13 +32,20 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let (sender, calls) = mpsc::unbounded_channel();
         let disconnect = Arc::new(Notify::new());
-        let ending = disconnect.clone();
+        let accepted = Arc::new(AtomicUsize::new(0));
+        let (ending, counted) = (disconnect.clone(), accepted.clone());
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
+                counted.fetch_add(1, Ordering::Relaxed);
                 tokio::spawn(serve(socket, sender.clone(), ending.clone()));
             }
         });
-        Server { address, calls, disconnect }
+        Server { address, calls, disconnect, accepted }
+    }
+
+    /// Returns the number of connections since the start.
+    pub(crate) fn accepted(&self) -> usize {
+        self.accepted.load(Ordering::Relaxed)
     }
 
     pub(crate) fn endpoint(&self) -> String {
