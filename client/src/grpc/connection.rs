@@ -161,6 +161,8 @@ impl Connection {
         });
         let mut builder = h2::client::Builder::new();
         builder
+            // Each answer to a cancelled call may count. The default ends the connection with all its calls after 1,024.
+            .max_local_error_reset_streams(None)
             .initial_window_size(terms.windows.stream)
             .initial_connection_window_size(terms.windows.connection);
         let (sender, mut connection) = builder.handshake(io).await.map_err(unreachable)?;

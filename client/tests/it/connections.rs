@@ -1,4 +1,4 @@
-//! Calls beyond the server's limit of streams for a connection.
+//! Calls that share connections do not block or end each other.
 
 use std::time::Duration;
 
@@ -66,4 +66,34 @@ async fn later_calls_reuse_the_further_connections() {
         tasks.join_all().await;
         assert_eq!(server.accepted(), 3);
     }
+}
+
+#[tokio::test]
+async fn late_answers_to_cancelled_calls_do_not_end_the_connection() {
+    let mut server = Server::start().await;
+    let client = patient_client(&server);
+    let mut lock = client.open_stream(Method::Lock).await.unwrap();
+    let waiting = server.next(Method::Lock).await;
+    let cancelling = async {
+        for _ in 0..200 {
+            let (mut streams, mut calls) = (Vec::new(), Vec::new());
+            for _ in 0..20 {
+                streams.push(client.open_stream(Method::Range).await.unwrap());
+            }
+            for _ in 0..20 {
+                calls.push(server.next(Method::Range).await);
+            }
+            // The answers and the cancellations cross.
+            for call in calls {
+                call.answer(&RangeResponse::default());
+            }
+            drop(streams);
+        }
+    };
+    tokio::select! {
+        ended = lock.next_bytes() => panic!("the lock has ended: {ended:?}"),
+        () = cancelling => {}
+    }
+    waiting.answer(&());
+    lock.next_bytes().await.unwrap().unwrap();
 }
