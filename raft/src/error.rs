@@ -37,7 +37,8 @@ pub enum Error {
     /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Storage failed or returned inconsistent data. The term of the message may already have been adopted.
+    /// Storage failed or returned inconsistent data. The message may already have taken effect. A leader that cannot
+    /// read its log keeps its role while a lagging peer waits, so stop the node if the error repeats.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The configuration change or configuration state is invalid (thesis, 4.1 and 4.3).

@@ -144,7 +144,8 @@ impl<S: Storage> Raft<S> {
             VoteResult::Won if self.role == Role::PreCandidate => self.campaign(false),
             VoteResult::Won => {
                 self.become_leader();
-                self.broadcast_append()
+                self.broadcast_append();
+                Ok(())
             }
         }
     }

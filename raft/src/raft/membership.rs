@@ -55,9 +55,9 @@ impl<S: Storage> Raft<S> {
         }
         // A smaller quorum may commit more entries. New peers need a first append.
         if self.maybe_commit()? {
-            self.broadcast_append()?;
+            self.broadcast_append();
         } else {
-            self.append_to_all(false)?;
+            self.append_to_all(false);
         }
         if self.transferee != NONE && !self.tracker.config.voters.contains(self.transferee) {
             self.abort_transfer();

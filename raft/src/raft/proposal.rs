@@ -24,7 +24,8 @@ impl<S: Storage> Raft<S> {
         }
         self.pending_conf_index = self.check_conf_changes(&mut entries)?;
         self.append_own(entries);
-        self.broadcast_append()
+        self.broadcast_append();
+        Ok(())
     }
 
     /// Replaces configuration changes that are not allowed now by empty entries. Returns the new pending index.

@@ -12,18 +12,20 @@ use crate::tracker::{ProgressState, Queued};
 
 impl<S: Storage> Raft<S> {
     /// Sends new entries to all peers. Peers without new entries receive an empty append with the commit index.
-    pub(super) fn broadcast_append(&mut self) -> Result<(), Error> {
-        self.append_to_all(true)
+    pub(super) fn broadcast_append(&mut self) {
+        self.append_to_all(true);
     }
 
     /// Sends new entries to all peers, as [`send_append`](Self::send_append) does.
-    pub(super) fn append_to_all(&mut self, even_empty: bool) -> Result<(), Error> {
+    ///
+    /// The call that has led here has taken effect, so a failed read for one peer fails neither it nor the other peers.
+    /// The next heartbeat response of that peer repeats the read, and returns its error.
+    pub(super) fn append_to_all(&mut self, even_empty: bool) {
         for at in 0..self.tracker.progress.len() {
             if self.tracker.progress.id_at(at) != Some(self.id) {
-                self.send_append_at(at, even_empty)?;
+                let _ = self.send_append_at(at, even_empty);
             }
         }
-        Ok(())
     }
 
     /// Sends the next entries to `to`, or a snapshot if they are compacted. Returns false if nothing was sent, because
@@ -33,8 +35,17 @@ impl<S: Storage> Raft<S> {
         self.send_append_at(at, even_empty)
     }
 
-    /// Sends the next entries to the peer at position `at`, as [`send_append`](Self::send_append) does.
+    /// Sends the next entries to the peer at position `at`, as [`send_append`](Self::send_append) does. An error
+    /// pauses the peer, so that further proposals do not repeat the read.
     pub(super) fn send_append_at(&mut self, at: usize, even_empty: bool) -> Result<bool, Error> {
+        self.try_append_at(at, even_empty).inspect_err(|_| {
+            if let Some(pr) = self.tracker.progress.get_at_mut(at) {
+                pr.paused = true;
+            }
+        })
+    }
+
+    fn try_append_at(&mut self, at: usize, even_empty: bool) -> Result<bool, Error> {
         let Some((to, pr)) = self.tracker.progress.get_at(at) else { return Ok(false) };
         // There are no new entries, or the peer is paused. This is how the loop that fills the window usually ends.
         if pr.is_paused() || (!even_empty && pr.next > self.log.last_index()) {
@@ -217,7 +228,7 @@ impl<S: Storage> Raft<S> {
         }
         // An acknowledgement below the commit index cannot commit further entries.
         if m.index > self.log.committed && self.maybe_commit()? {
-            self.broadcast_append()?;
+            self.broadcast_append();
         } else if m.from != self.id && behind_commit {
             self.send_append_at(at, true)?;
         }
@@ -236,15 +247,16 @@ impl<S: Storage> Raft<S> {
         pr.recent_active = true;
         // The append reveals lost messages. Reads cause many heartbeats, and one append per interval is sufficient.
         let is_repeated = pr.is_checked && !m.context.is_empty() && pr.state == ProgressState::Replicate;
+        let mut sent = Ok(false);
         if !is_repeated {
             pr.resume();
             if pr.match_index < last || pr.state == ProgressState::Probe {
                 pr.is_checked = true;
-                self.send_append(m.from, true)?;
+                sent = self.send_append(m.from, true);
             }
         }
         self.take_read_ack(m);
-        Ok(())
+        sent.map(drop)
     }
 
     /// Raises the commit index to the highest index stored on a quorum. Returns whether it rose.

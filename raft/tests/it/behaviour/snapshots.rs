@@ -205,3 +205,24 @@ fn an_impossible_configuration_in_a_snapshot_is_refused_and_nothing_is_given_up(
         assert_eq!((n.last(), n.node.conf_state()), (2, three()));
     }
 }
+
+#[test]
+fn a_failed_read_for_one_peer_fails_no_proposal_and_no_read() {
+    let mut n = Solo::of(&three(), &[1], |_| {});
+    n.lead_replicated();
+    n.propose(b"missed");
+    n.ack(3);
+    n.node.report_unreachable(2);
+    // Peer 2 needs a snapshot, which the storage cannot provide.
+    *n.node.storage_mut() = MemStorage::new();
+    n.node.storage_mut().append(&super::solo::entries(0, &[1, 2, 2])).unwrap();
+    n.node.storage_mut().compact(3).unwrap();
+    let sent = n.propose(b"next");
+    assert_eq!(sent.iter().map(|m| (m.to, m.entries.len())).collect::<Vec<_>>(), [(3, 1)]);
+    assert!(n.node.peer(2).unwrap().paused);
+
+    n.node.read_index("read").unwrap();
+    let context = n.work().remove(0).context;
+    let refusal = n.refuse(Message { context, ..from(2, T::HeartbeatResp, 2) });
+    assert_eq!((refusal, n.reads.len()), (Error::EmptySnapshot { to: 2 }, 1));
+}
