@@ -10,6 +10,10 @@ use crate::storage::{Storage, StorageError};
 use crate::trace::TraceEvent;
 use crate::tracker::{ProgressState, Queued};
 
+/// Encoded bytes of entries above which a probe is not repeated with them. A smaller probe is cheap, and repeating it
+/// saves a round trip.
+const LARGE_PROBE_BYTES: u64 = 16 << 10;
+
 impl<S: Storage> Raft<S> {
     /// Sends new entries to all peers. Peers without new entries receive an empty append with the commit index.
     pub(super) fn broadcast_append(&mut self) {
@@ -55,7 +59,8 @@ impl<S: Storage> Raft<S> {
         if budget == 0 && pr.next <= self.log.last_index() {
             return Ok(false);
         }
-        let (next, window_open) = (pr.next, pr.state != ProgressState::Replicate || !pr.inflights.is_full());
+        let is_full = pr.state == ProgressState::Replicate && pr.inflights.is_full();
+        let (next, window_open) = (pr.next, !is_full && !pr.has_large_probe);
         if let Some(sent) = self.extend_queued(at, even_empty) {
             return Ok(sent);
         }
@@ -83,6 +88,7 @@ impl<S: Storage> Raft<S> {
         m.entries = entries;
         if let Some(pr) = self.tracker.progress.get_at_mut(at) {
             pr.sent_entries(count, bytes);
+            pr.has_large_probe |= pr.state == ProgressState::Probe && encoded > LARGE_PROBE_BYTES;
             pr.sent_commit = commit;
             pr.queued = Some(queued);
             pr.pace = pr.pace.map(|left| left.saturating_sub_unsigned(cost));

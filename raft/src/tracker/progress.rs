@@ -47,6 +47,9 @@ pub struct Progress {
     pub paused: bool,
     /// Whether a heartbeat response has caused an append since the last heartbeat interval.
     pub(crate) is_checked: bool,
+    /// Whether a large append was sent since the peer has entered [`ProgressState::Probe`]. Further probes are empty: each
+    /// heartbeat response causes one, and the first may still be in transit.
+    pub(crate) has_large_probe: bool,
     /// Messages in flight. Used only in [`ProgressState::Replicate`].
     pub inflights: Inflights,
     /// Remaining replication budget until the next tick, in the units of
@@ -75,6 +78,7 @@ impl Progress {
 
     fn reset_state(&mut self, state: ProgressState) {
         self.paused = false;
+        self.has_large_probe = false;
         self.pending_snapshot = 0;
         self.state = state;
         self.queued = None;
@@ -118,7 +122,7 @@ impl Progress {
                 // response is enough.
                 self.paused = self.inflights.is_full();
             }
-            ProgressState::Probe if entries > 0 => self.paused = true,
+            ProgressState::Probe if entries > 0 || self.has_large_probe => self.paused = true,
             ProgressState::Probe | ProgressState::Snapshot => {}
         }
     }

@@ -33,6 +33,22 @@ fn a_probe_sends_one_message_and_waits() {
 }
 
 #[test]
+fn a_large_probe_is_repeated_without_entries() {
+    let mut n = leader(|_| {});
+    for last in [2, 4] {
+        n.node.report_unreachable(3);
+        assert_eq!(to(&n.propose(&[7; 20_000]), 3), [(last, 1)]);
+        for _ in 0..3 {
+            assert_eq!(to(&n.step(from(3, T::HeartbeatResp, 2)), 3), [(last, 0)]);
+        }
+        assert_eq!(to(&n.propose(b"x"), 3), []);
+        // The first probe was lost, and the peer accepts an empty one.
+        assert_eq!(to(&n.step(Message { index: last, ..from(3, T::AppResp, 2) }), 3), [(last, 2)]);
+        n.ack(3);
+    }
+}
+
+#[test]
 fn an_answer_ends_the_probe_also_when_it_only_repeats_the_match() {
     let mut n = leader(|_| {});
     n.node.report_unreachable(3);
