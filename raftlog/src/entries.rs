@@ -5,12 +5,15 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use stanchion_disk::{Disk, SnapshotId};
 use stanchion_raft::{Entry, StorageError};
-use stanchion_sync::Mutex;
 use stanchion_wal::{Bookmark, Record, Records};
 
 use crate::{Error, Result};
+
+/// Number of runs that stay in memory after a read: one for each follower in a group of five.
+const PAGES_MAX: usize = 4;
 
 /// The size of an entry in the log or in memory, in bytes. The constant covers its frame, and also the struct.
 fn size(entry: &Entry) -> u64 {
@@ -46,8 +49,8 @@ pub(crate) struct Entries {
     /// The newest entries, up to the last one, and their size.
     cache: VecDeque<Entry>,
     cached: u64,
-    /// The run that was read last. A follower that lags needs its entries for several messages.
-    page: Mutex<Vec<Entry>>,
+    /// The runs that were read last, oldest first; none is empty. A follower that lags needs one for several messages.
+    pages: Mutex<Vec<Vec<Entry>>>,
 }
 
 impl fmt::Debug for Entries {
@@ -62,7 +65,7 @@ impl fmt::Debug for Entries {
 impl Entries {
     /// Creates an empty list for the log in `dir`.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, run_size: u64, base: SnapshotId) -> Self {
-        let (changes, runs, cache, page) = Default::default();
+        let (changes, runs, cache, pages) = Default::default();
         Self {
             disk,
             dir,
@@ -74,7 +77,7 @@ impl Entries {
             end: 0,
             cache,
             cached: 0,
-            page,
+            pages,
         }
     }
 
@@ -129,7 +132,7 @@ impl Entries {
         while let Some(entry) = self.cache.pop_back_if(|entry| entry.index > last) {
             self.cached -= size(&entry);
         }
-        self.page.lock().clear();
+        self.pages.get_mut().clear();
     }
 
     /// Removes all entries, and continues after `base`.
@@ -204,15 +207,25 @@ impl Entries {
         if index >= cached_from {
             return Ok(self.cache[(index - cached_from) as usize].clone());
         }
-        let mut page = self.page.lock();
+        let mut pages = self.pages.lock();
         let at = self.run_of(index);
         let run = self.runs[at];
         let position = (index - run.first) as usize;
-        if page.get(position).is_none_or(|entry| entry.index != index) {
-            let end = self.runs.get(at + 1).map_or(cached_from, |next| next.first.min(cached_from));
-            *page = self.read_run(run, end)?;
+        if let Some(entry) =
+            pages.iter().filter_map(|page| page.get(position)).find(|entry| entry.index == index)
+        {
+            return Ok(entry.clone());
         }
-        Ok(page[position].clone())
+        // Drop a shorter copy of this run, and the run that the reader has just left.
+        pages.retain(|page| page[0].index != run.first && page[0].index + page.len() as u64 != run.first);
+        if pages.len() == PAGES_MAX {
+            pages.remove(0);
+        }
+        let end = self.runs.get(at + 1).map_or(cached_from, |next| next.first.min(cached_from));
+        let page = self.read_run(run, end)?;
+        let entry = page[position].clone();
+        pages.push(page);
+        Ok(entry)
     }
 
     /// Reads the entries of a run before the index `end` from the files.

@@ -59,6 +59,10 @@ pub enum Error {
         /// Its error.
         source: Cause,
     },
+    /// The node could not read entries or the snapshot for raft. It has tried to store its state in their place, so the storage
+    /// may open again, also after damage.
+    #[error("the node has stopped after a failed read; first try to open its storage again ({0})")]
+    Read(#[source] Box<Error>),
     /// An earlier call of the node has failed or panicked.
     #[error("the node has stopped after an earlier failure; drop it, and open its storage again")]
     Stopped,

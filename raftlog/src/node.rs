@@ -7,6 +7,9 @@ use stanchion_raft::{self as raft, ConfChangeV2, Config, Entry, Message, RawNode
 
 use crate::{Cause, DiskStorage, Error, Result};
 
+/// Default of `Config::max_inflight_bytes`. Raft reads a whole window from the disk at once for a follower that lags.
+const INFLIGHT_BYTES: u64 = 8 << 20;
+
 /// The replicated state of an application. Equal calls must give equal states on all nodes.
 ///
 /// An error stops the [`Node`], and the next start repeats the call. So record an invalid request in the state or ignore it, and
@@ -58,6 +61,8 @@ impl<M: StateMachine> Node<M> {
     /// Creates a node from the state before the first entry, and restores the newest snapshot. [`work`](Self::work) applies the
     /// entries behind it.
     ///
+    /// A `Config::max_inflight_bytes` of 0 stands for 8 MiB, or for one message if that is larger. `u64::MAX` sets no limit.
+    ///
     /// # Errors
     /// [`Error::Raft`] for invalid settings, also for `Config::applied` and `Config::async_storage_writes`. [`Error::State`], or an
     /// error of the storage.
@@ -71,7 +76,11 @@ impl<M: StateMachine> Node<M> {
             return Err(raft::Error::from(refusal).into());
         }
         let snapshot = storage.load_snapshot()?;
-        let raft = RawNode::new(&Config { applied: snapshot.metadata.index, ..config.clone() }, storage)?;
+        let mut config = Config { applied: snapshot.metadata.index, ..config.clone() };
+        if config.max_inflight_bytes == 0 {
+            config.max_inflight_bytes = INFLIGHT_BYTES.max(config.max_bytes_per_msg);
+        }
+        let raft = RawNode::new(&config, storage)?;
         let mut node = Self { raft, state, applied: 0, reads: VecDeque::new(), is_stopped: false };
         if !snapshot.is_empty() {
             node.restore(&snapshot)?;
@@ -86,7 +95,8 @@ impl<M: StateMachine> Node<M> {
     /// a newer snapshot can follow while one is in transit. Limit the queue to each node, and drop messages when it is full.
     ///
     /// # Errors
-    /// An error of the storage, of raft or of the state. After it, and after a panic, each call returns [`Error::Stopped`].
+    /// An error of the storage, of raft or of the state. [`Error::Read`] if a read has failed in an earlier call of raft, such as
+    /// `step`. After an error, and after a panic, each call returns [`Error::Stopped`].
     pub fn work(&mut self, mut send: impl FnMut(Message)) -> Result<()> {
         if std::mem::replace(&mut self.is_stopped, true) {
             return Err(Error::Stopped);
@@ -107,6 +117,15 @@ impl<M: StateMachine> Node<M> {
                     (self.state.snapshot().map_err(failed(self.applied))?, self.raft.conf_state());
                 self.raft.storage_mut().create_snapshot(self.applied, members, data)?;
             }
+        }
+        // A leader that cannot read its log would keep its role, and never serve a follower that the quorum may need.
+        if let Some(error) = self.raft.storage_mut().take_read_failure() {
+            // The state in memory may be the only sound copy. If this fails too, the first error is the one to report.
+            if let Ok(data) = self.state.snapshot() {
+                let members = self.raft.conf_state();
+                let _ = self.raft.storage_mut().replace_old_files(self.applied, members, data.into());
+            }
+            return Err(Error::Read(Box::new(error)));
         }
         self.is_stopped = false;
         Ok(())

@@ -1,9 +1,10 @@
 //! [`DiskStorage`]: opens the files of a node, and writes them in an order that survives a crash at any point.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use stanchion_disk::{Disk, RealDisk, SnapshotId};
 use stanchion_raft::{
     ConfState, Entry, HardState, InitialState, Ready, Snapshot, SnapshotMetadata, Storage, StorageError,
@@ -73,6 +74,19 @@ pub struct DiskStorage {
     snapshot: SnapshotMetadata,
     /// Size of its data in bytes.
     snapshot_size: u64,
+    /// The data of the newest snapshot while a message has it. Further messages share it.
+    in_transit: Mutex<Weak<Bytes>>,
+    /// The first error of the files in a read of raft. Raft passes it on only as text, and not from every call.
+    read_failure: Mutex<Option<Error>>,
+}
+
+/// The owner of the data of a snapshot in a message.
+struct Shared(Arc<Bytes>);
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl DiskStorage {
@@ -135,8 +149,18 @@ impl DiskStorage {
         synced.map_err(|source| Error::Io { path: dir.to_owned(), source })?;
         let snapshot = SnapshotMetadata { conf_state: members, index: id.index, term: id.term };
         let synced_commit = wal.hard_state().commit;
-        let mut storage =
-            Self { options, wal, end, synced_commit, entries, snapshots, snapshot, snapshot_size: 0 };
+        let mut storage = Self {
+            options,
+            wal,
+            end,
+            synced_commit,
+            entries,
+            snapshots,
+            snapshot,
+            snapshot_size: 0,
+            in_transit: Mutex::default(),
+            read_failure: Mutex::default(),
+        };
         let Snapshot { data, metadata } = storage.load_snapshot()?;
         (storage.snapshot, storage.snapshot_size) = (metadata, data.len() as u64);
         storage.remove_old_files()?;
@@ -258,6 +282,32 @@ impl DiskStorage {
         self.remove_old_files()
     }
 
+    pub(crate) fn take_read_failure(&mut self) -> Option<Error> {
+        self.read_failure.get_mut().take()
+    }
+
+    /// Stores the state after the entry at `index`, also if the newest snapshot has it, and keeps no entries for followers.
+    pub(crate) fn replace_old_files(&mut self, index: u64, members: ConfState, data: Bytes) -> Result<()> {
+        if index > self.snapshot.index {
+            self.create_snapshot(index, members, data)?;
+        } else if index > 0 {
+            self.snapshots
+                .save_as(self.snapshot_id(), &Snapshot { data, metadata: self.snapshot.clone() }.encode())?;
+        }
+        self.entries.compact(index, 0);
+        self.remove_old_files()
+    }
+
+    /// Converts the error of a read for raft, and keeps it if it comes from the files.
+    fn note_failure(&self, error: Error) -> StorageError {
+        if let Error::Refused(refusal) = error {
+            return refusal;
+        }
+        let text = error.to_string();
+        self.read_failure.lock().get_or_insert(error);
+        StorageError::Other(text)
+    }
+
     /// Checks the arguments of a write. Returns the entries that are not committed yet.
     fn check<'e>(
         &self,
@@ -330,6 +380,7 @@ impl DiskStorage {
             self.append_state(HardState { commit: mark.index, ..state })?;
         }
         (self.snapshot, self.snapshot_size) = (snapshot.metadata.clone(), snapshot.data.len() as u64);
+        *self.in_transit.get_mut() = Weak::new();
         Ok(())
     }
 
@@ -391,7 +442,7 @@ impl Storage for DiskStorage {
     }
 
     fn entries(&self, low: u64, high: u64, max_bytes: u64, out: &mut Vec<Entry>) -> Result<(), StorageError> {
-        Ok(self.entries.read(low, high, max_bytes, out)?)
+        self.entries.read(low, high, max_bytes, out).map_err(|error| self.note_failure(error))
     }
 
     fn term(&self, index: u64) -> Result<u64, StorageError> {
@@ -406,8 +457,15 @@ impl Storage for DiskStorage {
         Ok(self.entries.last())
     }
 
-    /// Reads the newest snapshot from its file. Without one, the index is 0 and the data is empty.
+    /// Reads the newest snapshot from its file, unless an earlier result still has the data. Without a snapshot, the index is 0
+    /// and the data is empty.
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
-        Ok(self.load_snapshot()?)
+        let mut in_transit = self.in_transit.lock();
+        let data = match in_transit.upgrade() {
+            Some(data) => data,
+            None => Arc::new(self.load_snapshot().map_err(|error| self.note_failure(error))?.data),
+        };
+        *in_transit = Arc::downgrade(&data);
+        Ok(Snapshot { data: Bytes::from_owner(Shared(data)), metadata: self.snapshot.clone() })
     }
 }

@@ -2,6 +2,7 @@
 
 mod files;
 mod group;
+mod lagging;
 mod model;
 mod node;
 
