@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use stanchion_sync::Mutex;
+use parking_lot::Mutex;
 
 use crate::file::Image;
 use crate::index::stored::StoredChange;

@@ -3,7 +3,7 @@
 //! A transaction first ends in memory, where the next one can build on it. Its thread then waits until a commit has reached its
 //! revision. One of the waiting threads makes that commit for all.
 //!
-//! Locks are acquired in the order `chores`, `writer`, those of `mvcc`, `progress`.
+//! Locks are acquired in the order `chores`, `writer`, `deadlines`, those of `mvcc`, `progress`.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,12 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard, ReentrantMutex, ReentrantMutexGuard};
 use stanchion_bolt as bolt;
 use stanchion_disk::{Disk, OpenOptions};
 use stanchion_mvcc::schema::{ReadRecords as _, Table, WriteRecords as _};
 use stanchion_mvcc::{self as mvcc, DamageHandler, KeyRange, StoreSettings, WriteTxn};
-use stanchion_sync::{CheckedGuard, CheckedMutex};
 
 use crate::chores::Chores;
 use crate::deadlines::Deadlines;
@@ -37,8 +36,11 @@ pub(crate) struct Engine {
     pub(crate) chores: Mutex<Chores>,
     /// The highest number of keys since the last compaction, including the deleted ones that it has kept.
     pub(crate) peak_keys: AtomicU64,
-    /// Held by a transaction. The caller's code runs meanwhile, so the lock must notice a second call of that thread.
-    writer: CheckedMutex<Deadlines>,
+    /// Held by a transaction. The caller's code runs meanwhile, so a second call of that thread must be refused. This type
+    /// knows its holder; no thread locks it twice.
+    writer: ReentrantMutex<()>,
+    /// Locked only by the holder of `writer`.
+    pub(crate) deadlines: Mutex<Deadlines>,
     pub(crate) progress: Mutex<Progress>,
     /// Signals each change of `progress`.
     pub(crate) changed: Condvar,
@@ -99,7 +101,8 @@ impl Engine {
             peak_keys: AtomicU64::new(file.indexed_key_count() as u64),
             file,
             options,
-            writer: CheckedMutex::new(deadlines),
+            writer: ReentrantMutex::new(()),
+            deadlines: Mutex::new(deadlines),
             progress: Mutex::new(Progress { durable: found.revision, ..Progress::default() }),
             changed: Condvar::new(),
         };
@@ -121,7 +124,7 @@ impl Engine {
 
     /// Whether this thread has a transaction open.
     pub(crate) fn is_writing_here(&self) -> bool {
-        self.writer.is_held_here()
+        self.writer.is_owned_by_current_thread()
     }
 
     /// Fails if this thread cannot write.
@@ -133,9 +136,10 @@ impl Engine {
     }
 
     /// Waits for the writer's lock, and deletes the expired keys. The deletions are not durable yet.
-    pub(crate) fn lock_writer(&self) -> Result<CheckedGuard<'_, Deadlines>> {
+    pub(crate) fn lock_writer(&self) -> Result<ReentrantMutexGuard<'_, ()>> {
         self.check_writable()?;
-        let mut deadlines = self.writer.lock();
+        let writer = self.writer.lock();
+        let mut deadlines = self.deadlines.lock();
         let now = self.options.now();
         while deadlines.iter().next().is_some_and(|(time, _)| time <= now) {
             let mut txn = self.file.write();
@@ -146,12 +150,14 @@ impl Engine {
             // The caller may drop its transaction. The thread then commits the deletions.
             self.announce(|progress| progress.has_news = true);
         }
-        Ok(deadlines)
+        Ok(writer)
     }
 
     /// Deletes the expired keys durably. Returns the time since 1970 at which the next key expires.
     pub(crate) fn expire(&self) -> Result<Option<Duration>> {
-        let next = self.lock_writer()?.iter().next().map(|(time, _)| time);
+        let writer = self.lock_writer()?;
+        let next = self.deadlines.lock().iter().next().map(|(time, _)| time);
+        drop(writer);
         self.make_durable(self.file.revision())?;
         Ok(next)
     }

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use parking_lot::ReentrantMutexGuard;
 use stanchion_mvcc::{KeyRange, Put, RangeOptions, WriteTxn};
-use stanchion_sync::CheckedGuard;
 
-use crate::deadlines::{Deadlines, deadline};
+use crate::deadlines::deadline;
 use crate::engine::{self, Engine};
 use crate::{Entry, Error, Keys, Result};
 
@@ -29,7 +29,7 @@ use crate::{Entry, Error, Keys, Result};
 pub struct Transaction<'s> {
     engine: &'s Engine,
     txn: WriteTxn<'s>,
-    deadlines: CheckedGuard<'s, Deadlines>,
+    writer: ReentrantMutexGuard<'s, ()>,
     revision: u64,
     /// The error of a delete that may have removed only some of its keys.
     failure: Option<Error>,
@@ -43,9 +43,9 @@ impl fmt::Debug for Transaction<'_> {
 
 impl<'s> Transaction<'s> {
     pub(crate) fn begin(engine: &'s Engine) -> Result<Self> {
-        let deadlines = engine.lock_writer()?;
+        let writer = engine.lock_writer()?;
         let txn = engine.file.write();
-        Ok(Self { engine, revision: txn.revision().cast_unsigned() + 1, txn, deadlines, failure: None })
+        Ok(Self { engine, revision: txn.revision().cast_unsigned() + 1, txn, writer, failure: None })
     }
 
     /// The revision that the changes of this transaction get. It is above that of all earlier changes, so it can serve as an ID.
@@ -130,12 +130,12 @@ impl<'s> Transaction<'s> {
     /// # Errors
     /// [`Error::Io`] or [`Error::Damaged`]. After the next start, the store has all of the changes or none.
     pub fn commit(self) -> Result<u64> {
-        let Self { engine, txn, mut deadlines, failure, .. } = self;
+        let Self { engine, txn, writer, failure, .. } = self;
         if let Some(failure) = failure {
             return Err(failure);
         }
-        let revision = engine::end(txn, &mut deadlines);
-        drop(deadlines);
+        let revision = engine::end(txn, &mut engine.deadlines.lock());
+        drop(writer);
         engine.make_durable(revision)?;
         Ok(revision.cast_unsigned())
     }

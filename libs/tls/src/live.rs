@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use stanchion_sync::{Mutex, RwLock};
+use parking_lot::Mutex;
+use stanchion_sync::RwLock;
 
 use crate::error::{ConfigError, LoadError, Problem};
 use crate::files::Files;

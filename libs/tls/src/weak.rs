@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use stanchion_sync::Mutex;
 
 use crate::x509::Certificate;
 

@@ -57,8 +57,9 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use stanchion_disk::{Disk, OpenOptions};
-use stanchion_sync::{CheckedMutex, Mutex};
+use stanchion_sync::CheckedMutex;
 
 pub(crate) use self::load::{Facts, Loaded};
 

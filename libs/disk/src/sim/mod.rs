@@ -25,10 +25,11 @@ mod random;
 mod tree;
 
 use std::io;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 pub use faults::{Faults, Latency, PowerCut};
 
@@ -43,6 +44,10 @@ use tree::{Content, Dir, NodeId, Tree};
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
+
+// No code of the caller runs while the state is locked.
+impl UnwindSafe for SimDisk {}
+impl RefUnwindSafe for SimDisk {}
 
 #[derive(Debug)]
 struct State {
