@@ -28,9 +28,11 @@ type load struct {
 	key  func(uint64) []byte
 }
 
-// open opens a file. With a stored freelist, this needs no scan.
+// noFreelistSync makes commits faster. Opening then needs a scan, so each workload runs with and without it.
+var noFreelistSync bool
+
 func open(dir string) *bolt.DB {
-	options := bolt.Options{FreelistType: bolt.FreelistMapType, InitialMmapSize: 8 << 30, NoStatistics: true}
+	options := bolt.Options{FreelistType: bolt.FreelistMapType, InitialMmapSize: 8 << 30, NoStatistics: true, NoFreelistSync: noFreelistSync}
 	db, err := bolt.Open(filepath.Join(dir, "db"), 0o600, &options)
 	check(err)
 	return db

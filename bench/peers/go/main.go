@@ -1,6 +1,8 @@
 // Runs the workloads of the Rust program in the parent folder with bbolt and etcd's packages. That program starts this one.
 //
 //	go WORKLOAD DIRECTORY SIZE     prints the figures of the workload's rows, in their order and units
+//
+// The suffix -no-freelist-sync of a workload sets that option of bbolt.
 package main
 
 import (
@@ -12,6 +14,7 @@ import (
 	"runtime/debug"
 	"sort"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -25,15 +28,19 @@ var workloads = map[string]func(dir string, size uint64) []float64{
 
 func main() {
 	log.SetFlags(0)
-	if len(os.Args) != 4 || workloads[os.Args[1]] == nil {
-		log.Fatal("usage: go counters|hashes|paths|mvcc|lease|snap DIRECTORY SIZE")
+	var workload string
+	if len(os.Args) == 4 {
+		workload, noFreelistSync = strings.CutSuffix(os.Args[1], "-no-freelist-sync")
+	}
+	if workloads[workload] == nil {
+		log.Fatal("usage: go counters|hashes|paths|mvcc|lease|snap[-no-freelist-sync] DIRECTORY SIZE")
 	}
 	size, err := strconv.ParseUint(os.Args[3], 10, 64)
 	check(err)
 	// Go's guide advises to trade memory for fewer collections.
 	debug.SetGCPercent(400)
 	runtime.LockOSThread()
-	for _, figure := range workloads[os.Args[1]](os.Args[2], size) {
+	for _, figure := range workloads[workload](os.Args[2], size) {
 		fmt.Println(figure)
 	}
 }

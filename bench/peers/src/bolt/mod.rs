@@ -72,7 +72,10 @@ fn all<const N: usize>(
     for (name, open) in ENGINES {
         contenders.push((name, Box::new(move || round(settings.place()?.path(), open, &load))));
     }
-    contenders.push(("bbolt", Box::new(move || go.run(load.keys.name(), load.rows))));
+    for suffix in ["", "-no-freelist-sync"] {
+        let workload = format!("{}{suffix}", load.keys.name());
+        contenders.push(("bbolt", Box::new(move || go.run(&workload, load.rows))));
+    }
     compare(names, settings.rounds(ROUNDS), contenders)
 }
 
