@@ -60,7 +60,9 @@ impl Chores {
         let file = &engine.file;
         if file.is_compacting() {
             if let CompactionStep::Finished(_) = file.compaction_step(STEP_ROWS)? {
-                (self.compacted_size, self.is_shrinking) = (file.size_in_use(), is_sparse(file));
+                self.compacted_size = file.size_in_use();
+                // The file stops being sparse some steps before its end is truncated.
+                self.is_shrinking |= is_sparse(file);
                 engine.peak_keys.store(file.indexed_key_count() as u64, Relaxed);
                 let mut txn = file.write();
                 txn.put_record(
@@ -119,5 +121,37 @@ impl Engine {
                 None => self.changed.wait(&mut progress),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use stanchion_disk::{Disk as _, SimDisk};
+
+    use super::*;
+    use crate::{Options, Transaction};
+
+    #[test]
+    fn shrinking_continues_after_another_compaction() {
+        let (disk, path) = (SimDisk::new(1), Path::new("db"));
+        let engine = Engine::open(path, Options::default().disk(Arc::new(disk.clone())).history(0)).unwrap();
+        let write = |work: &dyn Fn(&mut Transaction<'_>) -> Result<()>| {
+            let mut txn = Transaction::begin(&engine).unwrap();
+            work(&mut txn).and_then(|()| txn.commit()).unwrap();
+        };
+        write(&|txn| (0..700_u32).try_for_each(|n| txn.put(n.to_be_bytes(), [0; 16 << 10])));
+        write(&|txn| txn.delete_range(..).map(drop));
+        let mut chores = engine.chores.lock();
+        while !chores.is_shrinking || is_sparse(&engine.file) {
+            assert!(chores.step(&engine).unwrap());
+        }
+        drop(chores);
+        assert!(disk.metadata(path).unwrap().len > 2 << 20);
+        (0..SLACK_REVISIONS).for_each(|_| write(&|txn| txn.put("k", "v")));
+        engine.maintain().unwrap();
+        assert!(disk.metadata(path).unwrap().len <= 2 << 20);
     }
 }
