@@ -17,9 +17,10 @@ use stanchion_backup::note::{Descent, Note};
 use stanchion_backup::objects::Objects;
 use stanchion_backup::replay::{self, Replay, write_base};
 use stanchion_backup::target::TargetError;
-use stanchion_disk::Disk;
+use stanchion_disk::{Disk, LockKind, OpenOptions};
 use stanchion_mvcc::{DamageHandler, StoreSettings};
 use stanchion_replica::apply::{Applier, Effect, Fatal};
+use stanchion_replica::boot::Layout;
 use stanchion_snap::DIR_MODE;
 
 use crate::course::{Course, Own, decide};
@@ -77,6 +78,9 @@ pub enum Error {
     /// The data directory belongs to a member.
     #[error("{0} belongs to a member; choose another --data-dir for the standby")]
     Member(String),
+    /// The data directory belongs to the member that the standby has become.
+    #[error("{0} has a standby that is promoted; start the same command again to run its member")]
+    Promoted(String),
     /// The directory for the future log has the log of a member.
     #[error("{0} has the log of a member; choose another --wal-dir for the standby")]
     MemberLog(String),
@@ -168,6 +172,8 @@ pub struct Follower {
     disk: Arc<dyn Disk>,
     places: Places,
     objects: Objects,
+    /// The record that this follower has read or written last.
+    record: Option<Record>,
     state: Option<State>,
     /// Listed segments that are not applied yet.
     waiting: VecDeque<Segment>,
@@ -187,19 +193,18 @@ impl Follower {
     /// Opens the data directory, and passes its state to `readers` if it has one.
     ///
     /// # Errors
-    /// [`Error::File`], [`Error::Member`], [`Error::MemberLog`], [`Error::Replay`].
+    /// [`Error::File`], [`Error::Member`], [`Error::MemberLog`], [`Error::Promoted`], [`Error::Replay`].
     pub fn open(
         disk: Arc<dyn Disk>,
         places: Places,
         objects: Objects,
         readers: &mut dyn Readers,
     ) -> Result<Follower, Error> {
-        let (path, log) = (places.data_dir.clone(), places.layout.wal.clone());
-        let record = Record::read(&*disk, &places).map_err(file(&path))?;
         let mut follower = Follower {
             objects,
             disk,
             places,
+            record: None,
             state: None,
             waiting: VecDeque::new(),
             searched_ms: None,
@@ -208,40 +213,79 @@ impl Follower {
             later_bases: Vec::new(),
             failed: BTreeMap::new(),
         };
-        match record {
-            Some(Record::Installing(origin)) => {
-                follower.install(origin)?;
-                follower.reopen(origin, readers)?;
-            }
-            Some(Record::Following(origin)) => follower.reopen(origin, readers)?,
-            Some(Record::Promoting(_) | Record::Promoted(_)) => {
-                return Err(Error::Member(path.display().to_string()));
-            }
-            None => {
-                let has_log = stanchion_wal::exists(&*follower.disk, &log);
-                let has_log = has_log.map_err(io::Error::other).map_err(file(&log))?;
-                let database = &follower.places.layout.db;
-                let is_own = has_log && log.starts_with(&follower.places.layout.member);
-                if is_own || follower.disk.exists(database).map_err(file(database))? {
-                    return Err(Error::Member(path.display().to_string()));
-                }
-                if has_log {
-                    return Err(Error::MemberLog(log.display().to_string()));
-                }
-            }
-        }
+        follower.adopt(follower.read_record()?, readers)?;
         Ok(follower)
     }
 
-    /// Opens the database of an earlier run. If it is damaged, the standby has no state until it has read a base.
-    fn reopen(&mut self, origin: Origin, readers: &mut dyn Readers) -> Result<(), Error> {
-        match self.resume(origin, None, readers) {
-            Err(Error::Replay(replay::Error::Store(error))) if error.is_damage() => {
-                tracing::error!(damage = %error, repair = "reads a base", "found damage");
-                Ok(())
-            }
-            resumed => resumed,
+    fn read_record(&self) -> Result<Option<Record>, Error> {
+        Record::read(&*self.disk, &self.places).map_err(file(&self.places.data_dir))
+    }
+
+    /// Takes the state of a data directory with this record.
+    fn adopt(&mut self, record: Option<Record>, readers: &mut dyn Readers) -> Result<(), Error> {
+        let database = &self.places.layout.db;
+        if record.is_none() && self.disk.exists(database).map_err(file(database))? {
+            return Err(Error::Member(self.places.data_dir.display().to_string()));
         }
+        self.refuse_member(record)?;
+        if let Some(Record::Installing(origin)) = record {
+            self.install(origin)?;
+        }
+        if let Some(Record::Installing(origin) | Record::Following(origin)) = record {
+            self.reopen(origin, readers)?;
+            self.record = Some(Record::Following(origin));
+        }
+        Ok(())
+    }
+
+    /// Fails if the record or a log shows that the directories belong to a member.
+    fn refuse_member(&self, record: Option<Record>) -> Result<(), Error> {
+        let Layout { data_dir, member, wal, .. } = &self.places.layout;
+        let has_log = stanchion_wal::exists(&*self.disk, wal).map_err(io::Error::other).map_err(file(wal))?;
+        match record {
+            Some(Record::Promoting(_) | Record::Promoted(_)) => {
+                Err(Error::Promoted(data_dir.display().to_string()))
+            }
+            _ if has_log && wal.starts_with(member) => Err(Error::Member(data_dir.display().to_string())),
+            _ if has_log => Err(Error::MemberLog(wal.display().to_string())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the path of the database leads to a file that no store has open.
+    fn finds_closed_database(&self) -> bool {
+        let file = self.disk.open(&self.places.layout.db, OpenOptions::read());
+        file.is_ok_and(|file| matches!(file.try_lock(LockKind::FlockShared), Ok(true)))
+    }
+
+    /// Starts again from a volume that was mounted over the data directory.
+    fn notice_volume(&mut self, readers: &mut dyn Readers) -> Result<(), Error> {
+        if !self.finds_closed_database() {
+            return Ok(());
+        }
+        let record = self.read_record()?;
+        if record == self.record && record.is_some() {
+            return Ok(());
+        }
+        (self.state, self.record, self.searched_ms, self.obstacle) = (None, None, None, None);
+        self.waiting.clear();
+        self.adopt(record, readers)
+    }
+
+    /// Opens the database of an earlier run. If it is missing or damaged, the standby has no state until it has read a base.
+    fn reopen(&mut self, origin: Origin, readers: &mut dyn Readers) -> Result<(), Error> {
+        let database = self.places.layout.db.clone();
+        let resumed = match self.disk.exists(&database).map_err(file(&database))? {
+            true => self.resume(origin, None, readers),
+            false => Err(Error::Damaged(format!("{} has been deleted", database.display()))),
+        };
+        let damage = match resumed {
+            Err(Error::Replay(replay::Error::Store(error))) if error.is_damage() => error.to_string(),
+            Err(Error::Damaged(damage)) => damage,
+            resumed => return resumed,
+        };
+        tracing::error!(damage, repair = "reads a base", "found damage");
+        Ok(())
     }
 
     /// Opens the database. A new one must have the entries of its base.
@@ -259,6 +303,10 @@ impl Follower {
         let replay = Replay::open_with(disk, path, origin.time_ms, &settings)?;
         let replay = match base {
             Some(base) => replay.of_base(base)?,
+            // The store opens an empty file as a new database.
+            None if replay.at().index < origin.after.max(1) => {
+                return Err(Error::Damaged(format!("{} is empty, or an older copy", path.display())));
+            }
             None => replay,
         };
         if !replay.applier().store().is_verified() {
@@ -312,12 +360,13 @@ impl Follower {
         self.notice_damage();
     }
 
-    /// Stops using a store after a reader has found damage in it, or after the deletion of its file.
+    /// Stops using a store after a reader has found damage in it, or after the deletion or replacement of its file.
     fn notice_damage(&mut self) {
-        let Some(state) = &mut self.state else { return };
         let database = &self.places.layout.db;
-        if matches!(self.disk.exists(database), Ok(false)) {
-            state.damage.get_or_init(|| format!("{} has been deleted", database.display()));
+        let is_lost = matches!(self.disk.exists(database), Ok(false)) || self.finds_closed_database();
+        let Some(state) = &mut self.state else { return };
+        if is_lost {
+            state.damage.get_or_init(|| format!("{} has been deleted or replaced", database.display()));
         }
         if let Some(cause) = state.damage.get()
             && state.stuck.as_ref().is_none_or(|stuck| stuck.cause != *cause)
@@ -334,6 +383,7 @@ impl Follower {
     /// # Errors
     /// [`Error`]. A later step tries again.
     pub fn step(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<Next, Error> {
+        self.notice_volume(readers)?;
         self.notice_damage();
         if self.waiting.is_empty() {
             self.list()?;
@@ -357,6 +407,7 @@ impl Follower {
     /// # Errors
     /// The state lacks writes of the archive, or the archive cannot be read.
     pub fn catch_up(&mut self, now_ms: u64, readers: &mut dyn Readers) -> Result<(), Error> {
+        self.notice_volume(readers)?;
         self.scrub();
         self.searched_ms = None;
         // A cluster that still runs adds segments all the time, so the first complete listing sets the goal.
@@ -519,7 +570,7 @@ impl Follower {
     }
 
     /// Gives a complete database its final name.
-    fn install(&self, origin: Origin) -> Result<(), Error> {
+    fn install(&mut self, origin: Origin) -> Result<(), Error> {
         let (part, database) = (self.places.new_database(), &self.places.layout.db);
         // Otherwise it has the name already.
         if self.disk.exists(&part).map_err(file(&part))? {
@@ -529,8 +580,12 @@ impl Follower {
         self.write(Record::Following(origin))
     }
 
-    fn write(&self, record: Record) -> Result<(), Error> {
-        record.write(&*self.disk, &self.places).map_err(file(&self.places.data_dir))
+    fn write(&mut self, record: Record) -> Result<(), Error> {
+        // A volume may have been mounted during this step. This write replaces a record that cannot be read.
+        self.refuse_member(self.read_record().ok().flatten())?;
+        record.write(&*self.disk, &self.places).map_err(file(&self.places.data_dir))?;
+        self.record = Some(record);
+        Ok(())
     }
 
     /// Writes the state to the disk.
@@ -558,6 +613,7 @@ impl Follower {
         skipped_revisions: i64,
         now_ms: u64,
     ) -> Result<Promotion, (Box<Follower>, Error)> {
+        self.notice_damage();
         let promoted = self.commit().and_then(|()| {
             let state = self.state.as_ref().ok_or(Error::Empty)?;
             // The new member would compute new checksums, and serve the damage.

@@ -1,6 +1,7 @@
 //! Makes the database of a standby that of the first member of a new cluster.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,18 @@ pub enum Error {
     /// The member's files cannot be written.
     #[error(transparent)]
     Boot(#[from] BootError),
+    /// The member would lack the promoted state.
+    #[error(
+        "the database {} with the promoted revision {revision} is missing; put it back, or mount its volume. On an empty \
+         --data-dir, this command reads the archive again, which lacks all writes since the promotion",
+        database.display()
+    )]
+    Missing {
+        /// Path of the database.
+        database: PathBuf,
+        /// The promoted revision.
+        revision: i64,
+    },
 }
 
 /// Finishes a promotion: creates the log of the only member of `cluster`. After an interruption, the next call continues.
@@ -40,19 +53,30 @@ pub fn finish(
     cluster: &NewCluster,
     wal_options: Options,
 ) -> Result<Option<Promotion>, Error> {
-    let promotion = match Record::read(&**disk, places)? {
-        Some(Record::Promoting(promotion)) => promotion,
-        Some(Record::Promoted(promotion)) => return Ok(Some(promotion)),
-        _ => return Ok(None),
-    };
-    let Layout { wal, db, .. } = &places.layout;
+    let record = Record::read(&**disk, places)?;
+    let Some(Record::Promoting(promotion) | Record::Promoted(promotion)) = record else { return Ok(None) };
+    let Layout { wal, db, former, .. } = &places.layout;
+    let missing = || Error::Missing { database: db.clone(), revision: promotion.revision };
+    let has_log = stanchion_wal::exists(&**disk, wal).map_err(BootError::from)?;
+    if record == Some(Record::Promoted(promotion)) {
+        // Without any file of the member, the server would found an empty cluster.
+        let has_files = has_log || disk.exists(db)? || disk.exists(former)?;
+        return if has_files { Ok(Some(promotion)) } else { Err(missing()) };
+    }
+    if !disk.exists(db)? {
+        return Err(missing());
+    }
     let part = places.new_log();
-    if !stanchion_wal::exists(&**disk, wal).map_err(BootError::from)? {
+    if !has_log {
         if disk.exists(&part)? {
             disk.remove_dir_all(&part)?;
         }
         // An interrupted call may have skipped the revisions already.
         let last = RecordEditor::open(disk.clone(), db, Some(LOCK_TIMEOUT))?.last_revision()?;
+        // A store without rows has the revision 1.
+        if last.max(1) < promotion.revision {
+            return Err(missing());
+        }
         let skips = promotion.skipped_revisions > 0 && last <= promotion.revision;
         let layout = Layout { wal: part.clone(), ..places.layout.clone() };
         let skipped = skips.then_some(promotion.skipped_revisions);

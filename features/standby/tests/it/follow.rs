@@ -8,12 +8,12 @@ use stanchion_backup::archive::Unreachable;
 use stanchion_backup::archiver::Next as Archiving;
 use stanchion_backup::format::{Batch, Keys};
 use stanchion_backup::replay;
-use stanchion_disk::{Disk, SimDisk};
+use stanchion_disk::{Disk, OpenOptions, SimDisk};
 use stanchion_mvcc::{KeyRange, RangeOptions, Store, StoreOptions, StoreSettings};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, NewCluster, boot};
 use stanchion_standby::follower::{Error, Follower, Next, Readers};
-use stanchion_standby::promotion::finish;
+use stanchion_standby::promotion::{self, finish};
 use stanchion_standby::record::Places;
 use stanchion_wal::{Options, Prepare};
 
@@ -235,7 +235,7 @@ fn a_promotion_can_skip_revisions() {
     let promotion = standby.follower.take().unwrap().promote(1000, cluster.now_ms).unwrap();
     assert_eq!(finish_with_kills(&mut standby).revision, promotion.revision + 1000);
     // The directory is that of a member then.
-    assert!(matches!(standby.step(&cluster), Err(Error::Member(_))));
+    assert!(matches!(standby.step(&cluster), Err(Error::Promoted(_))));
 }
 
 #[test]
@@ -260,4 +260,87 @@ fn an_existing_directory_for_the_log_stays_in_place() {
     let promotion = standby.follower.take().unwrap().promote(1000, cluster.now_ms).unwrap();
     assert_eq!(finish_with_kills(&mut standby).revision, promotion.revision + 1000);
     assert!(standby.disk.exists(&wal.join("lost+found")).unwrap());
+}
+
+/// A cluster with an archive, and a standby that has all of it.
+fn followed() -> (Cluster, Standby) {
+    let (mut cluster, mut standby) = (Cluster::new(1, Keys::default()), Standby::new(1));
+    cluster.pass(12, true);
+    cluster.pass(3, false);
+    standby.catch_up(&cluster);
+    (cluster, standby)
+}
+
+/// Deletes the database, or leaves an empty file.
+fn lose_database(disk: &SimDisk, leaves_file: bool) {
+    disk.remove_file(&places().layout.db).unwrap();
+    if leaves_file {
+        disk.open(&places().layout.db, OpenOptions::create()).unwrap();
+    }
+}
+
+#[test]
+fn a_lost_database_is_neither_served_nor_promoted() {
+    for (runs, leaves_file) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (cluster, mut standby) = followed();
+        standby.follower.take_if(|_| !runs);
+        lose_database(&standby.disk, leaves_file);
+        cluster.target.state().failures = 100;
+        assert!(standby.step(&cluster).is_err());
+        assert_eq!(standby.seen.state, Some(cluster.newest()));
+        let (mut follower, _) = standby.follower.take().unwrap().promote(0, cluster.now_ms).unwrap_err();
+        cluster.target.state().failures = 0;
+        follower.catch_up(cluster.now_ms, &mut standby.seen).unwrap();
+        follower.promote(0, cluster.now_ms).unwrap();
+        assert_eq!(finish_with_kills(&mut standby), cluster.newest());
+    }
+}
+
+#[test]
+fn a_promoted_standby_without_its_files_founds_no_empty_cluster() {
+    for (is_finished, leaves_file) in [(false, false), (false, true), (true, false)] {
+        let (cluster, mut standby) = followed();
+        standby.follower.take().unwrap().promote(0, cluster.now_ms).unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(standby.disk.clone());
+        if is_finished {
+            finish(&disk, &places(), &new_cluster(), wal_options()).unwrap();
+            disk.remove_dir_all(&places().layout.wal).unwrap();
+        }
+        lose_database(&standby.disk, leaves_file);
+        let refused = finish(&disk, &places(), &new_cluster(), wal_options());
+        assert!(matches!(refused, Err(promotion::Error::Missing { .. })), "{refused:?}");
+    }
+}
+
+#[test]
+fn a_running_standby_notices_its_late_volume() {
+    for is_promoted in [false, true] {
+        let (mut cluster, mut standby) = followed();
+        let (data, disk): (_, Arc<dyn Disk>) = (places().data_dir, Arc::new(standby.disk.clone()));
+        if let Some(follower) = standby.follower.take().filter(|_| is_promoted) {
+            follower.promote(0, cluster.now_ms).unwrap();
+            finish(&disk, &places(), &new_cluster(), wal_options()).unwrap();
+        }
+        disk.rename(&data, Path::new("volume")).unwrap();
+        cluster.pass(5, true);
+        standby.catch_up(&cluster);
+        disk.rename(&data, Path::new("covered")).unwrap();
+        disk.rename(Path::new("volume"), &data).unwrap();
+        disk.sync_dir(Path::new(".")).unwrap();
+        cluster.pass(5, true);
+        cluster.pass(3, false);
+        if is_promoted {
+            let files = || [places().layout.db, data.join("standby")].map(|path| disk.read(&path).unwrap());
+            let before = files();
+            for _ in 0..2 {
+                assert!(matches!(standby.step(&cluster), Err(Error::Promoted(_))));
+            }
+            assert!(standby.follower.take().unwrap().promote(0, cluster.now_ms).is_err());
+            assert!(files() == before);
+        } else {
+            standby.catch_up(&cluster);
+            standby.follower.take().unwrap().promote(0, cluster.now_ms).unwrap();
+            assert_eq!(finish_with_kills(&mut standby), cluster.newest());
+        }
+    }
 }

@@ -26,7 +26,7 @@ use crate::cluster::{Cluster, empty_disk, keys, restored_state};
 use crate::follow::{Standby, new_cluster, places, wal_options};
 use crate::target::Memory;
 
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 5;
 const EVENTS: usize = 60;
 /// Seconds within which a working leader notices lost objects, or another history.
 const ROUND_SECONDS: u64 = 14;
