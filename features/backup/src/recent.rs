@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
-use stanchion_raft::Entry;
+use stanchion_raft::{Entry, EntryType};
 
 use crate::archive::JUMP_MS;
 use crate::format::Batch;
@@ -41,6 +41,8 @@ struct Queue {
     untimed: Option<Position>,
     /// The first entry of the newest term, as far as the queue has seen it.
     term_index: u64,
+    /// Term of the last change of the members.
+    changed_term: u64,
     /// The latest time of a batch, in milliseconds since 1970.
     latest_ms: u64,
 }
@@ -94,6 +96,9 @@ impl Recent {
             queue.term_index = batch.first() + earlier as u64;
             queue.untimed = last.filter(|_| earlier == 0).or(Some(end));
         }
+        if let Some(change) = entries.iter().rfind(|entry| entry.entry_type != EntryType::Normal) {
+            queue.changed_term = change.term;
+        }
         queue.latest_ms = queue.latest_ms.max(time_ms);
         queue.bytes += batch.bytes();
         queue.batches.push_back(batch);
@@ -140,6 +145,12 @@ impl Recent {
     /// Index of the first known entry of the newest term.
     pub fn term_index(&self) -> u64 {
         self.queue.lock().term_index
+    }
+
+    /// Whether the newest term has a change of the members.
+    pub(crate) fn has_changed_members(&self) -> bool {
+        let queue = self.queue.lock();
+        queue.batches.back().is_some_and(|last| last.end().term == queue.changed_term)
     }
 
     /// Returns entries after `index`, up to the batch that exceeds `max_bytes`.

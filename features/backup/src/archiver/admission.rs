@@ -10,8 +10,9 @@
 //! | the member was restored from the archive, or its log left the remembered timeline | a new timeline begins when the old one is silent |
 //! | anything else | refusal |
 //!
-//! A member that has joined later remembers nothing. The others pass their lineage on through the archive: a follower writes the
-//! origin of the history that it would begin as the leader, and a leader without a lineage takes it from such an origin.
+//! A member that has joined later remembers nothing. The others pass their lineage on through the archive: they write the
+//! origin of the history that they would begin, and a leader without a lineage takes it from such an origin. A follower does so
+//! if its leader writes nothing. A leader does so if the members change while it waits.
 
 use super::{Failure, Source};
 use crate::archive::{Archive, JUMP_MS, QUIET_MS};
@@ -194,17 +195,13 @@ impl Admission {
         if !has_term || known != Some(Lineage::Member(descent)) {
             let evidence;
             (descent, evidence) = member.relate(&archive, head, known)?;
-            // A follower has all archived entries once it has one of a later term.
-            let is_member = known == Some(Lineage::Member(descent)) && member.newest.term > end.term;
-            match evidence {
-                Evidence::Same(_) => self.remember(Lineage::Member(descent))?,
-                Evidence::Locked => {}
-                _ if known == Some(Lineage::Restored(descent)) => {
-                    member.vouch(&archive, Cause::Restore, descent, now_ms)?
-                }
-                Evidence::Unknown if is_member => member.vouch(&archive, Cause::Gap, descent, now_ms)?,
-                Evidence::Differs if is_member => member.vouch(&archive, Cause::Fork, descent, now_ms)?,
-                Evidence::Unknown | Evidence::Differs => {}
+            if matches!(evidence, Evidence::Same(_)) {
+                self.remember(Lineage::Member(descent))?;
+            }
+            // A leader that has announced itself needs no help.
+            let is_written = archive.writers(head).any(|(term, _)| term >= member.newest.term);
+            if !(is_written && matches!(evidence, Evidence::Same(_))) {
+                member.vouch(&archive, (descent, evidence), self.known()?, now_ms)?;
             }
         }
         // Until their first election, the members of a copy have the archived term, too.
@@ -219,6 +216,14 @@ impl Admission {
         let archive = Archive::outline(member.objects.target(), member.newest.index)?;
         let decision = self.weigh(member, &archive, now_ms)?;
         self.is_insider |= matches!(decision, Decision::Continue { .. } | Decision::Begin(_));
+        // The new members may replace all others before the wait ends.
+        if matches!(decision, Decision::Wait | Decision::Refuse(Refusal::Busy))
+            && member.recent.has_changed_members()
+            && let Some(head) = archive.head()
+        {
+            let known = self.known()?;
+            member.vouch(&archive, member.relate(&archive, head, known)?, known, now_ms)?;
+        }
         if !matches!(decision, Decision::Wait) {
             self.waits_since_ms = None;
         } else if self.waits_since_ms.get_or_insert(now_ms).abs_diff(now_ms) >= PATIENCE_MS {
@@ -365,10 +370,15 @@ impl Member<'_> {
 
     /// The last origin that a cluster with this id has written behind the head, and whether this member's log has reached it.
     fn pending_origin(&self, archive: &Archive) -> Option<(Cause, Descent, bool)> {
-        let (head, Position { index, term, revision, .. }) = (archive.head()?, self.newest);
+        // Another member may have written it during the listing.
+        let Position { index, term, revision, .. } = self.recent.last().unwrap_or(self.newest);
+        let head = archive.head()?;
+        let end = archive.end(head)?;
         let own =
             archive.histories().filter(|other| *other > head && other.cluster_id == self.source.cluster_id());
         own.flat_map(|history| archive.notes(history)).rev().find_map(|Note { kind, at, .. }| match kind {
+            // The head has been continued instead.
+            Kind::Origin(Cause::Gap, _) if at.index < end.index => None,
             // Earlier releases leave the position empty.
             Kind::Origin(cause, descent) if at.term > 0 => {
                 Some((cause, descent, at.index <= index && at.term <= term && at.revision <= revision))
@@ -377,10 +387,31 @@ impl Member<'_> {
         })
     }
 
-    /// Writes the origin of the history that this follower would begin, so that a leader without a lineage can begin one.
-    fn vouch(&self, archive: &Archive, cause: Cause, head: Descent, now_ms: u64) -> Result<(), Failure> {
-        if self.source.has_leader() && self.pending_origin(archive).is_none_or(|(.., is_reached)| !is_reached)
-        {
+    /// Writes the origin of the history that this member would begin, so that a leader without a lineage can begin one. The other
+    /// arguments describe its relation to the head. Without a proof of its descent, it writes nothing.
+    fn vouch(
+        &self,
+        archive: &Archive,
+        (head, evidence): (Descent, Evidence),
+        known: Option<Lineage>,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        // A member has all archived entries once it has one of a later term.
+        let is_later =
+            archive.head().and_then(|head| archive.end(head)).is_some_and(|end| self.newest.term > end.term);
+        let is_member = is_later && known == Some(Lineage::Member(head));
+        let cause = match evidence {
+            Evidence::Same(_) if is_later => Cause::Gap,
+            Evidence::Same(_) | Evidence::Locked => return Ok(()),
+            _ if known == Some(Lineage::Restored(head)) => Cause::Restore,
+            Evidence::Unknown if is_member => Cause::Gap,
+            Evidence::Differs if is_member => Cause::Fork,
+            Evidence::Unknown | Evidence::Differs => return Ok(()),
+        };
+        // The origin of a gap does not help a log that contradicts the head.
+        let suffices =
+            |(pending, _, is_reached)| is_reached && (pending != Cause::Gap || cause == Cause::Gap);
+        if self.source.has_leader() && !self.pending_origin(archive).is_some_and(suffices) {
             let (history, descent) =
                 Beginning::after(archive, cause, Some(head)).name(self.source.cluster_id(), now_ms);
             let at = Position { time_ms: now_ms, ..self.newest };

@@ -53,10 +53,10 @@ pub const STALLED_MS: u64 = 60 * 1000;
 const REFUSED_MS: u64 = 10_000;
 /// Time between two looks of a follower at an archive that has its log, in milliseconds.
 const LEARNED_MS: u64 = 600_000;
-/// Shortest and longest time between its looks otherwise, in milliseconds.
-const LEARN_MS: (u64, u64) = (5000, 60_000);
+/// Shortest and longest time between its looks otherwise, in milliseconds. The time doubles with each failure.
+const LEARN_MS: (u64, u64) = (1000, 60_000);
 /// Number of looks in a row without success after which a follower reports [`Condition::Elsewhere`].
-const MISSES: u64 = 3;
+const MISSES: u32 = 5;
 /// Largest jump of the clock that makes no time uncertain, in milliseconds.
 pub const PRECISION_MS: u64 = 1000;
 
@@ -149,10 +149,10 @@ pub struct Archiver {
     refused: Option<(Refusal, u64)>,
     /// Whether the leader has lost its history and has not found another one yet.
     is_displaced: bool,
-    /// Time of a follower's last look at the archive, and the pause after it.
-    learned: Option<(u64, u64)>,
+    /// Time of a follower's last look at the archive, the pause after it, and its term.
+    learned: Option<(u64, u64, u64)>,
     /// Number of these looks in a row that have not found the leader's writes.
-    misses: u64,
+    misses: u32,
 }
 
 impl Archiver {
@@ -287,7 +287,9 @@ impl Archiver {
 
     /// Lets a follower compare its log with the archive from time to time. As a leader, it may no longer have these entries.
     fn learn(&mut self, newest: Position, now_ms: u64, source: &dyn Source) {
-        let (last_ms, pause_ms) = *self.learned.get_or_insert((now_ms, LEARN_MS.0));
+        // A new leader may need the lineage of this member, which may be the next one to leave.
+        self.learned.take_if(|(.., term)| *term != newest.term);
+        let (last_ms, pause_ms, _) = *self.learned.get_or_insert((now_ms, LEARN_MS.0, newest.term));
         if now_ms.abs_diff(last_ms) < pause_ms {
             return;
         }
@@ -296,12 +298,12 @@ impl Archiver {
         let learned = self.admission.learn(&member, now_ms);
         let learned =
             learned.inspect_err(|error| tracing::info!(%error, "this follower cannot read the backup"));
-        self.misses = if learned.unwrap_or(false) { 0 } else { self.misses + 1 };
+        self.misses = if learned.unwrap_or(false) { 0 } else { self.misses.saturating_add(1) };
         let pause_ms = match self.misses {
             0 => LEARNED_MS,
-            misses => ((misses + 1) * LEARN_MS.0).min(LEARN_MS.1),
+            misses => LEARN_MS.0.saturating_mul(2_u64.saturating_pow(misses)).min(LEARN_MS.1),
         };
-        self.learned = Some((now_ms, pause_ms));
+        self.learned = Some((now_ms, pause_ms, newest.term));
     }
 
     /// Finds the history to write to, and writes the next segment if it is due.

@@ -22,7 +22,7 @@ use stanchion_backup::replay;
 use stanchion_backup::restore::{Restored, restore_state, revisions_to_skip};
 use stanchion_disk::{Disk, SimDisk};
 use stanchion_mvcc::{Applied, RecordEditor, Store, StoreOptions};
-use stanchion_raft::Entry;
+use stanchion_raft::{Entry, EntryType};
 use stanchion_replica::apply::{Applier, Config};
 use stanchion_replica::boot::Layout;
 
@@ -66,6 +66,8 @@ struct Member {
     applier: Applier,
     recent: Arc<Recent>,
     archiver: Archiver,
+    /// Index of the snapshot with which it has joined.
+    joined: u64,
 }
 
 impl Member {
@@ -222,7 +224,7 @@ impl Cluster {
         for n in 0..3 {
             let disk = disk.after_power_cut(n);
             let (recent, archiver) = cluster.archiver(&disk);
-            cluster.members.push(Member { applier: open(disk.clone()), disk, recent, archiver });
+            cluster.members.push(Member { applier: open(disk.clone()), disk, recent, archiver, joined: 0 });
         }
         cluster.elect(0);
         cluster
@@ -403,6 +405,26 @@ impl Cluster {
 
     /// Replaces a member by one that joins with a snapshot. It has no lineage, and the logs begin behind the present entries.
     pub(crate) fn join(&mut self, member: usize) {
+        self.join_alone(member);
+        self.truncated = self.members[member].joined;
+    }
+
+    /// Same as [`join`](Self::join), after a change of the members. The others keep their logs.
+    pub(crate) fn replace(&mut self, member: usize) {
+        let leader = &self.members[self.leader];
+        let index = leader.applier.applied().index + 1;
+        let change = Entry { index, term: self.term, entry_type: EntryType::ConfChange, ..Entry::default() };
+        let batch = Batch {
+            time_ms: self.now_ms,
+            revision: leader.applier.store().revision(),
+            entries: vec![change],
+        };
+        self.log.push(batch);
+        self.catch_up(self.leader);
+        self.join_alone(member);
+    }
+
+    fn join_alone(&mut self, member: usize) {
         self.catch_up(member);
         let disk = self.members[member].disk.clone();
         let lineage = layout().snap.with_file_name("lineage");
@@ -410,7 +432,7 @@ impl Cluster {
             disk.remove_file(&lineage).unwrap();
         }
         (self.members[member].recent, self.members[member].archiver) = self.archiver(&disk);
-        self.truncated = self.log.last().map_or(0, Batch::last);
+        self.members[member].joined = self.log.last().map_or(0, Batch::last);
     }
 
     /// Lets the archivers of all members work.
@@ -421,7 +443,7 @@ impl Cluster {
                 cluster_id: self.id,
                 applier: &member.applier,
                 log: &self.log,
-                truncated: self.truncated,
+                truncated: self.truncated.max(member.joined),
                 leads: n == self.leader,
                 now_ms: self.now_ms,
             };

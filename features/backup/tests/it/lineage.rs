@@ -272,3 +272,49 @@ fn the_origin_is_never_older_than_the_last_base_and_comes_back() {
         assert_eq!(origin(&cluster), expected);
     }
 }
+
+#[test]
+fn a_follower_with_the_archived_entries_passes_the_lineage_to_a_new_leader() {
+    let mut cluster = archived(Keys::default());
+    cluster.write();
+    cluster.replace(1);
+    cluster.elect(1);
+    cluster.pass(3, false);
+    cluster.replace(0);
+    cluster.replace(2);
+    cluster.pass(30, false);
+    assert!(cluster.is_green(), "{:?}", cluster.condition());
+    assert_eq!(newest_archived(&cluster), cluster.newest());
+}
+
+#[test]
+fn the_lineage_survives_a_move_while_the_leader_waits_for_the_last_writer() {
+    for cause in [Cause::Gap, Cause::Restore] {
+        let old = archived(Keys::default());
+        let mut cluster = if cause == Cause::Gap { old } else { successor(&old, 8) };
+        cluster.restart_all();
+        cluster.write();
+        cluster.replace(1);
+        cluster.replace(2);
+        cluster.pass(3, true);
+        cluster.elect(1);
+        cluster.replace(0);
+        cluster.pass(30, false);
+        assert!(cluster.is_green(), "{cause:?}: {:?}", cluster.condition());
+        assert_eq!(causes(&cluster), [Cause::First, cause]);
+        assert_eq!(newest_archived(&cluster), cluster.newest());
+    }
+}
+
+#[test]
+fn a_member_that_has_joined_seconds_ago_continues_the_history_at_once() {
+    let mut cluster = archived(Keys::default());
+    for member in [1, 2, 0, 1] {
+        cluster.replace(member);
+        cluster.pass(4, true);
+        cluster.elect(member);
+        cluster.pass(1, true);
+        assert!(cluster.is_green(), "{member}: {:?}", cluster.condition());
+    }
+    assert_eq!(causes(&cluster), [Cause::First]);
+}
