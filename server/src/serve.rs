@@ -56,7 +56,7 @@ enum Ending {
     Rejoin,
     /// It has found damage, which its next start repairs.
     Repair,
-    /// A volume with another log was mounted over its directory, and `--auto-join` starts from that log.
+    /// A volume was mounted over its files, and its next start opens those of the volume.
     Mounted,
 }
 

@@ -4,11 +4,7 @@
 //! `stanchion_replica::membership::auto` decides, and `stanchion-node` runs the rounds.
 
 use std::convert::Infallible;
-use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +26,7 @@ use tokio::task::JoinSet;
 use crate::listeners::Bound;
 use crate::tls::Tls;
 
-/// Pause between two reads of `--initial-cluster-file`, and between two looks at the directory of the log.
+/// Pause between two reads of `--initial-cluster-file`.
 const FILE_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two requests to the DNS resolver, which has a cache.
 const DNS_PAUSE: Duration = Duration::from_secs(2);
@@ -123,51 +119,6 @@ impl<'a> AutoJoin<'a> {
     }
 }
 
-/// The directory in which a running member has opened its log.
-#[derive(Debug)]
-pub struct LogDirectory {
-    layout: Layout,
-    /// The open directory keeps its inode number on every file system.
-    opened: File,
-    /// Its first [`place`].
-    place: Option<PathBuf>,
-}
-
-/// The path of an open directory, if the system tells it. A move or a lazy unmount changes it, and a mount over it does not.
-fn place(directory: &File) -> Option<PathBuf> {
-    fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).ok()
-}
-
-impl LogDirectory {
-    /// Opens the directory. Returns `None` without `--auto-join`.
-    pub fn open(config: &Config) -> Result<Option<LogDirectory>> {
-        let open = |layout: Layout| {
-            let opened = File::open(&layout.wal)
-                .with_context(|| format!("{} cannot be opened", layout.wal.display()))?;
-            Ok(LogDirectory { layout, place: place(&opened), opened })
-        };
-        config.auto_join.then(|| open(layout(config))).transpose()
-    }
-
-    /// Waits until its path leads to another log. A volume was then mounted after the member had founded or joined without it.
-    pub async fn until_covered(&self) {
-        let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-        loop {
-            if let (Ok(opened), Ok(named)) = (self.opened.metadata(), fs::metadata(&self.layout.wal))
-                && inode(opened) != inode(named)
-                && place(&self.opened) == self.place
-                && matches!(bootstrap_of_log(&RealDisk, &self.layout), Ok(Some(_)))
-            {
-                return tracing::warn!(
-                    log = %self.layout.wal.display(),
-                    "a volume with another log covers the files of this member; starting again from the volume"
-                );
-            }
-            tokio::time::sleep(FILE_PAUSE).await;
-        }
-    }
-}
-
 /// Publishes each list that two reads in a row return. A file may be read while it is written.
 async fn follow<F: Future<Output = Result<List, String>>>(
     sender: &watch::Sender<Result<List, String>>,
@@ -235,7 +186,7 @@ pub fn retire(config: &Config) -> Result<()> {
     Ok(())
 }
 
-fn layout(config: &Config) -> Layout {
+pub(crate) fn layout(config: &Config) -> Layout {
     Layout::new(&config.data_dir, Some(&config.wal_dir))
 }
 

@@ -6,6 +6,7 @@
 //! | [`listeners`], [`tls`] | sockets, and their certificates |
 //! | [`log`], [`announce`] | the log and the audit log; the lines of a start |
 //! | [`bootstrap`], [`auto_join`] | the cluster to which the member belongs |
+//! | [`volumes`] | volumes that are mounted after the start |
 //! | [`root_user`] | access control before the first client |
 //! | [`refusal`], [`repair`] | the next step if the data directory cannot be used |
 
@@ -19,3 +20,4 @@ pub mod repair;
 pub mod root_user;
 pub mod settings;
 pub mod tls;
+pub mod volumes;

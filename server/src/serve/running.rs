@@ -8,7 +8,7 @@ use anyhow::Result;
 use stanchion_api::membershippb::Attributes;
 use stanchion_otlp::Exporter;
 use stanchion_startup::announce;
-use stanchion_startup::auto_join::{LogDirectory, turn_clients_away};
+use stanchion_startup::auto_join::turn_clients_away;
 use stanchion_startup::bootstrap::{new_cluster, report_ignored_members};
 use stanchion_startup::settings::limits;
 use tokio::task::JoinSet;
@@ -39,7 +39,6 @@ pub(super) struct Running {
     for_clients: Servers,
     exporter: Option<Exporter>,
     front: Arc<Front>,
-    log_directory: Option<LogDirectory>,
     member: MemberHandle,
     runtime: Runtime,
 }
@@ -49,7 +48,7 @@ impl Running {
     pub(super) fn new(parts: &mut Parts<'_>, runtime: Runtime, event_loops: EventLoops) -> Result<Running> {
         let Parts { config, host, metrics, tls, backup, listeners, peer_listeners, max_connections, .. } =
             parts;
-        let (member, log_directory) = (runtime.member(), LogDirectory::open(config)?);
+        let member = runtime.member();
         announce::member(config, &member);
         announce::name_member(metrics, config, member.standing().member_id);
         for listener in take(peer_listeners) {
@@ -70,15 +69,7 @@ impl Running {
             let security = tls.for_clients(&bound)?;
             for_metrics.add(bound.listener, security, bound.offer);
         }
-        Ok(Running {
-            _for_metrics: for_metrics,
-            for_clients,
-            exporter,
-            front,
-            log_directory,
-            member,
-            runtime,
-        })
+        Ok(Running { _for_metrics: for_metrics, for_clients, exporter, front, member, runtime })
     }
 
     /// Waits until the member can serve clients.
@@ -155,17 +146,11 @@ impl Running {
     /// Waits for a reason to end the member.
     async fn await_end(&self, parts: &Parts<'_>) -> Result<Ending, Error> {
         let (host, runtime) = (parts.host, &self.runtime);
-        let covered = async {
-            match &self.log_directory {
-                Some(directory) => directory.until_covered().await,
-                None => std::future::pending().await,
-            }
-        };
         let ending = tokio::select! {
             () = host.ordered_to_stop() => Ok(Ending::Stopped),
             () = runtime.removed() => parts.after_removal(),
             () = runtime.damaged() => Ok(Ending::Repair),
-            () = covered => Ok(Ending::Mounted),
+            () = parts.volumes.until_mounted(runtime) => Ok(Ending::Mounted),
             fatal = runtime.failed() => Err(fatal.into()),
         };
         if host.is_killed() {

@@ -18,6 +18,7 @@ use stanchion_startup::refusal::refused_start;
 use stanchion_startup::root_user::RootPassword;
 use stanchion_startup::settings::{limits_file, runtime_config, token_provider};
 use stanchion_startup::tls::Tls;
+use stanchion_startup::volumes::Volumes;
 use stanchion_startup::{bootstrap, repair};
 use stanchion_tokens::TokenProvider;
 
@@ -54,6 +55,7 @@ pub(super) struct Parts<'a> {
     pub(super) tls: Tls,
     pub(super) asker: Asker,
     pub(super) auto_join: Option<AutoJoin<'a>>,
+    pub(super) volumes: Volumes,
     /// Dropping the guard writes the queued lines.
     audit: Option<(AuditLog, Flush)>,
 }
@@ -91,6 +93,7 @@ impl<'a> Parts<'a> {
             tls,
             asker,
             auto_join,
+            volumes: Volumes::new(config),
             audit,
         })
     }
@@ -108,7 +111,7 @@ impl<'a> Parts<'a> {
         let settings = self.runtime_config(bootstrap, initial_peers).map_err(failed)?;
         tokio::select! {
             biased;
-            opened = self.open(settings) => opened,
+            opened = self.volumes.unless_mounted(self.open(settings)) => opened.unwrap_or(Err(Ok(Ending::Mounted))),
             () = self.host.ordered_to_stop() => Err(Ok(Ending::Stopped)),
             never = self.serve_probes(true) => match never.map_err(failed)? {},
             never = self.turn_peers_away() => match never {},

@@ -141,6 +141,15 @@ impl Runtime {
         let _ = self.handle.shared.supervision.repair.subscribe().wait_for(Option::is_some).await;
     }
 
+    /// Calls [`Supervisor::handle_covering`]. The member may then [leave](Self::damaged).
+    #[must_use]
+    pub fn report_covering(&self, covers_log: bool) -> bool {
+        let supervision = &self.handle.shared.supervision;
+        let is_new = supervision.with(|supervisor| supervisor.handle_covering(covers_log));
+        supervision.wake();
+        is_new
+    }
+
     /// Waits until the other members are known to accept the entries of this release. Call this before the first proposal.
     ///
     /// # Errors

@@ -490,6 +490,16 @@ fn raft_start(recovery: &Recovery, mark: SnapshotMark, entries: Vec<Entry>, appl
     }
 }
 
+/// Reads the ids in the log of a directory. Changes no file.
+///
+/// # Errors
+/// The log cannot be read.
+pub fn identity_of_log(disk: Arc<dyn Disk>, layout: &Layout) -> Result<Identity, BootError> {
+    let mut records = stanchion_wal::Records::open(disk, &layout.wal)?;
+    while records.metadata().is_none() && records.next_record()?.is_some() {}
+    identity(&layout.wal, &records.metadata().cloned().unwrap_or_default())
+}
+
 pub(crate) fn identity(wal: &Path, metadata: &[u8]) -> Result<Identity, BootError> {
     let wrong = |what: String| BootError::Metadata { wal: wal.to_path_buf(), what };
     let metadata = Metadata::decode(metadata).map_err(|e| wrong(e.to_string()))?;

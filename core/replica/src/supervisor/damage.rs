@@ -67,6 +67,11 @@ impl Findings {
         is_new
     }
 
+    /// Keeps the last new finding out of the journal.
+    pub(super) fn skip_last_record(&mut self) {
+        self.unrecorded.pop_back();
+    }
+
     pub(super) fn worst(&self) -> Option<Damage> {
         self.database.as_ref().or(self.log.as_ref()).map(|finding| finding.damage)
     }

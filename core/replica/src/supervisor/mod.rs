@@ -155,6 +155,17 @@ impl Supervisor {
         self.state.add_finding(finding)
     }
 
+    /// Same as [`handle_damage`](Self::handle_damage), for a volume that was mounted over the member's files. The member restarts
+    /// from it when the others can serve without it. Nothing is recorded, because the journal would concern the volume's files.
+    pub fn handle_covering(&mut self, covers_log: bool) -> bool {
+        let finding = Finding::new(Damage::Log, "a volume covers the files of this member");
+        let is_new = self.state.add_finding(Finding { needs_new_id: covers_log, ..finding });
+        if is_new {
+            self.state.findings.skip_last_record();
+        }
+        is_new
+    }
+
     /// Notes that the member has published its name and client URLs through the log. The next tick continues the start.
     pub fn handle_published(&mut self) {
         self.state.is_published = true;

@@ -432,6 +432,23 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
 }
 
 #[test]
+fn a_covered_member_records_nothing_and_restarts_only_if_it_can_be_spared() {
+    let mut driver = Driver::serving(3);
+    assert!(driver.supervisor.handle_covering(false));
+    driver.wait(Duration::ZERO);
+    driver.answer(&[Peer::Leads, Peer::Silent]);
+    assert_eq!(driver.take(), []);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
+
+    let mut driver = Driver::serving(1);
+    assert!(driver.supervisor.handle_covering(true));
+    driver.assert_keeps_its_files();
+    assert_eq!(driver.condition().damage, Some(Damage::Log));
+}
+
+#[test]
 fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
     let mut driver = Driver::serving(3);
     driver.find(Damage::Rows);

@@ -327,15 +327,61 @@ async fn a_cluster_moves_to_a_new_machine_and_survives_a_late_volume_and_an_empt
     assert_eq!(get(&members[1], "k").await.as_deref(), Some("v"));
 }
 
+/// Lets a path lead to the directory `name` next to it, as a mount does.
+fn mount(path: &Path, name: &str) {
+    fs::create_dir_all(path.with_file_name(name)).unwrap();
+    std::os::unix::fs::symlink(name, path.with_extension("new")).unwrap();
+    fs::rename(path.with_extension("new"), path).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn earlier_volumes_over_all_running_members_lose_no_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = machines(3, 3, dir.path(), "http");
+    let mount = |n: usize, name: &str| mount(&dir.path().join(format!("m{n}")), &format!("{name}{n}"));
+    (0..3).for_each(|n| mount(n, "volume"));
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    for n in 0..3 {
+        members[n].stop().await;
+        mount(n, "mount-point");
+        members[n].start();
+        whole(&members).await;
+    }
+    let covered = whole(&members).await;
+    put(&members[0], "k", "v").await;
+    (0..3).for_each(|n| mount(n, "volume"));
+    for member in &members {
+        member.until_said("it joins again with a new id").await;
+    }
+    assert!(whole(&members).await.iter().all(|id| !covered.contains(id)));
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_its_log_notices_the_late_volume_of_its_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, data) = (machines(1, 1, dir.path(), "http"), dir.path().join("m0"));
+    members[0].set("wal-dir", dir.path().join("log").to_str().unwrap());
+    mount(&data, "volume");
+    members[0].start();
+    let ids = whole(&members).await;
+    members[0].stop().await;
+    mount(&data, "mount-point");
+    members[0].start();
+    whole(&members).await;
+    put(&members[0], "k", "v").await;
+    mount(&data, "volume");
+    members[0].until_said("the member starts again").await;
+    assert_eq!(whole(&members).await, ids);
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_volume_that_comes_after_the_founding_replaces_the_empty_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, data) = (machines(1, 1, dir.path(), "http"), dir.path().join("m0"));
-    let mount = |name: &str| {
-        fs::create_dir_all(dir.path().join(name)).unwrap();
-        std::os::unix::fs::symlink(name, data.with_extension("new")).unwrap();
-        fs::rename(data.with_extension("new"), &data).unwrap();
-    };
+    let mount = |name: &str| mount(&data, name);
     mount("volume");
     members[0].start();
     let ids = whole(&members).await;
