@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -93,11 +94,21 @@ func (p *play) mark() state {
 	return s
 }
 
+// betweenHistories is part of the refusal of a state that is later than one history, and earlier than the base of the next one.
+const betweenHistories = "it is between two histories"
+
 // auditArchive restores the states before and after the day, and one at a time in between.
 func (p *play) auditArchive(morning state) {
 	// A single member with damage refuses to read all keys.
 	if evening, err := p.newState(); err == nil {
-		p.breach(record.ExactRestores, "", p.awaitRestorable(evening))
+		err = p.awaitRestorable(evening)
+		// A leader whose log lacks the last archived entries begins a new history, and its base can be later than the mark.
+		if err != nil && strings.Contains(err.Error(), betweenHistories) {
+			if evening, err = p.newState(); err == nil {
+				err = p.awaitRestorable(evening)
+			}
+		}
+		p.breach(record.ExactRestores, "", err)
 		if p.standby != nil {
 			p.breach(record.StandbyFollows, day.StandbyName, p.awaitStandby(evening))
 		}
