@@ -1,6 +1,7 @@
-//! The directory of a cluster: its creation, further members and clients, and the renewal of its certificates.
+//! The directory of a cluster: its creation, further members and clients, a later backup, and the renewal of its certificates.
 
 use std::fs::{self, File};
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -139,6 +140,40 @@ impl Cluster {
         self.write_member(member, settings::JOINS)?;
         write(&self.dir.join(ADMIN).join("members"), member::list(&self.members), PUBLIC)?;
         self.distribute_list()
+    }
+
+    /// Gives all folders the secrets and settings of a backup. A second run completes an interrupted one.
+    pub(crate) fn add_backup(&self, backup: &Backup) -> Result<()> {
+        self.check_folders()?;
+        let (admin, added) = (self.dir.join(ADMIN), backup.settings());
+        let key = admin.join("backup.keys");
+        let key = if key.exists() { read(&key)? } else { random_hex(32)? + "\n" };
+        let secrets = [("backup.keys", Some(&key)), ("backup.credentials", backup.credentials.as_ref())];
+        let machines = self.members.iter().map(|member| self.dir.join(&member.name).join("stanchion.conf"));
+
+        // Nothing is written unless all folders permit it.
+        let mut files = Vec::new();
+        for file in iter::once(admin.join("common.conf")).chain(machines) {
+            for (name, secret) in secrets.iter().filter_map(|(name, secret)| Some((name, (*secret)?))) {
+                let path = file.with_file_name(name);
+                ensure!(
+                    !path.exists() || read(&path)? == *secret,
+                    "{} has another secret, and keys are never replaced",
+                    path.display()
+                );
+                files.push((path, secret.clone(), SECRET));
+            }
+            let text = read(&file)?;
+            if !text.contains(&added) {
+                ensure!(
+                    !settings::has_backup(&text),
+                    "{} has another backup. To change it, edit that file and those in /etc/stanchion on the machines",
+                    file.display()
+                );
+                files.push((file, text + &added, PUBLIC));
+            }
+        }
+        files.iter().try_for_each(|(file, content, mode)| write(file, content, *mode))
     }
 
     /// Renews the certificates of the authorities, the administrator, the listed members and the programs. Returns the

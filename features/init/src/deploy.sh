@@ -1,7 +1,7 @@
 #!/bin/sh
 # Copies each member's folder to its machine with ssh, runs the script `install` there as root, and deletes the copy.
 #   deploy [-l LOGIN] [NAME...]      default: all members in admin/members
-# Before that, each member that leaves gets the new list.
+# Before that, each member that leaves gets the new list. A new machine is installed only with the settings of a present member.
 set -eu
 login=
 if [ "${1:-}" = -l ] && [ $# -gt 1 ]; then
@@ -85,10 +85,59 @@ for folder in admin/machines/*; do
 done
 [ -z "$missed" ] || exit 1
 
-failed=
+# settings_at HOST: prints the settings of the service, or nothing if no member is installed there.
+settings_at() {
+    ssh -n -o ConnectTimeout=10 "$login$1" '[ -e /etc/stanchion/peer-key.pem ] || exit 0
+        systemctl show --value -p Environment stanchion | xargs -n 1
+        cat /etc/stanchion/stanchion.conf'
+}
+is_member() { printf '%s\n' "$1" | grep -q '^ETCD_LISTEN_PEER_URLS='; }
+# Filters settings. It keeps the last value of each one that does not belong to a single member.
+shared() {
+    awk '{ gsub(/^[ \t]+|[ \t\r]+$/, ""); name = $0; sub(/ *=.*/, "", name) }
+        /^(ETCD_[A-Z0-9_]+|DAEMON_ARGS) *=/ && name !~ /_(NAME|URLS|DIR|STATE|PRIORITY|INSTANCE_ID|FORCE_NEW_CLUSTER)$/ { last[name] = $0 }
+        END { for (name in last) if (last[name] !~ /=$/) print last[name] }' | sort
+}
+# lacking LINES OTHERS: prints those lines that are not among the others.
+lacking() { printf '%s\n' "$1" | grep -vxF -e "$2" -e '' | sed 's/^/    /' | grep . || echo '    nothing'; }
+
+# fits NAME HOST: fails if the machine is new, and its folder has the settings of no member. The administrator changes them on the
+# machines, and one member with a former quota stops the writes of all.
+fits() {
+    # Only ssh itself fails with 255.
+    found=$(settings_at "$2") || { [ $? != 255 ]; return; }
+    ! is_member "$found" || return 0
+    own=$(shared <"$1/stanchion.conf") model= silent=
+    # Machines that are not listed may have left long ago, so they count only if no other has a member.
+    hosts=$(echo "$members" | cut -d ' ' -f 2)
+    for other in $hosts $(ls admin/machines 2>/dev/null | grep -vxF "$hosts"); do
+        [ "$other" != "$2" ] || continue
+        [ -z "$model" ] || has_host admin/members "$other" || break
+        case " $lost " in *" $other "*) silent=yes && continue ;; esac
+        found=$(settings_at "$other") || { silent=yes lost="$lost $other" && continue; }
+        is_member "$found" || continue
+        theirs=$(printf '%s\n' "$found" | shared) model=$other
+        [ "$own" != "$theirs" ] || return 0
+    done
+    if [ -z "$model" ]; then
+        [ -z "$silent" ] || echo "deploy: the settings of the other members are unknown. $1 begins with $PWD/$1/stanchion.conf." >&2
+        return 0
+    fi
+    cat >&2 <<MESSAGE
+deploy: $1 would begin with other settings than the members.
+  Only $model has:
+$(lacking "$theirs" "$own")
+  Only $1 has:
+$(lacking "$own" "$theirs")
+  Correct $PWD/$1/stanchion.conf, and $PWD/admin/common.conf for further members.
+MESSAGE
+    return 1
+}
+
+failed= lost=
 for name in "$@"; do
     host=$(host_of "$name")
-    if send "$host" install -C "$name" .; then remember "$name" "$host"; else failed="$failed $name"; fi
+    if fits "$name" "$host" && send "$host" install -C "$name" .; then remember "$name" "$host"; else failed="$failed $name"; fi
 done
 [ -z "$failed" ] || {
     echo "deploy: not installed:$failed. Correct the cause above, and run: $0${login:+ -l ${login%@}}$failed" >&2

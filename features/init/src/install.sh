@@ -1,10 +1,12 @@
 #!/bin/sh
 # Makes this machine the member of this folder, which `stanchion init` has written. Needs root and the package stanchion.
-# A later run updates the certificates and the list of members without a restart. It keeps keys, passwords and settings.
+# A later run updates the certificates and the list of members without a restart. It keeps keys, passwords and settings,
+# but adds those of `stanchion init backup`.
 # With --leave, it updates only the list, and only if the machine is still this member.
 set -eu
 cd "$(dirname "$0")"
 to=/etc/stanchion
+units=/etc/systemd/system
 
 refuse() {
     echo "install: $*" >&2
@@ -17,6 +19,15 @@ copy() {
     install -o "$1" -m "$2" "$3" "$to/.$3.new"
     mv "$to/.$3.new" "$to/$3"
 }
+# Prints the files with settings of an earlier use of this machine. They would apply to the new member, or be replaced.
+former_settings() {
+    ! has_settings $to/stanchion.conf || echo $to/stanchion.conf
+    [ ! -e $to/replaced-etcd.conf ] || echo $to/replaced-etcd.conf
+    for unit in $units/stanchion.service $units/etcd.service; do
+        [ -L $unit ] || [ ! -e $unit ] || echo $unit
+        grep -lsE '^[[:space:]]*(Environment=.*(ETCD_|DAEMON_ARGS=)|EnvironmentFile=|ExecStart=|AssertPathExists=!)' $unit.d/*.conf || true
+    done
+}
 
 name=$(setting NAME)
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
@@ -26,12 +37,13 @@ if [ "${1:-}" = --leave ]; then
     echo "$name has the list of members, and leaves."
     exit
 fi
-[ -e $to/stanchion.conf ] && id etcd >/dev/null 2>&1 || refuse "install the package stanchion first"
+{ systemctl cat stanchion && id etcd; } >/dev/null 2>&1 || refuse "install the package stanchion first"
 if [ -e $to/peer-key.pem ]; then
     cmp -s peer-key.pem $to/peer-key.pem ||
         refuse "this machine has the key of another member or cluster than $name: $to/peer-key.pem. Use the folder of that member."
-elif has_settings $to/stanchion.conf || [ -e $to/replaced-etcd.conf ]; then
-    refuse "this machine has other settings, and would stop serving their data. If it may, empty $to/stanchion.conf and remove $to/replaced-etcd.conf."
+elif [ -n "$(former_settings)" ]; then
+    refuse "this machine has other settings, and would stop serving their data. If it may, add those that the cluster needs, such as" \
+        "the quota, to stanchion.conf in the folder of each member. Then move these files away:" $(former_settings)
 else
     for file in *-key.pem root-password backup.*; do
         [ ! -e "$to/$file" ] || cmp -s "$file" "$to/$file" || refuse "$to/$file has another secret. Move it away."
@@ -39,7 +51,11 @@ else
 fi
 
 backup=$(setting BACKUP_TO)
-if ! has_settings $to/stanchion.conf && [ "${backup#/}" != "$backup" ]; then
+# A machine with the key has had a backup, so its settings are the administrator's choice.
+if has_settings $to/stanchion.conf && { [ -e $to/backup.keys ] || grep -q '^[[:space:]]*ETCD_BACKUP_TO' $to/stanchion.conf; }; then
+    backup=
+fi
+if [ "${backup#/}" != "$backup" ]; then
     [ -d "$backup" ] || refuse "$backup is missing. Mount the directory for the backup on each machine."
     # An empty directory of root is a new one. A file server may refuse the change.
     find "$backup/" -maxdepth 0 -empty -user root -exec chown etcd {} + || true
@@ -47,15 +63,25 @@ if ! has_settings $to/stanchion.conf && [ "${backup#/}" != "$backup" ]; then
         refuse "the user etcd cannot write $backup. It needs this right, and the same id on all machines; here it has $(id -u etcd)."
 fi
 
+[ -d $to ] || mkdir -m 755 $to
 for file in peer-key.pem server-key.pem root-password backup.*; do
     [ ! -e "$file" ] || [ -e "$to/$file" ] || copy etcd 600 "$file"
 done
+for file in backup.*; do
+    [ ! -e "$file" ] || cmp -s "$file" "$to/$file" ||
+        echo "$to/$file differs from the folder of $name, and stays. Copy it to all folders, or new machines get another secret."
+done
 for file in ca.pem peer-ca.pem server.pem peer.pem members; do copy root 644 $file; done
 
-if has_settings $to/stanchion.conf; then
+if has_settings $to/stanchion.conf && [ -n "$backup" ]; then
+    { echo && grep -E '^ETCD_BACKUP_(TO|KEY_FILE|CREDENTIALS_FILE)=' stanchion.conf; } >>$to/stanchion.conf
+    echo "$name has the settings of the backup. They apply after: systemctl restart stanchion"
+elif has_settings $to/stanchion.conf; then
     cmp -s stanchion.conf $to/stanchion.conf || echo "$to/stanchion.conf stays as it is; change settings there."
     echo "$name has its certificates and the list of members."
 else
+    data=$(setting DATA_DIR)
+    [ ! -d "$data/member" ] || echo "$name continues with the keys, users and passwords in $data. For a new cluster, stop it and move that away."
     copy root 644 stanchion.conf
     systemctl --quiet enable stanchion
     # The service is ready only when the other members run.

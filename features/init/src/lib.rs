@@ -74,6 +74,16 @@ enum Later {
         #[arg(value_name = "NAME=HOST")]
         member: Member,
     },
+    /// Add an encrypted continuous backup to a cluster that has none
+    #[command(after_help = "Example: stanchion init backup /mnt/backup")]
+    Backup {
+        /// Directory that all machines mount, or bucket
+        #[arg(value_name = "URL", value_parser = settings::backup_target)]
+        to: String,
+        /// File with the credentials for the bucket; each member gets a copy
+        #[arg(long, value_name = "FILE")]
+        backup_credentials_file: Option<PathBuf>,
+    },
     /// Renew all certificates with their present keys, and give each member the list in admin/members
     #[command(after_help = "Example: stanchion init renew")]
     Renew,
@@ -100,7 +110,7 @@ pub fn run(init: &Init) -> Result<String> {
     };
     ensure!(
         init.members.is_empty() && init.backup_to.is_none(),
-        "a list of members and --backup-to are only for a new cluster; omit them"
+        "a list of members and --backup-to are only for a new cluster; omit them, or use: stanchion init backup URL"
     );
     let mut cluster = Cluster::open(&init.dir)?;
     Ok(match later {
@@ -108,6 +118,11 @@ pub fn run(init: &Init) -> Result<String> {
         Later::Member { member } => {
             cluster.add_member(member)?;
             steps::member(&init.dir, member, &cluster.members)
+        }
+        Later::Backup { to, backup_credentials_file } => {
+            let backup = Backup::new(to, backup_credentials_file.as_deref())?;
+            cluster.add_backup(&backup)?;
+            steps::backup(&init.dir, &cluster.members, &backup)
         }
         Later::Renew => steps::renewed(&init.dir, &cluster.renew()?, &cluster.members),
     })

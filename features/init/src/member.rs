@@ -68,9 +68,9 @@ impl FromStr for Member {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Member, String> {
-        let (own_name, own_host) = text
-            .split_once('=')
-            .ok_or("expected a member such as a=10.0.0.1, or one of the commands client, member and renew")?;
+        let (own_name, own_host) = text.split_once('=').ok_or(
+            "expected a member such as a=10.0.0.1, or one of the commands client, member, backup and renew",
+        )?;
         if [ADMIN, CLIENTS, DEPLOY].iter().any(|folder| folder.eq_ignore_ascii_case(own_name)) {
             return Err(format!("{own_name} is the name of another folder or script; choose another one"));
         }

@@ -23,6 +23,16 @@ impl Backup {
         );
         Ok(Backup { to: to.to_owned(), credentials: credentials_file.map(read).transpose()? })
     }
+
+    /// Returns the lines for the end of a settings file.
+    pub(crate) fn settings(&self) -> String {
+        let mut text =
+            format!("\nETCD_BACKUP_TO={}\nETCD_BACKUP_KEY_FILE={}\n", self.to, installed("backup.keys"));
+        if self.credentials.is_some() {
+            text += &format!("ETCD_BACKUP_CREDENTIALS_FILE={}\n", installed("backup.credentials"));
+        }
+        text
+    }
 }
 
 /// Checks the value of `--backup-to`. systemd and the script `install` must read the same value from the settings.
@@ -75,14 +85,12 @@ pub(crate) fn own(member: &Member) -> String {
 
 /// Returns the settings that all members share.
 pub(crate) fn common(backup: Option<&Backup>) -> String {
-    let mut text = include_str!("common.conf").to_owned();
-    if let Some(Backup { to, credentials }) = backup {
-        text += &format!("\nETCD_BACKUP_TO={to}\nETCD_BACKUP_KEY_FILE={}\n", installed("backup.keys"));
-        if credentials.is_some() {
-            text += &format!("ETCD_BACKUP_CREDENTIALS_FILE={}\n", installed("backup.credentials"));
-        }
-    }
-    text
+    include_str!("common.conf").to_owned() + &backup.map(Backup::settings).unwrap_or_default()
+}
+
+/// Tells whether the text of a settings file names a backup.
+pub(crate) fn has_backup(text: &str) -> bool {
+    text.lines().any(|line| line.trim_start().starts_with("ETCD_BACKUP_TO="))
 }
 
 /// Returns the shell commands with which `ctl` reaches the cluster as `root`.

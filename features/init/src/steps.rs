@@ -32,7 +32,7 @@ pub(crate) fn created(dir: &Path, members: &[Member], backup: Option<&Backup>) -
     );
     text += &match backup {
         Some(backup) => format!("  {}\n", verification(first, backup)),
-        None => "Without --backup-to, the cluster has no backup.\n".to_owned(),
+        None => "The cluster has no backup. To add one: stanchion init backup URL\n".to_owned(),
     };
     text + &format!(
         "\nThe console is at {}/console/, for root with the password in {}.\n\
@@ -85,6 +85,22 @@ pub(crate) fn member(dir: &Path, member: &Member, members: &[Member]) -> String 
         member.host,
         path(dir, DEPLOY),
         path(&dir.join(ADMIN), "env"),
+    )
+}
+
+/// `members` is not empty.
+pub(crate) fn backup(dir: &Path, members: &[Member], backup: &Backup) -> String {
+    let hosts: Vec<&str> = members.iter().map(|member| member.host.as_str()).collect();
+    let mount = backup.credentials.is_none().then(|| format!("Mount {} on each machine. ", backup.to));
+    format!(
+        "Wrote {}. Keep a copy in a safe place: without it, the backup cannot be read.\n\
+         {}These commands install it, restart one member after the other, and verify the backup:\n  \
+         {}\n  for host in {}; do ssh -t $host sudo systemctl restart stanchion || break; done\n  {}\n",
+        path(&dir.join(ADMIN), "backup.keys"),
+        mount.unwrap_or_default(),
+        path(dir, DEPLOY),
+        hosts.join(" "),
+        verification(&members[0], backup),
     )
 }
 

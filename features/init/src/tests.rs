@@ -201,8 +201,8 @@ fn deploy_gives_the_list_first_to_a_member_that_leaves() {
     let (parent, dir) = created();
     fs::write(dir.join("admin/members"), "a=https://10.0.0.1:2380\n").unwrap();
     init(&parent, "renew").unwrap();
-    // This ssh reaches no machine. It records each call, and fails for c.
-    let ssh = "#!/bin/sh\necho \"$*\" >>calls\ncat >/dev/null\n[ \"$1\" != 10.0.0.3 ] && echo copy\n";
+    // This ssh reaches no machine. It finds no settings, records each other call, and fails for c.
+    let ssh = "#!/bin/sh\n[ $1 != -n ] || exit 0\necho \"$*\" >>calls\ncat >/dev/null\n[ \"$1\" != 10.0.0.3 ] && echo copy\n";
     crate::folder::write(&dir.join("ssh"), ssh, crate::folder::EXECUTABLE).unwrap();
     let deploy = || {
         fs::write(dir.join("calls"), "").unwrap();
@@ -233,6 +233,175 @@ fn deploy_gives_the_list_first_to_a_member_that_leaves() {
     assert!(!deploy().1.contains("10.0.0.1"));
 }
 
+/// Functions that stand for the programs that need root or a network. Each machine is a folder below `machines`, and one without a folder
+/// does not answer. `ssh` runs its command and the script `install` with the paths of that folder.
+const MACHINES: &str = r#"
+    id() { echo 0; }
+    chown() { :; }
+    runuser() { :; }
+    install() { shift 4 && cp "$@"; }
+    systemctl() { [ "$1" != show ] || cat "$root/environment"; }
+    sh() (script=$1 && shift && cd "${script%/*}" && eval "$(sed -e '/^cd /d' -e "$paths" install)")
+    ssh() (
+        while [ $# -gt 2 ]; do shift; done
+        root=$MACHINES/$1
+        [ -d "$root" ] || exit 255
+        paths="s|/etc/|$root/etc/|g"
+        eval "$(printf '%s\n' "$2" | sed "$paths")"
+    )
+    . "$0"
+"#;
+
+/// A directory of `init` with the machines 10.0.0.1 to 10.0.0.4, which have the package.
+struct Site(TempDir);
+
+impl Site {
+    fn new() -> Site {
+        let site = Site(TempDir::new().unwrap());
+        init(&site.0, "a=10.0.0.1 b=10.0.0.2 c=10.0.0.3").unwrap();
+        (1..=4).for_each(|machine| site.renew(machine));
+        site
+    }
+
+    fn folder(&self, file: &str) -> PathBuf {
+        self.0.path().join("cluster").join(file)
+    }
+
+    fn machine(&self, number: u8) -> PathBuf {
+        self.0.path().join(format!("machines/10.0.0.{number}"))
+    }
+
+    fn settings(&self, machine: u8) -> PathBuf {
+        self.machine(machine).join("etc/stanchion/stanchion.conf")
+    }
+
+    /// Replaces a machine by a new one.
+    fn renew(&self, machine: u8) {
+        _ = fs::remove_dir_all(self.machine(machine));
+        append(&self.settings(machine), "#ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380\n");
+        append(&self.machine(machine).join("environment"), "ETCD_NAME=host DAEMON_ARGS=\n");
+    }
+
+    /// Runs `deploy`, and returns its output or its complaints.
+    fn deploy(&self, names: &[&str]) -> Result<String, String> {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", MACHINES]).arg(self.folder("deploy")).args(names);
+        let output = shell.env("MACHINES", self.0.path().join("machines")).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+}
+
+fn append(file: &Path, text: &str) {
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(file, fs::read_to_string(file).unwrap_or_default() + text).unwrap();
+}
+
+const QUOTA: &str = "ETCD_QUOTA_BACKEND_BYTES=8GiB\n";
+
+#[test]
+fn a_new_machine_begins_only_with_the_settings_of_a_member() {
+    let site = Site::new();
+    site.deploy(&[]).unwrap();
+    for machine in 1..=3 {
+        append(&site.settings(machine), QUOTA);
+        append(&site.settings(machine), &format!("ETCD_LISTEN_METRICS_URLS=http://10.0.0.{machine}:2381\n"));
+    }
+    // A renewal keeps the changed settings.
+    site.deploy(&[]).unwrap();
+    assert!(fs::read_to_string(site.settings(1)).unwrap().contains(&format!("\n{QUOTA}")));
+
+    // One machine is lost, one is replaced and one is added.
+    fs::remove_dir_all(site.machine(1)).unwrap();
+    site.renew(3);
+    init(&site.0, "member d=10.0.0.4").unwrap();
+    for (name, machine) in [("c", 3), ("d", 4)] {
+        let before = files(&site.machine(machine));
+        let refusal = site.deploy(&[name]).unwrap_err();
+        assert!(
+            refusal.contains(&format!("has:\n    {QUOTA}  Only {name} has:\n    nothing\n")),
+            "{refusal}"
+        );
+        assert!(files(&site.machine(machine)) == before);
+        append(&site.folder(name).join("stanchion.conf"), QUOTA);
+        assert!(site.deploy(&[name]).unwrap().contains("is starting"));
+    }
+}
+
+#[test]
+fn removed_settings_and_those_of_the_unit_count_for_a_new_machine() {
+    let site = Site::new();
+    site.deploy(&["a"]).unwrap();
+    append(&site.machine(1).join("environment"), &format!("ETCD_FORCE_NEW_CLUSTER=true {QUOTA}"));
+    append(&site.settings(1), "ETCD_AUTO_COMPACTION_RETENTION=\n");
+    let expected =
+        format!("has:\n    {QUOTA}  Only d has:\n    ETCD_AUTO_COMPACTION_RETENTION=1h\n  Correct");
+    // The only member is one that leaves.
+    init(&site.0, "member d=10.0.0.4").unwrap();
+    fs::write(site.folder("admin/members"), "d=https://10.0.0.4:2380\n").unwrap();
+    init(&site.0, "renew").unwrap();
+    let refusal = site.deploy(&[]).unwrap_err();
+    assert!(refusal.contains(&expected), "{refusal}");
+
+    fs::remove_dir_all(site.machine(1)).unwrap();
+    assert!(site.deploy(&[]).unwrap().contains("settings of the other members are unknown"));
+}
+
+#[test]
+fn install_names_each_file_with_former_settings() {
+    let site = Site::new();
+    let etc = site.machine(1).join("etc");
+    append(&etc.join("systemd/system/stanchion.service.d/memory.conf"), "[Service]\nMemoryMax=8G\n");
+    for (file, text) in [
+        ("stanchion/stanchion.conf", QUOTA),
+        ("stanchion/replaced-etcd.conf", QUOTA),
+        ("systemd/system/etcd.service", "[Service]\n"),
+        ("systemd/system/etcd.service.d/quota.conf", "Environment=\"ETCD_QUOTA_BACKEND_BYTES=1000\"\n"),
+        ("systemd/system/etcd.service.d/file.conf", "EnvironmentFile=/etc/default/etcd\n"),
+        ("systemd/system/stanchion.service.d/flags.conf", "ExecStart=\n"),
+        ("systemd/system/stanchion.service.d/refused.conf", "AssertPathExists=!/refused.conf\n"),
+    ] {
+        append(&etc.join(file), text);
+        let refusal = site.deploy(&["a"]).unwrap_err();
+        assert!(refusal.contains(&format!("away: {}\n", etc.join(file).display())), "{refusal}");
+        assert!(!etc.join("stanchion/peer-key.pem").exists());
+        fs::remove_file(etc.join(file)).unwrap();
+    }
+    // The manual tells to erase this folder on a machine that has left.
+    fs::remove_dir_all(etc.join("stanchion")).unwrap();
+    assert!(site.deploy(&["a"]).unwrap().contains("a is starting"));
+}
+
+#[test]
+fn a_later_backup_reaches_all_machines_and_keeps_their_settings() {
+    let site = Site::new();
+    site.deploy(&[]).unwrap();
+    let archive = site.0.path().join("archive");
+    let line = format!("backup {}", archive.display());
+    init(&site.0, &line).unwrap();
+    let before = files(&site.folder(""));
+    init(&site.0, &line).unwrap();
+    assert!(files(&site.folder("")) == before);
+    assert!(site.deploy(&[]).unwrap_err().contains("archive is missing"));
+
+    fs::create_dir(&archive).unwrap();
+    append(&site.settings(1), "ETCD_LOG_LEVEL=debug");
+    assert_eq!(site.deploy(&[]).unwrap().matches("has the settings of the backup").count(), 3);
+    init(&site.0, "member d=10.0.0.4").unwrap();
+    site.deploy(&[]).unwrap();
+    for machine in 1..=4 {
+        let folder = site.machine(machine).join("etc/stanchion");
+        assert_eq!(Path::new(&config(&folder).backup.unwrap().to), archive);
+        assert_eq!(fs::read(folder.join("backup.keys")).unwrap(), before[&site.folder("admin/backup.keys")]);
+        let text = fs::read_to_string(site.settings(machine)).unwrap();
+        assert_eq!(text.matches("ETCD_BACKUP_TO").count(), 1);
+        assert_eq!(text.contains("\nETCD_LOG_LEVEL=debug\n"), machine == 1);
+    }
+
+    fs::write(site.machine(2).join("etc/stanchion/backup.keys"), "changed\n").unwrap();
+    assert!(site.deploy(&["b"]).unwrap().contains("backup.keys differs from the folder of b"));
+}
+
 #[test]
 fn only_the_first_members_may_found_a_cluster() {
     let (parent, dir) = created();
@@ -257,6 +426,7 @@ fn a_refused_command_changes_nothing() {
         ("member A=10.0.0.9", "two members have the name"),
         ("member d=10.0.0.1", "a and d have the host"),
         ("--backup-to /mnt/other renew", "only for a new cluster"),
+        ("backup /mnt/other", "has another backup"),
         ("renew", "c/peer.pem"),
     ] {
         let refusal = init(&parent, line).unwrap_err();
