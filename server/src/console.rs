@@ -28,6 +28,8 @@ fn backup(config: &Config, settings: &config::Backup) -> Result<Backup> {
     let config::Backup { to, key_file, credentials_file, .. } = settings;
     let lineage = LineageFile::new(Arc::new(RealDisk), &Layout::new(&config.data_dir, Some(&config.wal_dir)));
     let (target, keys) = open_archive("--backup-to", to, key_file.as_deref(), credentials_file.as_deref())?;
+    let (url, tls) = (config.advertise_client_urls.first().map(ToString::to_string), &config.client_tls);
     Ok(Backup::new(to.clone(), Objects::new(target, keys), lineage)
+        .with_connection(url, [&tls.trusted_ca_file, &tls.cert_file, &tls.key_file].map(AsRef::as_ref))
         .with_files(key_file.as_deref(), credentials_file.as_deref()))
 }

@@ -49,7 +49,7 @@ function timeline({ periods, at_ms: now }) {
     svg("text", { y: 30 }, at(from)), svg("text", { x: "100%", y: 30, "text-anchor": "end" }, at(now)));
 }
 
-/** Creates the card of the archive. Calls `named` with the flags that open it. */
+/** Creates the card of the archive. Calls `named` with the flags that open it, and the member's own connection. */
 function archive({ session, signal, fail }, named) {
   const state = h("div", null, h("p", { class: "weak" }, "Loading…"));
   const commands = h("div");
@@ -72,7 +72,7 @@ function archive({ session, signal, fail }, named) {
       const { to, listing, leads, verified_seconds: verified } = backup, found = listing?.periods ?? [];
       const files = Object.entries({ from: to, "key-file": backup.key_file, "credentials-file": backup.credentials_file });
       const flags = files.filter(([, value]) => value).map(([name, value]) => flag(name, value)).join(" ");
-      named(flags);
+      named({ flags, connection: backup.connection });
       patch(state, h("p", { class: "verdict" }, badge(title, level), ` ${text}`), fix && remedy(session, fix, "the backup"),
         listing?.problems?.length > 0 && h("ul", { class: "error" }, listing.problems.map((problem) => h("li", null, sentence(problem)))),
         to && facts([["Archive", h("code", null, to)], ["Read back by the leader", !leads ? "shown in the leader's console" : verified === null ? "not yet" : `up to ${duration(verified)} ago`]]),

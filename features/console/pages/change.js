@@ -49,13 +49,14 @@ export function selection(keys) {
 /**
  * Asks for a confirmation. `act` makes the change and may report its progress. Resolves to whether it was made.
  * `content` is a list of elements. `command` is a text, or a function if it depends on what the user types. It may be missing.
+ * `difference` tells what the command does differently.
  */
-export function ask({ title, text, content = [], command: line, label, dangerous, act }) {
+export function ask({ title, text, content = [], command: line, difference, label, dangerous, act }) {
   const message = h("p", { role: "status" });
   const commands = h("div");
   const show = () => {
     const typed = typeof line === "function" ? line() : line;
-    patch(commands, typed && [h("p", { class: "weak" }, "The same on a terminal:"), command(typed)]);
+    patch(commands, typed && [h("p", { class: "weak" }, difference ? `On a terminal, where it ${difference}:` : "The same on a terminal:"), command(typed)]);
   };
   return new Promise((resolve) => {
     let changed = false;

@@ -5,8 +5,8 @@ import { connection } from "./commands.js";
 import { badge, button, card, command, h, patch } from "./dom.js";
 import { counted, sentence } from "./text.js";
 
-/** A command in a remedy. It ends at a punctuation mark. */
-const COMMAND = /((?:stanchion ctl|systemctl|journalctl|chown|chmod)(?: [^\s,;().]+(?:[.,][^\s,;().]+)*)+)/;
+/** A command in a remedy. It ends at a comment, or at a punctuation mark outside of quotes. */
+const COMMAND = /((?:stanchion ctl|systemctl|journalctl|chown|chmod)(?: (?:'[^']*'|\\'|[^\s,;().'#`]|[.,](?=[^\s,;()]))+)+)/;
 const LEVELS = { error: "bad", warning: "warning" };
 
 /** Adds the flags of the connection to a command. One that names its endpoints keeps them. */
@@ -18,7 +18,7 @@ function addressed(session, text) {
 /** Shows a remedy as text and commands. Each command has a button that copies it. */
 export const remedy = (session, text, subject) => text.split(COMMAND).map((part, place) => {
   if (place % 2) return command(addressed(session, part), `Command ${(place + 1) / 2} for ${subject}`);
-  const words = part.replace(/^[\s,;.)]+|[\s(]+$/g, "");
+  const words = part.replace(/^[\s,;.)#]+|[\s(]+$/g, "");
   return words && h("p", null, sentence(words));
 });
 

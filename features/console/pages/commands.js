@@ -11,7 +11,8 @@ const FILES = "stanchion-tls-files";
 function quote(bytes) {
   if (bytes.includes(0) || bytes.length > ARGUMENT_MAX) return null;
   const text = utf8(bytes);
-  if (text !== null && /^[A-Za-z0-9_@%+=:,./-]+$/.test(text)) return text;
+  // zsh replaces a word that begins with `=`.
+  if (text !== null && /^(?!=)[A-Za-z0-9_@%+=:,./-]+$/.test(text)) return text;
   if (text !== null && !HIDDEN.test(text.replaceAll("\n", ""))) return `'${text.replaceAll("'", "'\\''")}'`;
   const letter = (byte) => byte > 31 && byte < 127 && byte !== 39 && byte !== 92 ? String.fromCharCode(byte) : `\\x${hex(byte)}`;
   return `$'${Array.from(bytes, letter).join("")}'`;
@@ -26,9 +27,9 @@ export function tlsFiles(session) {
 
 export const setTlsFile = (flag, file) => localStorage.setItem(`${FILES}-${flag}`, file);
 
-/** Returns the flags with which a tool reaches this member as this user. */
-export function connection(session) {
-  const flags = Object.entries({ endpoints: location.origin, ...tlsFiles(session), user: session.user });
+/** Returns the flags with which a tool reaches this member as this user. `own` has the values that differ on the member's machine. */
+export function connection(session, own) {
+  const flags = Object.entries({ endpoints: location.origin, ...tlsFiles(session), ...own, user: session.user });
   return flags.filter(([, value]) => value).map(([flag, value]) => `--${flag}=${quote(encode(value))}`).join(" ");
 }
 
@@ -36,11 +37,11 @@ export function connection(session) {
 export function shell(words, args = []) {
   const quoted = args.map(quote);
   if (quoted.includes(null)) return "# A shell cannot pass these bytes as an argument, because they contain the byte 0 or are too many.";
-  const end = args.some((arg) => arg[0] === 45 || !arg.length) ? ["--"] : [];
+  const end = args.some((arg) => arg[0] === 45) ? ["--"] : [];
   return [...words, ...end, ...quoted].join(" ");
 }
 
-export const etcdctl = (session, words, args) => shell(["etcdctl", connection(session), ...words], args);
-export const ctl = (session, words, args) => shell(["stanchion ctl", connection(session), ...words], args);
+/** Creates a command of `stanchion ctl`. etcd's own client refuses the flags of the connection if the shell has their variables. */
+export const ctl = (session, words, args, own) => shell(["stanchion ctl", connection(session, own), ...words], args);
 /** Creates a flag with a value that a shell must not interpret. */
 export const flag = (name, value) => `--${name}=${quote(encode(value))}`;

@@ -4,7 +4,7 @@ import { mayRead } from "./access.js";
 import { call, change } from "./api.js";
 import { LISTED, affected, ask } from "./change.js";
 import { code } from "./code.js";
-import { etcdctl } from "./commands.js";
+import { ctl } from "./commands.js";
 import { difference } from "./diff.js";
 import { h, input, labelled } from "./dom.js";
 import { forms } from "./forms.js";
@@ -35,7 +35,8 @@ function replace(session, key, seen, value, { content, ...question }) {
       h("p", { class: "choice" }, labelled("Replace that change", overwrites).reverse()));
     throw new Error("Nothing was written, because the key has changed since you opened it.");
   };
-  return ask({ ...question, content: [content, conflict], command: () => etcdctl(session, seen ? ["put", "--ignore-lease"] : ["put"], [key, value()]), act });
+  const command = () => ctl(session, seen ? ["put", "--ignore-lease"] : ["put"], [key, value()]);
+  return ask({ ...question, content: [content, conflict], command, difference: "also replaces a change of another client", act });
 }
 
 /** Returns why bytes are no JSON, or null. */
@@ -79,7 +80,8 @@ export async function create(session, suggested) {
   const isCreated = await ask({
     title: "New key",
     content: [labelled("Key", key), labelled("Value", value)],
-    command: () => etcdctl(session, ["put"], [keyBytes(key.value), encode(value.value)]),
+    command: () => ctl(session, ["put"], [keyBytes(key.value), encode(value.value)]),
+    difference: "also replaces an existing key",
     label: "Put",
     act: async () => {
       const name = base64Of(keyBytes(key.value));
@@ -104,5 +106,5 @@ export async function remove(session, range, words, key) {
   } catch (error) {
     content = h("p", { class: "error" }, error.message);
   }
-  return ask({ title, content, command: etcdctl(session, words, [key]), label: "Delete", dangerous: true, act: () => change("kv/deleterange", range) });
+  return ask({ title, content, command: ctl(session, words, [key]), label: "Delete", dangerous: true, act: () => change("kv/deleterange", range) });
 }

@@ -3,7 +3,7 @@
 import { mayWrite } from "./access.js";
 import { call, change, data, repeat } from "./api.js";
 import { affected, ask } from "./change.js";
-import { etcdctl } from "./commands.js";
+import { ctl } from "./commands.js";
 import { bar, button, card, h, patch, weak } from "./dom.js";
 import { keyLabel } from "./label.js";
 import { table } from "./table.js";
@@ -25,7 +25,7 @@ export function leases(main, { argument, session, signal, fail }) {
     title: `Revoke the lease ${lease.id}?`,
     text: lease.key_count ? `This deletes ${counted(lease.key_count, "key")}:` : "It has no keys.",
     content: lease.key_count > 0 && affected(lease.keys, lease.key_count),
-    command: etcdctl(session, ["lease", "revoke"], [encode(lease.id)]),
+    command: ctl(session, ["lease", "revoke"], [encode(lease.id)]),
     label: "Revoke",
     dangerous: true,
     act: () => change("lease/revoke", { ID: leaseId(lease.id) }),

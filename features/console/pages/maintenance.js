@@ -2,14 +2,14 @@
 
 import { change, changeStream } from "./api.js";
 import { ask } from "./change.js";
-import { etcdctl } from "./commands.js";
+import { ctl } from "./commands.js";
 import { button, h } from "./dom.js";
 import { bytesOf, size } from "./text.js";
 
 export const leadership = (session, member) => button("Make leader", () => ask({
   title: `Make ${member.name} the leader?`,
   text: "Writes pause for a moment.",
-  command: etcdctl(session, ["move-leader", member.id]),
+  command: ctl(session, ["move-leader", member.id]),
   label: "Make leader",
   act: () => change("maintenance/transfer-leadership", { targetID: BigInt(`0x${member.id}`).toString() }),
 }), { class: "small" });
@@ -17,7 +17,7 @@ export const leadership = (session, member) => button("Make leader", () => ask({
 export const defragmentation = (session) => button("Defragment this member", () => ask({
   title: "Defragment this member?",
   text: "Free space of the database goes back to the file system.",
-  command: etcdctl(session, ["defrag"]),
+  command: ctl(session, ["defrag"]),
   label: "Defragment",
   act: () => change("maintenance/defragment"),
 }), { class: "small" });
@@ -25,7 +25,7 @@ export const defragmentation = (session) => button("Defragment this member", () 
 export const snapshot = (session) => button("Download a snapshot", () => ask({
   title: "Download a snapshot?",
   text: "The file contains all keys, users and password hashes. Keep it in a safe place.",
-  command: etcdctl(session, ["snapshot", "save", "snapshot.db"]),
+  command: ctl(session, ["snapshot", "save", "snapshot.db"]),
   label: "Download",
   act: download,
 }), { class: "small" });

@@ -50,9 +50,10 @@ async function restorable(session, range, revision, seen, signal) {
 }
 
 /** Whether `ctl undo` restores only keys of this deletion. It takes a prefix, so the deletion must have had all keys below it. */
-async function hasCommand(session, { prefix, revision, keys }, signal) {
+async function hasCommand(session, { prefix, revision, keys, hasRecord }, signal) {
   const range = prefixRange(prefix);
-  if (!mayRead(session, range) || !mayWrite(session, range)) return false;
+  // Without the v2 API, the command also restores records.
+  if (hasRecord || !mayRead(session, range) || !mayWrite(session, range)) return false;
   return Number((await call("kv/range", { ...range, revision: revision - 1, count_only: true, serializable: true }, signal)).count) === keys;
 }
 
@@ -123,7 +124,7 @@ async function undo(deletion, session, signal) {
     outcome.expiring && `${number(outcome.expiring)} skipped, because a TTL of the v2 API cannot be restored.`].filter(Boolean).join(" ");
 }
 
-/** Creates the card with the deletions below the prefix `argument`. `setArchive` takes the flags that open the backup. */
+/** Creates the card with the deletions below the prefix `argument`. `setArchive` takes the `flags` that open the backup, and the member's own `connection`. */
 export function deletions({ argument, session, signal, fail }) {
   const prefix = keyBytes(argument);
   const state = h("p", { class: "weak", role: "status" });
@@ -157,8 +158,9 @@ export function deletions({ argument, session, signal, fail }) {
   signal.addEventListener("abort", () => searching.abort());
 
   function drawOlder() {
-    patch(older, compacted > 0 && archive && [h("p", { class: "weak" }, "On this member's machine, this command finds older deletions in the archive, with their times:"),
-      command(ctl(session, ["undo", archive], [prefix]), "Command that searches the archive")]);
+    patch(older, compacted > 0 && archive?.flags && [
+      h("p", { class: "weak" }, "On this member's machine, and as its user or root, this command lists the deletions of the last 24 hours with their times:"),
+      command(ctl(session, ["undo", archive.flags], [prefix], archive.connection), "Command that searches the archive")]);
   }
 
   async function find() {
@@ -176,6 +178,7 @@ export function deletions({ argument, session, signal, fail }) {
           last: atob(kv.key) > atob(known.last) ? kv.key : known.last,
           prefix: commonPrefix(known.prefix, key),
           keys: known.keys + 1,
+          hasRecord: known.hasRecord || isRecord(kv.key),
           isWritable: known.isWritable || mayWrite(session, { key: kv.key }),
         });
       }
@@ -203,5 +206,5 @@ export function deletions({ argument, session, signal, fail }) {
 
   form.append(list.filter);
   find();
-  return { element: card("Undo a deletion", form, state, result, list.element, older), setArchive: (flags) => drawOlder(archive = flags) };
+  return { element: card("Undo a deletion", form, state, result, list.element, older), setArchive: (found) => drawOlder(archive = found) };
 }

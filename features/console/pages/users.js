@@ -3,7 +3,7 @@
 import { mayAdminister } from "./access.js";
 import { change, data } from "./api.js";
 import { ask } from "./change.js";
-import { etcdctl } from "./commands.js";
+import { ctl } from "./commands.js";
 import { badge, button, card, h, input, labelled, weak } from "./dom.js";
 import { ordered } from "./label.js";
 import { table } from "./table.js";
@@ -29,7 +29,7 @@ const secret = () => input("new-password", { type: "password", autocomplete: "ne
 function dialogs(session) {
   const confirm = (title, path, describe, more) => ask({
     title,
-    command: () => etcdctl(session, describe().words, describe().args.map((arg) => typeof arg === "string" ? encode(arg) : arg)),
+    command: () => !describe().lacksCommand && ctl(session, describe().words, describe().args.map((arg) => typeof arg === "string" ? encode(arg) : arg)),
     act: () => change(`auth/${path}`, describe().request),
     ...more,
   });
@@ -42,6 +42,8 @@ function dialogs(session) {
         words: ["user", "add", ...password.value ? [] : ["--no-password"]],
         args: [name.value],
         request: { name: name.value, password: password.value, options: { no_password: !password.value } },
+        // The command would take the text after a colon as the password.
+        lacksCommand: password.value && name.value.includes(":"),
       }), { label: "Add", content: [labelled("Name", name), labelled("Password; empty for a user with a certificate", password)] });
     },
     setPassword(name) {

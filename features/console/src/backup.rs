@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use stanchion_backup::archive::{Archive, Period};
 use stanchion_backup::archiver::Refusal;
 use stanchion_backup::lineage::{Lineage, LineageFile};
@@ -34,6 +34,8 @@ pub struct Backup {
     address: String,
     key_file: Option<String>,
     credentials_file: Option<String>,
+    /// Flags with which `ctl` reaches the member from its own machine.
+    connection: Map<String, Value>,
     objects: Objects,
     lineage: LineageFile,
     state: Arc<Mutex<State>>,
@@ -53,13 +55,33 @@ impl Backup {
     pub fn new(address: String, objects: Objects, lineage: LineageFile) -> Backup {
         let address = if address.contains("://") { address } else { absolute(Path::new(&address)) };
         let objects = objects.with_requests(REQUESTS);
-        Backup { address, key_file: None, credentials_file: None, objects, lineage, state: Arc::default() }
+        Backup {
+            address,
+            key_file: None,
+            credentials_file: None,
+            connection: Map::new(),
+            objects,
+            lineage,
+            state: Arc::default(),
+        }
     }
 
     /// Names the files with keys and credentials, for the commands that the console offers.
     #[must_use]
     pub fn with_files(self, keys: Option<&Path>, credentials: Option<&Path>) -> Backup {
         Backup { key_file: keys.map(absolute), credentials_file: credentials.map(absolute), ..self }
+    }
+
+    /// Names a client URL of the member, and its trusted authority, certificate and key. The command that searches the archive runs on
+    /// the member's machine, which lacks the user's address and files. Without a trusted authority, clients need no certificate.
+    #[must_use]
+    pub fn with_connection(mut self, url: Option<String>, files: [&Path; 3]) -> Backup {
+        self.connection.extend(url.map(|url| ("endpoints".to_owned(), url.into())));
+        if files.iter().all(|file| !file.as_os_str().is_empty()) {
+            let flags = ["cacert", "cert", "key"].into_iter().zip(files);
+            self.connection.extend(flags.map(|(flag, file)| (flag.to_owned(), absolute(file).into())));
+        }
+        self
     }
 
     /// Begins a listing if one is due. Returns a receiver that is closed at its end.
@@ -163,6 +185,7 @@ impl Shared {
             "to": backup.address,
             "key_file": backup.key_file,
             "credentials_file": backup.credentials_file,
+            "connection": backup.connection,
             "listing": state.last.as_ref().map(|(listing, _)| listing),
             "listing_seconds": state.running.map(|began| began.elapsed().as_secs()),
             "leads": standing.leader == standing.member_id,

@@ -1,4 +1,4 @@
-// Tests the changes of the console: each button has the effect of the command that its dialog shows. etcdctl runs that command.
+// Tests the changes of the console: each button has the effect of the command that its dialog shows.
 'use strict';
 const { execFileSync } = require('child_process');
 const { copyFileSync, rmSync } = require('fs');
@@ -83,6 +83,21 @@ exports.judge = async (page, browser, settings, tools) => {
     await page.getByRole('row', { name: `/app/undone/a 3 ${Number(header.revision).toLocaleString('en-US')}` }).getByRole('button', { name: 'Undo' }).click();
     await dialog.getByText('Restore 2 keys?').waitFor();
   }, 'Restore', async () => (await Promise.all(['a', 'b', 'c'].map((name) => get(page, `/app/undone/${name}`)))).join(), 'old a,new,old c'));
+
+  await check('the command that searches the archive runs on the member\'s machine', async () => {
+    await put(page, '/app/archived', 'value');
+    await api(page, 'kv/deleterange', { key: encode('/app/archived') });
+    await api(page, 'kv/compaction', { revision: (await put(page, '/app/put', 'later')).header.revision });
+    // The browser reaches the member under another name, as through a tunnel.
+    const context = await browser.newContext({ ignoreHTTPSErrors: true });
+    const other = await context.newPage();
+    await open(other, { url: first.url.replace('127.0.0.1', 'localhost') }, 'backup');
+    const command = await other.getByRole('region', { name: 'Command that searches the archive' }).innerText();
+    await context.close();
+    same(command.split(' ')[2], `--endpoints=${first.url}`);
+    // The user adds flags at the end.
+    await until(() => run(`${command} --all`).includes('/app/archived'), true);
+  });
 
   /** Makes a change of users or roles in both ways. `reverse` is the call that takes it back, and `read` returns its effect. */
   const administer = (name, { reverse, row, action, fill, label, read, expected }) => check(`${name} as by its command`, () => both(async () => {
@@ -186,7 +201,7 @@ exports.judge = async (page, browser, settings, tools) => {
       await page.keyboard.press('Tab');
       order.push((await focused()).split(' ')[0]);
     }
-    same(order.join(), 'new-value,etcdctl,Copy,Put,Cancel');
+    same(order.join(), 'new-value,stanchion,Copy,Put,Cancel');
     await dialog.getByLabel('Key').focus();
     await page.keyboard.press('Enter');
     await dialog.waitFor({ state: 'detached' });

@@ -190,6 +190,36 @@ exports.judge = async (page, browser, settings, tools) => {
     await api(page, 'auth/role/delete', { role: 'single' });
   });
 
+  await check('a dialog offers no command that does more than its button', async () => {
+    const keys = ['.etcd-v2/node/record', '.etcd-v2x'];
+    for (const key of keys) await put(page, key, '');
+    await api(page, 'kv/txn', { success: keys.map((key) => ({ request_delete_range: { key: encode(key) } })) });
+    await open(page, first, 'backup/.etcd-v2');
+    await page.getByRole('row', { name: '.etcd-v2/node/record 2' }).getByRole('button', { name: 'Undo' }).click();
+    await dialog.getByText('Restore 1 key?').waitFor();
+    same(await dialog.getByRole('region', { name: 'Command' }).count(), 0);
+    await click('Cancel');
+    await open(page, first, 'users');
+    await click('New user');
+    await dialog.getByLabel('Name').fill('system:node');
+    await dialog.getByRole('region', { name: 'Command' }).waitFor();
+    await dialog.getByLabel('Password').fill('secret');
+    await dialog.getByRole('region', { name: 'Command' }).waitFor({ state: 'detached' });
+    await click('Cancel');
+  });
+
+  await check('each command of a remedy is whole, and has no comment', async () => {
+    const remedies = ['stanchion ctl alarm disarm # only if it returns: stanchion ctl compact 5; stanchion ctl defrag --endpoints=http://a.b:1,http://c.d:1.',
+      "stop the member, then: chown -R --reference=./a.etcd ./a.etcd", "chmod 700 '/it'\\''s (a), b'"];
+    const found = await page.evaluate(async (texts) => {
+      const { remedy } = await import('/console/checks.js');
+      return texts.flatMap((text) => remedy({}, text, '')).filter(Boolean).map((part) => (part.querySelector('code') ?? part).textContent);
+    }, remedies);
+    const ctl = `stanchion ctl --endpoints=${first.url} --cacert=ca.crt`;
+    same(found.join('|'), [`${ctl} alarm disarm`, 'Only if it returns:', `${ctl} compact 5`, 'stanchion ctl --cacert=ca.crt defrag --endpoints=http://a.b:1,http://c.d:1',
+      'Stop the member, then:', 'chown -R --reference=./a.etcd ./a.etcd', remedies[2]].join('|'));
+  });
+
   await check('typed text survives the end of a token', async () => {
     await open(page, first, 'keys/%2Fundo%2F5');
     await click('Edit');

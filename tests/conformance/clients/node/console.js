@@ -93,9 +93,9 @@ async function get(page, key) {
   return kvs && Buffer.from(kvs[0].value ?? '', 'base64').toString();
 }
 
-/** Returns the arguments that a shell passes to etcdctl in some commands. */
+/** Returns the arguments that a shell passes to `stanchion ctl` in some commands. */
 const argumentsOf = (commands) =>
-  execFileSync('bash', ['-c', `etcdctl() { printf '%s\\0' "$@"; }\n${commands}`]).toString('latin1').split('\0').slice(0, -1)
+  execFileSync('bash', ['-c', `stanchion() { shift; printf '%s\\0' "$@"; }\n${commands}`]).toString('latin1').split('\0').slice(0, -1)
     .map((argument) => Buffer.from(argument, 'latin1'));
 
 async function judge(browser) {
@@ -249,8 +249,8 @@ async function judge(browser) {
     // A digit after an escape must not become part of it.
     const texts = Array.from({ length: 255 }, (_, byte) => [Buffer.of(byte + 1), Buffer.of(byte + 1, 48, 92, 39)]).flat();
     const commands = await page.evaluate(async (values) => {
-      const [{ bytesOf }, { etcdctl }] = [await import('/console/text.js'), await import('/console/commands.js')];
-      return values.map((value) => etcdctl({}, ['put'], [bytesOf(value)])).join('\n');
+      const [{ bytesOf }, { ctl }] = [await import('/console/text.js'), await import('/console/commands.js')];
+      return values.map((value) => ctl({}, ['put'], [bytesOf(value)])).join('\n');
     }, texts.map((text) => text.toString('base64')));
     const hex = (all) => all.map((bytes) => bytes.toString('hex')).join();
     const flags = [`--endpoints=${first.url}`, '--cacert=ca.crt', 'put', '--'];
