@@ -194,6 +194,8 @@ exports.judge = async (page, browser, settings, tools) => {
     await page.keyboard.press('Escape');
     await dialog.waitFor({ state: 'detached' });
     same(await focused(), 'New key');
+    // A closed dialog loses its role before its button accepts the next click.
+    await page.locator('button[aria-busy]').waitFor({ state: 'detached' });
     await page.keyboard.press('Enter');
     await page.keyboard.type('typed');
     const order = [];
