@@ -171,6 +171,9 @@ pub struct Scenario {
     /// Whether a leader renews leases without a read barrier after a confirmation by its majority, as the server does.
     #[serde(default)]
     pub confirmations: bool,
+    /// Whether the rounds that confirm reads may overlap, as in the server on a slow network.
+    #[serde(default)]
+    pub overlapping_reads: bool,
     /// Election timeout in ticks. Low values cause many elections.
     pub election_ticks: u32,
     /// Maximum duration of a log sync, in microseconds.
@@ -290,6 +293,7 @@ impl Scenario {
             compaction_rows: *random.pick(&[1, 10, 1000]),
             pre_vote: random.chance(0.6),
             confirmations: true,
+            overlapping_reads: Random::of(seed, "reads", 0).chance(0.25),
             election_ticks: *random.pick(&[3, 10, 10]),
             sync_us: *random.pick(&[200, 2_000, 20_000]),
             catch_up_bytes: *random.pick(&[0, 2 << 10, 16 << 10, 1 << 20]),

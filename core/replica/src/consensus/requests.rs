@@ -5,15 +5,27 @@
 //! Reads are confirmed in rounds: one confirmation of leadership serves all reads that wait when it begins.
 //! A round asks raft for a read index. A read that arrives later waits for the next round, because only a
 //! confirmation that began after the read is valid for it. A round may make several attempts with different
-//! ids. A response to any of them ends the round; responses to earlier rounds are ignored.
+//! ids. A response to any of them ends that round and the earlier ones; responses to ended rounds are ignored.
+//!
+//! On a slow network, rounds overlap, so that a read does not wait for the round before its own. The clock only decides
+//! when a round begins. It has no part in a confirmation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use stanchion_raft::{ConfChange, Entry, EntryType, Error, MemStorage, Message, RawNode, Role};
 
 use super::{Consensus, ConsensusError, Leadership};
+
+/// Shortest round trip at which rounds overlap. Below it, larger rounds save more time than earlier ones.
+const OVERLAP_FROM: Duration = Duration::from_millis(1);
+/// Maximum number of rounds that begin within a round trip.
+const ROUNDS_PER_TRIP: u32 = 8;
+/// Maximum number of running rounds. It limits the requests while nobody responds.
+const RUNNING_MAX: usize = 2 * ROUNDS_PER_TRIP as usize;
+/// Length of a period of [`RoundTrip`].
+const PERIOD: Duration = Duration::from_secs(1);
 
 /// Proposals that raft has not accepted yet.
 #[derive(Debug)]
@@ -102,7 +114,12 @@ pub(super) struct Reads<R> {
     attempts_made: u64,
     /// Reads for the next round.
     waiting: Vec<R>,
-    running: Option<Round<R>>,
+    /// Rounds without a response, the oldest first.
+    running: VecDeque<Round<R>>,
+    /// The last time of [`Consensus::set_time`].
+    now: Duration,
+    /// `None` before the first response.
+    round_trip: Option<RoundTrip>,
     /// Confirmed reads by the index that must be applied first.
     confirmed: BTreeMap<u64, Vec<R>>,
     /// Attempts made because a response was late.
@@ -114,6 +131,33 @@ struct Round<R> {
     reads: Vec<R>,
     attempts: Vec<Bytes>,
     ticks: u32,
+    began: Duration,
+}
+
+/// Durations of the shortest rounds in the last two periods with reads. A mean would take a busy processor for a slow
+/// network.
+#[derive(Clone, Copy, Debug)]
+struct RoundTrip {
+    previous: Duration,
+    current: Duration,
+    /// Start of the current period.
+    since: Duration,
+}
+
+impl RoundTrip {
+    /// Adds a round that has ended at `now`.
+    fn with(known: Option<RoundTrip>, took: Duration, now: Duration) -> RoundTrip {
+        match known {
+            Some(known) if now < known.since + PERIOD => {
+                RoundTrip { current: known.current.min(took), ..known }
+            }
+            _ => RoundTrip { previous: known.map_or(took, |known| known.current), current: took, since: now },
+        }
+    }
+
+    fn shortest(self) -> Duration {
+        self.previous.min(self.current)
+    }
 }
 
 impl<R> Reads<R> {
@@ -124,36 +168,45 @@ impl<R> Reads<R> {
             retry_ticks,
             attempts_made: 0,
             waiting: Vec::new(),
-            running: None,
+            running: VecDeque::new(),
+            now: Duration::ZERO,
+            round_trip: None,
             confirmed: BTreeMap::new(),
             late: 0,
         }
     }
 
-    /// Begins the next round if reads wait and no round is running. Returns the id of its first attempt.
+    /// Time at which the waiting reads get a round besides the running ones. `None` if they must wait for a response.
+    fn next_round(&self) -> Option<Duration> {
+        let (last, round_trip) = (self.running.back()?, self.round_trip?.shortest());
+        let overlaps = round_trip >= OVERLAP_FROM && self.running.len() < RUNNING_MAX;
+        (overlaps && !self.waiting.is_empty()).then(|| last.began + round_trip / ROUNDS_PER_TRIP)
+    }
+
+    /// Begins the next round if reads wait and it is due. Returns the id of its first attempt.
     fn begin(&mut self) -> Option<Bytes> {
-        if self.waiting.is_empty() || self.running.is_some() {
+        let is_due = self.running.is_empty() || self.next_round().is_some_and(|time| time <= self.now);
+        if self.waiting.is_empty() || !is_due {
             return None;
         }
         let reads = std::mem::take(&mut self.waiting);
-        self.running = Some(Round { reads, attempts: Vec::new(), ticks: 0 });
+        self.running.push_back(Round { reads, attempts: Vec::new(), ticks: 0, began: self.now });
         self.retry()
     }
 
-    /// Advances the time by one tick. Returns the id of another attempt every `retry_ticks`.
+    /// Advances the time by one tick. Returns the id of another attempt every `retry_ticks` of the oldest round.
     pub(super) fn tick(&mut self) -> Option<Bytes> {
-        let running = self.running.as_mut()?;
-        running.ticks += 1;
-        if !running.ticks.is_multiple_of(self.retry_ticks.max(1)) {
+        self.running.iter_mut().for_each(|round| round.ticks += 1);
+        if !self.running.front()?.ticks.is_multiple_of(self.retry_ticks.max(1)) {
             return None;
         }
         self.late += 1;
         self.retry()
     }
 
-    /// Starts another attempt of the running round, for example after the last one may have been lost. Returns its id.
+    /// Starts another attempt of the newest round, for example after the last one may have been lost. Returns its id.
     pub(super) fn retry(&mut self) -> Option<Bytes> {
-        let running = self.running.as_mut()?;
+        let running = self.running.back_mut()?;
         self.attempts_made += 1;
         let parts = [self.member_id, self.start_id, self.attempts_made];
         let id: Bytes = parts.iter().flat_map(|part| part.to_be_bytes()).collect::<Vec<u8>>().into();
@@ -161,16 +214,22 @@ impl<R> Reads<R> {
         Some(id)
     }
 
-    /// Processes raft's response to an attempt. The reads of its round wait until `index` is applied.
+    /// Processes raft's response to an attempt. The reads of its round and of earlier rounds have arrived before the attempt.
+    /// They wait until `index` is applied.
     pub(super) fn answer(&mut self, attempt: &Bytes, index: u64) {
-        if let Some(round) = self.running.take_if(|running| running.attempts.contains(attempt)) {
-            self.confirmed.entry(index).or_default().extend(round.reads);
-        }
+        let Some(at) = self.running.iter().position(|round| round.attempts.contains(attempt)) else { return };
+        let took = self.now.saturating_sub(self.running[at].began);
+        self.round_trip = Some(RoundTrip::with(self.round_trip, took, self.now));
+        let confirmed = self.confirmed.entry(index).or_default();
+        self.running.drain(..=at).for_each(|round| confirmed.extend(round.reads));
     }
 
-    /// Ends the running round after a change of leader. Returns its reads, which fail and may try again.
+    /// Ends all rounds after a change of leader. Returns the reads of the oldest one, which fail and may try again. The
+    /// others wait for a new round, as they do in etcd.
     pub(super) fn abort(&mut self) -> Vec<R> {
-        self.running.take().map_or_else(Vec::new, |round| round.reads)
+        let failed = self.running.pop_front().map_or_else(Vec::new, |round| round.reads);
+        self.waiting.extend(self.running.drain(..).flat_map(|round| round.reads));
+        failed
     }
 
     /// Returns the confirmed reads that need no entry after `applied`.
@@ -218,9 +277,19 @@ impl<R> Consensus<R> {
     /// Drops the unconfirmed reads for which `waits` is false.
     pub fn retain_reads(&mut self, waits: impl Fn(&R) -> bool) {
         self.reads.waiting.retain(&waits);
-        if let Some(running) = &mut self.reads.running {
-            running.reads.retain(&waits);
-        }
+        self.reads.running.iter_mut().for_each(|round| round.reads.retain(&waits));
+    }
+
+    /// Sets the time for the next outputs, on the clock of [`handle_tick`](Self::handle_tick). Without it, rounds of reads
+    /// do not overlap.
+    pub fn set_time(&mut self, now: Duration) {
+        self.reads.now = now;
+    }
+
+    /// Time at which [`take_outputs`](Self::take_outputs) begins a round for waiting reads, even without another input.
+    #[must_use]
+    pub fn next_read_round(&self) -> Option<Duration> {
+        self.reads.next_round()
     }
 
     /// Number of read requests that were repeated because the response was late.
@@ -284,6 +353,85 @@ mod tests {
         reads.answer(&attempt, 9);
         assert_eq!(reads.take_confirmed(9), ['c']);
         assert_eq!(reads.begin(), None);
+    }
+
+    /// Lets a read arrive at `now_us`. Returns the attempt of the round that begins.
+    fn arrive(reads: &mut Reads<char>, now_us: u64, read: char) -> Option<Bytes> {
+        reads.now = Duration::from_micros(now_us);
+        reads.waiting.push(read);
+        reads.begin()
+    }
+
+    /// Completes a round.
+    fn measure(reads: &mut Reads<char>, began_us: u64, took_us: u64) {
+        let attempt = arrive(reads, began_us, '-').unwrap();
+        reads.now += Duration::from_micros(took_us);
+        reads.answer(&attempt, 0);
+        assert_eq!(reads.take_confirmed(0), ['-']);
+    }
+
+    /// Returns three running rounds with the reads `a`, `b` and `c`, at a round trip of 8 ms.
+    fn overlapping() -> (Reads<char>, [Bytes; 3]) {
+        let mut reads = reads();
+        measure(&mut reads, 0, 8_000);
+        let arrivals = [(10_000, 'a'), (11_000, 'b'), (12_000, 'c')];
+        let attempts = arrivals.map(|(now_us, read)| arrive(&mut reads, now_us, read).unwrap());
+        (reads, attempts)
+    }
+
+    #[test]
+    fn a_response_confirms_earlier_rounds_and_no_later_one() {
+        let (mut reads, [first, second, third]) = overlapping();
+        reads.answer(&second, 5);
+        assert_eq!(reads.take_confirmed(9), ['a', 'b']);
+        reads.answer(&first, 4);
+        reads.answer(&second, 5);
+        assert_eq!(reads.take_confirmed(9), []);
+        reads.answer(&third, 6);
+        assert_eq!(reads.take_confirmed(9), ['c']);
+    }
+
+    #[test]
+    fn overlapping_rounds_are_limited_in_rate_and_number() {
+        let (mut reads, _) = overlapping();
+        assert_eq!(reads.next_round(), None, "no read waits");
+        assert_eq!(arrive(&mut reads, 12_999, 'd'), None);
+        assert_eq!(reads.next_round(), Some(Duration::from_millis(13)));
+        let begun = (13..100).filter_map(|now_ms| arrive(&mut reads, now_ms * 1_000, 'e')).count();
+        assert_eq!((3 + begun, reads.next_round()), (RUNNING_MAX, None));
+    }
+
+    #[test]
+    fn one_retry_serves_all_running_rounds() {
+        let (mut reads, _) = overlapping();
+        assert_eq!(reads.tick(), None);
+        let retried = reads.tick().unwrap();
+        reads.answer(&retried, 5);
+        assert_eq!((reads.take_confirmed(5), reads.late), (vec!['a', 'b', 'c'], 1));
+    }
+
+    #[test]
+    fn a_change_of_leader_fails_only_the_oldest_round() {
+        let (mut reads, [.., third]) = overlapping();
+        assert_eq!(reads.abort(), ['a']);
+        let attempt = reads.begin().unwrap();
+        reads.answer(&third, 5);
+        assert_eq!(reads.take_confirmed(9), []);
+        reads.answer(&attempt, 6);
+        assert_eq!(reads.take_confirmed(9), ['b', 'c']);
+    }
+
+    #[test]
+    fn rounds_overlap_only_after_two_periods_without_a_short_one() {
+        let overlaps = |rounds: &[(u64, u64)]| {
+            let mut reads = reads();
+            rounds.iter().for_each(|&(began_us, took_us)| measure(&mut reads, began_us, took_us));
+            arrive(&mut reads, 9_000_000, 'a').unwrap();
+            arrive(&mut reads, 9_500_000, 'b').is_some()
+        };
+        let rounds = [(0, 5_000), (10_000, 999), (20_000, 5_000), (1_500_000, 5_000), (3_000_000, 1_000)];
+        let after = [0, 1, 2, 3, 4, 5].map(|count| overlaps(&rounds[..count]));
+        assert_eq!(after, [false, true, false, false, false, true]);
     }
 
     #[test]

@@ -319,6 +319,36 @@ fn a_confirmation_lasts_half_an_election_timeout_from_its_request_and_needs_no_d
 }
 
 #[test]
+fn a_read_on_a_slow_network_does_not_wait_for_the_round_before() {
+    let mut raft = leader_of_two();
+    let ask = |raft: &mut Consensus<u32>, now_ms: u64| {
+        raft.set_time(Duration::from_millis(now_ms));
+        let heartbeat = outputs(raft).messages.into_iter().find(|m| m.msg_type == MessageType::Heartbeat)?;
+        Some(Message {
+            msg_type: MessageType::HeartbeatResp,
+            context: heartbeat.context,
+            ..Message::default()
+        })
+    };
+    let answer = |raft: &mut Consensus<u32>, now_ms: u64, response: Option<Message>| {
+        from_follower(raft, response.unwrap());
+        raft.set_time(Duration::from_millis(now_ms));
+        outputs(raft).confirmed
+    };
+    raft.read(1);
+    let first = ask(&mut raft, 0);
+    assert_eq!(answer(&mut raft, 16, first), [1]);
+    raft.read(2);
+    let second = ask(&mut raft, 20);
+    raft.read(3);
+    assert_eq!(ask(&mut raft, 21), None);
+    assert_eq!(raft.next_read_round(), Some(Duration::from_millis(22)));
+    let third = ask(&mut raft, 22);
+    assert_eq!(answer(&mut raft, 36, second), [2]);
+    assert_eq!(answer(&mut raft, 38, third), [3]);
+}
+
+#[test]
 fn a_transfer_or_a_higher_term_ends_the_confirmation() {
     let successor =
         Message { msg_type: MessageType::Heartbeat, from: 2, to: 1, term: 2, ..Message::default() };

@@ -89,6 +89,9 @@ impl World {
 
     /// Takes the next raft step and distributes its results.
     pub(super) fn hand_out(&mut self, slot: usize, node: &mut Node) -> Result<(), Trouble> {
+        if self.scenario.overlapping_reads {
+            node.consensus.set_time(Duration::from_micros(node.clock.at(self.now)));
+        }
         let outputs = or_stop!(node.consensus.take_outputs(), "raft");
         node.reads_are_free = outputs.reads_are_free;
         if let Some(confirmation) = outputs.confirmation {

@@ -78,7 +78,8 @@ impl RaftLoop {
     /// Time of the next step if there is no input. A follower that receives heartbeats processes its ticks
     /// together with them, which saves wake-ups. If a heartbeat is missing, ticks follow the clock.
     pub(crate) fn deadline(&self) -> Instant {
-        if self.hears_leader { self.next_tick + self.config.tick * 3 / 4 } else { self.next_tick }
+        let tick = if self.hears_leader { self.next_tick + self.config.tick * 3 / 4 } else { self.next_tick };
+        self.consensus.next_read_round().map_or(tick, |round| tick.min(self.shared.clock + round))
     }
 
     /// Starts the raft state machine.
@@ -114,8 +115,7 @@ impl RaftLoop {
 
     /// Runs a tick if one is due. Missed ticks are skipped, because a burst of ticks would look like a silent
     /// leader.
-    fn tick_if_due(&mut self) -> Result<(), ConsensusError> {
-        let now = Instant::now();
+    fn tick_if_due(&mut self, now: Instant) -> Result<(), ConsensusError> {
         if now < self.next_tick {
             return Ok(());
         }
@@ -199,7 +199,9 @@ impl RaftLoop {
 
     /// Takes the outputs of raft and distributes them, except committed entries.
     fn distribute(&mut self) -> Result<Vec<ApplyWork>, ConsensusError> {
-        self.tick_if_due()?;
+        let now = Instant::now();
+        self.tick_if_due(now)?;
+        self.consensus.set_time(now - self.shared.clock);
         let outputs = self.consensus.take_outputs()?;
         self.shared.committed.store(self.consensus.committed(), Ordering::Relaxed);
         if self.reads_are_free != outputs.reads_are_free {
