@@ -385,6 +385,34 @@ fn a_confirmation_does_not_cover_a_lease_until_its_revocation_is_applied() {
     assert_eq!(outputs(&mut raft).confirmation.map(covered), Some([true, true]));
 }
 
+#[test]
+fn a_disk_hangs_after_an_election_timeout_and_eight_usual_writes() {
+    for (earlier, limit) in
+        [([0, 0, 0], 10), ([1, 1, 1], 10), ([0, 0, 50], 10), ([3, 3, 3], 24), ([3, 50, 3], 24)]
+    {
+        let mut raft = first_of(vec![1, 2, 3]);
+        let receive = |raft: &mut Consensus<u32>, index: u64| {
+            let entries = vec![Entry { term: 1, index: index + 1, ..Entry::default() }];
+            let (msg_type, log_term) = (MessageType::App, u64::from(index > 0));
+            from_follower(raft, Message { msg_type, index, log_term, entries, ..Message::default() });
+            outputs(raft).writes
+        };
+        let tick = |raft: &mut Consensus<u32>, count: u32| {
+            (0..count).for_each(|_| raft.handle_tick(Duration::ZERO).unwrap());
+        };
+        for (index, ticks) in (0..).zip(earlier) {
+            let writes = receive(&mut raft, index);
+            tick(&mut raft, ticks);
+            raft.handle_written(writes).unwrap();
+        }
+        assert!(!receive(&mut raft, 3).is_empty());
+        tick(&mut raft, limit - 1);
+        assert!(!raft.disk_hangs(), "{earlier:?}");
+        tick(&mut raft, 1);
+        assert!(raft.disk_hangs(), "{earlier:?}");
+    }
+}
+
 /// Passes a message of member 2 to member 1. Returns the types of the responses, and the state of the log after a tick.
 fn responses(raft: &mut Consensus<u32>, message: Message) -> (Vec<MessageType>, LogState) {
     raft.handle_message(Message { from: 2, to: 1, ..message }).unwrap();

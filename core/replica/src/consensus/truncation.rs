@@ -119,6 +119,7 @@ impl<R> Consensus<R> {
     /// Truncates the log in memory after the log's files.
     pub fn handle_truncated(&mut self, truncation: &Truncation) -> Result<(), ConsensusError> {
         self.truncating = self.truncating.saturating_sub(1);
+        self.stall.progress();
         let SnapshotMetadata { index, conf_state, .. } = &truncation.snapshot.metadata;
         self.snapshot_index = self.snapshot_index.max(*index);
         let keep_from = truncation.keep_from.min(self.needed_from());

@@ -1,8 +1,9 @@
 //! Work that [`Consensus`] gives to the log writer and the applier, and their reports. This module decides which log
 //! writes can wait, and how a member reacts to a disk that hangs.
 //!
-//! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. After an
-//! election timeout, the member therefore transfers leadership to the most advanced responsive voter, which
+//! A disk hangs if it finishes nothing for an election timeout, and for [`USUAL_WRITES`] times the usual duration of a write.
+//! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. The member
+//! therefore transfers leadership to the most advanced responsive voter, which
 //! takes over without a timeout of its own. If that fails for half an election timeout, the leader stops its
 //! heartbeats and appends, and the others elect a new leader. A member with a hanging disk does not campaign
 //! and accepts no leadership. Safety does not depend on this, because only durable writes are acknowledged.
@@ -11,6 +12,10 @@
 use stanchion_raft::{ConfChange, Entry, HardState, Message, MessageType, Role, Snapshot};
 
 use super::{Confirmation, Consensus, ConsensusError};
+
+/// Number of usual writes that a disk may take for one. A write may wait for a new segment and a snapshot record, which
+/// need several syncs each.
+const USUAL_WRITES: u32 = 8;
 
 /// A write to the log. Return it to [`Consensus::handle_written`](super::Consensus::handle_written) when it is
 /// durable.
@@ -216,9 +221,28 @@ pub(super) struct Stall {
     outstanding: usize,
     /// Ticks since the last finished write.
     ticks: u32,
+    /// Ticks that the last syncs of entries took, the newest first.
+    recent: [u32; 3],
 }
 
 impl Stall {
+    /// Registers the end of a sync of entries, before its writes are taken back.
+    fn synced(&mut self) {
+        self.recent = [self.ticks, self.recent[0], self.recent[1]];
+    }
+
+    /// Ticks after which the disk hangs. The median ignores a single long sync.
+    fn limit(&self, election_ticks: u32) -> u32 {
+        let mut recent = self.recent;
+        recent.sort_unstable();
+        recent[1].saturating_mul(USUAL_WRITES).max(election_ticks)
+    }
+
+    /// Registers other finished work of the log writer.
+    pub(super) fn progress(&mut self) {
+        self.ticks = 0;
+    }
+
     /// Registers new writes for the log writer.
     pub(super) fn hand_out(&mut self, works: usize) {
         self.outstanding += works;
@@ -241,6 +265,9 @@ impl Stall {
 impl<R> Consensus<R> {
     /// Takes durable log writes back, in the order of the outputs. Releases the responses that depend on them.
     pub fn handle_written(&mut self, writes: Vec<AppendWork>) -> Result<(), ConsensusError> {
+        if writes.iter().any(|write| !write.entries().is_empty()) {
+            self.stall.synced();
+        }
         for write in writes {
             self.stall.take_back();
             let hard_state = write.hard_state();
@@ -287,11 +314,11 @@ impl<R> Consensus<R> {
         std::mem::take(&mut self.deferred)
     }
 
-    /// Whether the log writer has had work for an election timeout without finishing any. Such a member
+    /// Whether the log writer has had work for too long without finishing any. Such a member
     /// transfers leadership and does not campaign. A single voter has no successor and waits for its disk.
     #[must_use]
     pub fn disk_hangs(&self) -> bool {
-        self.stall.ticks >= self.election_ticks && !self.node.is_only_voter()
+        self.stall.ticks >= self.stall.limit(self.election_ticks) && !self.node.is_only_voter()
     }
 
     /// Whether the log writer has the vote that decides an election: this member is the only voter and a
@@ -319,7 +346,8 @@ impl<R> Consensus<R> {
     /// Whether a leader with a stalled disk stops sending heartbeats and appends. It does so if no successor
     /// has taken over within half an election timeout. The other members then elect a leader.
     pub(super) fn is_muted(&self) -> bool {
-        self.disk_hangs() && self.stall.ticks >= self.election_ticks + self.election_ticks / 2
+        self.disk_hangs()
+            && self.stall.ticks - self.stall.limit(self.election_ticks) >= self.election_ticks / 2
     }
 }
 
