@@ -9,6 +9,7 @@
 //! - The next message of the leader restores it. The election timer is not affected.
 //! - Several nodes may ask at almost the same time. Within a tick, a node with evidence supports only the candidate with
 //!   the longest log and the highest ID. It gives up its own attempt for a better one. So the votes are rarely split.
+//!   Its own attempt counts for two more ticks. On a slow network, two candidates would otherwise give up for each other.
 
 use super::{Raft, Role};
 use crate::error::Error;
@@ -17,6 +18,9 @@ use crate::mutant::{self, Mutant};
 use crate::proto::{Message, NONE};
 use crate::quorum::VoteResult;
 use crate::storage::Storage;
+
+/// Further ticks in which a pre-candidate ignores worse ones. Their requests may have crossed its own.
+const CROSSING_TICKS: u32 = 2;
 
 /// The last pre-vote that this node has granted, to itself or to another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,7 +81,11 @@ impl<S: Storage> Raft<S> {
         }
         let last = EntryId { index: m.index, term: m.log_term };
         let (before, now) = (self.supported, self.support(m.from, m.term, last));
-        if (before.term, before.elapsed) == (now.term, now.elapsed) && before.rank > now.rank {
+        // With a short election timeout, a candidate without a quorum must not block the others all the time.
+        let crossing = CROSSING_TICKS.min(self.settings.election_ticks / 4);
+        let ticks = if self.role == Role::PreCandidate { crossing } else { 0 };
+        let is_recent = now.elapsed.checked_sub(before.elapsed).is_some_and(|age| age <= ticks);
+        if before.term == now.term && is_recent && before.rank > now.rank {
             return false;
         }
         self.supported = now;

@@ -75,6 +75,23 @@ fn candidates_that_ask_each_other_do_not_split_the_votes() {
 }
 
 #[test]
+fn candidates_on_a_slow_network_do_not_give_up_for_each_other() {
+    for ticks_on_the_way in 1..=2 {
+        let mut c = bereaved(&[1, 2, 3]);
+        for id in 2..=3 {
+            c.node(id).leader_ended(1, 2);
+            c.tick(id, 1);
+        }
+        c.work();
+        for id in 2..=3 {
+            c.tick(id, ticks_on_the_way);
+        }
+        c.settle();
+        assert_eq!((c.node(2).leader(), c.node(2).term()), (3, 3));
+    }
+}
+
+#[test]
 fn a_split_vote_ends_when_only_the_ended_leader_has_not_answered() {
     let mut n = follower(&ConfState::new(&[1, 2, 3, 4, 5], &[]));
     n.node.leader_ended(2, 2);
