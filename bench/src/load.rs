@@ -91,6 +91,9 @@ struct Args {
     /// memory and syncs
     #[arg(long, global = true, value_delimiter = ',')]
     pids: Vec<u32>,
+    /// Process ids of relays in front of the servers; their CPU time counts neither as the servers' nor as a disturbance
+    #[arg(long, global = true, value_delimiter = ',')]
+    relay_pids: Vec<u32>,
     /// Print the report as JSON
     #[arg(long, global = true)]
     json: bool,
@@ -211,7 +214,8 @@ fn plan(args: &Args, cluster: &Cluster) -> Result<Plan, Failure> {
         operations: args.operations,
         drain: args.drain,
         seed: args.seed,
-        servers: servers.collect(),
+        // The report only has the first ones.
+        servers: servers.chain(args.relay_pids.iter().map(|&pid| Watched { pid, address: None })).collect(),
     })
 }
 

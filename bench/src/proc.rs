@@ -1,6 +1,6 @@
 //! Kernel counters: CPU time, memory and written bytes of processes, and the load of the machine.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -13,6 +13,10 @@ use crate::error::Failure;
 
 /// Time limit for a response with metrics. A server that checks 1,000 passwords answers late.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Stanchion's threads that each handle all requests of a kind, one after another. The slowest one limits the rate on any
+/// number of cores.
+pub(crate) const SERIAL_THREADS: [&str; 4] = ["raft", "log-writer", "applier", "committer"];
 
 /// Counters of one process at one time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,6 +43,17 @@ pub(crate) struct Scheduling {
     pub(crate) wake_ups: u64,
     /// Time for which runnable threads waited for a processor, in seconds.
     pub(crate) queue_seconds: f64,
+    /// CPU time of each of [`SERIAL_THREADS`], in seconds.
+    serial_seconds: [f64; SERIAL_THREADS.len()],
+}
+
+impl Scheduling {
+    /// CPU time of the serial threads that have run, in microseconds per operation.
+    pub(crate) fn serial_us(&self, operations: u64) -> BTreeMap<String, f64> {
+        let threads = SERIAL_THREADS.into_iter().zip(self.serial_seconds);
+        let ran = threads.filter(|(_, seconds)| *seconds > 0.0 && operations > 0);
+        ran.map(|(name, seconds)| (name.to_owned(), seconds * 1e6 / operations as f64)).collect()
+    }
 }
 
 impl Process {
@@ -72,9 +87,12 @@ impl Threads {
             let read = |name| fs::read_to_string(task.path().join(name));
             // The thread may have ended already.
             let (Ok(status), Ok(schedstat)) = (read("status"), read("schedstat")) else { continue };
+            let name = status.lines().find_map(|line| line.strip_prefix("Name:")).map(str::trim);
+            let running = scheduled_seconds(&schedstat, 0).unwrap_or_default();
             let scheduling = Scheduling {
+                serial_seconds: SERIAL_THREADS.map(|serial| if name == Some(serial) { running } else { 0.0 }),
                 wake_ups: field(&status, "voluntary_ctxt_switches:").unwrap_or_default(),
-                queue_seconds: queue_seconds(&schedstat).unwrap_or_default(),
+                queue_seconds: scheduled_seconds(&schedstat, 1).unwrap_or_default(),
             };
             threads.insert(task.file_name(), scheduling);
         }
@@ -88,14 +106,17 @@ impl Threads {
             let then = earlier.0.get(id).copied().unwrap_or_default();
             sum.wake_ups += now.wake_ups.saturating_sub(then.wake_ups);
             sum.queue_seconds += (now.queue_seconds - then.queue_seconds).max(0.0);
+            for (at, seconds) in sum.serial_seconds.iter_mut().enumerate() {
+                *seconds += (now.serial_seconds[at] - then.serial_seconds[at]).max(0.0);
+            }
         }
         sum
     }
 }
 
-/// Converts field 2 of `schedstat` from nanoseconds to seconds.
-fn queue_seconds(schedstat: &str) -> Option<f64> {
-    schedstat.split_whitespace().nth(1)?.parse().ok().map(|nanoseconds: u64| nanoseconds as f64 / 1e9)
+/// Converts a field of `schedstat` from nanoseconds to seconds. Field 0 is the time on a processor, and 1 the wait for one.
+fn scheduled_seconds(schedstat: &str, at: usize) -> Option<f64> {
+    schedstat.split_whitespace().nth(at)?.parse().ok().map(|nanoseconds: u64| nanoseconds as f64 / 1e9)
 }
 
 /// CPU time of all cores since the machine started, in seconds. Waiting for disks does not count.
@@ -229,8 +250,8 @@ mod tests {
 
     #[test]
     fn the_wait_for_a_processor_is_the_second_field() {
-        assert_eq!(queue_seconds("5000 1500000000 7\n"), Some(1.5));
-        assert_eq!(queue_seconds("5000"), None);
+        assert_eq!(scheduled_seconds("5000 1500000000 7\n", 1), Some(1.5));
+        assert_eq!(scheduled_seconds("5000", 1), None);
     }
 
     #[test]
@@ -254,11 +275,21 @@ mod tests {
     fn an_ended_thread_does_not_reduce_the_wake_ups_of_others() {
         let threads = |all: &[(&str, u64)]| {
             let one =
-                |&(id, wake_ups): &(&str, u64)| (id.into(), Scheduling { wake_ups, queue_seconds: 0.0 });
+                |&(id, wake_ups): &(&str, u64)| (id.into(), Scheduling { wake_ups, ..Scheduling::default() });
             Threads(all.iter().map(one).collect())
         };
         let later = threads(&[("2", 7), ("3", 1)]);
         assert_eq!(later.since(&threads(&[("1", 100), ("2", 5)])).wake_ups, 2 + 1);
+    }
+
+    #[test]
+    fn serial_threads_are_counted_per_operation() {
+        let threads = |serial_seconds| {
+            Threads(HashMap::from([("1".into(), Scheduling { serial_seconds, ..Scheduling::default() })]))
+        };
+        let used = threads([3.0, 0.0, 0.0, 0.0]).since(&threads([1.0, 0.0, 0.0, 0.0]));
+        assert_eq!(used.serial_us(100_000), BTreeMap::from([("raft".to_owned(), 20.0)]));
+        assert!(used.serial_us(0).is_empty());
     }
 
     #[test]

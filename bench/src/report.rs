@@ -59,6 +59,9 @@ pub struct ServerReport {
     pub wake_ups: u64,
     /// Time for which its threads waited for a processor, in seconds.
     pub queue_seconds: f64,
+    /// CPU time of Stanchion's serial threads by their names, in microseconds per operation.
+    #[serde(default)]
+    pub serial_us: BTreeMap<String, f64>,
 }
 
 /// Results of an echo server with the same client.
@@ -145,6 +148,7 @@ impl Report {
                 written_bytes: last.written_bytes.saturating_sub(first.written_bytes),
                 wake_ups: scheduling.wake_ups,
                 queue_seconds: scheduling.queue_seconds,
+                serial_us: scheduling.serial_us(operations),
             }
         };
         let mut figures: BTreeMap<String, f64> = outcome.figures.iter().cloned().collect();
@@ -244,6 +248,9 @@ impl fmt::Display for Report {
                 server.wake_ups,
                 server.queue_seconds
             )?;
+            for (name, us) in &server.serial_us {
+                writeln!(f, "    thread {name}: {us:.1} µs per operation")?;
+            }
         }
         if let Some(syncs) = self.syncs {
             writeln!(f, "{syncs} syncs")?;

@@ -161,7 +161,7 @@ impl Row {
 
 fn measure(args: &Args, size: f64, directory: &Path) -> Result<Row, Failure> {
     let kind = Kind { name: "server".to_owned(), binary: args.server.clone() };
-    let mut cluster = Cluster::start(&kind, 1, directory, None)?;
+    let mut cluster = Cluster::start(&kind, 1, directory, None, None)?;
     cluster.end();
     let data = directory.join("m0");
     let keys = fill(&data, (size * 1e9) as u64, args.value)

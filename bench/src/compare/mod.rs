@@ -6,6 +6,7 @@ mod limits;
 mod plot;
 mod scenario;
 pub(crate) mod servers;
+mod setting;
 mod table;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use self::certificates::Certificates;
 use self::limits::{DiskRates, Limits, sync_quantiles_us};
 use self::scenario::{Course, Figure, SCENARIOS, Scenario, Target};
 use self::servers::{Cluster, Kind};
+use self::setting::{At, Delay, Setting};
 use self::table::{Group, Run, markdown, short};
 use crate::busy::Busy;
 use crate::error::Failure;
@@ -61,6 +63,14 @@ struct Args {
     /// Use mutual TLS between clients and members, and between members, with generated certificates
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    setting: Setting,
+    /// Program that adds the delays of --round-trip and --sync; `tests/conformance/setup delay` builds it
+    #[arg(long, default_value = "tests/conformance/.work/bin/delay")]
+    delay_program: PathBuf,
+    /// Number of threads of the load generator
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    threads: u32,
     /// Numbers of other processes that keep the machine busy during a run
     #[arg(long, value_delimiter = ',', default_value = "0", value_parser = busy)]
     busy: Vec<usize>,
@@ -139,6 +149,7 @@ pub fn main(
 
 fn compare(args: &Args, out: &mut impl Write, log: &mut impl Write) -> Result<(), Failure> {
     let scenarios = chosen(args)?;
+    let delay = delay(args)?;
     let load = load_binary()?;
     let places = match &args.places[..] {
         [] => vec![("disk".to_owned(), std::env::temp_dir())],
@@ -162,6 +173,7 @@ fn compare(args: &Args, out: &mut impl Write, log: &mut impl Write) -> Result<()
                 args,
                 load: &load,
                 certificates,
+                delay: delay.as_ref(),
                 members,
                 busy,
                 place,
@@ -191,6 +203,7 @@ struct Turn<'a> {
     load: &'a Path,
     /// Certificates for mutual TLS; `None` without TLS.
     certificates: Option<&'a Certificates>,
+    delay: Option<&'a Delay>,
     members: usize,
     busy: usize,
     place: &'a str,
@@ -241,8 +254,8 @@ impl Turn<'_> {
         first: bool,
     ) -> Result<Run, Failure> {
         let directory = work.join(format!("{}-{}", scenario.data.unwrap_or("fresh"), kind.name));
-        // The empty server has no TLS, so its figures are no limits for servers with TLS.
-        let has_echo = scenario.echo && first && self.certificates.is_none();
+        // The empty server has no TLS and no delays, so its figures are no limits for servers with them.
+        let has_echo = scenario.echo && first && self.certificates.is_none() && self.delay.is_none();
         let echo = if has_echo { self.args.ceiling } else { 0.0 };
         let sync_p50_us =
             (echo > 0.0).then(|| sync_quantiles_us(work, SYNCS_OF_A_ROUND, [0.5])).transpose()?;
@@ -250,7 +263,7 @@ impl Turn<'_> {
         let synced_echo_p50_us = (echo > 0.0 && scenario.targets.iter().any(bounds))
             .then(|| self.synced_echo_p50_us(work, echo))
             .transpose()?;
-        let mut cluster = Cluster::start(kind, self.members, &directory, self.certificates)?;
+        let mut cluster = Cluster::start(kind, self.members, &directory, self.certificates, self.delay)?;
         if matches!(scenario.course, Course::ColdStart | Course::LittleMemory) {
             self.fill(scenario, &cluster, self.members)?;
             cluster.end();
@@ -258,6 +271,10 @@ impl Turn<'_> {
             cluster.cgroup = self.args.cgroup.clone().filter(|_| scenario.course == Course::LittleMemory);
             cluster.start = cluster.restart()?;
         }
+        let only = match self.args.setting.at {
+            At::All => None,
+            at => Some(cluster.find(at == At::Leader)?),
+        };
         if scenario.auth {
             cluster.enable_auth()?;
         }
@@ -266,7 +283,8 @@ impl Turn<'_> {
             self.replacement(scenario, &mut cluster)
         } else {
             let members = self.members;
-            let loaded = self.load(scenario, &cluster, Load { members, echo, seconds: self.args.seconds });
+            let loaded =
+                self.load(scenario, &cluster, Load { members, only, echo, seconds: self.args.seconds });
             loaded.and_then(|load| report(scenario.name, load)).and_then(|report| {
                 let adds = scenario.course == Course::Addition;
                 Ok((report, adds.then(|| cluster.grow_and_shrink()).transpose()?))
@@ -274,8 +292,10 @@ impl Turn<'_> {
         };
         drop(busy);
         let start_seconds = cluster.start.as_secs_f64();
-        cluster.end();
-        if scenario.data.is_none() {
+        if scenario.data.is_some() {
+            cluster.end();
+        } else {
+            drop(cluster);
             fs::remove_dir_all(&directory)
                 .map_err(|error| Failure::local(directory.display().to_string(), &error))?;
         }
@@ -288,6 +308,7 @@ impl Turn<'_> {
             scenario: scenario.name.to_owned(),
             server: kind.name.clone(),
             members: self.members,
+            setting: self.args.setting,
             busy: self.busy,
             place: self.place.to_owned(),
             round,
@@ -311,7 +332,7 @@ impl Turn<'_> {
         let members = self.members - 1;
         self.fill(scenario, cluster, members)?;
         let seconds = REPLACEMENT_FACTOR * self.args.seconds;
-        let load = self.load(scenario, cluster, Load { members, echo: 0.0, seconds })?;
+        let load = self.load(scenario, cluster, Load { members, only: None, echo: 0.0, seconds })?;
         let join = cluster.replace_last();
         // The load generator must end even if the replacement failed.
         let report = report(scenario.name, load);
@@ -321,7 +342,7 @@ impl Turn<'_> {
     /// Writes the keys of a scenario through the first members, with a short run of its load.
     fn fill(&self, scenario: &Scenario, cluster: &Cluster<'_>, members: usize) -> Result<(), Failure> {
         let short = self
-            .command(scenario, cluster, Load { members, echo: 0.0, seconds: 0.1 })
+            .command(scenario, cluster, Load { members, only: None, echo: 0.0, seconds: 0.1 })
             .arg("--operations=1")
             .spawn();
         report(scenario.name, short.map_err(|error| self.unstarted(&error))?).map(drop)
@@ -352,14 +373,21 @@ impl Turn<'_> {
     }
 
     fn command(&self, scenario: &Scenario, cluster: &Cluster<'_>, load: Load) -> Command {
-        let pids: Vec<String> = cluster.pids()[..load.members].iter().map(u32::to_string).collect();
-        let endpoints: Vec<String> =
+        let mut pids: Vec<String> = cluster.pids()[..load.members].iter().map(u32::to_string).collect();
+        let mut endpoints: Vec<String> =
             cluster.addresses[..load.members].iter().map(ToString::to_string).collect();
+        if let Some(at) = load.only {
+            // The CPU time of the other members counts too.
+            pids.swap(0, at);
+            endpoints = vec![endpoints.swap_remove(at)];
+        }
         let mut command = Command::new(self.load);
         command
             .arg("--json")
             .arg(format!("--endpoints={}", endpoints.join(",")))
             .arg(format!("--pids={}", pids.join(",")))
+            .args(cluster.relay_pids().iter().map(|pid| format!("--relay-pids={pid}")))
+            .arg(format!("--threads={}", self.args.threads))
             .arg(format!("--duration={}", load.seconds))
             .arg(format!("--warm-up={}", self.args.warm_up))
             .arg(format!("--ceiling={}", load.echo))
@@ -377,6 +405,8 @@ impl Turn<'_> {
 struct Load {
     /// Number of members that get requests.
     members: usize,
+    /// Position of the only one of them that gets requests.
+    only: Option<usize>,
     /// Duration of the echo measurement in seconds.
     echo: f64,
     seconds: f64,
@@ -490,6 +520,7 @@ fn chosen(args: &Args) -> Result<Vec<&'static Scenario>, Failure> {
     let can_run = |scenario: &&Scenario| match scenario.course {
         Course::LittleMemory => args.cgroup.is_some(),
         Course::Addition => !args.tls,
+        Course::Replacement => args.setting.at == At::All,
         _ => true,
     };
     if args.scenarios.is_empty() {
@@ -501,12 +532,30 @@ fn chosen(args: &Args) -> Result<Vec<&'static Scenario>, Failure> {
             Some(scenario) if scenario.course == Course::Addition => {
                 format!("{name} does not run with --tls")
             }
+            Some(scenario) if scenario.course == Course::Replacement => {
+                format!("{name} does not run with --at")
+            }
             Some(_) => format!("{name} needs --cgroup"),
             None => format!("no scenario {name:?}; `compare list` names them"),
         };
         Err(Failure::Settings(reason))
     };
     args.scenarios.iter().map(find).collect()
+}
+
+/// Checks the setting. Returns the program for its delays, if it has some.
+fn delay(args: &Args) -> Result<Option<Delay>, Failure> {
+    if args.setting.at == At::Follower && args.members.contains(&1) {
+        return Err(Failure::Settings("--at=follower needs --members of at least 2".to_owned()));
+    }
+    if !args.setting.has_delays() {
+        return Ok(None);
+    }
+    let program = fs::canonicalize(&args.delay_program).map_err(|error| {
+        let path = args.delay_program.display();
+        Failure::Settings(format!("{path}: {error}; `tests/conformance/setup delay` builds it"))
+    })?;
+    Ok(Some(Delay { program, setting: args.setting }))
 }
 
 /// Path of the load generator from the same build.

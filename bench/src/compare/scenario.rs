@@ -21,6 +21,16 @@ pub(crate) enum Figure {
     ReadMax,
     /// CPU seconds of the servers per 100,000 operations.
     Cpu,
+    /// CPU time of the thread `raft` in microseconds per operation. Of several members, the highest counts.
+    Raft,
+    /// The same for the log writer.
+    LogWriter,
+    /// The same for the applier.
+    Applier,
+    /// The same for the committer.
+    Committer,
+    /// Operations per second at which the slowest of these threads would use a whole core.
+    SerialCeiling,
     /// CPU seconds of the servers per 100,000 events.
     EventCpu,
     /// Anonymous memory of all members in MiB.
@@ -56,6 +66,11 @@ impl Figure {
             Figure::Task => "longest task, s",
             Figure::ReadMax => "longest read, ms",
             Figure::Cpu => "server CPU, s per 100,000",
+            Figure::Raft => "thread raft, µs per operation",
+            Figure::LogWriter => "thread log-writer, µs per operation",
+            Figure::Applier => "thread applier, µs per operation",
+            Figure::Committer => "thread committer, µs per operation",
+            Figure::SerialCeiling => "ceiling of the slowest thread, operations/s",
             Figure::EventCpu => "server CPU, s per 100,000 events",
             Figure::Memory => "anonymous memory, MiB",
             Figure::WatcherMemory => "memory per watcher, KiB",
@@ -154,6 +169,7 @@ macro_rules! scenario {
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!("put-1", "put, 1 client, 256 B", "put", echo: true, data: None,
         [AtMost(P50, 0.7), SyncAndEcho(1.3)]),
+    scenario!("put-16", "put, 16 clients, 256 B", "--clients=16 --connections=4 put", echo: false, data: None, []),
     scenario!("put-1000", "put, 1,000 clients on 100 connections, 256 B",
         "--clients=1000 --connections=100 put", echo: true, data: None,
         [AtLeast(Rate, 1.8), AtMost(P99, 0.6), AtMost(Cpu, 0.4), EchoCpu(1.8)]),
@@ -163,6 +179,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "--clients=3 --connections=3 --pause=5-50 put", echo: false, data: None, [AtMost(P50, 0.8), AtMost(P99, 0.8)]),
     scenario!("get-pause", "linearizable get, 3 clients with pauses of 5 to 50 ms",
         "--clients=3 --connections=3 --pause=5-50 range", echo: false, data: None, [AtMost(P50, 0.8), AtMost(P99, 0.8)]),
+    scenario!("get-1", "linearizable get, 1 client", "range --keys=1000", echo: false, data: None, []),
+    scenario!("get-16", "linearizable get, 16 clients", "--clients=16 --connections=4 range --keys=1000", echo: false,
+        data: None, [AtLeast(Rate, 1.6)]),
     scenario!("get", "linearizable get, 1,000 clients on 100 connections",
         "--clients=1000 --connections=100 range", echo: true, data: None,
         [AtLeast(Rate, 1.5), AtMost(Cpu, 0.45), EchoCpu(1.3)]),
@@ -190,6 +209,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!("watchers-own", "2,000 watchers, each with a key and a stream of its own",
         "--clients=20 --connections=20 watch --watchers=2000 --streams=2000 --watched-keys=2000", echo: false,
         data: None, [AtMost(WatcherMemory, 0.3)]),
+    scenario!("keep-alive-1", "lease keep-alive, one at a time", "lease --shape=keep-alive", echo: false, data: None,
+        [AtLeast(Rate, 1.0)]),
     scenario!("keep-alive", "lease keep-alive on 1,000 streams",
         "--clients=1000 --connections=100 lease --shape=keep-alive", echo: true, data: None, [AtMost(Cpu, 0.6)]),
     scenario!("grant", "lease grants, 1,000 clients on 100 connections",
@@ -203,6 +224,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!("put-20k", "put, 64 clients on 8 connections, 20 kB",
         "--clients=64 --connections=8 put --value-size=20000", echo: false, data: None,
         [AtLeast(Rate, 2.0), AtMost(Cpu, 0.4)]),
+    scenario!("put-20k-256", "put, 256 clients on 16 connections, 20 kB",
+        "--clients=256 --connections=16 put --value-size=20000", echo: false, data: None, [AtLeast(Rate, 1.6)]),
     scenario!("kube-large", "kube-apiserver with objects of 10 to 20 kB, three watchers and a compaction each minute",
         "--clients=64 --connections=4 --rate=1000 kube --keys=10000 --smallest-value=10000 --value-size=20000 --watches=3 \
          --list-one-in=5000 --compact-every=60", echo: false, data: None, [AtMost(Cpu, 0.5), AtMost(P99, 1.0)]),

@@ -1,6 +1,7 @@
 //! Starts and stops the measured servers: processes on loopback with free ports.
 
 use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,13 +9,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rustix::process::{Pid, Signal, kill_process};
 use stanchion_api::etcdserverpb::{
     AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
     AuthUserGrantRoleResponse, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-    MemberRemoveRequest, MemberRemoveResponse, RangeRequest, RangeResponse,
+    MemberRemoveRequest, MemberRemoveResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
 
 use super::certificates::Certificates;
+use super::setting::Delay;
 use crate::address::{Address, TlsFiles};
 use crate::connection::{Connection, Method};
 use crate::engine::runtime;
@@ -44,17 +47,48 @@ pub(crate) struct Kind {
     pub(crate) binary: PathBuf,
 }
 
+/// The process of a member. Dropping it kills the member.
+struct Process {
+    /// The member, or the program that delays it and ends with it.
+    child: Child,
+    /// Process id of the member.
+    pid: u32,
+}
+
+impl Process {
+    fn runs(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        if self.runs()
+            && let Some(pid) = Pid::from_raw(self.pid.cast_signed())
+        {
+            // The member may have ended just now.
+            let _ = kill_process(pid, signal);
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        let _ = self.child.wait();
+    }
+}
+
 /// Running members.
 pub(crate) struct Cluster<'a> {
     kind: Kind,
     /// Certificates for mutual TLS; `None` without TLS.
     certificates: Option<&'a Certificates>,
     directory: PathBuf,
-    children: Vec<Child>,
+    delay: Option<&'a Delay>,
+    children: Vec<Process>,
     /// Client addresses of the members.
     pub(crate) addresses: Vec<Address>,
-    /// Peer URLs of the members.
-    peers: Vec<String>,
+    /// The port that each member advertises to its peers, and the one at which it listens behind a relay.
+    peers: Vec<[u16; 2]>,
     /// Time from the start of the processes to the first linearizable read.
     pub(crate) start: Duration,
     /// Directory of the control group of the processes that start from now on.
@@ -68,11 +102,11 @@ impl<'a> Cluster<'a> {
         members: usize,
         directory: &Path,
         certificates: Option<&'a Certificates>,
+        delay: Option<&'a Delay>,
     ) -> Result<Cluster<'a>, Failure> {
-        let ports = kept_ports(directory, 2 * members)?;
-        let scheme = if certificates.is_some() { "https" } else { "http" };
-        let url = |port: &u16| format!("{scheme}://127.0.0.1:{port}");
-        let clients: Vec<String> = ports[..members].iter().map(url).collect();
+        // All ports are chosen together. A relay that chose its own could take that of a member.
+        let ports = kept_ports(directory, 3 * members)?;
+        let clients: Vec<String> = ports[..members].iter().map(|port| url(certificates, *port)).collect();
         let files = certificates.map_or_else(TlsFiles::default, Certificates::of_client);
         let addresses = Address::parse(&clients, &files)?;
         let begun = Instant::now();
@@ -80,9 +114,10 @@ impl<'a> Cluster<'a> {
             kind: kind.clone(),
             certificates,
             directory: directory.to_owned(),
+            delay,
             children: Vec::new(),
             addresses,
-            peers: ports[members..].iter().map(url).collect(),
+            peers: ports[members..].as_chunks::<2>().0.to_vec(),
             start: Duration::ZERO,
             cgroup: None,
         };
@@ -96,23 +131,34 @@ impl<'a> Cluster<'a> {
     }
 
     /// Starts the process of member `at`.
-    fn spawn(&self, at: usize, state: &str) -> Result<Child, Failure> {
-        let (client, peer) = (&self.addresses[at], &self.peers[at]);
-        let initial: Vec<String> =
-            self.peers.iter().enumerate().map(|(at, url)| format!("m{at}={url}")).collect();
+    fn spawn(&self, at: usize, state: &str) -> Result<Process, Failure> {
+        let (client, [advertised, hidden]) = (&self.addresses[at], self.peers[at]);
+        let peer = url(self.certificates, advertised);
+        let initial: Vec<String> = (0..self.peers.len())
+            .map(|at| format!("m{at}={}", url(self.certificates, self.peers[at][0])))
+            .collect();
         let log = self.directory.join(format!("m{at}.log"));
         let open_log = || -> std::io::Result<File> {
             fs::create_dir_all(&self.directory)?;
             File::create(&log)
         };
         let log = open_log().map_err(|error| Failure::local(log.display().to_string(), &error))?;
-        let mut child = Command::new(&self.kind.binary)
+        let program = self.delay.map_or(&self.kind.binary, |delay| &delay.program);
+        let mut command = Command::new(program);
+        let listened = if let Some(delay) = self.delay {
+            command.args(delay.arguments(advertised, hidden)).arg(&self.kind.binary).stdout(Stdio::piped());
+            url(self.certificates, hidden)
+        } else {
+            command.stdout(Stdio::null());
+            peer.clone()
+        };
+        let mut child = command
             .current_dir(&self.directory)
             .arg(format!("--name=m{at}"))
             .arg(format!("--data-dir={}", self.data(at).display()))
             .arg(format!("--listen-client-urls={client}"))
             .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
+            .arg(format!("--listen-peer-urls={listened}"))
             .arg(format!("--initial-advertise-peer-urls={peer}"))
             .arg(format!("--initial-cluster={}", initial.join(",")))
             .arg(format!("--initial-cluster-state={state}"))
@@ -124,17 +170,23 @@ impl<'a> Cluster<'a> {
                     .flatten(),
             )
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .map_err(|error| Failure::local(format!("starting {}", self.kind.binary.display()), &error))?;
-        if let Some(procs) = self.cgroup.as_ref().map(|cgroup| cgroup.join("cgroup.procs"))
-            && let Err(error) = fs::write(&procs, child.id().to_string())
-        {
-            let _ = child.kill().and_then(|()| child.wait());
-            return Err(Failure::local(procs.display().to_string(), &error));
+            .map_err(|error| Failure::local(format!("starting {}", program.display()), &error))?;
+        let output = child.stdout.take();
+        let mut process = Process { pid: child.id(), child };
+        if let Some(output) = output {
+            let line = BufReader::new(output).lines().next().and_then(Result::ok);
+            process.pid = line.and_then(|line| line.parse().ok()).ok_or_else(|| Failure::Local {
+                what: format!("{} has not started {}", program.display(), self.kind.name),
+                reason: last_words(&self.directory, at),
+            })?;
         }
-        Ok(child)
+        if let Some(procs) = self.cgroup.as_ref().map(|cgroup| cgroup.join("cgroup.procs")) {
+            fs::write(&procs, process.pid.to_string())
+                .map_err(|error| Failure::local(procs.display().to_string(), &error))?;
+        }
+        Ok(process)
     }
 
     fn data(&self, at: usize) -> PathBuf {
@@ -159,10 +211,7 @@ impl<'a> Cluster<'a> {
         accepted(|| {
             runtime.block_on(connection.unary::<MemberRemoveResponse>(Method::MemberRemove, &removal))
         })?;
-        let mut child = self.children.remove(at);
-        // A removed member may have stopped by itself.
-        let _ = child.kill();
-        let _ = child.wait();
+        self.children.truncate(at);
         let data = self.data(at);
         fs::remove_dir_all(&data).map_err(|error| Failure::local(data.display().to_string(), &error))
     }
@@ -172,7 +221,8 @@ impl<'a> Cluster<'a> {
         let (at, runtime) = (self.children.len(), runtime()?);
         let connection = runtime.block_on(Connection::open(&self.addresses[0], None))?;
         let revision = runtime.block_on(revision(&connection))?;
-        let addition = MemberAddRequest { peer_ur_ls: vec![self.peers[at].clone()], is_learner };
+        let addition =
+            MemberAddRequest { peer_ur_ls: vec![url(self.certificates, self.peers[at][0])], is_learner };
         accepted(|| runtime.block_on(connection.unary::<MemberAddResponse>(Method::MemberAdd, &addition)))?;
         // A learner refuses linearizable reads.
         let read = if is_learner { RangeRequest { serializable: true, revision, ..read() } } else { read() };
@@ -209,7 +259,28 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.children.iter().map(Child::id).collect()
+        self.children.iter().map(|process| process.pid).collect()
+    }
+
+    /// Process ids of the programs that delay the members.
+    pub(crate) fn relay_pids(&self) -> Vec<u32> {
+        self.children.iter().filter(|_| self.delay.is_some()).map(|process| process.child.id()).collect()
+    }
+
+    /// Returns the position of the leader, or that of a follower.
+    pub(crate) fn find(&self, leader: bool) -> Result<usize, Failure> {
+        let runtime = runtime()?;
+        for (at, address) in self.addresses.iter().enumerate() {
+            let connection = runtime.block_on(Connection::open(address, None))?;
+            let status: StatusResponse =
+                runtime.block_on(connection.unary(Method::Status, &StatusRequest {}))?;
+            let leads = status.header.is_some_and(|header| header.member_id == status.leader);
+            if leads == leader {
+                return Ok(at);
+            }
+        }
+        let reason = format!("it has no {}", if leader { "leader" } else { "follower" });
+        Err(Failure::Local { what: format!("the cluster of {}", self.kind.name), reason })
     }
 
     /// Waits until each of these members answers `read`.
@@ -223,7 +294,7 @@ impl<'a> Cluster<'a> {
         let deadline = Instant::now() + patience;
         for at in members {
             while let Err(failure) = runtime.block_on(reads(&self.addresses[at], read)) {
-                let ended = self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
+                let ended = !self.children.iter_mut().all(Process::runs);
                 if ended || Instant::now() >= deadline {
                     return Err(Failure::Local {
                         what: format!("{} does not serve", self.kind.name),
@@ -241,10 +312,9 @@ impl<'a> Cluster<'a> {
 
     /// Adds an empty learner. Returns the time until it serves reads. A second voter would first wait for an election.
     pub(crate) fn grow(&mut self) -> Result<Duration, Failure> {
-        let ports = ports(2)?;
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        self.addresses.extend(Address::parse(&[url(ports[0])], &TlsFiles::default())?);
-        self.peers.push(url(ports[1]));
+        let ports = ports(3)?;
+        self.addresses.extend(Address::parse(&[url(None, ports[0])], &TlsFiles::default())?);
+        self.peers.push([ports[1], ports[2]]);
         self.add_next(true, LONG_PATIENCE)
     }
 
@@ -270,33 +340,17 @@ impl<'a> Cluster<'a> {
 
     /// Stops all members, first with SIGTERM and after the time limit with SIGKILL. They can be started again.
     pub(crate) fn end(&mut self) {
-        for child in &self.children {
-            let pid = rustix::process::Pid::from_child(child);
-            // The process may have ended already.
-            let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-        }
+        self.children.iter_mut().for_each(|process| process.signal(Signal::TERM));
         let deadline = Instant::now() + STOP_TIMEOUT;
-        while Instant::now() < deadline
-            && self.children.iter_mut().any(|child| matches!(child.try_wait(), Ok(None)))
-        {
+        while Instant::now() < deadline && self.children.iter_mut().any(Process::runs) {
             std::thread::sleep(Duration::from_millis(5));
         }
-        for mut child in self.children.drain(..) {
-            // The process may have ended already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.children.clear();
     }
 }
 
-impl Drop for Cluster<'_> {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // The process may have ended already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+fn url(certificates: Option<&Certificates>, port: u16) -> String {
+    format!("{}://127.0.0.1:{port}", if certificates.is_some() { "https" } else { "http" })
 }
 
 /// Repeats a membership change until it is accepted. Members refuse changes shortly after their start.

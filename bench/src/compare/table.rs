@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::{DiskRates, Limits};
 use super::scenario::{Figure, Scenario, Target};
+use super::setting::Setting;
+use crate::proc::SERIAL_THREADS;
 use crate::report::Report;
 use crate::workloads::maintenance::{DURING, TASK};
 use crate::workloads::new_clients::MEANWHILE;
@@ -18,6 +20,7 @@ pub(crate) struct Run {
     pub(crate) scenario: String,
     pub(crate) server: String,
     pub(crate) members: usize,
+    pub(crate) setting: Setting,
     /// Number of busy processes during the run.
     pub(crate) busy: usize,
     /// Name of the place of the data directory.
@@ -70,6 +73,10 @@ impl Run {
             report.servers.iter().map(|server| to(server) as f64 - from(server) as f64).sum::<f64>() / 1024.0
         };
         let p99_ms = |name| report.kind(name).filter(|kind| kind.count > 0).map(|kind| kind.p99_us / 1e3);
+        let thread = |name: &str| {
+            report.servers.iter().filter_map(|server| server.serial_us.get(name).copied()).reduce(f64::max)
+        };
+        let [raft, log_writer, applier, committer] = SERIAL_THREADS;
         match figure {
             Figure::Rate => Some(report.rate),
             Figure::P50 => Some(first.p50_us / 1e3),
@@ -83,6 +90,13 @@ impl Run {
             }
             Figure::ReadMax => report.kind("range").map(|kind| kind.max_us / 1e3),
             Figure::Cpu => report.server_cpu_per_100k(),
+            Figure::Raft => thread(raft),
+            Figure::LogWriter => thread(log_writer),
+            Figure::Applier => thread(applier),
+            Figure::Committer => thread(committer),
+            Figure::SerialCeiling => {
+                SERIAL_THREADS.into_iter().filter_map(thread).reduce(f64::max).map(|us| 1e6 / us)
+            }
             Figure::EventCpu => {
                 let events = report.kind("+ event")?.count as f64;
                 let cpu: f64 = report.servers.iter().map(|server| server.cpu_seconds).sum();
@@ -150,13 +164,14 @@ impl Group<'_> {
         of(false).or_else(|| of(true))
     }
 
-    /// Formats the number of members, the place, the use of TLS and the number of busy processes.
+    /// Formats the number of members, the place, the use of TLS, the setting and the number of busy processes.
     pub(crate) fn conditions(&self) -> String {
         let plural = |count: usize, end: &'static str| if count == 1 { "" } else { end };
         let mut text = format!("{} member{}, {}", self.members, plural(self.members, "s"), self.place);
         if self.runs.iter().any(|run| run.report.tls) {
             text.push_str(", mutual TLS");
         }
+        text.extend(self.runs.first().map(|run| run.setting.words()));
         if self.busy > 0 {
             let _ = write!(text, ", {} busy process{}", self.busy, plural(self.busy, "es"));
         }
@@ -419,6 +434,14 @@ mod tests {
     }
 
     #[test]
+    fn the_slowest_serial_thread_gives_the_ceiling() {
+        let run = run("ours", 1000.0, None);
+        let figures =
+            [Figure::Raft, Figure::LogWriter, Figure::SerialCeiling].map(|figure| run.figure(figure));
+        assert_eq!(figures, [Some(10.0), None, Some(40_000.0)]);
+    }
+
+    #[test]
     fn growth_is_over_the_own_figure_elsewhere() {
         let (base, grown) =
             (scenario(&[]), Scenario { name: "t", ..scenario(&[Target::Growth("s", Figure::Rate, 1.5)]) });
@@ -509,6 +532,7 @@ mod tests {
             written_bytes: 0,
             wake_ups: 40,
             queue_seconds: 0.0,
+            serial_us: [("raft".to_owned(), 10.0), ("applier".to_owned(), 25.0)].into(),
         };
         let ceiling = crate::report::Ceiling {
             rate: 4000.0,
@@ -538,6 +562,7 @@ mod tests {
             scenario: "s".to_owned(),
             server: server.to_owned(),
             members: 1,
+            setting: Setting::default(),
             busy: 0,
             place: "disk".to_owned(),
             round: 1,

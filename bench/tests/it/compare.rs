@@ -96,6 +96,29 @@ fn one_and_three_members_with_mutual_tls() {
 }
 
 #[test]
+fn requests_go_to_one_member_and_all_are_counted() {
+    let out = tempfile::tempdir().unwrap();
+    let output = compare(&[
+        &format!("--server=one={}", binary().display()),
+        "--scenarios=get-1",
+        "--members=3",
+        "--at=follower",
+        "--rounds=1",
+        "--seconds=0.1",
+        "--warm-up=0",
+        "--repeats=0",
+        &format!("--out={}", out.path().display()),
+    ]);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let json: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(out.path().join("compare.json")).unwrap()).unwrap();
+    let report = &json["runs"][0]["report"];
+    assert_eq!(report["command"].as_str().unwrap().matches("http://").count(), 1, "{report}");
+    assert_eq!(report["servers"].as_array().unwrap().len(), 3);
+    assert!(String::from_utf8(output.stdout).unwrap().contains("3 members, disk, at a follower"));
+}
+
+#[test]
 fn clients_log_in_during_puts() {
     let out = tempfile::tempdir().unwrap();
     let output = compare(&[
@@ -123,6 +146,9 @@ fn wrong_flags_are_named() {
         (&["--server=a=/bin/sh", "--members=0"], "1 to 9"),
         (&["--server=a=/bin/sh", "--scenarios=flying"], "no scenario \"flying\""),
         (&["--server=a=/bin/sh", "--scenarios=get-beyond-memory"], "needs --cgroup"),
+        (&["--server=a=/bin/sh", "--at=follower"], "needs --members"),
+        (&["--server=a=/bin/sh", "--at=leader", "--scenarios=replacement"], "does not run with --at"),
+        (&["--server=a=/bin/sh", "--sync=2", "--delay-program=/no/such/program"], "setup delay"),
         (&["--server=a=/bin/sh", "--place=x=/no/such/directory"], "is not a directory"),
     ] {
         let output = compare(args);
