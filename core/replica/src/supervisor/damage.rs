@@ -211,8 +211,9 @@ impl Repair {
         let peers = &cx.state.peers;
         if peers.others(peers.members().unwrap_or(&cx.local.cluster)).all(|member| peers.has_probed(member)) {
             self.waits.note(cx.now, part, reason);
-            self.pass_leadership(cx);
         }
+        // The probe of a member that needs the database ends only at its time limit.
+        self.pass_leadership(cx);
     }
 
     /// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would also

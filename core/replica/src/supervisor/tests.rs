@@ -303,13 +303,23 @@ fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
 }
 
 #[test]
+fn a_damaged_leader_with_a_successor_does_not_wait_for_other_probes() {
+    let mut driver = Driver::serving(3);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Follows]);
+    assert_eq!(driver.take(), [Action::TransferLeader(2)]);
+}
+
+#[test]
 fn a_damaged_leader_chooses_a_sound_successor_before_it_leaves() {
     let mut driver = Driver::serving(5);
     driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
     driver.find(Damage::Rows);
     driver.answer(&[Peer::Damaged, Peer::Follows, Peer::Follows, Peer::Follows]);
+    assert_eq!(driver.actions.remove(0), Action::TransferLeader(3));
     driver.finish(Outcome::Done);
-    assert_eq!(driver.take(), [Action::TransferLeader(3)]);
+    assert_eq!(driver.take(), []);
     driver.local.leadership =
         Leadership { leader: 3, role: Role::Follower, term: 2, ..Leadership::default() };
     driver.wait(Duration::ZERO);
