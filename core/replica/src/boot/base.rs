@@ -26,11 +26,41 @@ pub(super) fn for_replay(
     // A directory restored from a backup begins with a snapshot of the backup. Only membership changes
     // precede its snapshot record. Every running member has written other entries before its first snapshot.
     let mut began_empty = base.index > 0 || first.is_none();
-    let mut last = base.index;
+    let (end, mut last) = (newest(marks), base.index);
+    // A leader's snapshot replaces entries of another term, but they stay in the files.
+    let mut leads_to_end = base.index == end.index;
     for entry in Replay::open(disk, wal, base.index, base.term).ok()? {
         let entry = entry.ok()?;
         last = entry.index;
+        if entry.index == end.index {
+            leads_to_end = entry.term == end.term;
+        }
         began_empty |= entry.kind == ENTRY_NORMAL && first.is_some_and(|first| entry.index <= first);
     }
-    (began_empty && last >= newest(marks).index).then_some(base)
+    (began_empty && leads_to_end && last >= end.index).then_some(base)
+}
+
+#[cfg(test)]
+mod tests {
+    use stanchion_disk::SimDisk;
+    use stanchion_raft::Entry;
+    use stanchion_wal::{EntryRef, HardState, Options, Wal};
+
+    use super::*;
+
+    #[test]
+    fn entries_that_a_snapshot_has_replaced_are_not_replayed() {
+        for (term, is_replayed) in [(1, true), (2, false)] {
+            let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(SimDisk::new(1)), Path::new("/wal"));
+            let mut wal = Wal::create(disk.clone(), path, b"", Options::default()).unwrap();
+            let entries: Vec<_> = (1..=5).map(|index| Entry { term: 1, index, ..Entry::default() }).collect();
+            let entries: Vec<_> = entries.iter().map(EntryRef::from).collect();
+            wal.append(&HardState { term: 1, vote: 1, commit: 2 }, &entries).unwrap();
+            let marks = [SnapshotMark::default(), SnapshotMark { index: 4, term, ..SnapshotMark::default() }];
+            wal.save_snapshot(&marks[1]).unwrap();
+            wal.append(&HardState { term, vote: 1, commit: 4 }, &[]).unwrap();
+            wal.close().unwrap();
+            assert_eq!(for_replay(disk, path, &marks, 2).is_some(), is_replayed, "term {term}");
+        }
+    }
 }
