@@ -407,6 +407,14 @@ impl ReadTxn {
         if image.checksums().is_some() { image.write_checked_to(out) } else { Ok(image.write_to(out)?) }
     }
 
+    /// Like [`write_file_to`](Self::write_file_to), but also completes the copy of a damaged file.
+    ///
+    /// # Errors
+    /// An error of the file or of `out`.
+    pub fn write_unchecked_file_to(&self, out: &mut dyn std::io::Write) -> Result<u64> {
+        Ok(self.rows.image.write_to(out)?)
+    }
+
     /// The records of the file without uncommitted changes, as [`write_file_to`](Self::write_file_to) copies them.
     #[must_use]
     pub fn file(&self) -> FileRecords<'_> {

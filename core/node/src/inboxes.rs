@@ -229,7 +229,7 @@ pub(crate) enum ToApplier {
     Work(ApplyWork),
     /// The log has reached a snapshot from the leader, and its database was received. Replace the store with
     /// it, then notify `done`.
-    Install { index: u64, done: Arc<Queue<()>> },
+    Install { snapshot: Box<stanchion_raft::Snapshot>, done: Arc<Queue<()>> },
     /// The leader or this member's role has changed.
     Leadership(Leadership),
     /// Renew a lease.

@@ -1,13 +1,20 @@
 //! Snapshots for raft, for other members and for etcd's snapshot files.
 //!
 //! The database file contains the state. A snapshot only names its position in the log and its members.
-//! Streaming and files are handled elsewhere.
+
+use std::sync::Arc;
 
 use stanchion_mvcc::{Error, ReadTxn, schema};
 use stanchion_raft::{ConfState, Snapshot, SnapshotMetadata};
+use stanchion_snap::{Receiver, Snapshotter};
 
 use crate::apply::stored_cluster;
 use crate::membership::{Cluster, to_v2_json};
+
+/// The beginning of the data of a snapshot with a damaged database. Readers of the v2 store ignore the field.
+const DAMAGED: &[u8] = br#"{"Damaged":true,"#;
+/// The index under which a database is received that no start may install. No snapshot has it.
+pub(crate) const UNLISTED: u64 = 0;
 
 /// Describes the database file of a read transaction: its applied entry, its members, and the data that
 /// releases up to 3.6 need.
@@ -36,4 +43,48 @@ pub fn of_image(image: &ReadTxn) -> Result<Snapshot, Error> {
 pub fn conf_state(cluster: &Cluster) -> ConfState {
     let ids = |learners: bool| cluster.members().filter(move |m| m.is_learner == learners).map(|m| m.id);
     ConfState::new(&ids(false).collect::<Vec<_>>(), &ids(true).collect::<Vec<_>>())
+}
+
+/// Marks a result of [`of_image`] whose database is damaged. The receiver takes its place in the log, and applies no more entries.
+pub fn mark_damaged(snapshot: &mut Snapshot) {
+    let fields = snapshot.data.strip_prefix(b"{").expect("the v2 store is an object");
+    snapshot.data = [DAMAGED, fields].concat().into();
+}
+
+/// Whether the sender has called [`mark_damaged`].
+#[must_use]
+pub fn is_damaged(snapshot: &Snapshot) -> bool {
+    snapshot.data.starts_with(DAMAGED)
+}
+
+/// Receives the database of a leader's snapshot. A damaged one becomes `db.broken`, and never replaces the own one.
+///
+/// # Errors
+/// Those of the file system.
+#[derive(Debug)]
+pub struct Incoming {
+    receiver: Receiver,
+    /// The directory, if the database is damaged.
+    broken_in: Option<Arc<Snapshotter>>,
+}
+
+impl Incoming {
+    /// Creates the file.
+    pub fn new(snapshots: &Arc<Snapshotter>, snapshot: &Snapshot) -> Result<Incoming, stanchion_snap::Error> {
+        let broken_in = is_damaged(snapshot).then(|| snapshots.clone());
+        let index = if broken_in.is_some() { UNLISTED } else { snapshot.metadata.index };
+        Ok(Incoming { receiver: snapshots.receive_database(index)?, broken_in })
+    }
+
+    /// Appends a piece.
+    pub fn write(&mut self, piece: &[u8]) -> Result<(), stanchion_snap::Error> {
+        self.receiver.write(piece)
+    }
+
+    /// Makes the file durable. The stream does not announce its length, so call this only after its regular end.
+    pub fn finish(self) -> Result<(), stanchion_snap::Error> {
+        let written = self.receiver.written();
+        self.receiver.finish(written)?;
+        self.broken_in.map_or(Ok(()), |snapshots| snapshots.install_database(UNLISTED, "db.broken").map(drop))
+    }
 }

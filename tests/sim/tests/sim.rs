@@ -106,6 +106,30 @@ fn damage_without_a_donor_breaks_no_invariant() {
     }
 }
 
+/// Drawn scenarios rarely reach this state. Any change moves the seeds, so the test searches for one.
+#[test]
+fn a_laggard_votes_with_the_snapshot_of_a_damaged_leader() {
+    let is_reached = (1..=200).any(|seed| {
+        let scenario = Scenario {
+            seed,
+            members: 3,
+            auto_join: false,
+            overlaps: true,
+            faults: vec![Fault::Partition, Fault::PowerCut],
+            intervention_us: 1_000_000,
+            damage_us: Some(1_000_000),
+            snapshot_count: 5,
+            catch_up_entries: 0,
+            quota_bytes: None,
+            ..Scenario::of_seed(1, 12_000).with_damage()
+        };
+        let run = run(&scenario, true);
+        assert!(!matches!(run.outcome, Outcome::Failed(_)), "seed {seed}: {}", run.story);
+        run.records.iter().any(|record| record.what.to_string().contains("damaged snapshot"))
+    });
+    assert!(is_reached);
+}
+
 #[test]
 fn former_failures_do_not_return() {
     for (seed, what) in REGRESSIONS {

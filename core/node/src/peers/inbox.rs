@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use stanchion_peer::{Handler, Refused, SnapshotOutcome, SnapshotSink};
 use stanchion_raft::Message;
-use stanchion_snap::{Receiver, Snapshotter};
+use stanchion_replica::snapshot::Incoming;
+use stanchion_snap::Snapshotter;
 
 use crate::inboxes::{PeerMessage, RaftInbox, ToRaft, Waiting};
 use crate::shared::Shared;
@@ -81,29 +82,22 @@ impl Handler for Inbox {
 }
 
 /// Receives a database snapshot from the leader into a file.
-struct Incoming {
-    receiver: Receiver,
-}
+struct Sink(Incoming);
 
 /// Creates the file for the database of a `MsgSnap`.
-fn receive(snapshots: &Snapshotter, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
-    let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-    if index == 0 {
+fn receive(snapshots: &Arc<Snapshotter>, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
+    let Some(snapshot) = message.snapshot.as_ref().filter(|snapshot| snapshot.metadata.index > 0) else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the message holds no snapshot"));
-    }
-    let receiver = snapshots.receive_database(index).map_err(io::Error::other)?;
-    Ok(Box::new(Incoming { receiver }))
+    };
+    Ok(Box::new(Sink(Incoming::new(snapshots, snapshot).map_err(io::Error::other)?)))
 }
 
-impl SnapshotSink for Incoming {
+impl SnapshotSink for Sink {
     fn write(&mut self, piece: &[u8]) -> io::Result<()> {
-        self.receiver.write(piece).map_err(io::Error::other)
+        self.0.write(piece).map_err(io::Error::other)
     }
 
     fn finish(self: Box<Self>) -> io::Result<()> {
-        // The stream does not announce its length. Its regular end is the only sign that the database is
-        // complete.
-        let written = self.receiver.written();
-        self.receiver.finish(written).map(|_| ()).map_err(io::Error::other)
+        self.0.finish().map_err(io::Error::other)
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use stanchion_peer::OutgoingSnapshot;
 use stanchion_raft::Message;
-use stanchion_replica::snapshot::of_image;
+use stanchion_replica::snapshot::{mark_damaged, of_image};
+use stanchion_replica::supervisor::{Damage, SnapshotPlan};
 
 use super::layer::Peers;
 use crate::inboxes::ToRaft;
@@ -14,31 +15,53 @@ impl Peers {
     /// Sends a database snapshot to a member that needs truncated log entries. It contains the current state,
     /// which may be newer than the snapshot that raft requested.
     pub(crate) fn send_snapshot(self: &Arc<Self>, message: Message) {
+        let member_id = message.to;
+        let plan = self.shared.supervision.with(|supervisor| supervisor.handle_snapshot_request(member_id));
+        if plan == SnapshotPlan::Refuse {
+            self.to_raft.push(ToRaft::SnapshotSent { member_id, delivered: false });
+            return;
+        }
         let peers = self.clone();
         self.tokio.spawn_blocking(move || {
-            let member_id = message.to;
-            if let Err(error) = peers.open_and_send(message) {
+            let is_damaged = plan == SnapshotPlan::SendDamaged;
+            if let Err(error) = peers.open_and_send(message, is_damaged) {
                 tracing::warn!(peer = %format_args!("{member_id:x}"), %error, "no snapshot could be made");
+                if is_damaged && error.is_damage() {
+                    peers.shared.supervision.report(Damage::Stalled, &error);
+                }
                 peers.to_raft.push(ToRaft::SnapshotSent { member_id, delivered: false });
             }
         });
     }
 
-    fn open_and_send(&self, mut message: Message) -> Result<(), stanchion_mvcc::Error> {
+    fn open_and_send(&self, mut message: Message, is_damaged: bool) -> Result<(), stanchion_mvcc::Error> {
         if self.shared.supervision.is_stalled() {
             return Err(stanchion_mvcc::Error::Damaged { what: "this member applies no entries".to_owned() });
         }
         let store = self.shared.store.now();
         store.commit()?;
         let image = store.read();
-        let snapshot = of_image(&image)?;
-        let index = snapshot.metadata.index;
+        let mut snapshot = of_image(&image)?;
+        let (peer, index) = (format!("{:x}", message.to), snapshot.metadata.index);
+        if is_damaged {
+            mark_damaged(&mut snapshot);
+            tracing::warn!(
+                peer,
+                index,
+                "sending the damaged database, because the majority needs this voter"
+            );
+        } else {
+            tracing::info!(peer, index, "sending database snapshot");
+        }
         message.snapshot = Some(Box::new(snapshot));
-        tracing::info!(peer = %format_args!("{:x}", message.to), index, "sending database snapshot");
         self.transport.send_snapshot(OutgoingSnapshot {
             message,
             size: image.file_size(),
-            database: Box::new(move |out| image.write_file_to(out).map(|_| ()).map_err(io::Error::other)),
+            database: Box::new(move |out| {
+                let written =
+                    if is_damaged { image.write_unchecked_file_to(out) } else { image.write_file_to(out) };
+                written.map(drop).map_err(io::Error::other)
+            }),
         });
         Ok(())
     }

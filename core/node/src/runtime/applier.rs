@@ -12,11 +12,12 @@ use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_lease::{RenewError, Renewal};
 use stanchion_member::Caller;
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_raft::Entry;
+use stanchion_raft::{Entry, Snapshot};
 use stanchion_replica::apply::{self, ApplyError, AuthReply, Reply};
 use stanchion_replica::consensus::{ApplyWork, Leadership, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
 use stanchion_replica::repair::Part;
+use stanchion_replica::snapshot;
 use stanchion_replica::supervisor::Damage;
 use stanchion_replica::version::Version;
 use stanchion_sync::pipeline::Second;
@@ -113,8 +114,8 @@ impl ApplierLoop {
                 Some(ToApplier::Work(work)) => {
                     applier.guarded(|applier| applier.apply(work, |report| to_raft(ToRaft::Applied(report))));
                 }
-                Some(ToApplier::Install { index, done }) => {
-                    applier.guarded(|applier| applier.install(index));
+                Some(ToApplier::Install { snapshot, done }) => {
+                    applier.guarded(|applier| applier.install(&snapshot));
                     done.push(());
                 }
                 Some(input) => _ = applier.guarded(|applier| applier.handle(input)),
@@ -309,15 +310,24 @@ impl ApplierLoop {
         }
     }
 
-    /// Replaces the store with the database that was received for the leader's snapshot at `index`. Reads use
+    /// Replaces the store with the database that was received for the leader's snapshot. Reads use
     /// the old state until the new one is complete.
     ///
     /// Entries that the snapshot covers give no results here. Requests from before its transfer therefore end with an
     /// error.
-    fn install(&mut self, index: u64) -> Result<(), Fatal> {
+    fn install(&mut self, received: &Snapshot) -> Result<(), Fatal> {
+        if snapshot::is_damaged(received) {
+            let finding = self.machine.skip_to(received);
+            let finding =
+                finding.map_err(|error| Fatal::new("the leader's snapshot cannot be read", error))?;
+            self.publish_settings()?;
+            self.peers.update_members(self.machine.applier().cluster());
+            self.shared.supervision.report_finding(finding);
+        }
         if self.shared.supervision.is_stalled() {
             return Ok(());
         }
+        let index = received.metadata.index;
         tracing::info!(
             current_applied_index = self.machine.applier().applied().index,
             incoming_leader_snapshot_index = index,

@@ -123,7 +123,7 @@ impl LogThread {
     fn install(&self, write: &AppendWork) {
         let Some(snapshot) = write.snapshot() else { return };
         let done = Arc::new(Queue::new());
-        self.to_applier.push(ToApplier::Install { index: snapshot.metadata.index, done: done.clone() });
+        self.to_applier.push(ToApplier::Install { snapshot: Box::new(snapshot.clone()), done: done.clone() });
         done.pop();
     }
 }

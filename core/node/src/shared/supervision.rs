@@ -102,6 +102,11 @@ impl Supervision {
         damage.is_some_and(Damage::is_in_database)
     }
 
+    /// See [`Supervisor::keeps_log`].
+    pub(crate) fn keeps_log(&self) -> bool {
+        self.supervisor.get().is_some_and(|supervisor| supervisor.lock().keeps_log())
+    }
+
     /// See [`Damage::affects_all_keys`].
     pub(crate) fn refuses_keys(&self) -> bool {
         self.refuses_keys.load(Ordering::SeqCst)

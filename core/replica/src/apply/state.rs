@@ -74,6 +74,11 @@ impl Applier {
             schema::put_removed_member(&mut txn, id);
         }
         _ = txn.end();
+        self.assume_cluster(cluster);
+    }
+
+    /// Replaces the members in memory. No entry may be applied afterwards, unless the store has the same members.
+    pub(crate) fn assume_cluster(&mut self, cluster: Cluster) {
         self.cluster = cluster;
         self.settings_changed += 1;
     }

@@ -10,7 +10,7 @@ use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_disk::Disk;
 use stanchion_lease::{RenewError, Renewal};
 use stanchion_mvcc::{Store, StoreSettings};
-use stanchion_raft::{ConfChange, Entry, EntryType, Role};
+use stanchion_raft::{ConfChange, Entry, EntryType, Role, Snapshot};
 use stanchion_snap::Snapshotter;
 
 use super::digest::{Digest, Digests};
@@ -19,6 +19,8 @@ use crate::apply::{Applier, Effect, Fatal, NO_SPACE, Reply};
 use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
 use crate::membership::Change;
+use crate::older::{OlderError, members_of_snapshot};
+use crate::supervisor::{Damage, Finding};
 
 /// Result of an applied batch.
 #[derive(Debug)]
@@ -179,6 +181,20 @@ impl StateMachine {
         self.digests = Digests::new(&self.applier);
         self.settle_primary(now_ms);
         Ok(store)
+    }
+
+    /// Takes the members of a [damaged snapshot](crate::snapshot::is_damaged), and leaves the database as it is. The driver must
+    /// report the returned finding before it applies another entry.
+    ///
+    /// # Errors
+    /// The members cannot be read. The member must stop.
+    pub fn skip_to(&mut self, snapshot: &Snapshot) -> Result<Finding, OlderError> {
+        self.applier.assume_cluster(members_of_snapshot(&snapshot.data)?);
+        let index = snapshot.metadata.index;
+        let what = format!(
+            "the database lacks entries up to {index}, and the leader's one is damaged; db.broken has a copy of that"
+        );
+        Ok(Finding::new(Damage::Stalled, what))
     }
 
     /// Takes the leader and this member's role from raft.

@@ -16,10 +16,7 @@ use crate::apply::stored_cluster;
 use crate::boot::{BootError, Identity, identity, install_database, record_snapshot};
 use crate::membership::{Cluster, Member};
 use crate::older;
-use crate::snapshot::of_image;
-
-/// The index under which the database is received. No snapshot has it.
-const RECEIVED: u64 = 0;
+use crate::snapshot::{UNLISTED, of_image};
 
 /// A member with a sound log and a damaged database. It holds the lock of the log.
 #[derive(Debug)]
@@ -78,7 +75,7 @@ impl Recipient {
     pub fn receive(&self, size: u64, now: Now) -> Result<Receiver, BootError> {
         let keep = now.free >= size.saturating_mul(2).saturating_add(SPACE_LEFT);
         set_database_aside(&*self.start.disk, &self.start.layout, keep)?;
-        Ok(self.snapshots.receive_database(RECEIVED)?)
+        Ok(self.snapshots.receive_database(UNLISTED)?)
     }
 
     /// Checks and installs the database that the receiver has finished, and ends the repair.
@@ -95,13 +92,13 @@ impl Recipient {
         if snapshot.metadata.index > self.base {
             record_snapshot(&mut self.wal, &self.snapshots, &snapshot)?;
         }
-        install_database(&self.snapshots, &self.start.layout, RECEIVED).map_err(BootError::from)?;
+        install_database(&self.snapshots, &self.start.layout, UNLISTED).map_err(BootError::from)?;
         Ok(journal.close(Part::Database, Remedy::Fetched)?)
     }
 
     /// Compares the whole database with its checksums, and returns its description.
     fn check(&self) -> Result<Snapshot, RepairError> {
-        let path = self.snapshots.database(RECEIVED).map_err(BootError::from)?;
+        let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
         let options = self.start.read_only();
         let read = || {
             let (store, _) = Store::open_with(self.start.disk.clone(), &path, &options)?;

@@ -11,7 +11,7 @@ use stanchion_condition::{Condition, Damage};
 use super::donor::{WaitLog, choose_donor};
 use super::duty::{Context, Next, Task};
 use super::peers::{Absence, PeerReport};
-use super::{Exit, Job, Outcome, Plan};
+use super::{Exit, Job, Outcome, Plan, laggards};
 use crate::is_mutant;
 use crate::repair::{Part, peers_can_repair};
 
@@ -142,6 +142,7 @@ pub(super) struct Repair {
 
 impl Task for Repair {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
+        laggards::update(cx);
         if let Some(finding) = cx.state.findings.unrecorded.pop_front() {
             // A start repairs a log without peers.
             let is_pending = finding.damage == Damage::Log;
@@ -235,17 +236,29 @@ impl Repair {
         }
     }
 
-    /// A current voter with a sound database. If no peer is current, commits may wait for a voter that needs the leader's
-    /// database. The sound voters are then tried in turn, because one of them may have all entries.
+    /// A voter with a sound database. A stalled leader also accepts one with damaged rows, which still applies entries.
     fn successor(&self, cx: &Context<'_>) -> Option<u64> {
-        let (peers, cluster) = (&cx.state.peers, &cx.local.cluster);
-        let is_sound = |report: &PeerReport| !report.says(Condition::has_damaged_database);
-        if peers.members().is_some() || !peers.others(cluster).all(|member| peers.has_probed(member)) {
-            return peers.current_voters(cx.now).find(|(.., it)| is_sound(it)).map(|(voter, ..)| voter.id);
+        let peers = &cx.state.peers;
+        let has_all_answers = peers.others(&cx.local.cluster).all(|member| peers.has_probed(member));
+        let is_stalled = cx.state.findings.worst() == Some(Damage::Stalled);
+        let sound = self.choose(cx, has_all_answers, |it| !it.says(Condition::has_damaged_database));
+        if sound.is_some() || !is_stalled || !has_all_answers {
+            return sound;
         }
-        let sound =
-            peers.others(cluster).filter(|it| !it.is_learner && peers.report(it).is_some_and(is_sound));
+        self.choose(cx, has_all_answers, |it| it.says(|condition| condition.damage == Some(Damage::Rows)))
+    }
+
+    /// A current voter whose report `fits`. If no peer is current, commits may wait for a voter that needs the leader's
+    /// database. The other voters are then tried in turn, because one of them may have all entries.
+    fn choose(&self, cx: &Context<'_>, has_all_answers: bool, fits: fn(&PeerReport) -> bool) -> Option<u64> {
+        let peers = &cx.state.peers;
+        if peers.members().is_some() || !has_all_answers {
+            return peers.current_voters(cx.now).find(|(.., it)| fits(it)).map(|(voter, ..)| voter.id);
+        }
+        let voters =
+            peers.others(&cx.local.cluster).filter(|it| !it.is_learner && !cx.state.laggards.contains(it.id));
         let last = self.transferred.map_or(0, |(_, id)| id);
-        sound.map(|voter| voter.id).min_by_key(|id| (*id <= last, *id))
+        let fitting = voters.filter(|voter| peers.report(voter).is_some_and(fits));
+        fitting.map(|voter| voter.id).min_by_key(|id| (*id <= last, *id))
     }
 }

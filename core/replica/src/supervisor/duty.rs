@@ -6,6 +6,7 @@ use std::time::Duration;
 use stanchion_raft::Role;
 
 use super::damage::Findings;
+use super::laggards::Laggards;
 use super::peers::Peers;
 use super::{Action, Config, Exit, Finding, Job, Local, Outcome};
 use crate::boot::Identity;
@@ -60,6 +61,7 @@ pub(super) struct State {
     pub(super) is_published: bool,
     pub(super) peers: Peers,
     pub(super) findings: Findings,
+    pub(super) laggards: Laggards,
     /// A comparison has shown that members differ. The own database may then be the last right one.
     pub(super) is_disputed: bool,
     /// Number of complete passes of the scrubber.
@@ -77,6 +79,7 @@ impl State {
             is_published: false,
             peers,
             findings,
+            laggards: Laggards::default(),
             is_disputed: false,
             scrubs: 0,
             exit: None,

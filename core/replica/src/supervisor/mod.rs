@@ -6,6 +6,7 @@ mod damage;
 mod donor;
 mod duty;
 mod interface;
+mod laggards;
 mod leader_checks;
 mod membership;
 mod peers;
@@ -27,6 +28,7 @@ pub use config::{Config, Memory};
 pub use damage::Finding;
 pub use donor::{DonorSearch, FetchFailure, Plan};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
+pub use laggards::SnapshotPlan;
 pub use peers::{PeerReport, PeerStatus};
 pub use timers::Duty;
 pub use verdict::PeerState;
@@ -164,6 +166,17 @@ impl Supervisor {
             self.state.findings.skip_last_record();
         }
         is_new
+    }
+
+    /// Takes raft's request to send a snapshot to the member `to`.
+    pub fn handle_snapshot_request(&mut self, to: u64) -> SnapshotPlan {
+        self.state.laggards.plan(self.state.findings.worst(), to)
+    }
+
+    /// Whether the member must not truncate its log: it applies no entries, or a sound voter may need them.
+    #[must_use]
+    pub fn keeps_log(&self) -> bool {
+        self.damage() == Some(Damage::Stalled) || self.state.laggards.keeps_log()
     }
 
     /// Notes that the member has published its name and client URLs through the log. The next tick continues the start.

@@ -359,6 +359,53 @@ fn a_damaged_leader_without_a_current_peer_tries_the_sound_voters_in_turn() {
 }
 
 #[test]
+fn only_the_laggards_that_the_majority_needs_get_a_damaged_database() {
+    use Peer::{Damaged, Etcd, Follows, Lags, Silent, Stalled};
+    for (peers, laggards, expected, keeps_log) in [
+        (&[Lags, Silent][..], &[2][..], &[2][..], true),
+        (&[Lags], &[2], &[2], false),
+        (&[Lags, Follows], &[2], &[], false),
+        (&[Lags, Damaged], &[2], &[], false),
+        (&[Etcd, Silent], &[2], &[], false),
+        (&[Lags, Stalled], &[2, 3], &[3], true),
+        (&[Lags, Lags, Silent, Silent], &[2, 3], &[2, 3], true),
+        (&[Lags, Lags, Damaged, Silent], &[2, 3], &[2], true),
+        (&[Lags, Lags, Silent, Silent], &[2], &[], false),
+        (&[Lags, Silent, Silent, Silent], &[2], &[], false),
+    ] {
+        let mut driver = Driver::serving(peers.len() as u64 + 1);
+        driver.local.leadership =
+            Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+        driver.local.connected.retain(|id| peers[*id as usize - 2] != Silent);
+        assert_eq!(driver.supervisor.handle_snapshot_request(2), SnapshotPlan::Send);
+        driver.find(Damage::Rows);
+        for id in laggards {
+            assert_eq!(driver.supervisor.handle_snapshot_request(*id), SnapshotPlan::Refuse);
+        }
+        driver.answer(peers);
+        let mut served: Vec<u64> = laggards.to_vec();
+        served.retain(|id| driver.supervisor.handle_snapshot_request(*id) == SnapshotPlan::SendDamaged);
+        assert_eq!((&served[..], driver.supervisor.keeps_log()), (expected, keeps_log), "{peers:?}");
+        assert!(served.is_empty() || driver.take().is_empty(), "a laggard is no successor: {peers:?}");
+
+        driver.local.leadership.term = 2;
+        driver.wait(Duration::ZERO);
+        assert_eq!(driver.supervisor.handle_snapshot_request(2), SnapshotPlan::Refuse);
+    }
+}
+
+#[test]
+fn a_stalled_leader_sends_no_database_and_prefers_a_voter_that_applies_entries() {
+    let mut driver = Driver::serving(5);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Stalled);
+    driver.supervisor.handle_snapshot_request(2);
+    driver.answer(&[Peer::Lags, Peer::Damaged, Peer::Silent, Peer::Silent]);
+    assert_eq!(driver.supervisor.handle_snapshot_request(2), SnapshotPlan::Refuse);
+    assert_eq!(driver.take(), [Action::TransferLeader(3)]);
+}
+
+#[test]
 fn without_a_spare_voter_only_a_single_member_restarts_for_its_log() {
     let mut driver = Driver::serving(2);
     driver.find(Damage::Rows);

@@ -361,6 +361,44 @@ async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_needs_the_database_of_a_damaged_leader_completes_the_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("scrub-interval", "100ms"), ("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
+    let mut members = with_balance(three_with(dir.path(), &flags)).await;
+    members[1].stop().await;
+    for _ in 0..30 {
+        put(&members[0], "other", "without the laggard").await;
+    }
+    members[0].until_said("updated storage version").await;
+    // A start drops the entries before the newest snapshot record.
+    members[0].stop().await;
+    members[2].stop().await;
+    let losses = members[0].lines(&["no quorum"]);
+    members[0].start();
+    eventually("the start", async || (members[0].lines(&["no quorum"]) > losses).then_some(())).await;
+    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    members[0].until_said("found damage").await;
+
+    members[1].start();
+    members[1].until_said("db.broken has a copy").await;
+    for _ in 0..30 {
+        put(&members[0], "other", "with the laggard").await;
+    }
+    let has = |name, text: &str| {
+        let bytes = std::fs::read(file(&members[1], name)).unwrap();
+        bytes.windows(text.len()).any(|window| window == text.as_bytes())
+    };
+    assert!(has("member/snap/db", BALANCE) && has("member/snap/db.broken", "without the laggard"));
+
+    members[2].start();
+    for member in &members[..2] {
+        member.until_said("fetched the database of a peer").await;
+        has_balance(member).await;
+    }
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scrubber_repairs_the_log_and_the_files_of_a_single_member() {
     let dir = tempfile::tempdir().unwrap();
     let flags = [("scrub-interval", "100ms"), ("snapshot-count", "2")];

@@ -61,8 +61,8 @@ pub(super) struct Health {
     pub(super) lacks_donor: bool,
     /// Its peers have no majority without it, so its next start does not wait for them.
     pub(super) should_vote: bool,
-    /// Its commit index when a damaged leader could not send the database that it needed.
-    pub(super) stranded_at: Option<u64>,
+    /// Its commit index when a damaged leader did not send the database that it needed.
+    pub(super) refused_at: Option<u64>,
     /// The database has wrong data that no checksum reveals.
     pub(super) divergence: Option<Divergence>,
     /// A program like etcd has written to the database.

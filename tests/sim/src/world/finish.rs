@@ -133,7 +133,7 @@ impl World {
             return Ok(Some(outcome));
         }
         let unfinished = match self.scenario.clients - served {
-            _ if is_impaired => Some("a majority runs, but its sound members cannot write".to_owned()),
+            _ if is_impaired => Some("a majority runs, but its members cannot write".to_owned()),
             0 if leaderless => Some("nobody was elected, although there are candidates".to_owned()),
             0 if passed >= SERVE_US => {
                 if let Some(finish) = &mut self.finish {

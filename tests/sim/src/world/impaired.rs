@@ -8,6 +8,7 @@ use std::sync::Arc;
 use stanchion_disk::Faults;
 use stanchion_mvcc::{DamageHandler, StoreOptions, StoreSettings};
 use stanchion_replica::repair::{Opened, RepairError, Start};
+use stanchion_replica::supervisor::Damage;
 use stanchion_wal::{Options, Prepare};
 
 use super::damage::{NOW, journal};
@@ -23,16 +24,16 @@ impl World {
     }
 
     /// Whether a running member waits for the database of a damaged leader.
-    pub(super) fn is_stranded(&self, slot: usize) -> bool {
+    pub(super) fn awaits_snapshot(&self, slot: usize) -> bool {
         let Slot { node, health, .. } = &self.slots[slot];
-        node.as_ref().is_some_and(|node| health.stranded_at == Some(node.commit_index))
+        node.as_ref().is_some_and(|node| health.refused_at == Some(node.commit_index))
     }
 
-    /// The slots of the voters that run, have found no damage, and are not stranded.
+    /// The slots of the voters that run, have found no damage, and get all entries.
     fn sound_voters(&self) -> Vec<usize> {
         let is_sound = |slot: &usize| {
             self.slots[*slot].node.as_ref().is_some_and(|node| node.supervisor.damage().is_none())
-                && !self.is_stranded(*slot)
+                && !self.awaits_snapshot(*slot)
         };
         self.voter_slots().into_iter().filter(is_sound).collect()
     }
@@ -53,9 +54,15 @@ impl World {
         !self.is_majority(sound) && !may_repair
     }
 
-    /// Returns the outcome of an impaired cluster, or else lets a sound member propose a write.
+    /// Returns the outcome of an impaired cluster, or else lets a member that serves keys propose a write.
     pub(super) fn end_impaired(&mut self) -> Result<Option<Outcome>, String> {
-        let Some(&slot) = self.sound_voters().first().filter(|_| self.is_majority(self.able_voters())) else {
+        let has_damaged_rows = |slot: &usize| {
+            self.slots[*slot].node.as_ref().is_some_and(|node| node.supervisor.damage() == Some(Damage::Rows))
+                && !self.awaits_snapshot(*slot)
+        };
+        let writer =
+            self.sound_voters().first().copied().or(self.voter_slots().into_iter().find(has_damaged_rows));
+        let Some(slot) = writer.filter(|_| self.is_majority(self.able_voters())) else {
             return Ok(Some(Outcome::NoQuorum));
         };
         let (last, finish) = (self.ledger.last_index(), self.finish.as_mut().expect("the faults have ended"));

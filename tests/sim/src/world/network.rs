@@ -1,6 +1,8 @@
 //! Simulated network between members, with loss, delay, duplication and partitions.
 
 use stanchion_raft::{Message, MessageType};
+use stanchion_replica::snapshot::is_damaged;
+use stanchion_replica::supervisor::SnapshotPlan;
 
 use super::node::{Node, Trouble, or_stop};
 use super::queue::{Event, Work};
@@ -106,10 +108,15 @@ impl World {
             .by_id
             .get(&to)
             .is_some_and(|&other| self.slots[other].state == State::Up && !self.is_cut(slot, other));
-        let Some((snapshot, bytes)) = (if reachable { node.database()? } else { None }) else {
+        let database = match node.supervisor.handle_snapshot_request(to) {
+            SnapshotPlan::Send if reachable => node.database()?,
+            SnapshotPlan::SendDamaged if reachable => node.damaged_database()?,
+            _ => None,
+        };
+        let Some((snapshot, bytes)) = database else {
             if reachable {
                 let place = &mut self.slots[self.by_id[&to]];
-                place.health.stranded_at = place.node.as_ref().map(|receiver| receiver.commit_index);
+                place.health.refused_at = place.node.as_ref().map(|receiver| receiver.commit_index);
             }
             let at = self.now + 50_000;
             self.plan(slot, node, at, Work::SnapshotSent(to, false));
@@ -142,6 +149,9 @@ impl World {
                 }
                 world.trace.add(world.now, Some(slot), What::Received(message.msg_type, sender));
                 node.receive(&message, bytes)?;
+                // A start after the record of the snapshot finds a database that is too old.
+                world.slots[slot].health.has_bad_database |=
+                    message.snapshot.as_deref().is_some_and(is_damaged);
                 delivered = true;
                 world.give(node, message)?;
                 world.hand_out(slot, node)

@@ -19,7 +19,7 @@ use stanchion_replica::consensus::{
 };
 use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachine};
 use stanchion_replica::repair::{Journal, LogEnd, Recipient, Start};
-use stanchion_replica::snapshot::of_image;
+use stanchion_replica::snapshot::{Incoming, mark_damaged, of_image};
 use stanchion_replica::supervisor::{self, Damage, Duty, Finding, Memory, Supervisor};
 use stanchion_wal::{Options, Prepare};
 use stanchion_watch::{CaughtUp, Hub};
@@ -360,13 +360,27 @@ impl Node {
         Ok(Some((snapshot, bytes)))
     }
 
+    /// Like [`database`](Self::database), for a database that is known to be damaged.
+    pub(crate) fn damaged_database(&mut self) -> Result<Option<(Snapshot, Vec<u8>)>, Trouble> {
+        let (store, mut bytes) = (self.applier().store().clone(), Vec::new());
+        let copied = store.commit().and_then(|_| {
+            let image = store.read();
+            image.write_unchecked_file_to(&mut bytes)?;
+            of_image(&image)
+        });
+        let Some(mut snapshot) = self.survive(copied, Damage::Stalled, "copying the database")? else {
+            return Ok(None);
+        };
+        mark_damaged(&mut snapshot);
+        Ok(Some((snapshot, bytes)))
+    }
+
     /// Stores a received database next to the current one. Raft then receives the message that announces it.
     pub(crate) fn receive(&mut self, message: &Message, bytes: &[u8]) -> Result<(), Trouble> {
         let Some(snapshot) = &message.snapshot else { return Ok(()) };
-        let mut receiver =
-            or_stop!(self.files.snapshots.receive_database(snapshot.metadata.index), "receiving a database");
+        let mut receiver = or_stop!(Incoming::new(&self.files.snapshots, snapshot), "receiving a database");
         or_stop!(receiver.write(bytes), "receiving a database");
-        or_stop!(receiver.finish(bytes.len() as u64), "receiving a database");
+        or_stop!(receiver.finish(), "receiving a database");
         Ok(())
     }
 

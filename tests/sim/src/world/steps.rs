@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use stanchion_api::raft_request::RequestKind;
 use stanchion_mvcc::{Applied, CheckpointExtent};
-use stanchion_raft::{ConfChangeType, Entry, Role};
+use stanchion_raft::{ConfChangeType, Entry, Role, Snapshot};
 use stanchion_replica::apply::{Effect, Reply};
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Leadership, Truncation};
+use stanchion_replica::snapshot::is_damaged;
 use stanchion_replica::supervisor::Damage;
 
 use super::node::{Node, Trouble, election_ms, or_stop};
@@ -42,7 +43,8 @@ impl World {
             Work::Barrier { read, is_confirmed } => self.end_barrier(slot, node, read, is_confirmed),
             Work::Ended(duty, outcome) => self.end_job(slot, node, duty, outcome),
             Work::Probed(url, report) => self.end_probe(slot, node, &url, report.map(|report| *report)),
-            Work::Commit | Work::Truncate | Work::Leases if node.is_stalled() => Ok(()),
+            Work::Commit | Work::Leases if node.is_stalled() => Ok(()),
+            Work::Truncate if node.supervisor.keeps_log() => Ok(()),
             Work::Commit => self.commit(slot, node),
             Work::Truncate => {
                 let Some(keep_from) = node.truncate_before.take() else { return Ok(()) };
@@ -252,7 +254,7 @@ impl World {
         let last = durable.iter().flat_map(AppendWork::entries).last();
         node.durable_index = last.map_or(node.durable_index, |entry| entry.index);
         for snapshot in durable.iter().filter_map(AppendWork::snapshot) {
-            self.install(slot, node, snapshot.metadata.index)?;
+            self.install(slot, node, snapshot)?;
         }
         or_stop!(node.consensus.handle_written(durable), "raft");
         node.applies_on_writer = self.applies_at_writer;
@@ -270,16 +272,22 @@ impl World {
     }
 
     /// Installs a database received from the leader, after all work queued for the applier.
-    fn install(&mut self, slot: usize, node: &mut Node, index: u64) -> Result<(), Trouble> {
+    fn install(&mut self, slot: usize, node: &mut Node, snapshot: &Snapshot) -> Result<(), Trouble> {
         self.notify(slot, node)?;
         while let Some(work) = node.to_apply.pop_front() {
             self.apply(slot, node, work)?;
             self.notify(slot, node)?;
         }
+        if is_damaged(snapshot) {
+            let finding = or_stop!(node.machine.skip_to(snapshot), "reading a snapshot");
+            node.report(finding.damage, finding.what);
+            self.slots[slot].health.has_bad_database = true;
+            self.trace.add(self.now, Some(slot), What::Repair("votes after a damaged snapshot"));
+        }
         if node.is_stalled() {
             return Ok(());
         }
-        let was_primary = node.applier().lessor().is_primary();
+        let (index, was_primary) = (snapshot.metadata.index, node.applier().lessor().is_primary());
         node.install(node.clock.millis(self.now), index)?;
         self.notice_primary(node, was_primary)?;
         self.trace.add(self.now, Some(slot), What::Installed(index));

@@ -270,7 +270,7 @@ impl World {
         let (leader, condition) =
             (peer.consensus.leadership().leader, peer.supervisor.condition(&self.local(other, peer)));
         Some(PeerReport {
-            is_current: leader != 0 && !peer.is_stalled() && !self.is_stranded(other),
+            is_current: leader != 0 && !peer.is_stalled() && !self.awaits_snapshot(other),
             cluster_id: peer.cluster_id,
             members: if self.scenario.forks { peer } else { self.most_advanced()? }
                 .applier()

@@ -140,8 +140,7 @@ impl Committer {
             // A failed commit cannot be repeated, so a full disk must get the reserve before.
             self.disk.measure(self.shared.store.now().size());
             match self.inbox.queue.try_pop() {
-                // The store may only stand in for the database, and its repair needs the log.
-                Some(ToCommitter::Truncate(_)) if self.shared.supervision.is_stalled() => {}
+                Some(ToCommitter::Truncate(_)) if self.shared.supervision.keeps_log() => {}
                 Some(ToCommitter::Truncate(keep_from)) => {
                     let began = Instant::now();
                     let (truncation, committed) = Truncation::prepare(keep_from, &self.shared.store.now())?;
