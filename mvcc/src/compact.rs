@@ -3,6 +3,9 @@
 //! [`WriteTxn::compact`](crate::WriteTxn::compact) makes old revisions unreadable at once. The caller then removes
 //! them with [`Store::compaction_step`], in steps of limited size: first from the index, leaf by leaf, then from the
 //! file, oldest first. After a restart, an unfinished compaction starts again.
+//!
+//! A row with a wrong checksum is reported, and then kept or removed like any other. A compaction stops only at damage that
+//! leaves open which rows are obsolete.
 
 use std::collections::VecDeque;
 
@@ -89,6 +92,8 @@ struct Removal {
     /// The checksums of the kept rows below `boundary`. They replace the others at the end.
     kept_sums: RowSums,
     boundary: Revision,
+    /// Whether the hash covers a damaged row.
+    has_damage: bool,
 }
 
 impl Queue {
@@ -195,13 +200,16 @@ impl Store {
                             .checksums()
                             .map(|sums| sums.rows.boundary(revision))
                             .unwrap_or_default(),
+                        has_damage: false,
                     }));
                 }
                 None
             }
-            Phase::Rows(removal) => self
-                .compact_rows(running.job, removal, rows, &mut running.progress)
-                .inspect_err(|_| running.phase = Phase::Stopped)?,
+            Phase::Rows(removal) => {
+                let finished = self.compact_rows(running.job, removal, rows, &mut running.progress);
+                running.job.hashed &= !removal.has_damage;
+                finished.inspect_err(|_| running.phase = Phase::Stopped)?
+            }
             Phase::Stopped => {
                 let mut queue = self.compactions.lock();
                 (queue.unfinished, queue.is_stopped) = (false, true);
@@ -291,16 +299,29 @@ impl Store {
     }
 
     fn find_stale(&self, job: Job, removal: &mut Removal, rows: usize) -> Result<Found> {
-        let Removal { next: from, kept, hasher, kept_sums, boundary } = removal;
+        let Removal { next: from, kept, hasher, kept_sums, boundary, has_damage } = removal;
         let image = self.published.read().rows.image.clone();
         let mut found = Found { stale: Vec::new(), stale_sum: 0, scanned: 0, next: None };
         let nothing_kept = kept.is_empty();
         let mut scan = image.rows_from(*from)?;
-        while let Some((row, value)) = scan.next_until(job.revision)? {
-            if found.stale.len() == rows || found.scanned == rows.saturating_mul(EXAMINED_PER_REMOVED) {
-                found.next = Some(row.revision);
+        // The damage of a row that seems stale. Its revision may be wrong, until a sound row follows and no kept one is missing.
+        let mut doubt = None;
+        while let Some(((row, value), damage)) = scan.next_or_damaged()? {
+            if row.revision.main > job.revision {
                 break;
             }
+            if damage.is_none() {
+                if doubt.take().is_some()
+                    && let Some(revision) = kept.first_unseen().filter(|it| *it < row.revision)
+                {
+                    return Err(image.note(Error::MissingRow { revision }));
+                }
+                if found.stale.len() >= rows || found.scanned >= rows.saturating_mul(EXAMINED_PER_REMOVED) {
+                    found.next = Some(row.revision);
+                    break;
+                }
+            }
+            *has_damage |= damage.is_some();
             found.scanned += 1;
             let is_kept = kept.contains(row.revision);
             #[cfg(feature = "mutants")]
@@ -309,11 +330,15 @@ impl Store {
                     && row.revision.main == job.revision);
             hasher.row(row, value, || nothing_kept || is_kept);
             if !is_kept {
+                doubt = doubt.or(damage);
                 found.stale.push(row);
                 found.stale_sum = found.stale_sum.wrapping_add(scan.sum());
             } else if row.revision < *boundary {
                 kept_sums.push(row.revision, scan.sum());
             }
+        }
+        if let Some(damage) = doubt {
+            return Err(damage);
         }
         // If a kept row is missing, a row that seems stale may be that one with a damaged revision. Only tombstones at the
         // compact revision may be missing: etcd removes them before 3.5.16.

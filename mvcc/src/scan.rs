@@ -80,9 +80,26 @@ impl<'a> Scan<'a> {
         if let Some(sequence) = &mut self.sequence {
             sequence.check(row.0, row.1)?;
         }
+        self.pass(row).map(Some)
+    }
+
+    #[inline]
+    fn pass(&mut self, row: FileRow<'a>) -> Result<FileRow<'a>> {
         self.ahead = decode(self.cursor.next()?)?;
         check_order(Some(row), self.ahead)?;
-        Ok(Some(row))
+        Ok(row)
+    }
+
+    /// Like [`next`](Self::next), but only reports a wrong checksum. The result then has the row with that error.
+    pub(crate) fn next_or_damaged(&mut self) -> Result<Option<(FileRow<'a>, Option<Error>)>> {
+        let (Some(row), Some(sequence)) = (self.ahead, &mut self.sequence) else {
+            return Ok(self.next()?.map(|row| (row, None)));
+        };
+        let damage = match sequence.check(row.0, row.1).map_err(|error| self.image.note(error)) {
+            Err(error) if !sequence.pass_damaged(row.0, row.1) => return Err(error),
+            checked => checked.err(),
+        };
+        self.pass(row).map(|row| Some((row, damage))).map_err(|error| self.image.note(error))
     }
 
     /// Returns the next row unless its main revision is above `main`. The scan ends with `None`.

@@ -321,16 +321,27 @@ impl Store {
             return Ok(true);
         }
         let Some(mut last) = checkpoints.state.try_lock() else { return Ok(false) };
-        let Last::Missing(leases) = &mut *last else {
-            self.write_checkpoint(checkpoints, &mut last, CheckpointExtent::Changes, &mut || true)?;
-            return Ok(true);
+        match self.follow_rows(checkpoints, &mut last) {
+            // No start can use the last checkpoint with this row after it, so the compaction need not wait for another one.
+            Err(damage @ Error::DamagedRow { .. }) => {
+                checkpoints.give_up(&mut last, io::Error::other(damage.to_string()))
+            }
+            followed => followed?,
+        }
+        Ok(true)
+    }
+
+    /// Adds the committed rows to the last checkpoint, or to the state for the first one.
+    fn follow_rows(&self, checkpoints: &Checkpoints, last: &mut Last) -> Result<()> {
+        let Last::Missing(leases) = last else {
+            return self.write_checkpoint(checkpoints, last, CheckpointExtent::Changes, &mut || true);
         };
         // The first checkpoint needs the leases of rows that may be removed now.
         let (image, committed) = self.committed();
         let before = checkpoints.revision.load(Ordering::Relaxed);
         restore::changes(&image, before + 1, committed, |changed| load::follow_lease(leases, &changed))?;
         checkpoints.revision.store(committed, Ordering::Relaxed);
-        Ok(true)
+        Ok(())
     }
 
     /// The file, and the last revision in it.
@@ -402,9 +413,7 @@ impl Store {
                 // The old file would be valid until the next compaction, but it takes space that the disk may lack.
                 let _ = checkpoints.files.disk.remove_file(&checkpoints.files.new_path());
                 let _ = checkpoints.files.disk.remove_file(&checkpoints.files.path);
-                *last = Last::Failed(Some(error));
-                *checkpoints.damage.lock() = None;
-                checkpoints.revision.store(i64::MAX, Ordering::Relaxed);
+                checkpoints.give_up(last, error);
             }
         }
         Ok(())
@@ -466,6 +475,13 @@ fn leases_at(revision: i64, last: &Last, changes: &[u8], image: &Image) -> Resul
 }
 
 impl Checkpoints {
+    /// Ends all checkpoints until the next opening.
+    fn give_up(&self, last: &mut Last, error: io::Error) {
+        *last = Last::Failed(Some(error));
+        *self.damage.lock() = None;
+        self.revision.store(i64::MAX, Ordering::Relaxed);
+    }
+
     /// Writes the whole index to a new file.
     fn rewrite(
         &self,

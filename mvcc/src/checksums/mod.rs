@@ -229,6 +229,18 @@ impl Sequence<'_> {
         Ok(())
     }
 
+    /// Passes a row that [`check`](Self::check) has refused, if its own checksum is wrong. [`sum`](Self::sum) is then the next one
+    /// of the table. After a gap, that belongs to another row, and the sum over the file stays wrong.
+    pub(crate) fn pass_damaged(&mut self, key: RowKey, value: &[u8]) -> bool {
+        let rows = &self.checksums.rows;
+        let next = self.previous.map_or(rows.first(), |(place, _)| rows.after(place));
+        let passes = next.is_some() && self.checksums.check_row(key, value).is_err();
+        if passes {
+            self.previous = next;
+        }
+        passes
+    }
+
     /// Finds the place of the first row, or of one that does not follow the previous place.
     fn find(&self, key: RowKey, sum: u32) -> Result<Place> {
         let Checksums { rows, compacted, .. } = self.checksums;

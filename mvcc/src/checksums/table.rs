@@ -101,6 +101,11 @@ impl RowSums {
         Some((next, self.chunks.get(next.chunk)?.1.sums[next.at]))
     }
 
+    /// The oldest checksum with its place.
+    pub(crate) fn first(&self) -> Option<(Place, u32)> {
+        Some((Place::default(), *self.chunks.first()?.1.sums.first()?))
+    }
+
     /// The checksum before a place.
     pub(crate) fn before(&self, place: Place) -> Option<u32> {
         match place.at.checked_sub(1) {

@@ -269,13 +269,63 @@ fn only_the_damaged_key_is_refused_and_named() {
     ];
     assert_eq!(errors.map(|error| error.to_string()), [expected; 4]);
     assert!(store.get(b"balances", 0).unwrap().is_some());
+}
 
-    // A compaction stops at the row, and removes nothing afterwards.
-    put(&store, "balance", "7");
-    store.compact(5).unwrap();
-    let steps: Vec<_> = (0..9).map(|_| store.compaction_step(1)).collect();
-    assert_eq!(steps.iter().filter(|step| step.is_err()).count(), 1);
-    assert_eq!(store.range(KeyRange::ALL, &RangeOptions::default()).unwrap().0.count, 3);
+/// Compacts at the current revision, and returns the number of removed rows.
+fn compact_all(store: &Store) -> Result<u64, Error> {
+    store.compact(store.revision())?;
+    loop {
+        match store.compaction_step(1)? {
+            CompactionStep::Finished(progress) => return Ok(progress.rows_removed),
+            step => assert_ne!(step, CompactionStep::Idle),
+        }
+    }
+}
+
+#[test]
+fn a_compaction_keeps_a_damaged_row_until_it_is_obsolete() {
+    // The checkpoint is missing, older than the row, or newer.
+    for (rows_before, checkpoint_after) in [(0, 9), (1, 0), (0, 0), (1, 1)] {
+        let (disk, reports) = (SimDisk::new(1), Arc::default());
+        let (store, _) = open_with(&disk, &options(&reports)).unwrap();
+        let rows = [("a", "1"), ("balance", "worth 1000"), ("a", "2"), ("a", "3")];
+        for (at, (key, value)) in rows[1 - rows_before..].iter().enumerate() {
+            put(&store, key, value);
+            if at == checkpoint_after {
+                store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+            }
+        }
+        store.commit().unwrap();
+        damage(&disk, b"worth 1000");
+
+        assert_eq!(compact_all(&store).unwrap(), rows_before as u64 + 1);
+        assert!(reports.load(Ordering::Relaxed) > 0 && store.compaction_hashes().is_empty());
+        assert!(store.get(b"balance", 0).unwrap_err().is_damage());
+        assert!(store.get(b"a", 0).unwrap().is_some());
+
+        put(&store, "balance", "7");
+        assert_eq!(compact_all(&store).unwrap(), 1);
+        assert_eq!(store.range(KeyRange::ALL, &RangeOptions::default()).unwrap().0.count, 2);
+        // After a removed row, the former checksum of the damaged one is unknown, so the sum over the file stays wrong.
+        assert_eq!(store.read().verify(&mut || true).is_ok(), rows_before == 0);
+        drop(store);
+        if rows_before == 0 || checkpoint_after == 1 {
+            assert!(open(&disk).unwrap().get(b"balance", 0).unwrap().is_some());
+        }
+    }
+}
+
+#[test]
+fn a_compaction_stops_at_a_live_row_that_a_damaged_revision_makes_seem_obsolete() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk).unwrap();
+    ["a", "b", "c"].iter().for_each(|key| put(&store, key, "1"));
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    let (file, key) = (disk.read(DB.as_ref()).unwrap(), b"\0\0\0\0\0\0\0\x03_\0\0\0\0\0\0\0\0");
+    let places = (0..file.len()).filter(|at| file[*at..].starts_with(key));
+    places.for_each(|at| overwrite(&disk, DB, at + key.len() - 1, &[1]));
+    let stopped = compact_all(&store);
+    assert!(matches!(stopped, Err(Error::MissingRow { revision }) if revision.main == 3), "{stopped:?}");
 }
 
 #[test]

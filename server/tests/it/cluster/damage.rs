@@ -490,8 +490,7 @@ async fn a_single_member_names_damaged_keys_and_is_rebuilt_from_its_archive() {
     assert_eq!(get(member, "other").await.as_deref(), Some("sound"));
     assert!(ctl(member, "doctor").1.contains("stanchion util rebuild"));
     let revision = put(member, "last", "write").await;
-    let compacted = member.kv().compact(pb::CompactionRequest { revision, physical: true }).await;
-    assert_eq!(compacted.unwrap_err().code(), Code::DataLoss);
+    member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
 
     let data_dir = flag(member, "data-dir");
     let rebuild = || {
