@@ -1,6 +1,6 @@
 //! Check of the damage that members have found in their files.
 
-use stanchion_member::condition::Damage::Log;
+use stanchion_member::condition::Damage::{Disputed, Log};
 
 use super::finding::{Finding, Severity};
 use crate::damage::Damage;
@@ -8,6 +8,7 @@ use crate::survey::Cluster;
 
 const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
+const DIFFERENT_DATA: &str = "see \"Members with different data\" in docs/emergencies.md";
 
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     findings(cluster, Damage::of(cluster))
@@ -20,7 +21,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
         } else if members_differ {
-            (Severity::Error, "see \"Members with different data\" in docs/emergencies.md")
+            (Severity::Error, DIFFERENT_DATA)
         } else if cluster.membership().voters().count() > 2 {
             (
                 Severity::Error,
@@ -37,5 +38,13 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         };
         Finding::new(severity, "damage", &damage.member, format!("it {}", damage.fact()), remedy)
     };
-    damage.into_iter().map(finding).collect()
+    // A member that reports a dispute may be the sound one, and etcd reports none.
+    let (disputes, damage): (Vec<Damage>, Vec<Damage>) =
+        damage.into_iter().partition(|it| it.is_difference() && it.effect == Some(Disputed));
+    let witnesses: Vec<String> = disputes.into_iter().map(|dispute| dispute.member).collect();
+    let dispute = (!witnesses.is_empty()).then(|| {
+        let fact = format!("members have different data, and serve it; noticed by {}", witnesses.join(", "));
+        Finding::new(Severity::Error, "data", "cluster", fact, DIFFERENT_DATA)
+    });
+    damage.into_iter().map(finding).chain(dispute).collect()
 }

@@ -106,7 +106,11 @@ fn a_member_with_more_writes_or_with_checksums_is_not_outvoted() {
     let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
     cluster.members[0].answer.as_mut().unwrap().status.errors = condition::to_errors(&disputed);
     assert!(remedy(&cluster, [8, 7, 7], &[]).starts_with("remove no member"));
-    assert_eq!(super::damage::check(&cluster)[0].fact, "it has other data than some members, and serves it");
+    let found: Vec<_> = super::damage::check(&cluster).into_iter().map(|it| (it.subject, it.fact)).collect();
+    assert_eq!(
+        found,
+        [("cluster".into(), "members have different data, and serve it; noticed by m1".into())]
+    );
 }
 
 #[test]

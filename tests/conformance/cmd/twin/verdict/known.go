@@ -49,15 +49,6 @@ var known = []knownFault{
 			})
 		},
 	},
-	{
-		"if a member of etcd has other data, doctor names the sound member that has noticed it",
-		func(t Twins, f Finding) bool {
-			changed := t.Ours.During(record.Span{To: f.To}, day.Rot, day.OldRot, day.Spoil)
-			isEtcd := func(member string) bool { return isIn(member, t.Day.Etcd) }
-			return f.Rule == doctorBlamesRight && strings.Contains(f.Detail, "has other data than some members") &&
-				slices.ContainsFunc(day.Each(changed), isEtcd)
-		},
-	},
 }
 
 func (f Finding) is(rules ...Rule) bool { return slices.Contains(rules, f.Rule) }
