@@ -32,7 +32,7 @@ pub enum Phase {
     /// It serves clients.
     #[default]
     Serving,
-    /// It has decided to stop.
+    /// It stops: on request, for a repair, after its removal, or after a fatal error.
     Leaving,
 }
 

@@ -6,7 +6,7 @@
 use stanchion_api::etcdserverpb::{AlarmMember, AlarmType, StatusResponse};
 pub use stanchion_condition::{Condition, Damage, Disk, Phase};
 
-use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER};
+use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER, STOPPED};
 
 /// The first words in the status of a standby.
 const STANDBY: &str = "this is a standby, ";
@@ -28,6 +28,7 @@ pub fn to_errors(condition: &Condition) -> Vec<String> {
         (condition.disk == Disk::Full, DISK_RESERVE),
         (condition.has_damaged_database(), DAMAGED),
         (condition.yields, SECOND_CLUSTER),
+        (condition.phase == Phase::Leaving, STOPPED),
     ];
     let refusals =
         refusals.into_iter().filter(|(applies, _)| *applies).map(|(_, it)| it.message.into_owned());
@@ -38,13 +39,13 @@ pub fn to_errors(condition: &Condition) -> Vec<String> {
         .collect()
 }
 
-/// Returns the condition that a status shows. A status has no phase, so it is that of a member that serves.
+/// Returns the condition that a status shows. A status does not tell a member that starts from one that serves.
 #[must_use]
 pub fn of_status(status: &StatusResponse) -> Condition {
     let says = |text: &str| status.errors.iter().any(|error| error == text);
     let named = DAMAGE_TEXTS.into_iter().find(|(_, text)| says(text)).map(|(damage, _)| damage);
     Condition {
-        phase: Phase::Serving,
+        phase: if says(&STOPPED.message) { Phase::Leaving } else { Phase::Serving },
         lacks_leader: status.leader == 0,
         is_learner: status.is_learner,
         disk: match () {
@@ -109,6 +110,8 @@ mod tests {
                 assert_eq!(of_status(&status(to_errors(&condition))), condition);
             }
         }
+        let leaving = Condition { phase: Phase::Leaving, yields: true, ..Condition::default() };
+        assert_eq!(of_status(&status(to_errors(&leaving))), leaving);
     }
 
     #[test]

@@ -100,7 +100,7 @@ impl Embedded {
     }
 
     /// Waits until the member serves keys. That takes as long as a majority of its cluster is missing at its start. It waits
-    /// again while the member refuses all keys because of damage, repairs itself, or takes a new id.
+    /// again while the member refuses all keys because of damage, repairs itself, takes a new id, or stops.
     ///
     /// # Errors
     /// The reason why the member has ended.
@@ -110,6 +110,7 @@ impl Embedded {
             let state = states.borrow_and_update().clone();
             let serves_keys = async {
                 match state {
+                    State::Serving { .. } if *self.order.borrow() != Order::Run => false,
                     State::Serving { mut conditions, .. } => {
                         conditions.wait_for(Condition::serves_keys).await.is_ok()
                     }

@@ -156,6 +156,7 @@ impl Running {
         if host.is_killed() {
             runtime.halt();
         }
+        runtime.announce_stop();
         match &ending {
             // A thread may hang on the failed disk. The program must not wait for it.
             Err(failed @ Error::Failed(_)) => host.report_end(Err(failed.clone())),

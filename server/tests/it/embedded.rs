@@ -103,6 +103,15 @@ async fn a_failed_start_names_its_cause_and_keeps_nothing() {
 }
 
 #[tokio::test]
+async fn a_member_that_stops_is_not_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = alone(dir.path()).start().await.unwrap();
+    member.begin_stop();
+    assert_eq!(member.ready().await, Err(Error::Stopped));
+    member.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_member_stops_while_it_waits_for_a_majority() {
     let dir = tempfile::tempdir().unwrap();
     let [own, other] = [(); 2].map(|()| FreePort::reserve().unwrap());

@@ -7,7 +7,7 @@ use crate::http::{PLAIN, refusal, text};
 use crate::{Front, HttpResponse};
 use stanchion_member::Caller;
 use stanchion_member::condition::{Condition, Phase};
-use stanchion_member::refusal::{DAMAGED, SECOND_CLUSTER};
+use stanchion_member::refusal::{DAMAGED, SECOND_CLUSTER, STOPPED};
 
 /// Query parameters of the health endpoints.
 pub(crate) struct Query {
@@ -40,6 +40,9 @@ async fn probe(front: &Front, condition: &Condition, serializable: bool) -> Resu
     // Liveness probes read this way. A restart would repair nothing, and would cost the cluster a vote.
     if serializable && condition.refuses_keys() {
         return Ok(());
+    }
+    if !serializable && condition.phase == Phase::Leaving {
+        return Err(STOPPED.to_string());
     }
     let request = pb::RangeRequest {
         key: "health".into(),

@@ -191,6 +191,13 @@ impl Runtime {
         tokio::spawn(time_slices::keep_adapting(Arc::downgrade(&self.handle)));
     }
 
+    /// Shows probes and peers that the member stops. It goes on serving requests.
+    pub fn announce_stop(&self) {
+        let supervision = &self.handle.shared.supervision;
+        supervision.with(Supervisor::handle_stop);
+        supervision.wake();
+    }
+
     /// Ends all watch streams, and the calls that wait for a lock or an election. Other requests continue.
     pub fn end_watches(&self) {
         self.handle.watch.end_streams();

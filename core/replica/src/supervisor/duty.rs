@@ -59,6 +59,8 @@ pub(super) struct State {
     pub(super) identity: Identity,
     pub(super) stage: Stage,
     pub(super) is_published: bool,
+    /// The owner of the member has begun to stop it.
+    pub(super) is_stopping: bool,
     pub(super) peers: Peers,
     pub(super) findings: Findings,
     pub(super) laggards: Laggards,
@@ -77,6 +79,7 @@ impl State {
             identity,
             stage: Stage::Opened,
             is_published: false,
+            is_stopping: false,
             peers,
             findings,
             laggards: Laggards::default(),

@@ -184,6 +184,11 @@ impl Supervisor {
         self.state.is_published = true;
     }
 
+    /// Notes that the member stops, for any reason. If it has served clients, it is [`Phase::Leaving`] at once.
+    pub fn handle_stop(&mut self) {
+        self.state.is_stopping = true;
+    }
+
     /// Takes an operator's order to remove the member `id`. Returns true if `id` names a second cluster of the same list. The order
     /// is then done, and needs no change of the membership.
     pub fn handle_removal(&mut self, id: u64) -> bool {
@@ -240,6 +245,7 @@ impl Supervisor {
         Condition {
             phase: match self.state.stage {
                 _ if self.state.exit.is_some() => Phase::Leaving,
+                Stage::Serving if self.state.is_stopping => Phase::Leaving,
                 Stage::Serving => Phase::Serving,
                 Stage::Opened | Stage::Joined | Stage::Compared => Phase::Starting,
             },

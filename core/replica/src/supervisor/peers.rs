@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use stanchion_condition::{Condition, Damage};
+use stanchion_condition::{Condition, Damage, Phase};
 
 use crate::boot::Identity;
 use crate::membership::auto::round_limit;
@@ -169,7 +169,7 @@ impl Peers {
         current.map(|(voter, url, _, report)| (voter, url, report))
     }
 
-    /// Whether this member may leave service now: a majority of the voters serves without it.
+    /// Whether this member may leave service now: a majority of the voters serves without it. A peer that stops does not count.
     ///
     /// # Errors
     /// The reason to wait, for the operator.
@@ -179,6 +179,7 @@ impl Peers {
             return Err(format!("no member with a quorum answers at {}", urls.join(", ")));
         };
         let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
+            _ if report.says(|it| it.phase == Phase::Leaving) => false,
             Absence::Ongoing => true,
             Absence::Planned { .. } if report.says(Condition::has_full_disk) => false,
             Absence::Planned { known_from, .. } if report.says(awaits_repair) => {

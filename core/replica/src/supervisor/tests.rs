@@ -40,6 +40,7 @@ enum Peer {
     Damaged,
     Stalled,
     FullDisk,
+    Stops,
     Lags,
     Foreign,
     Silent,
@@ -53,6 +54,7 @@ impl Peer {
                 Peer::Stalled => Some(Damage::Stalled),
                 _ => None,
             },
+            phase: if self == Peer::Stops { Phase::Leaving } else { Phase::Serving },
             disk: if self == Peer::FullDisk { Disk::Full } else { Disk::Usable },
             ..Condition::default()
         };
@@ -324,6 +326,21 @@ fn a_damaged_leader_chooses_a_sound_successor_before_it_leaves() {
         Leadership { leader: 3, role: Role::Follower, term: 2, ..Leadership::default() };
     driver.wait(Duration::ZERO);
     assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Database))]);
+}
+
+#[test]
+fn a_member_that_stops_says_so_and_is_not_counted_on() {
+    let mut driver = Driver::serving(3);
+    driver.supervisor.handle_stop();
+    assert_eq!(driver.condition().phase, Phase::Leaving);
+
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Stops]);
+    assert_eq!(driver.take(), []);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.assert_leaves_for_its_database();
 }
 
 #[test]
