@@ -93,12 +93,12 @@ async fn a_member_that_stops_still_serves_its_metrics_address() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for path in ["/readyz", "/health"] {
-        let (code, text) = http(address, "GET", path, "");
+        let (code, _, body) = http(address, "GET", path, "");
+        let text = String::from_utf8_lossy(&body);
         assert!(code == 503 && text.contains("server stopped"), "{path}: {text}");
     }
-    assert!(
-        http(address, "GET", "/metrics", "").1.contains("stanchion_member_condition{cause=\"leaving\"} 1")
-    );
+    let metrics = String::from_utf8(http(address, "GET", "/metrics", "").2).unwrap();
+    assert!(metrics.contains("stanchion_member_condition{cause=\"leaving\"} 1"));
     assert!(!leader.said("leadership could not be handed over"), "it has not stopped yet");
 }
 
