@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use parking_lot::Mutex;
-use stanchion_sync::RwLock;
+use stanchion_sync::{Mutex, RwLock};
 
 use crate::error::{ConfigError, LoadError, Problem};
 use crate::files::Files;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use stanchion_sync::Mutex;
 
 /// Minimum time between two lines with the same address and reason.
 const INTERVAL: Duration = Duration::from_secs(60);
