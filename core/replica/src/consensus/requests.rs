@@ -22,7 +22,7 @@ use super::{Consensus, ConsensusError, Leadership};
 const OVERLAP_FROM: Duration = Duration::from_millis(1);
 /// Maximum number of rounds that begin within a round trip.
 const ROUNDS_PER_TRIP: u32 = 8;
-/// Maximum number of running rounds. It limits the requests while nobody responds.
+/// Maximum number of running rounds. It limits the requests while no peer responds.
 const RUNNING_MAX: usize = 2 * ROUNDS_PER_TRIP as usize;
 /// Length of a period of [`RoundTrip`].
 const PERIOD: Duration = Duration::from_secs(1);
