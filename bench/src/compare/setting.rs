@@ -36,7 +36,7 @@ impl Setting {
         self.round_trip_ms > 0 || self.sync_ms > 0
     }
 
-    /// Describes what differs from the default. Each part begins with a comma.
+    /// Describes the differences from the default. Each part begins with a comma.
     pub(crate) fn words(self) -> String {
         let Setting { round_trip_ms, sync_ms, at } = self;
         let delays = self.has_delays().then(|| format!(", round trip {round_trip_ms} ms, sync {sync_ms} ms"));

@@ -45,7 +45,7 @@ pub fn conf_state(cluster: &Cluster) -> ConfState {
     ConfState::new(&ids(false).collect::<Vec<_>>(), &ids(true).collect::<Vec<_>>())
 }
 
-/// Marks a result of [`of_image`] whose database is damaged. The receiver takes its place in the log, and applies no more entries.
+/// Marks a result of [`of_image`] with a damaged database. The receiver takes its place in the log, and applies no more entries.
 pub fn mark_damaged(snapshot: &mut Snapshot) {
     let fields = snapshot.data.strip_prefix(b"{").expect("the v2 store is an object");
     snapshot.data = [DAMAGED, fields].concat().into();
