@@ -55,6 +55,8 @@ pub enum Damage {
     Disputed,
     /// A file of the log is damaged. The member serves all requests.
     Log,
+    /// A volume was mounted over the member's files, so its next start opens other ones. It serves all requests.
+    Covered,
     /// Rows of the database are damaged. The member refuses the requests that need them.
     Rows,
     /// The majority of the voters has other data. The member keeps its own, and refuses all requests for keys.
@@ -82,6 +84,7 @@ impl Damage {
         match self {
             Damage::Disputed => "disputed",
             Damage::Log => "damaged-log",
+            Damage::Covered => "covered",
             Damage::Rows => "damaged-rows",
             Damage::Diverged => "diverged",
             Damage::Stalled => "stalled",

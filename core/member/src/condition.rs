@@ -12,9 +12,10 @@ use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER
 const STANDBY: &str = "this is a standby, ";
 
 /// The text for each kind of damage. That of a damaged database follows [`DAMAGED`], which is all that older releases know.
-const DAMAGE_TEXTS: [(Damage, &str); 4] = [
+const DAMAGE_TEXTS: [(Damage, &str); 5] = [
     (Damage::Disputed, "etcdserver: the members have different data"),
     (Damage::Log, "etcdserver: the log is damaged"),
+    (Damage::Covered, "etcdserver: a volume covers the files of the member"),
     (Damage::Diverged, "etcdserver: the majority of the members has other data"),
     (Damage::Stalled, "etcdserver: committed entries cannot be applied"),
 ];
@@ -102,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_status_keeps_each_condition() {
-        let damages = [Damage::Disputed, Damage::Log, Damage::Rows, Damage::Diverged, Damage::Stalled];
+        let damages =
+            [Damage::Disputed, Damage::Log, Damage::Covered, Damage::Rows, Damage::Diverged, Damage::Stalled];
         for damage in damages.map(Some).into_iter().chain([None]) {
             for disk in [Disk::Usable, Disk::Full, Disk::Unwritable] {
                 let alarms = vec![AlarmMember { member_id: 7, alarm: AlarmType::Nospace.into() }];

@@ -33,6 +33,7 @@ pub fn runtime_config(
     Ok(RuntimeConfig {
         data_dir: config.data_dir.clone(),
         wal_dir: config.dedicated_wal_dir.then(|| config.wal_dir.clone()),
+        directories: Arc::default(),
         bootstrap,
         tick: config.heartbeat_interval,
         election_ticks: u32::try_from(config.election_ticks()).context("--election-timeout")?,

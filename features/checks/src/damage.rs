@@ -105,6 +105,10 @@ impl Damage {
                 return "has other data than some members, and serves it".to_owned();
             }
             Some(condition::Damage::Log) => "waits for its repair",
+            Some(condition::Damage::Covered) => {
+                return "runs on files that a volume has covered; its next start opens those of the volume"
+                    .to_owned();
+            }
             Some(condition::Damage::Diverged) => {
                 return "keeps its data and refuses all keys, because the majority has other data".to_owned();
             }
@@ -117,6 +121,11 @@ impl Damage {
     pub fn is_difference(&self) -> bool {
         !self.is_repaired
             && matches!(self.effect, Some(condition::Damage::Disputed | condition::Damage::Diverged))
+    }
+
+    /// Whether a volume was mounted over the member's files, which are sound.
+    pub fn is_covering(&self) -> bool {
+        !self.is_repaired && self.effect == Some(condition::Damage::Covered)
     }
 
     /// The line of `status`.

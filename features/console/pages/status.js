@@ -24,6 +24,7 @@ export function condition(member, cluster) {
   if (reports(member, "second-cluster")) return { level: "bad", text: "Second cluster" };
   if (reports(member, "disputed")) return { level: "bad", text: "Data differs" };
   if (reports(member, "damaged-log")) return { level: "warning", text: "Damaged log" };
+  if (reports(member, "covered")) return { level: "warning", text: "Files covered" };
   if (hasFullDisk(member)) return { level: "bad", text: "Disk full" };
   if (member.is_leader) return { level: "accent", text: "Leader" };
   if (!cluster.leader) return { level: "warning", text: "No leader" };
@@ -74,6 +75,7 @@ export function assess(cluster) {
     cluster.members.some(isDamaged) && `The database of ${names(cluster.members.filter(isDamaged))} is damaged.`,
     having("disputed").length > 0 && `The data of ${names(having("disputed"))} differs from that of other members.`,
     having("damaged-log").length > 0 && `The log of ${names(having("damaged-log"))} is damaged.`,
+    having("covered").length > 0 && `A volume covers the files of ${names(having("covered"))}.`,
     cluster.members.some(hasFullDisk) && `The disk of ${names(cluster.members.filter(hasFullDisk))} is full.`,
     behind && `${names([behind])} is ${counted(behind.lag, "entry", "entries")} behind.`,
     share(fullest) > 0.8 && `The database of ${names([fullest])} fills ${Math.floor(100 * share(fullest))} % of its quota.`,

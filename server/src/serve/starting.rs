@@ -137,6 +137,7 @@ impl<'a> Parts<'a> {
     ) -> Result<RuntimeConfig> {
         let observers = self.host.observer.iter().cloned().chain(self.backup.observer());
         Ok(RuntimeConfig {
+            directories: self.volumes.directories(),
             audit: self.audit.as_ref().map(|(log, _)| log.clone()),
             observer: observers.reduce(|first, second| Arc::new(Both(first, second))),
             reconciler: auto_join::reconciler(self.config, self.auto_join.as_ref()),

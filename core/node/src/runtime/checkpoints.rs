@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::repair::{Part, deleted_files};
-use stanchion_replica::supervisor::Damage;
+use stanchion_replica::supervisor::{Damage, Finding, Supervisor};
 
 use crate::channel::Channel;
 use crate::inboxes::{CommitterInbox, ToCommitter};
 use crate::pacer::paced;
+use crate::runtime::Directories;
 use crate::runtime::disk_space::{self, DiskSpace};
 use crate::shared::Shared;
 
@@ -31,6 +32,8 @@ pub(crate) struct Checkpoints {
     pub(crate) shared: Arc<Shared>,
     /// This thread also notices their deletion.
     pub(crate) files: DatabaseFiles,
+    /// It also notices a volume over these.
+    pub(crate) directories: Arc<Directories>,
     /// This thread measures it while the committer sleeps.
     pub(crate) disk: Arc<DiskSpace>,
     /// Receives an item when the thread must stop.
@@ -42,17 +45,41 @@ impl Checkpoints {
     pub(crate) fn run(self) {
         // The time of the last checkpoint, and the store's revision before it.
         let mut last = None;
+        let mut is_covered = false;
         while self.stop.is_empty() {
             self.disk.measure(self.shared.store.now().size());
-            for finding in deleted_files(&*self.files.disk, &self.files.layout) {
-                self.shared.supervision.report_finding(finding);
-            }
+            is_covered = self.look_at_files(is_covered);
             if let Err(error) = self.keep(&self.shared.store.now(), &mut last) {
                 // The store refuses further commits. The committer decides whether the member can serve reads.
                 return self.to_committer.push(ToCommitter::Failed(error));
             }
             self.stop.wait_until(Instant::now() + LOOK);
         }
+    }
+
+    /// Reports deleted files, or a volume over them. Returns whether there is such a volume.
+    fn look_at_files(&self, was_covered: bool) -> bool {
+        let (DatabaseFiles { disk, layout, .. }, supervision) = (&self.files, &self.shared.supervision);
+        // Covered files look deleted, so they count only between two looks without a volume.
+        let deleted: Vec<Finding> = deleted_files(&**disk, layout).collect();
+        let (covers_database, covers_log) = self.directories.covered(layout);
+        let is_covered = covers_database || covers_log;
+        if is_covered {
+            if supervision.with(|supervisor| supervisor.handle_covering(!covers_log && deleted.is_empty())) {
+                tracing::error!(
+                    data_dir = %layout.data_dir.display(),
+                    log = %layout.wal.display(),
+                    remedy = "unmount the volume and restart the member, unless --auto-join starts it from the volume",
+                    "a volume covers files of this member; only the covered files have its last writes"
+                );
+                supervision.wake();
+            }
+        } else if was_covered {
+            supervision.with(Supervisor::handle_uncovering);
+        } else {
+            deleted.into_iter().for_each(|finding| supervision.report_finding(finding));
+        }
+        is_covered
     }
 
     /// Paces a job, except while a compaction or defragmentation runs. These may wait for its end.

@@ -14,6 +14,7 @@ pub use stanchion_replica::observer::AppliedObserver;
 use stanchion_replica::space::AutoCompaction;
 use stanchion_tokens::TokenProvider;
 
+use super::Directories;
 use crate::peers::{MemberList, PeersConfig};
 
 /// Configuration of a member's runtime.
@@ -23,6 +24,8 @@ pub struct RuntimeConfig {
     pub data_dir: PathBuf,
     /// Directory of the WAL, if it is outside `data_dir`.
     pub wal_dir: Option<PathBuf>,
+    /// The directories that these paths have led to at the start.
+    pub directories: Arc<Directories>,
     /// How to initialize an empty data directory.
     pub bootstrap: Bootstrap,
     /// Duration of a raft tick.

@@ -17,6 +17,7 @@ mod applier;
 mod checkpoints;
 mod committer;
 mod config;
+mod directories;
 mod disk_space;
 mod fatal;
 mod log_writer;
@@ -42,6 +43,7 @@ use tokio::task::JoinSet;
 use crate::peers::{JoinError, Questions};
 pub use crate::shared::Fatal;
 pub use config::{AppliedObserver, CorruptionChecks, ReconcilerConfig, RuntimeConfig};
+pub use directories::Directories;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};
 use requests::handle::Handle;
 pub(crate) use requests::leases::LeaseRequests;
@@ -139,15 +141,6 @@ impl Runtime {
     /// Resolves when this member leaves for a repair, which happens at its next start. Stop it then.
     pub async fn damaged(&self) {
         let _ = self.handle.shared.supervision.repair.subscribe().wait_for(Option::is_some).await;
-    }
-
-    /// Calls [`Supervisor::handle_covering`]. The member may then [leave](Self::damaged).
-    #[must_use]
-    pub fn report_covering(&self, covers_log: bool) -> bool {
-        let supervision = &self.handle.shared.supervision;
-        let is_new = supervision.with(|supervisor| supervisor.handle_covering(covers_log));
-        supervision.wake();
-        is_new
     }
 
     /// Waits until the other members are known to accept the entries of this release. Call this before the first proposal.

@@ -58,7 +58,7 @@ families! {
         client_requests: counters("etcd_server_client_requests_total", &["type", "client_api_version"]);
         /// The end of a TLS certificate's validity in seconds since 1970.
         certificate_expiry: gauges("stanchion_certificate_expiry_timestamp_seconds", &["file"]);
-        /// 1 for each part of the member's condition: starting, leaving, no-leader, learner, full-disk, alarm, second-cluster, disputed, damaged-log, damaged-rows, diverged or stalled
+        /// 1 for each part of the member's condition: starting, leaving, no-leader, learner, full-disk, alarm, second-cluster, disputed, damaged-log, covered, damaged-rows, diverged or stalled
         condition: gauges("stanchion_member_condition", &["cause"]);
         /// Free bytes on the file systems of the log and the database, whichever has fewer
         disk_free: gauge("stanchion_disk_free_bytes");

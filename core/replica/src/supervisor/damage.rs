@@ -27,7 +27,7 @@ pub struct Finding {
     pub damage: Damage,
     /// Its place and cause.
     pub what: String,
-    /// The whole log is gone, so that no start can keep the member's id.
+    /// The whole log is gone, or a volume hides the data. The next start then depends on the peers, and may need a new id.
     pub needs_new_id: bool,
 }
 
@@ -40,7 +40,7 @@ impl Finding {
     /// The part of the data directory that needs a repair.
     #[must_use]
     pub fn part(&self) -> Part {
-        if self.damage == Damage::Log { Part::Log } else { Part::Database }
+        if matches!(self.damage, Damage::Log | Damage::Covered) { Part::Log } else { Part::Database }
     }
 }
 
@@ -89,9 +89,12 @@ fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
     database.as_ref().filter(|_| can_start && (!cx.state.is_disputed || is_mutant!(OutvotedIsReplaced)))
 }
 
-/// The damage of the log, unless the next start would end the member.
+/// The damage of the log, unless the next start would end the member. Only `--auto-join` starts from a covering volume.
 fn log_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
-    cx.state.findings.log.as_ref().filter(|finding| !finding.needs_new_id || may_take_new_id(cx))
+    cx.state.findings.log.as_ref().filter(|finding| match finding.needs_new_id {
+        true => may_take_new_id(cx),
+        false => finding.damage != Damage::Covered || cx.local.list.is_some(),
+    })
 }
 
 /// Whether the member could come back with a new id, and would give up no data that only it has.
@@ -166,7 +169,9 @@ impl Task for Repair {
         let absence =
             Absence::Planned { known_from: *self.known_from.get_or_insert(cx.now + delay), is_empty };
         let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
-        match (Repair::may_begin(cx, absence, database.is_some()), database) {
+        // A new id gives up the database too.
+        let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);
+        match (Repair::may_begin(cx, absence, needs_donor), database) {
             // The record may take long, so the member asks again after it.
             (Ok(()), Some(finding)) if !self.is_pending => {
                 self.is_pending = true;

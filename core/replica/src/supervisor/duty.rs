@@ -66,6 +66,8 @@ pub(super) struct State {
     pub(super) laggards: Laggards,
     /// A comparison has shown that members differ. The own database may then be the last right one.
     pub(super) is_disputed: bool,
+    /// A volume covers the member's files now.
+    pub(super) is_covered: bool,
     /// Number of complete passes of the scrubber.
     pub(super) scrubs: u64,
     /// The decision to stop. No duty runs after it.
@@ -84,6 +86,7 @@ impl State {
             findings,
             laggards: Laggards::default(),
             is_disputed: false,
+            is_covered: false,
             scrubs: 0,
             exit: None,
         }

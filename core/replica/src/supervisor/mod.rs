@@ -157,15 +157,22 @@ impl Supervisor {
         self.state.add_finding(finding)
     }
 
-    /// Same as [`handle_damage`](Self::handle_damage), for a volume that was mounted over the member's files. The member restarts
-    /// from it when the others can serve without it. Nothing is recorded, because the journal would concern the volume's files.
-    pub fn handle_covering(&mut self, covers_log: bool) -> bool {
-        let finding = Finding::new(Damage::Log, "a volume covers the files of this member");
-        let is_new = self.state.add_finding(Finding { needs_new_id: covers_log, ..finding });
+    /// Same as [`handle_damage`](Self::handle_damage), for a volume that was mounted over the member's files. With `--auto-join`,
+    /// the member restarts from it when the others can serve without it. `keeps_data` means that the paths still lead to its own
+    /// log, and to a database. Nothing is recorded, because the journal would concern the volume's files.
+    pub fn handle_covering(&mut self, keeps_data: bool) -> bool {
+        self.state.is_covered = true;
+        let finding = Finding::new(Damage::Covered, "a volume covers the files of this member");
+        let is_new = self.state.add_finding(Finding { needs_new_id: !keeps_data, ..finding });
         if is_new {
             self.state.findings.skip_last_record();
         }
         is_new
+    }
+
+    /// Notes that the volume is gone. The finding stays, because the member may have written files to the volume.
+    pub fn handle_uncovering(&mut self) {
+        self.state.is_covered = false;
     }
 
     /// Takes raft's request to send a snapshot to the member `to`.
@@ -173,10 +180,11 @@ impl Supervisor {
         self.state.laggards.plan(self.state.findings.worst(), to)
     }
 
-    /// Whether the member must not truncate its log: it applies no entries, or a sound voter may need them.
+    /// Whether the member must not truncate its log: it applies no entries, a sound voter may need them, or the snapshot file
+    /// would go to a volume that covers its directory.
     #[must_use]
     pub fn keeps_log(&self) -> bool {
-        self.damage() == Some(Damage::Stalled) || self.state.laggards.keeps_log()
+        self.damage() == Some(Damage::Stalled) || self.state.laggards.keeps_log() || self.state.is_covered
     }
 
     /// Notes that the member has published its name and client URLs through the log. The next tick continues the start.

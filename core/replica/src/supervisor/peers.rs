@@ -43,7 +43,7 @@ impl PeerReport {
 
 /// Whether a member in this condition has damage that it will leave to repair.
 fn awaits_repair(condition: &Condition) -> bool {
-    matches!(condition.damage, Some(Damage::Log | Damage::Rows | Damage::Stalled))
+    matches!(condition.damage, Some(Damage::Log | Damage::Covered | Damage::Rows | Damage::Stalled))
 }
 
 /// Whether a member in this condition votes, although it passes no read barrier.

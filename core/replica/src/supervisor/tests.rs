@@ -37,6 +37,7 @@ enum Peer {
     Leads,
     Follows,
     Etcd,
+    Covered,
     Damaged,
     Stalled,
     FullDisk,
@@ -50,6 +51,7 @@ impl Peer {
     fn report(self, member_id: u64, members: &Cluster) -> Option<PeerReport> {
         let condition = Condition {
             damage: match self {
+                Peer::Covered => Some(Damage::Covered),
                 Peer::Damaged => Some(Damage::Rows),
                 Peer::Stalled => Some(Damage::Stalled),
                 _ => None,
@@ -104,6 +106,12 @@ impl Driver {
     fn serving(voters: u64) -> Driver {
         let mut driver = Driver::published(voters, true, Memory::default());
         assert_eq!((driver.condition(), driver.take()), (Condition::default(), vec![]));
+        driver
+    }
+
+    fn with_auto_join(voters: u64) -> Driver {
+        let mut driver = Driver::serving(voters);
+        driver.local.list = Some(Err("the list is not read yet".to_owned()));
         driver
     }
 
@@ -507,19 +515,49 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
 
 #[test]
 fn a_covered_member_records_nothing_and_restarts_only_if_it_can_be_spared() {
-    let mut driver = Driver::serving(3);
+    for keeps_data in [true, false] {
+        let mut driver = Driver::with_auto_join(3);
+        assert!(driver.supervisor.handle_covering(keeps_data));
+        driver.wait(Duration::ZERO);
+        driver.answer(&[Peer::Leads, Peer::Silent]);
+        assert_eq!(driver.take(), []);
+        driver.wait(SECOND);
+        driver.answer(&[Peer::Leads, Peer::Follows]);
+        assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
+    }
+
+    let mut driver = Driver::with_auto_join(1);
     assert!(driver.supervisor.handle_covering(false));
+    driver.assert_keeps_its_files();
+    assert_eq!(driver.condition().damage, Some(Damage::Covered));
+}
+
+#[test]
+fn a_covered_member_gives_up_its_data_only_if_a_peer_has_a_sound_database() {
+    let mut driver = Driver::with_auto_join(3);
+    driver.supervisor.handle_covering(false);
     driver.wait(Duration::ZERO);
-    driver.answer(&[Peer::Leads, Peer::Silent]);
+    driver.answer(&[Peer::Covered, Peer::Covered]);
+    assert_eq!(driver.take(), []);
+    driver.wait(60 * SECOND);
+    driver.answer(&[Peer::Damaged, Peer::Damaged]);
     assert_eq!(driver.take(), []);
     driver.wait(SECOND);
-    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.answer(&[Peer::Damaged, Peer::Covered]);
     assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
+}
 
-    let mut driver = Driver::serving(1);
-    assert!(driver.supervisor.handle_covering(true));
-    driver.assert_keeps_its_files();
-    assert_eq!(driver.condition().damage, Some(Damage::Log));
+#[test]
+fn without_auto_join_a_covered_member_stays_and_writes_no_snapshot_file() {
+    for (voters, keeps_data) in [(1, true), (1, false), (3, true), (3, false)] {
+        let mut driver = Driver::serving(voters);
+        assert!(driver.supervisor.handle_covering(keeps_data));
+        driver.assert_keeps_its_files();
+        assert!(driver.supervisor.keeps_log());
+        driver.supervisor.handle_uncovering();
+        assert!(!driver.supervisor.keeps_log());
+        assert_eq!(driver.condition().damage, Some(Damage::Covered));
+    }
 }
 
 #[test]

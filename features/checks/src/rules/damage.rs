@@ -8,6 +8,8 @@ use crate::survey::Cluster;
 
 const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
+const UNMOUNT: &str = "do not restart it yet. Unmount the volume from its data directory or --wal-dir, and then restart it. With \
+                       --auto-join and three or more voters, wait instead: it moves to the volume when the others can serve without it";
 const DIFFERENT_DATA: &str = "see \"Members with different data\" in docs/emergencies.md";
 
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
@@ -20,6 +22,8 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
     let finding = |damage: Damage| {
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
+        } else if damage.is_covering() {
+            (Severity::Error, UNMOUNT)
         } else if members_differ {
             (Severity::Error, DIFFERENT_DATA)
         } else if cluster.membership().voters().count() > 2 {

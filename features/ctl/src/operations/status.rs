@@ -252,6 +252,9 @@ impl Report {
             );
         }
         if let Some(damage) = self.damage.iter().find(|damage| !damage.is_repaired) {
+            if damage.is_covering() {
+                return format!("AT RISK: a volume covers the files of {}; {failed}", damage.member);
+            }
             let state =
                 if damage.is_difference() { "differs from that of other members" } else { "is damaged" };
             return format!("AT RISK: the {} of {} {state}; {failed}", damage.part, damage.member);

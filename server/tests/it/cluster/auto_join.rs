@@ -358,6 +358,68 @@ async fn earlier_volumes_over_all_running_members_lose_no_write() {
     assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
 }
 
+/// Starts the members, writes a key, and mounts an empty volume over the directory of each.
+async fn cover_with_empty_volumes(members: &mut [Member]) -> Vec<u64> {
+    let mount_all = |members: &[Member], name: &str| {
+        for (n, member) in members.iter().enumerate() {
+            mount(Path::new(&flag(member, "data-dir")), &format!("{name}{n}"));
+        }
+    };
+    mount_all(members, "mount-point");
+    members.iter_mut().for_each(Member::start);
+    let ids = whole(members).await;
+    put(&members[0], "k", "v").await;
+    for member in &*members {
+        // This step of a start writes a snapshot file, which needs the directory.
+        member.until_said("updated storage version").await;
+    }
+    mount_all(members, "volume");
+    for member in &*members {
+        member.until_said("a volume covers files of this member").await;
+    }
+    ids
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_move_to_empty_volumes_one_after_the_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = machines(3, 3, dir.path(), "http");
+    let covered = cover_with_empty_volumes(&mut members).await;
+    for member in &members {
+        member.until_said("the member starts again").await;
+    }
+    assert!(whole(&members).await.iter().all(|id| !covered.contains(id)));
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_auto_join_covered_members_say_so_and_go_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = machines(3, 3, dir.path(), "http");
+    let list = fs::read_to_string(dir.path().join("members")).unwrap().replace('\n', ",");
+    for member in &mut members {
+        member
+            .args
+            .retain(|arg| !arg.starts_with("--auto-join") && !arg.starts_with("--initial-cluster-file"));
+        member.set("initial-cluster", &list);
+        member.set("snapshot-count", "50");
+    }
+    cover_with_empty_volumes(&mut members).await;
+    for n in 0..60 {
+        put(&members[0], "k", &n.to_string()).await;
+    }
+    status_says(&members[0], "AT RISK: a volume covers the files of m").await;
+    doctor_says(&members[0], "Unmount the volume").await;
+    assert!(members.iter().all(|member| !member.said("has been deleted") && !member.said("starts again")));
+
+    for (n, member) in members.iter_mut().enumerate() {
+        mount(&dir.path().join(format!("m{n}")), &format!("mount-point{n}"));
+        member.kill();
+    }
+    members.iter_mut().for_each(Member::start);
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("59"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_its_log_notices_the_late_volume_of_its_database() {
     let dir = tempfile::tempdir().unwrap();

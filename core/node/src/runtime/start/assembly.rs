@@ -104,6 +104,7 @@ pub(crate) fn assemble(
     let checkpoints = Checkpoints {
         shared: shared.clone(),
         files,
+        directories: config.directories.clone(),
         disk: disk.clone(),
         stop: inboxes.checkpoints.clone(),
         to_committer: inboxes.committer.clone(),

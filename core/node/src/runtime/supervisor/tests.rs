@@ -213,6 +213,7 @@ pub(crate) fn config(dir: &Path) -> RuntimeConfig {
     RuntimeConfig {
         data_dir: dir.to_path_buf(),
         wal_dir: None,
+        directories: Arc::default(),
         bootstrap: Bootstrap::New(founders()),
         tick: Duration::from_millis(50),
         election_ticks: 10,
