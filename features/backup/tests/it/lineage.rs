@@ -318,3 +318,49 @@ fn a_member_that_has_joined_seconds_ago_continues_the_history_at_once() {
     }
     assert_eq!(causes(&cluster), [Cause::First]);
 }
+
+#[test]
+fn green_means_restorable_while_disks_go_back_and_clocks_jump() {
+    const JUMPS_MS: [u64; 4] = [3000, 90_000, 3_600_000, 365 * 86_400_000];
+    let mut green = 0;
+    for seed in 0..8 {
+        let mut cluster = Cluster::new(seed, Keys::default());
+        cluster.now_ms += 20 * JUMPS_MS[3];
+        cluster.restart_all();
+        cluster.pass(12, true);
+        let mut earlier = Vec::new();
+        for round in 0..8 {
+            let id = 100 * (seed + 1) + round;
+            earlier.push(cluster.copy(id));
+            cluster.pass(2, true);
+            let jump_ms = JUMPS_MS[usize::try_from(cluster.draw(4)).unwrap()];
+            match cluster.draw(6) {
+                0 | 1 => cluster.skip(jump_ms),
+                2 | 3 => cluster.now_ms -= jump_ms,
+                4 => {
+                    let (target, now_ms) = (cluster.target.clone(), cluster.now_ms);
+                    let mut empty =
+                        Cluster::on(&empty_disk(id), (id + 50, 7), target, Keys::default(), now_ms);
+                    empty.pass(15, true);
+                    assert!(!empty.is_green(), "seed {seed}, round {round}: a start without the disk");
+                    cluster.now_ms = empty.now_ms;
+                    cluster.restart_all();
+                }
+                _ => {
+                    let at = usize::try_from(cluster.draw(earlier.len() as u64)).unwrap();
+                    let now_ms = cluster.now_ms;
+                    cluster = earlier.swap_remove(at);
+                    cluster.now_ms = now_ms;
+                    cluster.restart_all();
+                }
+            }
+            cluster.pass(15, true);
+            cluster.pass(10, false);
+            if cluster.is_green() {
+                assert_eq!(newest_archived(&cluster), cluster.newest(), "seed {seed}, round {round}");
+                green += 1;
+            }
+        }
+    }
+    assert!(green > 32, "{green} of 64 rounds were green");
+}
