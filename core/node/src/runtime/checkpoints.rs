@@ -69,7 +69,7 @@ impl Checkpoints {
                 tracing::error!(
                     data_dir = %layout.data_dir.display(),
                     log = %layout.wal.display(),
-                    remedy = "unmount the volume and restart the member, unless --auto-join starts it from the volume",
+                    remedy = "run stanchion ctl doctor before you restart the member",
                     "a volume covers files of this member; only the covered files have its last writes"
                 );
                 supervision.wake();

@@ -409,7 +409,7 @@ async fn without_auto_join_covered_members_say_so_and_go_on() {
         put(&members[0], "k", &n.to_string()).await;
     }
     status_says(&members[0], "AT RISK: a volume covers the files of m").await;
-    doctor_says(&members[0], "Unmount the volume").await;
+    doctor_says(&members[0], "unmount the volume").await;
     assert!(members.iter().all(|member| !member.said("has been deleted") && !member.said("starts again")));
 
     for (n, member) in members.iter_mut().enumerate() {
