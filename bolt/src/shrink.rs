@@ -200,8 +200,8 @@ impl WriteTx {
         let walked = progress.pass.is_some() && has_room;
         let commits = walk.opened > 0 || self.end_can_be_lowered(&space)?;
         if commits {
-            if let Some(seal) = crate::seal::seal_of(&self.memory.snapshot.meta) {
-                self.set_seal(seal);
+            if let Some(checksum) = crate::commit_checksum::checksum_of(&self.memory.snapshot.meta) {
+                self.set_seal(checksum);
             }
             self.commit_keeping()?;
         }

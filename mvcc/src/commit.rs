@@ -137,7 +137,7 @@ impl Store {
             also(&mut txn)?;
         }
         if self.is_verified() {
-            txn.seal()?;
+            txn.store_checksums()?;
         }
         let checksums = txn.commit()?;
         if let Some(checkpoints) = &self.checkpoints {

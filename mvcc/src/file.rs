@@ -144,7 +144,7 @@ impl File {
         }
         let Some(first) = missing.first() else { return Ok(()) };
         if tx.seal().is_some() {
-            // The sealed commit had all buckets.
+            // A commit with a checksum had all buckets.
             return Err(fault(stanchion_bolt::Error::BucketNotFound { name: first.name().into() }));
         }
         drop(tx);
@@ -212,7 +212,7 @@ impl Image {
         assert!(self.checksums.set(checksums).is_ok(), "an image gets its checksums once");
     }
 
-    pub(crate) fn seal(&self) -> Option<u32> {
+    pub(crate) fn commit_checksum(&self) -> Option<u32> {
         self.tx.seal()
     }
 
@@ -438,11 +438,11 @@ impl FileTxn<'_> {
         Ok(())
     }
 
-    /// Stores the sums of the checksums, and a seal. Call this after all changes.
-    pub(crate) fn seal(&mut self) -> Result<(), FileError> {
+    /// Stores the sums of the checksums, and the commit checksum. Call this after all changes.
+    pub(crate) fn store_checksums(&mut self) -> Result<(), FileError> {
         let Some(checksums) = &self.checksums else { return Ok(()) };
-        let (totals, seal) = (checksums.totals.encode(), checksums.seal());
-        self.tx.set_seal(seal);
+        let (totals, checksum) = (checksums.totals.encode(), checksums.commit_checksum());
+        self.tx.set_seal(checksum);
         self.set_sequence(TOTALS, totals)
     }
 

@@ -12,7 +12,7 @@ stanchion_mutants::mutants! {
     ScanNotChecked,
     /// Records are not compared with their checksum when they are read.
     RecordsNotChecked,
-    /// Records are not compared with the seal at the start.
+    /// Records are not compared with the commit checksum at the start.
     SealNotChecked,
     /// The rows since the checkpoint are not compared with their sum at the start.
     NewRowsNotChecked,

@@ -207,7 +207,7 @@ impl Engine {
     }
 }
 
-/// Refuses the database of another program before `mvcc` adds its buckets to it. Each commit of a store has a seal, except those
+/// Refuses the database of another program before `mvcc` adds its buckets to it. Each commit of a store has a checksum, except those
 /// that create its empty buckets. `mvcc` reports all other faults.
 fn check_owner(disk: &Arc<dyn Disk>, path: &Path) -> Result<()> {
     let is_foreign = || -> bolt::Result<bool> {

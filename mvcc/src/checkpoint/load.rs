@@ -47,7 +47,7 @@ pub(crate) struct Loaded {
 pub(crate) struct Facts {
     pub(crate) compacted: i64,
     pub(crate) revision: i64,
-    /// Sum of the checksums of all added rows, if the database has a seal.
+    /// Sum of the checksums of all added rows, if the database has a commit checksum.
     pub(crate) added: Option<u32>,
 }
 

@@ -5,10 +5,10 @@
 //! | of each row | in memory, and in the checkpoint | a row that is read is right, and a scan lacks none |
 //! | sum over all rows that were ever added | sequence number of the bucket `alarm` | the rows since the checkpoint are right |
 //! | sum over the rows of the file | the same number | all rows are right, so lost checksums can be computed again |
-//! | of that number and of all records | the [seal](stanchion_bolt::WriteTx::set_seal) of the commit | the sums and the records are right |
+//! | of that number and of all records | the [commit checksum](stanchion_bolt::WriteTx::set_seal) | the sums and the records are right |
 //!
 //! The sums change in the same transaction as the data, and every copy of the file contains them. etcd preserves both numbers
-//! and never reads them. Its commits remove the seal. The store accepts a file without a seal, but does not seal it before
+//! and never reads them. Its commits remove the commit checksum. The store accepts a file without one, but writes none before
 //! [`Store::mark_verified`].
 //!
 //! The table in memory may contain rows that a compaction has removed. A scan therefore accepts gaps up to the compact revision.
@@ -140,14 +140,15 @@ pub(crate) struct Checksums {
 }
 
 impl Checksums {
-    pub(crate) fn seal(&self) -> u32 {
+    pub(crate) fn commit_checksum(&self) -> u32 {
         let totals = crc32c::crc32c(&self.totals.encode().to_le_bytes());
         self.records.iter().fold(totals, |crc, sum| crc32c::crc32c_append(crc, &sum.to_le_bytes()))
     }
 
-    /// Whether a sealed image contains these totals.
+    /// Whether the image contains these totals, if it has a commit checksum.
     pub(crate) fn has_totals_of(&self, image: &Image) -> bool {
-        image.seal().is_none() || image.sequence(TOTALS).is_ok_and(|stored| stored == self.totals.encode())
+        image.commit_checksum().is_none()
+            || image.sequence(TOTALS).is_ok_and(|stored| stored == self.totals.encode())
     }
 
     pub(crate) fn add_row(&mut self, key: RowKey, value: &[u8]) {
@@ -277,11 +278,11 @@ impl Sequence<'_> {
 #[derive(Debug)]
 pub(crate) struct Opening {
     checksums: Checksums,
-    is_sealed: bool,
+    has_commit_checksum: bool,
 }
 
 impl Opening {
-    /// Reads the records, and compares them with the seal.
+    /// Reads the records, and compares them with the commit checksum.
     pub(crate) fn begin(image: &Image) -> Result<Self> {
         let totals = Totals::decode(image.sequence(TOTALS)?);
         let mut checksums = Checksums { totals, ..Checksums::default() };
@@ -290,18 +291,18 @@ impl Opening {
                 checksums.change_record(table, key, None, Some(value));
             })?;
         }
-        let is_wrong = image.seal().is_some_and(|seal| seal != checksums.seal());
+        let is_wrong = image.commit_checksum().is_some_and(|stored| stored != checksums.commit_checksum());
         #[cfg(feature = "mutants")]
         let is_wrong = is_wrong && !crate::mutant::active(crate::mutant::Mutant::SealNotChecked);
         if is_wrong {
             return Err(Error::Damaged { what: "the checksum of its records is wrong".to_owned() });
         }
-        Ok(Self { checksums, is_sealed: image.seal().is_some() })
+        Ok(Self { checksums, has_commit_checksum: image.commit_checksum().is_some() })
     }
 
-    /// The sum over all added rows; `None` if the file has no seal.
+    /// The sum over all added rows; `None` if the file has no commit checksum.
     pub(crate) fn added(&self) -> Option<u32> {
-        self.is_sealed.then_some(self.checksums.totals.added)
+        self.has_commit_checksum.then_some(self.checksums.totals.added)
     }
 
     /// Completes the checksums with those of the rows. Without `rows` from a checkpoint, computes them from the file.
@@ -320,7 +321,7 @@ impl Opening {
         while let Some((key, value)) = scan.next()? {
             computed.add_row(key, value);
         }
-        if !self.is_sealed {
+        if !self.has_commit_checksum {
             return Ok(Checksums { rows: computed.rows, totals: computed.totals, ..checksums });
         }
         checksums.check_total(computed.totals.present)?;

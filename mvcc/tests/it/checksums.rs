@@ -238,7 +238,7 @@ fn a_record_that_has_changed_before_the_start_is_refused() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn only_the_seal_shows_that_a_record_has_changed_before_the_start() {
+fn only_the_commit_checksum_shows_that_a_record_has_changed_before_the_start() {
     use stanchion_mvcc::mutant::{Mutant, set};
     set(Some(Mutant::SealNotChecked));
     let ttl = damaged_ttl();
@@ -329,7 +329,7 @@ fn a_compaction_stops_at_a_live_row_that_a_damaged_revision_makes_seem_obsolete(
 }
 
 #[test]
-fn a_file_of_another_program_is_sealed_only_after_its_verification() {
+fn a_file_of_another_program_gets_a_commit_checksum_only_after_its_verification() {
     let (disk, _) = sample(&mut Xoshiro256PlusPlus::seed_from_u64(1));
     let mut editor = RecordEditor::open(Arc::new(disk.clone()), DB.as_ref(), None).unwrap();
     schema::put_storage_version(&mut editor, Some("3.6.0"));

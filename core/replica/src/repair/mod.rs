@@ -255,7 +255,7 @@ impl Start {
     }
 
     /// Whether `member/` is as a restore has written it: the log ends with a snapshot of the first term, which no election has
-    /// followed, and no member has sealed the database.
+    /// followed, and the database has no commit checksum.
     fn is_restored(&self) -> bool {
         let Self { disk, layout, .. } = self;
         let check = || {

@@ -1,18 +1,18 @@
-//! Seals: numbers that describe the contents of one commit, such as their checksum.
+//! The checksum of a commit: a number of the program that describes the contents. The public methods call it a seal.
 //!
-//! The sequence number of the top level contains the seal and the ID of its commit. The checksum of the meta page covers
-//! both. Other programs preserve the number, so their commits invalidate the seal by their new IDs.
+//! The sequence number of the top level contains this checksum and the ID of its commit. The checksum of the meta page covers
+//! both. Other programs preserve the number, so their commits invalidate it by their new IDs.
 
 use crate::format::Meta;
 use crate::read::ReadTx;
 use crate::write::WriteTx;
 
-/// The upper half of the sequence number. It is never 0, which unsealed files have.
+/// The upper half of the sequence number. It is never 0, which files without this checksum have.
 fn tag(txid: u64) -> u64 {
     (txid | 1 << 31) << 32
 }
 
-pub(crate) fn seal_of(meta: &Meta) -> Option<u32> {
+pub(crate) fn checksum_of(meta: &Meta) -> Option<u32> {
     (meta.sequence >> 32 << 32 == tag(meta.txid)).then_some(meta.sequence as u32)
 }
 
@@ -20,7 +20,7 @@ impl ReadTx {
     /// The seal of the contents; see [`WriteTx::set_seal`].
     #[must_use]
     pub fn seal(&self) -> Option<u32> {
-        seal_of(&self.snapshot().meta)
+        checksum_of(&self.snapshot().meta)
     }
 }
 
