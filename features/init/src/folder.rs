@@ -1,7 +1,7 @@
 //! Writes folders and files so that an interruption leaves no partial one.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -84,12 +84,7 @@ pub(crate) fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32) -> Result
 }
 
 pub(crate) fn read(path: &Path) -> Result<String> {
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text))
-        .with_context(|| format!("{} cannot be read", path.display()))?;
-    ensure!(text.len() as u64 <= BYTES_MAX, "{} has more than {BYTES_MAX} bytes", path.display());
-    Ok(text)
+    stanchion_text::read(path, BYTES_MAX).with_context(|| format!("{} cannot be read", path.display()))
 }
 
 /// Reads `NAME.pem` and `NAME-key.pem`.
@@ -100,4 +95,17 @@ pub(crate) fn read_credential(folder: &Path, name: &str) -> Result<Credential> {
 
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_was_saved_on_windows_has_the_same_text() {
+        let file = NamedTempFile::new().unwrap();
+        let bytes: Vec<u8> = "\u{feff}a=10.0.0.1\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(&file, bytes).unwrap();
+        assert_eq!(read(file.path()).unwrap(), "a=10.0.0.1\n");
+    }
 }
