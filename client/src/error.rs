@@ -147,6 +147,13 @@ impl Error {
         }
     }
 
+    /// Returns the probable cause, for advice to a user. Unlike [`reason`](Self::reason), it also considers failed connections
+    /// and the last attempt before a timeout. So it does not tell whether the call was executed.
+    #[must_use]
+    pub fn diagnosis(&self) -> Option<Reason> {
+        Reason::of_failure(&self.to_string())
+    }
+
     /// Tells whether a write that failed with this error may have been applied.
     #[must_use]
     pub fn may_have_happened(&self) -> bool {

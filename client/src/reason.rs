@@ -1,5 +1,5 @@
 //! The reasons for which a server refuses a call. etcd tells them apart only by their texts, so this is the one place that
-//! reads these texts.
+//! reads these texts. It also reads those of failed connections.
 
 /// The reason for which a server has refused a call or canceled a watch. See [`Error::reason`](crate::Error::reason).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -53,6 +53,24 @@ pub enum Reason {
     TooManyLearners,
     /// The learner must catch up before its promotion.
     LearnerBehind,
+    /// The server is a standby that has not read its archive.
+    StandbyWithoutData,
+    /// The server requires a client certificate.
+    NoClientCertificate,
+    /// The server has ended the TLS handshake, usually because of the client's certificate.
+    HandshakeRefused,
+    /// The certificate of the server, or that of its authority, is not valid at this time.
+    CertificateExpired,
+    /// The client does not trust the authority of the server's certificate.
+    UnknownAuthority,
+    /// The server's certificate is for other names.
+    WrongServerName,
+    /// The server's certificate has another fault.
+    InvalidCertificate,
+    /// The client uses TLS, and the server does not.
+    ServerWithoutTls,
+    /// The server has accepted a connection without TLS, and ended it. It may require TLS.
+    PlainConnectionEnded,
 }
 
 /// The ends of messages. Proxies put their own words before them.
@@ -64,7 +82,9 @@ const ENDS: [(&str, Reason); 4] = [
 ];
 
 /// Parts of the other messages, which may go on with details.
-const PARTS: [(&str, Reason); 20] = [
+const PARTS: [(&str, Reason); 21] = [
+    // Its details are errors of the archive, which may have the words of another row.
+    ("the standby has no data", Reason::StandbyWithoutData),
     ("request timed out", Reason::TimedOut),
     ("invalid auth token", Reason::InvalidToken),
     ("revision of auth store is old", Reason::OldAuthRevision),
@@ -87,7 +107,47 @@ const PARTS: [(&str, Reason); 20] = [
     ("in sync with leader", Reason::LearnerBehind),
 ];
 
+/// Parts of the errors of TLS, in lower case. The first matching row counts.
+const TLS: [(&str, Reason); 7] = [
+    ("tls: certificate required", Reason::NoClientCertificate),
+    ("remote error: tls:", Reason::HandshakeRefused),
+    ("has expired or is not yet valid", Reason::CertificateExpired),
+    ("signed by unknown authority", Reason::UnknownAuthority),
+    ("certificate is valid for", Reason::WrongServerName),
+    ("failed to verify certificate", Reason::InvalidCertificate),
+    ("does not look like a tls handshake", Reason::ServerWithoutTls),
+];
+
+/// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is not an HTTP/2 frame.
+/// Each has a blank, so that no host name matches.
+const ACCEPTED: [&str; 6] = [
+    "broken pipe",
+    "connection reset",
+    "the server ended the connection",
+    "connection closed",
+    "frame with invalid size",
+    "connection error",
+];
+
+/// Cuts each address in an error down to its scheme, so that words in a path do not match. An address ends at `: `.
+fn without_addresses(error: &str) -> String {
+    fn cut(part: &str) -> &str {
+        let ends =
+            ["://", "unix:", "unixs:"].into_iter().filter_map(|mark| Some(part.find(mark)? + mark.len()));
+        &part[..ends.min().unwrap_or(part.len())]
+    }
+    error.split(": ").map(cut).collect::<Vec<_>>().join(": ")
+}
+
 impl Reason {
+    /// Returns the reason in the text of any error, which may contain addresses.
+    pub(crate) fn of_failure(error: &str) -> Option<Reason> {
+        let error = without_addresses(error).to_lowercase();
+        let of_tls = TLS.iter().find(|(part, _)| error.contains(part)).map(|(_, reason)| *reason);
+        let is_ended = !error.contains("https://") && ACCEPTED.iter().any(|part| error.contains(part));
+        Reason::of_message(&error).or(of_tls).or(is_ended.then_some(Reason::PlainConnectionEnded))
+    }
+
     /// Returns the reason that the message of a server names, if it is one of these.
     #[must_use]
     pub fn of_message(message: &str) -> Option<Reason> {
@@ -115,6 +175,7 @@ mod tests {
                 "etcdserver: keys with the prefix \"permission denied\" are reserved",
                 Some(Reason::ReservedKeys),
             ),
+            ("the standby has no data from /a yet: permission denied", Some(Reason::StandbyWithoutData)),
             // This call may have been executed.
             ("election: no leader", None),
             ("etcdserver: leader changed", None),

@@ -25,8 +25,8 @@ pub struct Data {
     pub revision: i64,
     /// The compared hashes by member id.
     pub hashes: BTreeMap<u64, u32>,
-    /// Members that answer but were not compared, with the reason.
-    pub skipped: BTreeMap<u64, String>,
+    /// Members that answer but were not compared, with the error. Without one, the hash is for another revision.
+    pub skipped: BTreeMap<u64, Option<Error>>,
     /// The revisions by member id, if they differ at the same index of the log. They then decide instead of the hashes.
     pub revisions: BTreeMap<u64, i64>,
 }
@@ -94,11 +94,8 @@ impl Data {
         }
         let ((revision, _), hashes) =
             groups.into_iter().max_by_key(|(_, group)| group.len()).unwrap_or_default();
-        let skipped = answers.iter().filter(|(id, _)| !hashes.contains_key(id)).map(|(id, answer)| {
-            let elsewhere = "it has another revision or compact revision".to_owned();
-            (*id, answer.as_ref().err().map_or(elsewhere, Error::to_string))
-        });
-        let skipped = skipped.collect();
+        let skipped = answers.iter().filter(|(id, _)| !hashes.contains_key(id));
+        let skipped = skipped.map(|(id, answer)| (*id, answer.as_ref().err().cloned())).collect();
         Data {
             compared: compare(&cluster.membership(), &hashes),
             revision,

@@ -6,7 +6,6 @@ use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeTo
 use stanchion_client::{Client, Error, Reason};
 use tokio::task::JoinSet;
 
-use super::connection::without_addresses;
 use super::finding::{Finding, Severity};
 use crate::address::{host_and_port, is_local, is_unspecified, listens_everywhere};
 use crate::survey::Cluster;
@@ -17,6 +16,9 @@ const LEASES_MAX: usize = 1000;
 const LEASES_AT_ONCE: usize = 32;
 /// Time after which no further lease is checked, so that a slow link or a busy leader does not hold back the report.
 const LEASES_TIME: Duration = Duration::from_secs(2);
+
+pub(super) const NOT_CHECKED: &str = "not-checked";
+pub(super) const RETRY: &str = "fix the other findings, then run the command again";
 
 pub(super) async fn check(client: &Client, cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -48,21 +50,15 @@ fn is_about_user(reason: Option<Reason>) -> bool {
 }
 
 pub(super) fn unchecked(what: &str, error: &Error) -> Finding {
-    Finding::new(
-        Severity::Note,
-        "not-checked",
-        "cluster",
-        format!("{what}: {error}"),
-        retry(&error.to_string()),
-    )
+    Finding::new(Severity::Note, NOT_CHECKED, "cluster", format!("{what}: {error}"), retry(error))
 }
 
 /// Returns the remedy for a check that has ended with `error`.
-pub(super) fn retry(error: &str) -> &'static str {
-    if is_about_user(Reason::of_message(&without_addresses(error))) {
+fn retry(error: &Error) -> &'static str {
+    if is_about_user(error.diagnosis()) {
         "run the command as root of the cluster: --user root"
     } else {
-        "fix the other findings, then run the command again"
+        RETRY
     }
 }
 
@@ -164,6 +160,7 @@ impl Leases {
 mod tests {
     use std::sync::Arc;
 
+    use stanchion_client::Code;
     use tokio::sync::Barrier;
 
     use super::*;
@@ -192,9 +189,10 @@ mod tests {
 
     #[test]
     fn a_certificate_without_a_user_gets_the_advice_to_use_root() {
-        assert!(retry("etcdserver: user name not found").contains("--user root"));
+        let message = "etcdserver: user name not found".to_owned();
+        assert!(retry(&Error::Refused { code: Code::FailedPrecondition, message }).contains("--user root"));
         let error = Error::Unreachable { reason: "unix:/srv/permission denied/a: refused".to_owned() };
-        assert!(!wants_user(&error) && !retry(&error.to_string()).contains("--user root"));
+        assert!(!wants_user(&error) && !retry(&error).contains("--user root"));
     }
 
     #[test]

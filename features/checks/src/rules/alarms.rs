@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use stanchion_replica::corruption::Compared;
 
+use super::access;
 use super::finding::{Finding, Severity};
 use crate::data::Data;
 use crate::survey::{Cluster, Seen};
@@ -139,9 +140,15 @@ fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
         };
         findings.push(Finding::new(Severity::Error, "data", "cluster", fact, NO_MAJORITY));
     }
-    for (id, reason) in &data.skipped {
-        let (fact, remedy) = (format!("its data was not compared: {reason}"), super::access::retry(reason));
-        findings.push(Finding::new(Severity::Note, "not-checked", cluster.name(*id), fact, remedy));
+    for (id, error) in &data.skipped {
+        let (what, subject) = ("its data was not compared", cluster.name(*id));
+        findings.push(match error {
+            Some(error) => Finding { subject, ..access::unchecked(what, error) },
+            None => {
+                let fact = format!("{what}: it has another revision or compact revision");
+                Finding::new(Severity::Note, access::NOT_CHECKED, subject, fact, access::RETRY)
+            }
+        });
     }
     findings
 }

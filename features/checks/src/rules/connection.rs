@@ -4,34 +4,6 @@ use stanchion_client::{Error, Reason};
 
 use crate::survey::{IS_PROXY, Silence};
 
-/// Words that a server, TLS or the system has put into an error, and the remedy. The first row with matching words counts.
-const REMEDIES: [(&str, &str); 8] = [
-    ("the standby has no data", "correct the cause in this message; the standby tries again each second"),
-    ("tls: certificate required", "the member requires a client certificate: add --cert FILE and --key FILE"),
-    (
-        "remote error: tls:",
-        "the member refuses the client certificate; its log has the reason (\"rejected connection\"); \
-         the certificate must be for clients, and from an authority in the member's --trusted-ca-file",
-    ),
-    (
-        "has expired or is not yet valid",
-        "issue the member's certificate, or that of its authority, again; or correct the clock of this machine",
-    ),
-    (
-        "signed by unknown authority",
-        "add --cacert FILE with the authority that has signed the member's certificate",
-    ),
-    (
-        "certificate is valid for",
-        "use the member's advertised address in --endpoints, or issue its certificate for this name too",
-    ),
-    (
-        "failed to verify certificate",
-        "issue the member's certificate again, with extendedKeyUsage=serverAuth and a subjectAltName for the endpoint",
-    ),
-    ("does not look like a TLS handshake", "the endpoint does not use TLS: write http:// in --endpoints"),
-];
-
 /// The start of a member that is down, while none is known to run etcd.
 pub(super) const START: &str =
     "on its machine, unless it runs etcd: systemctl start stanchion; journalctl -u stanchion";
@@ -44,17 +16,6 @@ const MEMBER_STARTS: &str =
 
 const MEMBER_WAITS: &str = "the member hangs, or it has no quorum, which --user needs. Start the missing members; if they \
                             are lost, see \"No quorum\" in docs/troubleshooting.md";
-
-/// Errors of connections that a server has accepted. One with TLS closes them, or sends an alert that is not an HTTP/2 frame.
-/// Each has a blank, so that no host name matches.
-const ACCEPTED: [&str; 6] = [
-    "broken pipe",
-    "connection reset",
-    "the server ended the connection",
-    "connection closed",
-    "frame with invalid size",
-    "connection error",
-];
 
 /// Returns the remedy for an endpoint without a usable answer.
 pub fn remedy(silence: &Silence) -> &'static str {
@@ -77,35 +38,44 @@ pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
         }
         Silence::OtherCluster(_) => Some("remove it from --endpoints"),
         Silence::Failed(Error::Invalid(text)) if text == IS_PROXY => Some("name a member in --endpoints"),
-        Silence::Failed(error) => remedy_of_text(&without_addresses(&error.to_string())),
+        Silence::Failed(error) => remedy_of_reason(error.diagnosis()?),
         Silence::Other(_) => None,
     }
 }
 
-/// Cuts each address in an error down to its scheme, so that words in a path do not match. An address ends at `: `.
-pub(super) fn without_addresses(error: &str) -> String {
-    fn cut(part: &str) -> &str {
-        let ends =
-            ["://", "unix:", "unixs:"].into_iter().filter_map(|mark| Some(part.find(mark)? + mark.len()));
-        &part[..ends.min().unwrap_or(part.len())]
-    }
-    error.split(": ").map(cut).collect::<Vec<_>>().join(": ")
-}
-
-fn remedy_of_text(error: &str) -> Option<&'static str> {
-    match Reason::of_message(error) {
-        Some(Reason::Learner) => {
-            return Some("a learner does not list the members: add a voting member to --endpoints");
+fn remedy_of_reason(reason: Reason) -> Option<&'static str> {
+    Some(match reason {
+        Reason::Learner => "a learner does not list the members: add a voting member to --endpoints",
+        Reason::NotServing => MEMBER_STARTS,
+        Reason::StandbyWithoutData => {
+            "correct the cause in this message; the standby tries again each second"
         }
-        Some(Reason::NotServing) => return Some(MEMBER_STARTS),
-        _ => {}
-    }
-    let error = error.to_lowercase();
-    let known = REMEDIES.iter().find(|(words, _)| error.contains(&words.to_lowercase()));
-    let lacks_tls = !error.contains("https://") && ACCEPTED.iter().any(|words| error.contains(words));
-    let use_tls = "if the member uses TLS, write https:// in --endpoints, and add --cacert FILE; \
-                   otherwise it does not serve yet, and its log names what it waits for";
-    known.map(|(_, remedy)| *remedy).or(lacks_tls.then_some(use_tls))
+        Reason::NoClientCertificate => {
+            "the member requires a client certificate: add --cert FILE and --key FILE"
+        }
+        Reason::HandshakeRefused => {
+            "the member refuses the client certificate; its log has the reason (\"rejected connection\"); \
+             the certificate must be for clients, and from an authority in the member's --trusted-ca-file"
+        }
+        Reason::CertificateExpired => {
+            "issue the member's certificate, or that of its authority, again; or correct the clock of this machine"
+        }
+        Reason::UnknownAuthority => {
+            "add --cacert FILE with the authority that has signed the member's certificate"
+        }
+        Reason::WrongServerName => {
+            "use the member's advertised address in --endpoints, or issue its certificate for this name too"
+        }
+        Reason::InvalidCertificate => {
+            "issue the member's certificate again, with extendedKeyUsage=serverAuth and a subjectAltName for the endpoint"
+        }
+        Reason::ServerWithoutTls => "the endpoint does not use TLS: write http:// in --endpoints",
+        Reason::PlainConnectionEnded => {
+            "if the member uses TLS, write https:// in --endpoints, and add --cacert FILE; \
+             otherwise it does not serve yet, and its log names what it waits for"
+        }
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
