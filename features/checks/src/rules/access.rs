@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{AuthStatusRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest};
-use stanchion_client::{Client, Error, Reason};
+use stanchion_client::{Client, Code, Error, Reason};
 use tokio::task::JoinSet;
 
 use super::finding::{Finding, Severity};
@@ -49,16 +49,31 @@ fn is_about_user(reason: Option<Reason>) -> bool {
     )
 }
 
+/// Reports a check that has ended with `error`. That is an error, unless a sound cluster may answer so.
 pub(super) fn unchecked(what: &str, error: &Error) -> Finding {
-    Finding::new(Severity::Note, NOT_CHECKED, "cluster", format!("{what}: {error}"), retry(error))
+    let reason = error.diagnosis();
+    let is_expected =
+        matches!(
+            reason,
+            Some(Reason::Learner | Reason::Compacted | Reason::FutureRevision | Reason::OldAuthRevision)
+        ) || matches!(error.code(), Some(Code::OutOfRange | Code::ResourceExhausted | Code::Unimplemented));
+    let (severity, remedy) = if is_about_user(reason) {
+        (Severity::Note, "run the command as root of the cluster: --user root")
+    } else if is_expected {
+        (Severity::Note, RETRY)
+    } else {
+        (
+            Severity::Error,
+            "run the command again, and fix the other findings; if there are none, read the logs of the members",
+        )
+    };
+    Finding::new(severity, NOT_CHECKED, "cluster", format!("{what}: {error}"), remedy)
 }
 
-/// Returns the remedy for a check that has ended with `error`.
-fn retry(error: &Error) -> &'static str {
-    if is_about_user(error.diagnosis()) {
-        "run the command as root of the cluster: --user root"
-    } else {
-        RETRY
+/// Turns failed checks into notes if another error may explain them.
+pub(super) fn demote_explained(findings: &mut [Finding]) {
+    if findings.iter().any(|it| it.severity == Severity::Error && it.check != NOT_CHECKED) {
+        findings.iter_mut().filter(|it| it.check == NOT_CHECKED).for_each(|it| it.severity = Severity::Note);
     }
 }
 
@@ -160,7 +175,6 @@ impl Leases {
 mod tests {
     use std::sync::Arc;
 
-    use stanchion_client::Code;
     use tokio::sync::Barrier;
 
     use super::*;
@@ -189,6 +203,7 @@ mod tests {
 
     #[test]
     fn a_certificate_without_a_user_gets_the_advice_to_use_root() {
+        let retry = |error: &Error| unchecked("leases", error).remedy;
         let message = "etcdserver: user name not found".to_owned();
         assert!(retry(&Error::Refused { code: Code::FailedPrecondition, message }).contains("--user root"));
         let error = Error::Unreachable { reason: "unix:/srv/permission denied/a: refused".to_owned() };

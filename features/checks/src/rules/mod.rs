@@ -67,5 +67,6 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     if cluster.members.iter().any(|seen| seen.answer.as_ref().is_ok_and(|answer| answer.status.leader != 0)) {
         findings.extend(access::check(client, &cluster).await);
     }
+    access::demote_explained(&mut findings);
     findings
 }

@@ -125,6 +125,40 @@ fn a_damaged_member_is_not_replaced_while_members_differ() {
 }
 
 #[test]
+fn a_failed_check_is_an_error_unless_something_explains_it() {
+    use Severity::Note;
+    use stanchion_client::Code;
+    let refused = |code, text: &str| Error::Refused { code, message: format!("etcdserver: {text}") };
+    let late = |cause: Option<Error>| Error::TimedOut {
+        limit: std::time::Duration::ZERO,
+        cause: cause.map(Box::new),
+    };
+    for (error, severity) in [
+        (refused(Code::DataLoss, "the database is damaged: row 7"), Severity::Error),
+        (late(Some(refused(Code::Unavailable, "the database is damaged: row 7"))), Severity::Error),
+        (late(None), Severity::Error),
+        (Error::Unreachable { reason: "http://a:1: refused".to_owned() }, Severity::Error),
+        (refused(Code::PermissionDenied, "permission denied"), Note),
+        (late(Some(refused(Code::Unavailable, "rpc not supported for learner"))), Note),
+        (refused(Code::OutOfRange, "mvcc: required revision has been compacted"), Note),
+    ] {
+        let (cluster, hashes) = (cluster(3), BTreeMap::from([(1, 7), (2, 7)]));
+        let compared = compare(&cluster.membership(), &hashes);
+        let skipped = [(3, Some(error.clone()))].into();
+        let data = Data { compared, revision: 500, hashes, skipped, revisions: BTreeMap::new() };
+        let mut findings = alarms::check(&cluster, Some(&data));
+        findings.push(super::access::unchecked("leases", &error));
+        let severities = |findings: &mut [Finding]| {
+            super::access::demote_explained(findings);
+            findings.iter().map(|finding| finding.severity).collect::<Vec<_>>()
+        };
+        assert_eq!(severities(&mut findings), [severity; 2], "{error}");
+        findings.push(Finding::new(Severity::Error, "damage", "m3", "", ""));
+        assert_eq!(severities(&mut findings), [Note, Note, Severity::Error], "{error}");
+    }
+}
+
+#[test]
 fn a_healthy_cluster_has_no_findings() {
     assert_eq!(check(&cluster(3)), []);
     assert_eq!(check(&cluster(1)), []);
