@@ -1,7 +1,6 @@
 //! Queries the status and metrics of each member of a cluster.
 
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::flows::{self, Flows};
 use crate::metrics::Metrics;
+use crate::waits::waits;
 
 /// Time limit for the response of one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,6 +54,10 @@ pub enum Silence {
     Failed(Error),
     /// A member of the cluster with this id answers.
     OtherCluster(u64),
+    /// The process has the id of this cluster, but another leader and other members, as after `--force-new-cluster`.
+    Forked,
+    /// A member with this id answers, which the cluster does not list.
+    Unlisted(u64),
     /// The member votes without its database.
     OnlyVotes,
     /// The process is no member yet. The text names what it waits for.
@@ -67,6 +71,8 @@ impl fmt::Display for Silence {
         match self {
             Silence::Failed(error) => write!(f, "{error}"),
             Silence::OtherCluster(id) => write!(f, "belongs to another cluster, {id:x}"),
+            Silence::Forked => f.write_str("belongs to a second cluster with the same id and another leader"),
+            Silence::Unlisted(id) => write!(f, "belongs to {id:x}, which is no longer a member"),
             Silence::OnlyVotes => f.write_str("the member has found its database damaged, and only votes"),
             Silence::Waits(awaited) => write!(f, "the process runs, and waits for {awaited}"),
             Silence::Other(reason) => f.write_str(reason),
@@ -144,6 +150,30 @@ impl Cluster {
         let connections = |metrics: &Metrics| metrics.sum("etcd_network_active_peers", ("Remote", &id));
         seen.answer.is_ok()
             || self.members.iter().filter_map(Seen::metrics).filter_map(connections).any(|count| count > 0.0)
+    }
+
+    /// Returns the members and endpoints at which a second cluster runs.
+    pub fn second_cluster(&self) -> Vec<String> {
+        let is_other = |reason: &Silence| matches!(reason, Silence::Forked | Silence::OtherCluster(_));
+        let members: Vec<&Seen> = self.members.iter().filter(|seen| self.has_left(seen)).collect();
+        let is_named = |url: &String| members.iter().any(|seen| seen.member.client_ur_ls.contains(url));
+        let endpoints = self.unusable.iter().filter(|(url, reason)| is_other(reason) && !is_named(url));
+        let rivals = waits(self.members.iter().filter_map(Seen::metrics));
+        let rivals = rivals.into_iter().filter(|wait| wait.is_for_second_cluster()).map(|wait| wait.member);
+        let names = members.iter().map(|seen| seen.name());
+        let places: BTreeSet<String> =
+            names.chain(endpoints.map(|(url, _)| url.clone())).chain(rivals).collect();
+        places.into_iter().collect()
+    }
+
+    /// Tells whether a second cluster runs in the place of a member. The client URL of a connected one may just mean another
+    /// machine here, as `localhost` does.
+    fn has_left(&self, seen: &Seen) -> bool {
+        match seen.answer {
+            Err(Silence::Forked) => true,
+            Err(Silence::OtherCluster(_)) => !self.runs(seen),
+            _ => false,
+        }
     }
 
     /// Returns the members in the form that the rules of `stanchion_replica` take.
@@ -227,34 +257,68 @@ impl Survey {
             return Err(Error::Invalid(IS_PROXY.to_owned()));
         }
         let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
-        let mut answers = HashMap::new();
-        let mut unusable = Vec::new();
-        for (endpoint, answer) in self.ask_at(self.client.endpoints()).await {
-            match answer {
-                Ok(answer) if answer.cluster_id() == cluster_id => {
-                    answers.entry(answer.member_id()).or_insert(answer);
-                }
-                Ok(answer) => unusable.push((endpoint, Silence::OtherCluster(answer.cluster_id()))),
-                Err(reason) => unusable.push((endpoint, reason)),
-            }
+        let endpoints = self.client.endpoints();
+        let mut asked = self.ask_at(endpoints.clone(), cluster_id).await;
+        let has_answered = |id| asked.iter().any(|(_, it)| it.as_ref().is_ok_and(|it| it.member_id() == id));
+        let missing = listed.members.iter().filter(|member| !has_answered(member.id));
+        let urls = missing.flat_map(|member| &member.client_ur_ls).filter(|url| !endpoints.contains(url));
+        let urls = urls.cloned().collect();
+        asked.extend(self.ask_at(urls, cluster_id).await);
+        let ids: Ids = listed.members.iter().map(|member| member.id).collect();
+        let of_cluster: Vec<&Answer> = asked.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
+        let lists = self.lists_in_doubt(&ids, &of_cluster).await;
+
+        let (mut answers, mut reasons) = (HashMap::new(), HashMap::new());
+        for (endpoint, answer) in asked {
+            let answer = answer.and_then(|answer| {
+                let id = answer.member_id();
+                let answer = lists.objection(&ids, id, answer.status.leader).map_or(Ok(answer), Err);
+                answers.entry(id).or_insert(answer).as_ref().map(drop).map_err(Silence::clone)
+            });
+            reasons.extend(answer.err().map(|reason| (endpoint, reason)));
         }
-        let missing = listed.members.iter().filter(|member| !answers.contains_key(&member.id));
-        let known: Vec<&String> = unusable.iter().map(|(endpoint, _)| endpoint).collect();
-        let urls = missing.flat_map(|member| &member.client_ur_ls).filter(|url| !known.contains(url));
-        let mut reasons: HashMap<String, Silence> = unusable.iter().cloned().collect();
-        for (endpoint, answer) in self.ask_at(urls.cloned().collect()).await {
-            match answer {
-                Ok(answer) => drop(answers.entry(answer.member_id()).or_insert(answer)),
-                Err(reason) => drop(reasons.insert(endpoint, reason)),
-            }
-        }
+        let unusable =
+            endpoints.iter().filter_map(|url| Some((url.clone(), reasons.get(url)?.clone()))).collect();
         let mut listed = listed.members;
         listed.sort_by(|a, b| a.name.cmp(&b.name));
         let members = listed.into_iter().map(|member| {
-            let answer = answers.remove(&member.id).ok_or_else(|| silence(&member, &reasons));
+            let answer = answers.remove(&member.id).unwrap_or_else(|| Err(silence(&member, &reasons)));
             Seen { member, answer }
         });
         Ok(Cluster { members: members.collect(), unusable, at: Instant::now() })
+    }
+
+    /// Reads the current members if the answers name several leaders, or come from a member that is not listed. An election or a
+    /// change of the members has these effects too, so they prove nothing.
+    async fn lists_in_doubt(&mut self, listed: &Ids, answers: &[&Answer]) -> Lists {
+        let known: Ids =
+            answers.iter().map(|answer| answer.member_id()).chain(listed.iter().copied()).collect();
+        let mut endpoints = BTreeMap::new();
+        for answer in answers.iter().filter(|it| it.status.leader != 0 && !it.status.is_learner) {
+            let endpoint = endpoints.entry(answer.status.leader).or_insert(answer.endpoint.as_str());
+            if listed.contains(&answer.member_id()) {
+                *endpoint = answer.endpoint.as_str();
+            }
+        }
+        if endpoints.len() < 2 && known == *listed {
+            return Lists::default();
+        }
+        let first = self.lists(&endpoints).await;
+        let second = if first.len() < 2 { BTreeMap::new() } else { self.lists(&endpoints).await };
+        Lists::new(&known, first, &second)
+    }
+
+    /// Reads the members linearizably at one endpoint for each leader.
+    async fn lists(&mut self, endpoints: &BTreeMap<u64, &str>) -> BTreeMap<u64, Ids> {
+        let mut asked = JoinSet::new();
+        for (&leader, endpoint) in endpoints {
+            let client = self.client_at(endpoint);
+            asked.spawn(async move {
+                let listed = client.ok()?.call(&MemberListRequest { linearizable: true }).await.ok()?;
+                Some((leader, listed.members.iter().map(|member| member.id).collect::<Ids>()))
+            });
+        }
+        asked.join_all().await.into_iter().flatten().collect()
     }
 
     /// Asks the members that have answered in a round for the load of their clients.
@@ -271,7 +335,11 @@ impl Survey {
         Flows::of(asked.join_all().await)
     }
 
-    async fn ask_at(&mut self, endpoints: Vec<String>) -> Vec<(String, Result<Answer, Silence>)> {
+    async fn ask_at(
+        &mut self,
+        endpoints: Vec<String>,
+        cluster_id: u64,
+    ) -> Vec<(String, Result<Answer, Silence>)> {
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
             let client = self.client_at(&endpoint);
@@ -280,7 +348,11 @@ impl Survey {
                     Ok(client) => ask_one(&endpoint, &client).await,
                     Err(error) => Err(error),
                 };
-                (endpoint, answer.map_err(Silence::Failed))
+                let answer = answer.map_err(Silence::Failed).and_then(|answer| match answer.cluster_id() {
+                    id if id == cluster_id => Ok(answer),
+                    id => Err(Silence::OtherCluster(id)),
+                });
+                (endpoint, answer)
             });
         }
         asked.join_all().await
@@ -293,6 +365,34 @@ impl Survey {
         let client = self.client.at(endpoint)?;
         self.clients.insert(endpoint.to_owned(), client.clone());
         Ok(client)
+    }
+}
+
+type Ids = BTreeSet<u64>;
+
+/// The results of linearizable reads of the members.
+#[derive(Debug, Default)]
+struct Lists {
+    by_leader: BTreeMap<u64, Ids>,
+    is_forked: bool,
+}
+
+impl Lists {
+    /// `known` were members before the `first` reads, and the `second` ones have begun after those. A removed id never returns,
+    /// so one that returns proves two clusters.
+    fn new(known: &Ids, first: BTreeMap<u64, Ids>, second: &BTreeMap<u64, Ids>) -> Lists {
+        let returns =
+            |id| first.values().any(|it| !it.contains(id)) && second.values().any(|it| it.contains(id));
+        Lists { is_forked: known.iter().any(returns), by_leader: first }
+    }
+
+    /// Returns why the member `id` with this leader does not belong to the cluster of the `listed` members.
+    fn objection(&self, listed: &Ids, id: u64, leader: u64) -> Option<Silence> {
+        if self.is_forked && self.by_leader.get(&leader).is_some_and(|list| list != listed) {
+            return Some(Silence::Forked);
+        }
+        let is_removed = !listed.contains(&id) && self.by_leader.values().any(|list| !list.contains(&id));
+        is_removed.then_some(Silence::Unlisted(id))
     }
 }
 
@@ -309,4 +409,35 @@ fn silence(member: &Member, reasons: &HashMap<String, Silence>) -> Silence {
     }
     let reason = member.client_ur_ls.iter().find_map(|url| reasons.get(url));
     reason.cloned().unwrap_or(Silence::Other("another member answers at its client URL"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the objections to the members 1 to 3. The first leads itself, and the second leads the others.
+    fn objections(listed: &[u64], first: &[&[u64]], second: &[&[u64]]) -> [char; 3] {
+        let ids = |ids: &[u64]| ids.iter().copied().collect::<Ids>();
+        let by_leader =
+            |lists: &[&[u64]]| (1..).zip(lists.iter().map(|it| ids(it))).collect::<BTreeMap<u64, Ids>>();
+        let lists = Lists::new(&ids(&[1, 2, 3]), by_leader(first), &by_leader(second));
+        [1, 2, 3].map(|id| match lists.objection(&ids(listed), id, id.min(2)) {
+            None => '-',
+            Some(Silence::Forked) => 'f',
+            Some(_) => 'u',
+        })
+    }
+
+    #[test]
+    fn only_a_removed_id_that_returns_proves_a_fork() {
+        let [one, two, all, more]: [&[u64]; 4] = [&[1], &[1, 2], &[1, 2, 3], &[1, 2, 3, 4]];
+        assert_eq!(objections(all, &[one, all], &[one, all]), ['f', '-', '-']);
+        assert_eq!(objections(one, &[one, all], &[one, all]), ['-', 'f', 'f']);
+        assert_eq!(objections(one, &[one], &[]), ['-', 'u', 'u'], "the former members have no quorum");
+        assert_eq!(objections(all, &[all, all], &[all, all]), ['-'; 3], "an election");
+        assert_eq!(objections(all, &[all, two], &[two, two]), ['-'; 3], "a removal between the reads");
+        assert_eq!(objections(all, &[all, more], &[more, more]), ['-'; 3], "an addition between the reads");
+        assert_eq!(objections(two, &[all], &[]), ['-'; 3], "the list is from a member that lags");
+        assert_eq!(objections(two, &[], &[]), ['-'; 3], "no evidence");
+    }
 }

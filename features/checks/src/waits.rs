@@ -70,7 +70,7 @@ async fn metrics_at(client: &Client, endpoints: BTreeSet<String>) -> BTreeMap<St
     asking.join_all().await.into_iter().flatten().collect()
 }
 
-fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
+pub(crate) fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
     let pairs =
         all.flat_map(|metrics| metrics.by_label(METRIC, "member").zip(metrics.by_label(METRIC, "reason")));
     let pairs: BTreeSet<(&str, &str)> = pairs.map(|((member, _), (reason, _))| (member, reason)).collect();

@@ -8,6 +8,9 @@ use crate::survey::{IS_PROXY, Silence};
 pub(super) const START: &str =
     "on its machine, unless it runs etcd: systemctl start stanchion; journalctl -u stanchion";
 
+pub(super) const SECOND_CLUSTER: &str =
+    "remove no member before you have compared both, at a member of each: stanchion ctl status";
+
 const MEMBER_IS_DOWN: &str =
     "check --endpoints, and on the machine of a member, unless it runs etcd: systemctl start stanchion";
 
@@ -37,6 +40,8 @@ pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
             Some("correct the cause in this message, if it lasts; the process then goes on by itself")
         }
         Silence::OtherCluster(_) => Some("remove it from --endpoints"),
+        Silence::Forked => Some(SECOND_CLUSTER),
+        Silence::Unlisted(_) => Some("stop its process, and remove it from --endpoints"),
         Silence::Failed(Error::Invalid(text)) if text == IS_PROXY => Some("name a member in --endpoints"),
         Silence::Failed(error) => remedy_of_reason(error.diagnosis()?),
         Silence::Other(_) => None,

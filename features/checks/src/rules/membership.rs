@@ -9,7 +9,7 @@ use super::finding::{Finding, Severity};
 use crate::address::{host_and_port, is_local, is_unspecified};
 use crate::data::Data;
 use crate::metrics::Metrics;
-use crate::survey::{Answer, Cluster, Seen};
+use crate::survey::{Answer, Cluster, Seen, Silence};
 
 /// Maximum replication lag in log entries. Servers reject writes when 5000 entries are committed but not
 /// applied.
@@ -37,13 +37,21 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
         findings.push(Finding::new(Severity::Error, "endpoint", endpoint, reason.to_string(), remedy));
     }
     let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
-    if yields {
+    let mut second = cluster.second_cluster();
+    // An endpoint may name another cluster by mistake, and has its finding.
+    second.retain(|place| cluster.unusable.iter().all(|(endpoint, _)| endpoint != place));
+    if yields || !second.is_empty() || cluster.unusable.iter().any(|(_, it)| matches!(it, Silence::Forked)) {
+        let fact = if yields {
+            "the cluster refuses all keys, because a second one has its list".to_owned()
+        } else {
+            format!("clients may reach a second cluster at {}", cluster.second_cluster().join(" and "))
+        };
         findings.push(Finding::new(
             Severity::Error,
             "second-cluster",
             "cluster",
-            "the cluster refuses all keys, because a second one has its list",
-            "remove no member before you have compared both, at a member of each: stanchion ctl status",
+            fact,
+            connection::SECOND_CLUSTER,
         ));
     }
     findings.extend(voters(cluster));
@@ -69,7 +77,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             Ok(_) if data.is_some_and(|data| data.damaged().contains(&seen.member.id)) => {}
             Ok(answer) => findings.extend(progress(seen, answer, committed, is_on_trial(cluster, seen))),
             // It may run in the other cluster, so neither a start nor a removal helps.
-            Err(_) if yields => {}
+            Err(_) if yields || second.contains(&seen.name()) => {}
             Err(reason) if cluster.runs(seen) => findings.push(Finding::new(
                 Severity::Warning,
                 "not-reached",

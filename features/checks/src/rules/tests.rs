@@ -159,6 +159,22 @@ fn a_failed_check_is_an_error_unless_something_explains_it() {
 }
 
 #[test]
+fn a_second_cluster_is_found_from_the_side_that_serves() {
+    for reason in [Silence::Forked, Silence::OtherCluster(0x7f)] {
+        expect(Severity::Error, "second-cluster", "a second cluster at m2 / remove no member", |cluster| {
+            cluster.members[1].answer = Err(reason);
+        });
+    }
+    expect(Severity::Warning, "not-reached", "belongs to another cluster", |cluster| {
+        cluster.members[1].answer = Err(Silence::OtherCluster(0x7f));
+        measure(cluster, 0, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1\n");
+    });
+    expect(Severity::Error, "endpoint", "no longer a member / stop its process", |cluster| {
+        cluster.unusable.push(("10.9.9.9:2379".to_owned(), Silence::Unlisted(9)));
+    });
+}
+
+#[test]
 fn a_healthy_cluster_has_no_findings() {
     assert_eq!(check(&cluster(3)), []);
     assert_eq!(check(&cluster(1)), []);

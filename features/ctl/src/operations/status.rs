@@ -19,7 +19,7 @@ use crate::output::size;
 
 /// Tell whether the cluster is safe: number of members that may still fail, leader, space and alarms
 ///
-/// The exit code is 1 if the cluster cannot accept writes.
+/// The exit code is 1 if the cluster cannot accept writes, or if a second one runs.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  stanchion ctl status")]
 pub(crate) struct Status {}
@@ -51,7 +51,11 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
     let mut report = Report { waits, ..Report::new(&cluster, has_quorum(client, &cluster).await) };
     report.damage.extend(Damage::of_silent(client, &cluster).await);
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
-    if report.accepts_writes { Ok(()) } else { Err(Failure::verbatim(exit_code::ERROR, "")) }
+    if report.accepts_writes && report.second_cluster.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::verbatim(exit_code::ERROR, ""))
+    }
 }
 
 fn wait_lines(waits: &[Wait]) -> String {
@@ -90,6 +94,9 @@ struct Report {
     /// The cluster refuses all keys in favour of a second one.
     #[serde(skip)]
     yields: bool,
+    /// Members and endpoints at which a second cluster runs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    second_cluster: Vec<String>,
     /// The alarm `CORRUPT` is active.
     #[serde(skip)]
     is_corrupt: bool,
@@ -188,6 +195,7 @@ impl Report {
             full_disks: names(&|line| line.space == FreeSpace::Full),
             has_quorum,
             yields,
+            second_cluster: cluster.second_cluster(),
             is_corrupt: cluster.answers().any(|(_, answer)| answer.condition().has_alarm(AlarmType::Corrupt)),
             refuses_keys,
             leader: leader.map(|id| cluster.name(id)),
@@ -236,6 +244,10 @@ impl Report {
             return format!(
                 "DOWN: the cluster refuses all keys, because a second one has its list; {failed}"
             );
+        }
+        if !self.second_cluster.is_empty() {
+            let places = self.second_cluster.join(" and ");
+            return format!("SPLIT: clients may reach a second cluster at {places}; {failed}");
         }
         if self.is_corrupt {
             return format!("DOWN: the cluster refuses writes because of the alarm CORRUPT; {failed}");

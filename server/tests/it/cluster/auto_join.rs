@@ -289,6 +289,7 @@ async fn an_empty_second_cluster_yields_and_the_operator_keeps_the_first() {
     let describes = |status: &String| status.contains("that of m0, m1, m2 has never had a key");
     let status =
         eventually("both sides", async || Some(ctl(&members[0], "status").1).filter(describes)).await;
+    doctor_says(&members[0], "[second-cluster]").await;
     let command = &status[status.find("member remove ").unwrap()..];
     ctl(&members[0], command.split('\'').next().unwrap());
     whole(&members).await;

@@ -194,6 +194,29 @@ async fn a_lost_quorum_is_named_with_and_without_access_control() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_leaders_after_a_forced_start_are_reported_on_both_sides() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    for member in &members {
+        put(member, "k", "v").await;
+    }
+    members[0].stop().await;
+    // The others would stop if they reached it.
+    members[0].set("listen-peer-urls", &format!("http://127.0.0.1:{}", ports(1)[0]));
+    members[0].set("force-new-cluster", "true");
+    members[0].start();
+    // The second side is reached by its advertised URL, or as an endpoint.
+    for endpoints in [members[1].client.clone(), format!("{},{}", members[0].client, members[1].client)] {
+        for (command, words) in [("status", "SPLIT: "), ("doctor", "[second-cluster]")] {
+            let run = || shell_with(&endpoints, &format!("stanchion ctl {command}"));
+            let (is_good, text) =
+                eventually(words, async || Some(run()).filter(|it| it.1.contains(words))).await;
+            assert!(!is_good, "{text}");
+        }
+    }
+}
+
 #[test]
 fn a_fix_needs_no_further_flags_with_tls_and_access_control() {
     let dir = tempfile::tempdir().unwrap();

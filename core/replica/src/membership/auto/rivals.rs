@@ -18,6 +18,17 @@ use crate::membership::replacement::called;
 /// Maximum number of rounds for which a start waits to know its rivals.
 const START_ROUNDS: u32 = 3;
 
+/// The first words of the wait for a rival.
+const DESCRIPTION: &str = "it has the data of another cluster: ";
+
+impl Wait {
+    /// Whether the awaited member runs in a second cluster of the same list.
+    #[must_use]
+    pub fn is_for_second_cluster(&self) -> bool {
+        self.reason.starts_with(DESCRIPTION)
+    }
+}
+
 /// The rivals of a running member.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
@@ -180,7 +191,7 @@ fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
     let (name, endpoint) =
         (member.map(called).unwrap_or_default(), member.and_then(|it| it.client_urls.first()));
     format!(
-        "it has the data of another cluster: {}; {}{}. To keep the data of {name}, run 'stanchion ctl --endpoints={} member \
+        "{DESCRIPTION}{}; {}{}. To keep the data of {name}, run 'stanchion ctl --endpoints={} member \
          remove {:x}'; the files of the other cluster then move to member.former{}",
         side(theirs, &rival.name),
         side(ours, &name),
