@@ -62,6 +62,7 @@ impl<M: StateMachine> Node<M> {
     /// entries behind it.
     ///
     /// A `Config::max_inflight_bytes` of 0 stands for 8 MiB, or for one message if that is larger. `u64::MAX` sets no limit.
+    /// `Config::step_down_on_removal` is always on, because a removed leader refuses all proposals of its group.
     ///
     /// # Errors
     /// [`Error::Raft`] for invalid settings, also for `Config::applied` and `Config::async_storage_writes`. [`Error::State`], or an
@@ -76,7 +77,8 @@ impl<M: StateMachine> Node<M> {
             return Err(raft::Error::from(refusal).into());
         }
         let snapshot = storage.load_snapshot()?;
-        let mut config = Config { applied: snapshot.metadata.index, ..config.clone() };
+        let mut config =
+            Config { applied: snapshot.metadata.index, step_down_on_removal: true, ..config.clone() };
         if config.max_inflight_bytes == 0 {
             config.max_inflight_bytes = INFLIGHT_BYTES.max(config.max_bytes_per_msg);
         }

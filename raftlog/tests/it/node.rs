@@ -47,8 +47,7 @@ fn storage(disk: &SimDisk) -> DiskStorage {
 }
 
 fn start(id: u64, disk: &SimDisk) -> Node<Text> {
-    Node::new(&Config { step_down_on_removal: true, ..Config::new(id) }, storage(disk), Text::default())
-        .unwrap()
+    Node::new(&Config::new(id), storage(disk), Text::default()).unwrap()
 }
 
 struct Group {
@@ -182,6 +181,17 @@ fn a_read_waits_for_the_entries_before_it() {
     (0..3).for_each(|_| group.tick(|_| true));
     assert_eq!([group.nodes[1].next_read(), group.nodes[1].next_read()], [Some("read".into()), None]);
     assert_eq!(group.nodes[1].state().0, group.text);
+}
+
+#[test]
+fn a_group_accepts_writes_while_its_removed_leader_still_runs() {
+    let mut group = Group::new(2);
+    group.change(&[(AddNode, 2)], &ConfState::new(&[1, 2], &[]), |_| true);
+    group.nodes[0].raft_mut().propose_conf_change(&ConfChange::new(RemoveNode, 1)).unwrap();
+    (0..100).for_each(|_| group.tick(|_| true));
+    group.nodes[1].raft_mut().propose("after the removal").unwrap();
+    group.deliver(|_| true);
+    assert!(group.nodes[1].state().0.ends_with("#after the removal"));
 }
 
 #[test]
