@@ -37,7 +37,9 @@ pub(crate) fn copy(disk: &dyn Disk, view: &ReadTxn, path: &Path) -> Result<()> {
         // Another copy may have finished before this one got the lock.
         check_absent()?;
         file.set_len(0).map_err(failed)?;
-        view.write_file_to(&mut Appender { file: &*file, len: 0 }).map_err(Error::of)?;
+        let mut out = Appender { file: &*file, len: 0, failure: None };
+        let written = view.write_file_to(&mut out);
+        written.map_err(|error| out.failure.map_or_else(|| Error::of(error), failed))?;
         file.sync_all().and_then(|()| disk.rename(&part, path)).map_err(failed)
     };
     // Free the space. Report the original error, not that of the removal.
@@ -48,12 +50,14 @@ pub(crate) fn copy(disk: &dyn Disk, view: &ReadTxn, path: &Path) -> Result<()> {
 struct Appender<'a> {
     file: &'a dyn File,
     len: u64,
+    /// The error of a write. The engine would report it with the path of the store.
+    failure: Option<io::Error>,
 }
 
 impl Write for Appender<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !bytes.is_empty() {
-            self.file.write_all_at(bytes, self.len)?;
+            self.file.write_all_at(bytes, self.len).map_err(|error| self.failure.insert(error).kind())?;
             self.len += bytes.len() as u64;
         }
         Ok(bytes.len())

@@ -37,6 +37,19 @@ fn entries_have_their_revisions_and_versions() {
 }
 
 #[test]
+fn a_copy_without_space_names_its_target_and_leaves_the_store_writable() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk, 10).unwrap();
+    fill(&store, 20, 1);
+    disk.set_faults(Faults { space_bytes: Some(disk.used_bytes() + (64 << 10)), ..Faults::default() });
+    let text = store.copy_to("monday").unwrap_err().to_string();
+    assert!(text.starts_with("cannot copy the store to monday: "), "{text}");
+    assert!(!disk.exists(Path::new("monday.part")).unwrap());
+    disk.set_faults(Faults::default());
+    store.put("k", "v").unwrap();
+}
+
+#[test]
 fn long_ranges_and_histories_are_complete() {
     let disk = SimDisk::new(1);
     let store = open(&disk, u64::MAX).unwrap();
