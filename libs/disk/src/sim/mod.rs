@@ -25,11 +25,8 @@ mod random;
 mod tree;
 
 use std::io;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
-use std::sync::Arc;
-
-use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use faults::{Faults, Latency, PowerCut};
 
@@ -44,10 +41,6 @@ use tree::{Content, Dir, NodeId, Tree};
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
-
-// No code of the caller runs while the state is locked.
-impl UnwindSafe for SimDisk {}
-impl RefUnwindSafe for SimDisk {}
 
 #[derive(Debug)]
 struct State {
@@ -95,44 +88,49 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
+    /// Locks the state, also after a panic: files are closed while a thread unwinds.
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Sets the faults for all later calls.
     pub fn set_faults(&self, faults: Faults) {
-        self.state.lock().faults = faults;
+        self.state().faults = faults;
     }
 
     /// Lets the disk support [`File::write_zeros`]. By default it does not, like most devices.
     pub fn support_write_zeros(&self) {
-        self.state.lock().writes_zeros = true;
+        self.state().writes_zeros = true;
     }
 
     /// Number of calls so far that change files or names, or sync them. A crash can be simulated at each of them.
     #[must_use]
     pub fn changes(&self) -> u64 {
-        self.state.lock().changes
+        self.state().changes
     }
 
     /// Cuts the power during change number `n`, counted from 1 since the creation of the disk. The change may be
     /// performed partially. This call and all later ones fail with [`PowerCut`].
     pub fn crash_at(&self, n: u64) {
-        self.state.lock().crash_at = Some(n);
+        self.state().crash_at = Some(n);
     }
 
     /// Cuts the power now.
     pub fn cut_power(&self) {
-        self.state.lock().crashed = true;
+        self.state().crashed = true;
     }
 
     /// Whether the power was cut.
     #[must_use]
     pub fn is_crashed(&self) -> bool {
-        self.state.lock().crashed
+        self.state().crashed
     }
 
     /// Returns a new disk with the data that remains if the power is cut now. `seed` determines the result. The
     /// original disk is not changed.
     #[must_use]
     pub fn after_power_cut(&self, seed: u64) -> Self {
-        let state = self.state.lock();
+        let state = self.state();
         let mut random = Random::new(seed);
         let tree = state.tree.survivor(&mut random);
         Self::with_tree(tree, random.next(), Faults { read_only: false, ..state.faults.clone() })
@@ -143,7 +141,7 @@ impl SimDisk {
     /// # Errors
     /// None: the copy needs no system call.
     pub fn fork(&self, seed: u64) -> io::Result<Self> {
-        let state = self.state.lock();
+        let state = self.state();
         Ok(Self::with_tree(state.tree.fork(), seed, state.faults.clone()))
     }
 
@@ -152,7 +150,7 @@ impl SimDisk {
     /// # Errors
     /// The file does not exist.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u32) -> io::Result<()> {
-        let mut state = self.state.lock();
+        let mut state = self.state();
         let id = state.tree.find(path)?;
         state.tree.file(id)?.flip_bit(offset, bit)
     }
@@ -160,18 +158,18 @@ impl SimDisk {
     /// Total virtual duration of all calls in nanoseconds.
     #[must_use]
     pub fn elapsed_nanos(&self) -> u64 {
-        self.state.lock().elapsed_nanos
+        self.state().elapsed_nanos
     }
 
     /// Used space in bytes.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.state.lock().used_bytes()
+        self.state().used_bytes()
     }
 
     /// Starts a call that is not a possible crash point.
     fn begin(&self, call: Call) -> io::Result<MutexGuard<'_, State>> {
-        let mut state = self.state.lock();
+        let mut state = self.state();
         state.begin(call)?;
         Ok(state)
     }
@@ -452,7 +450,7 @@ impl File for SimFile {
     }
 
     fn write_zeros(&self, offset: u64, len: u64) -> io::Result<bool> {
-        if !self.disk.state.lock().writes_zeros {
+        if !self.disk.state().writes_zeros {
             return Ok(false);
         }
         let len = usize::try_from(len).map_err(io::Error::other)?;
@@ -490,7 +488,7 @@ impl File for SimFile {
 
 impl Drop for SimFile {
     fn drop(&mut self) {
-        let mut state = self.disk.state.lock();
+        let mut state = self.disk.state();
         state.locks.release(self.id, self.handle);
         if let Ok(node) = state.tree.node_mut(self.id) {
             node.handles -= 1;
