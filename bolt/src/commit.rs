@@ -56,7 +56,9 @@ impl WriteTx {
     fn write(&mut self, out: &mut Output<'_>) -> Result<Meta> {
         let mut meta = self.memory.snapshot.meta;
         meta.txid += 1;
-        meta.root = self.spill(0, out)?;
+        let root = self.spill(0, out);
+        out.freelist.end_reservations()?;
+        meta.root = root?;
         meta.sequence = self.trees[0].sequence;
         meta.freelist = self.write_freelist(out)?;
         meta.high_water = out.high_water();

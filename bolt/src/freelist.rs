@@ -29,6 +29,8 @@ impl Pending {
 #[derive(Debug, Default)]
 pub(crate) struct Freelist {
     pub(crate) free: FreeSet,
+    /// Runs that were taken from `free` for the large leaves that the open transaction moves.
+    reserved: VecDeque<Run>,
     /// Pages freed since the last call of [`Self::release`].
     fresh: Vec<Pending>,
     /// Pages that wait for readers. Each is listed under one reader that can see it, in ascending order of readers.
@@ -52,6 +54,29 @@ impl Freelist {
 
     pub(crate) fn pending_runs(&self) -> impl Iterator<Item = Run> + '_ {
         self.held.iter().flat_map(|(_, pages)| pages).chain(&self.fresh).map(|p| p.run)
+    }
+
+    /// Reserves the lowest `len` consecutive free pages, if they end at or before `limit`. Smaller allocations then cannot
+    /// divide them. The transaction must call [`Self::end_reservations`].
+    pub(crate) fn reserve(&mut self, len: u64, limit: u64) -> bool {
+        let run = self.free.first_fit(len).map(|start| Run { start, len });
+        let Some(run) = run.filter(|run| run.end() <= limit) else { return false };
+        self.free.remove(run);
+        self.reserved.push_back(run);
+        true
+    }
+
+    /// Takes `len` consecutive pages: reserved ones, or the lowest free ones.
+    pub(crate) fn take(&mut self, len: u64) -> Option<Run> {
+        match self.reserved.iter().position(|run| run.len == len) {
+            Some(at) => self.reserved.remove(at),
+            None => self.free.take(len),
+        }
+    }
+
+    /// Frees the reserved runs that were not taken.
+    pub(crate) fn end_reservations(&mut self) -> Result<()> {
+        self.reserved.drain(..).try_for_each(|run| self.free.insert(run))
     }
 
     /// Records the pages that the committed transaction `txid` has freed and written. `oldest` is the oldest reader at

@@ -79,9 +79,9 @@ impl<'w> Output<'w> {
         self.high_water
     }
 
-    /// Allocates `len` consecutive pages: the lowest free ones, or new ones at the end of the file.
+    /// Allocates `len` consecutive pages: reserved or free ones, or new ones at the end of the file.
     pub(crate) fn allocate(&mut self, len: u64) -> Run {
-        if let Some(run) = self.freelist.free.take(len) {
+        if let Some(run) = self.freelist.take(len) {
             self.taken.push(run);
             return run;
         }

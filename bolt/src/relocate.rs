@@ -40,34 +40,20 @@ pub(crate) struct Walk {
     pub(crate) moved: u64,
     /// Number of leaf pages saved by merging.
     pub(crate) joined: u64,
-    /// Number of pages in runs of several pages, which need consecutive free pages.
-    large: u64,
-    /// Whether a large run was opened that needs the only suitable free pages. Nothing else may be moved until it is
-    /// written.
-    alone: bool,
 }
 
 impl Walk {
     pub(crate) fn new(goal: u64, budget: u64, visits: u64) -> Self {
-        Self { goal, budget, visits, opened: 0, moved: 0, joined: 0, large: 0, alone: false }
+        Self { goal, budget, visits, opened: 0, moved: 0, joined: 0 }
     }
 
     fn is_over(&self) -> bool {
-        self.alone || self.visits == 0 || self.opened >= self.budget
+        self.visits == 0 || self.opened >= self.budget
     }
 
     fn is_beyond(&self, run: Option<Run>) -> bool {
         run.is_some_and(|run| run.end() > self.goal)
     }
-}
-
-/// Decision about a leaf.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Fit {
-    Move,
-    Leave,
-    /// Do not move it together with the pages that this step has already opened.
-    Later,
 }
 
 /// A leaf and its surroundings during the traversal.
@@ -107,10 +93,8 @@ impl WriteTx {
             }
             let Some(place) = self.place(tree, &key)? else { return Ok(None) };
             walk.visits = walk.visits.saturating_sub(place.looked_at);
-            match self.fit(&place, walk) {
-                Fit::Later => return Ok(Some(vec![key])),
-                Fit::Move => self.open_for_move(tree, &key, &place, walk)?,
-                Fit::Leave => {}
+            if self.claim(&place, walk) {
+                self.open_for_move(tree, &key, &place, walk)?;
             }
             let place = self.join(tree, &key, place, walk)?;
             if walk.is_over() && from.first() != Some(&key) {
@@ -136,26 +120,13 @@ impl WriteTx {
         }
     }
 
-    /// Whether to move a leaf, and whether there are suitable free pages.
-    fn fit(&self, place: &Place, walk: &mut Walk) -> Fit {
+    /// Whether to move a leaf. A leaf of several pages moves only if consecutive free pages can be reserved for it.
+    fn claim(&mut self, place: &Place, walk: &Walk) -> bool {
         if !walk.is_beyond(place.run) && !place.branches.iter().any(|&b| walk.is_beyond(Some(b))) {
-            return Fit::Leave;
+            return false;
         }
-        let Some(run) = place.run.filter(|run| run.len > 1) else { return Fit::Move };
-        let Some(writer) = &self.writer else { return Fit::Leave };
-        let fits = |len| writer.freelist.free.first_fit(len).is_some_and(|start| start + len <= run.start);
-        let large = walk.large + run.len;
-        if fits(large + walk.budget) {
-            walk.large = large;
-            Fit::Move
-        } else if walk.opened > 0 {
-            Fit::Later
-        } else if fits(run.len) {
-            walk.alone = true;
-            Fit::Move
-        } else {
-            Fit::Leave
-        }
+        let Some(run) = place.run.filter(|run| run.len > 1) else { return true };
+        self.writer_mut().freelist.reserve(run.len, run.start)
     }
 
     fn open_for_move(&mut self, tree: usize, key: &[u8], place: &Place, walk: &mut Walk) -> Result<()> {

@@ -195,7 +195,12 @@ impl WriteTx {
         let has_room = room >= (2 * max_pages).min(space.room);
         if let Some(pass) = progress.pass.as_ref().filter(|_| has_room) {
             walk.budget = max_pages.min(room / 2);
-            position = self.relocate(0, &pass.position, 0, &mut walk)?;
+            let rest = self.relocate(0, &pass.position, 0, &mut walk);
+            if rest.is_err() || walk.opened == 0 {
+                // No commit ends them.
+                self.writer_mut().freelist.end_reservations()?;
+            }
+            position = rest?;
         }
         let walked = progress.pass.is_some() && has_room;
         let commits = walk.opened > 0 || self.end_can_be_lowered(&space)?;

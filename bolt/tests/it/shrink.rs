@@ -211,6 +211,31 @@ fn large_values_and_nested_buckets_move_as_well() {
     assert!(len < before / 10 + 4096 * (2 * STEP + 64), "{before} bytes became {len}");
 }
 
+/// Each commit syncs twice, so their number decides the time on a slow disk.
+#[test]
+#[cfg_attr(miri, ignore = "files of 30 MiB; model.rs has small ones with large values")]
+fn one_commit_moves_many_large_leaves_into_small_gaps() {
+    for sizes in [&[3000][..], &[1500, 7000, 2500, 4000, 6000, 2000, 5000]] {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(&dir.path().join("db"));
+        db.update::<_, stanchion_bolt::Error>(|tx| {
+            let mut bucket = tx.create_bucket("key")?;
+            (0..8000)
+                .zip(sizes.iter().cycle())
+                .try_for_each(|(i, &size)| bucket.put(key(i), vec![i as u8; size]))
+        })
+        .unwrap();
+        // A leaf has two rows, so every second leaf becomes a gap.
+        delete(&db, (0..8000).filter(|i| i % 4 < 2));
+        let (before, first) = db.begin_read().map(|tx| (digest(&tx), tx.txid())).unwrap();
+        assert!((0..1000).any(|_| db.shrink_step(1024).unwrap().done));
+        let (tx, stats) = (db.begin_read().unwrap(), db.stats());
+        assert_eq!((digest(&tx), tx.check()), (before, vec![]));
+        assert!(stats.free_pages + stats.pending_pages <= stats.pages / 10, "{sizes:?}: {stats:?}");
+        assert!(tx.txid() - first <= 16, "{sizes:?}: {} commits", tx.txid() - first);
+    }
+}
+
 /// With a quota of a few pages, every free page matters.
 #[test]
 fn small_files_shrink_to_what_is_in_them() {
