@@ -164,6 +164,10 @@ impl Committer {
                 self.shared.write_buffer.committed(buffered);
             }
             count(&self.shared.metrics, began, committed);
+            if committed.is_some() && (store.is_compacting() || self.defragmentation.is_some()) {
+                // With slow syncs, the next commit would be due at once, and each short step would wait for one.
+                self.schedule.begin_interval(self.clock.elapsed());
+            }
             self.compaction_step()?;
             self.defragment_step()?;
         }
@@ -304,6 +308,10 @@ impl Committer {
             let rows = self.config.compaction_batch.unwrap_or(steps.scale * COMPACTION_ROWS);
             let has_removed = self.compact(&store, rows)?;
             steps.stepped(began.elapsed(), has_removed);
+            if has_removed {
+                // The step has also committed the changes of clients.
+                self.schedule.begin_interval(self.clock.elapsed());
+            }
             steps.next = self.config.compaction_pause.map_or(steps.next, |pause| Instant::now() + pause);
         }
         self.compaction_steps = store.is_compacting().then_some(steps);
