@@ -350,6 +350,9 @@ impl Survey {
                 };
                 let answer = answer.map_err(Silence::Failed).and_then(|answer| match answer.cluster_id() {
                     id if id == cluster_id => Ok(answer),
+                    _ if condition::standby_lag(&answer.status).is_some() => {
+                        Err(Silence::Other("it is a standby"))
+                    }
                     id => Err(Silence::OtherCluster(id)),
                 });
                 (endpoint, answer)
