@@ -63,8 +63,8 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     findings.extend(backup::check(&cluster));
     findings.extend(damage::check(&cluster));
     findings.extend(damage::findings(&cluster, Damage::of_silent(client, &cluster).await));
-    // Without a leader, these requests would time out.
-    if cluster.members.iter().any(|seen| seen.answer.as_ref().is_ok_and(|answer| answer.status.leader != 0)) {
+    // Without a leader, or in a cluster that yields, these requests would time out.
+    if cluster.answers().any(|(_, answer)| answer.status.leader != 0 && !answer.condition().yields) {
         findings.extend(access::check(client, &cluster).await);
     }
     access::demote_explained(&mut findings);
