@@ -91,7 +91,11 @@ impl World {
             Fault::Transfer => {
                 let to = random.pick(&self.slots).id;
                 return self.with_node(slot, None, |world, node| {
-                    world.transfer(node, to)?;
+                    let local = world.local(slot, node);
+                    // A leader that has drawn itself hands over as it does before a stop.
+                    let successor = (to == world.slots[slot].id && to == local.leadership.leader)
+                        .then(|| node.supervisor.successor(&local, to, &local.connected));
+                    world.transfer(node, successor.flatten().unwrap_or(to))?;
                     world.hand_out(slot, node)
                 });
             }
