@@ -254,10 +254,12 @@ impl Cluster {
 
     /// Writes the list of members to their folders, and their endpoints to the administrator's variables.
     fn distribute_list(&self) -> Result<()> {
-        let (list, admin) = (member::list(&self.members), self.dir.join(ADMIN));
-        for member in &self.members {
-            write(&self.dir.join(&member.name).join("members"), &list, PUBLIC)?;
-        }
+        let admin = self.dir.join(ADMIN);
+        let files = || self.members.iter().map(|member| self.dir.join(&member.name).join("members"));
+        let former: Vec<String> =
+            files().filter(|file| file.exists()).map(|file| read(&file)).collect::<Result<_>>()?;
+        let list = member::list_after(&self.members, &former);
+        files().try_for_each(|file| write(&file, &list, PUBLIC))?;
         write(&admin.join("env"), settings::variables(&admin, &self.members)?, PUBLIC)
     }
 

@@ -2,6 +2,7 @@
 # Makes this machine the member of this folder, which `stanchion init` has written. Needs root and the package stanchion.
 # A later run updates the certificates and the list of members without a restart. It keeps keys, passwords and settings,
 # but adds those of `stanchion init backup`.
+# It refuses certificates that are not valid now, and a list that lacks a member which `stanchion init` has not removed.
 # With --leave, it updates only the list, and only if the machine is still this member.
 set -eu
 cd "$(dirname "$0")"
@@ -28,6 +29,18 @@ former_settings() {
         grep -lsE '^[[:space:]]*(Environment=.*(ETCD_|DAEMON_ARGS=)|EnvironmentFile=|ExecStart=|AssertPathExists=!)' $unit.d/*.conf || true
     done
 }
+# Prints the members of this machine's list that the folder has neither as members nor as removed ones.
+unknown_members() {
+    grep -sv '^[[:space:]]*#' $to/members | tr ', \t\r' '\n' | grep -vxF -e "$(sed 's/^# removed: //' members)" -e '' || true
+}
+# check_period FILE: the first two times in a certificate are its beginning and its end. The machine may lack openssl.
+check_period() {
+    set -- "$1" $(sed '/^-----BEGIN/,/^-----END/!d; /^-----/d' "$1" | base64 -di | LC_ALL=C grep -aoE '[0-9]{12}Z' | tr -d Z)
+    [ $# -ge 3 ] || refuse "$1 of $name is no certificate."
+    now=$(date -u +%y%m%d%H%M%S)
+    [ "$now" -ge "$2" ] || refuse "$1 of $name is not valid yet. Correct the clock of this machine, or that of yours and run: stanchion init renew"
+    [ "$now" -le "$3" ] || refuse "$1 of $name has expired. Check the clocks of this machine and of yours, and run: stanchion init renew"
+}
 
 name=$(setting NAME)
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
@@ -41,6 +54,10 @@ fi
 if [ -e $to/peer-key.pem ]; then
     cmp -s peer-key.pem $to/peer-key.pem ||
         refuse "this machine has the key of another member or cluster than $name: $to/peer-key.pem. Use the folder of that member."
+    [ -z "$(unknown_members)" ] ||
+        refuse "the folder of $name is outdated, and would remove" $(unknown_members) "from the cluster. Use the newest copy of your" \
+            "directory. If that is lost, copy $to of each such member and the script install into a folder with its name, add it to" \
+            "admin/members, and run: stanchion init renew"
 elif [ -n "$(former_settings)" ]; then
     refuse "this machine has other settings, and would stop serving their data. If it may, add those that the cluster needs, such as" \
         "the quota, to stanchion.conf in the folder of each member. Then move these files away:" $(former_settings)
@@ -49,6 +66,7 @@ else
         [ ! -e "$to/$file" ] || cmp -s "$file" "$to/$file" || refuse "$to/$file has another secret. Move it away."
     done
 fi
+for file in ca.pem peer-ca.pem server.pem peer.pem; do check_period $file; done
 
 backup=$(setting BACKUP_TO)
 # A machine with the key has had a backup, so its settings are the administrator's choice.

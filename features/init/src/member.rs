@@ -1,5 +1,6 @@
 //! Names and hosts of members. Both appear in paths, certificates and shell commands, so few characters are allowed.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -141,6 +142,18 @@ fn kind(host: &str) -> Option<&'static str> {
 /// Returns the content of `--initial-cluster-file`.
 pub(crate) fn list(members: &[Member]) -> String {
     members.iter().map(|member| format!("{}={}\n", member.name, member.peer_url())).collect()
+}
+
+/// Returns [`list`] with a comment for each other member of the `former` lists. With these, the script `install` tells a removal from an
+/// outdated copy of the directory.
+pub(crate) fn list_after(members: &[Member], former: &[String]) -> String {
+    const REMOVED: &str = "# removed: ";
+    let present = list(members);
+    let removed: BTreeSet<&str> = (former.iter().flat_map(|text| text.lines()))
+        .map(|line| line.strip_prefix(REMOVED).unwrap_or(line).trim())
+        .filter(|line| !line.is_empty() && !line.starts_with('#') && !present.lines().any(|own| own == *line))
+        .collect();
+    removed.into_iter().fold(present, |text, line| text + REMOVED + line + "\n")
 }
 
 /// Parses the result of [`list`], which the administrator may have edited.

@@ -77,10 +77,11 @@ pub(crate) fn client(folder: &Path, name: &str) -> String {
 
 pub(crate) fn member(dir: &Path, member: &Member, members: &[Member]) -> String {
     format!(
-        "Wrote {}, and added {} to the list of each member.\n{}\
+        "Wrote {}, and added {} to the list of each member. Update your copy of {}.\n{}\
          Prepare {} like the other machines. Then run:\n  {}\n  . {}\n",
         path(dir, &member.name),
         member.name,
+        quoted(&dir.to_string_lossy()),
         size_warning(members),
         member.host,
         path(dir, DEPLOY),

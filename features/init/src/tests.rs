@@ -239,6 +239,7 @@ const MACHINES: &str = r#"
     id() { echo 0; }
     chown() { :; }
     runuser() { :; }
+    date() { cat "$root/clock" 2>/dev/null || command date "$@"; }
     install() { shift 4 && cp "$@"; }
     systemctl() { [ "$1" != show ] || cat "$root/environment"; }
     sh() (script=$1 && shift && cd "${script%/*}" && eval "$(sed -e '/^cd /d' -e "$paths" install)")
@@ -345,6 +346,59 @@ fn removed_settings_and_those_of_the_unit_count_for_a_new_machine() {
 
     fs::remove_dir_all(site.machine(1)).unwrap();
     assert!(site.deploy(&[]).unwrap().contains("settings of the other members are unknown"));
+}
+
+#[test]
+fn an_outdated_copy_of_the_directory_removes_no_member() {
+    let site = Site::new();
+    let copy = files(&site.folder(""));
+    site.deploy(&[]).unwrap();
+    init(&site.0, "member d=10.0.0.4").unwrap();
+    site.deploy(&[]).unwrap();
+    fs::rename(site.folder(""), site.0.path().join("lost")).unwrap();
+    for (file, content) in copy {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, content).unwrap();
+    }
+    init(&site.0, "renew").unwrap();
+    let before = files(&site.0.path().join("machines"));
+    let refusal = site.deploy(&[]).unwrap_err();
+    assert_eq!(refusal.matches("would remove d=https://10.0.0.4:2380 from").count(), 3, "{refusal}");
+    assert!(files(&site.0.path().join("machines")) == before);
+
+    // The remedy of the message.
+    fs::create_dir(site.folder("d")).unwrap();
+    for (file, content) in files(&site.machine(4).join("etc/stanchion")) {
+        fs::write(site.folder("d").join(file.file_name().unwrap()), content).unwrap();
+    }
+    fs::copy(site.folder("a/install"), site.folder("d/install")).unwrap();
+    append(&site.folder("admin/members"), "d=https://10.0.0.4:2380\n");
+    init(&site.0, "renew").unwrap();
+    site.deploy(&[]).unwrap();
+
+    // The machines miss the first of two removals.
+    for list in ["a=https://10.0.0.1:2380\nd=https://10.0.0.4:2380\n", "a=https://10.0.0.1:2380\n"] {
+        fs::write(site.folder("admin/members"), list).unwrap();
+        init(&site.0, "renew").unwrap();
+    }
+    site.deploy(&[]).unwrap();
+    assert_eq!(config(&site.machine(1).join("etc/stanchion")).initial_cluster, "a=https://10.0.0.1:2380");
+}
+
+#[test]
+fn a_machine_takes_only_certificates_that_are_valid_by_its_clock() {
+    let site = Site::new();
+    site.deploy(&[]).unwrap();
+    init(&site.0, "renew").unwrap();
+    for (clock, words) in [("200101000000", "is not valid yet"), ("991231000000", "has expired")] {
+        fs::write(site.machine(1).join("clock"), clock).unwrap();
+        let before = files(&site.machine(1));
+        let refusal = site.deploy(&["a"]).unwrap_err();
+        assert!(refusal.contains(words), "{refusal}");
+        assert!(files(&site.machine(1)) == before);
+    }
+    fs::write(site.folder("b/peer.pem"), "").unwrap();
+    assert!(site.deploy(&["b"]).unwrap_err().contains("peer.pem of b is no certificate"));
 }
 
 #[test]
