@@ -12,6 +12,7 @@ use stanchion_tls::{Credential, Issuer, Purpose};
 use crate::folder::{self, Draft, EXECUTABLE, PUBLIC, SECRET, read, read_credential, write};
 use crate::member::{self, Member};
 use crate::settings::{self, Backup};
+use crate::steps;
 
 /// Folder of the administrator.
 pub(crate) const ADMIN: &str = "admin";
@@ -232,21 +233,18 @@ impl Cluster {
     fn check_folders(&self) -> Result<()> {
         for member in &self.members {
             let folder = self.dir.join(&member.name);
+            let add = steps::later(&self.dir, &format!("member {}={}", member.name, member.host));
             ensure!(
                 folder.is_dir(),
-                "{} is missing. Put it back, or delete its line in {} and run: stanchion init member {}={}",
+                "{} is missing. Put it back, or delete its line in {} and run: {add}",
                 folder.display(),
-                self.dir.join(ADMIN).join("members").display(),
-                member.name,
-                member.host
+                self.dir.join(ADMIN).join("members").display()
             );
             ensure!(
                 read(&folder.join("stanchion.conf"))?.contains(&member.peer_url()),
-                "{} is for another host. Move it away, delete its line in {} and run: stanchion init member {}={}",
+                "{} is for another host. Move it away, delete its line in {} and run: {add}",
                 folder.display(),
-                self.dir.join(ADMIN).join("members").display(),
-                member.name,
-                member.host
+                self.dir.join(ADMIN).join("members").display()
             );
         }
         Ok(())

@@ -32,6 +32,9 @@ use crate::cluster::Cluster;
 use crate::member::Member;
 use crate::settings::Backup;
 
+/// Default of `--dir`.
+const DIR: &str = "cluster";
+
 /// Write the certificates, secrets and settings of a new cluster
 ///
 /// The command needs no network. It writes a folder for each machine and one for the administrator, and prints the next steps.
@@ -51,7 +54,7 @@ pub struct Init {
     #[arg(long, value_name = "FILE", requires = "backup_to")]
     backup_credentials_file: Option<PathBuf>,
     /// Directory with the folders of the cluster
-    #[arg(long, value_name = "DIR", default_value = "cluster", global = true)]
+    #[arg(long, value_name = "DIR", default_value = DIR, global = true)]
     dir: PathBuf,
     #[command(subcommand)]
     later: Option<Later>,

@@ -12,6 +12,14 @@ fn path(dir: &Path, file: &str) -> String {
     quoted(&dir.join(file).to_string_lossy())
 }
 
+/// Returns a later command for this directory. Without `--dir`, it would change another cluster.
+pub(crate) fn later(dir: &Path, words: &str) -> String {
+    if dir == Path::new(crate::DIR) {
+        return format!("stanchion init {words}");
+    }
+    format!("stanchion init {words} --dir {}", quoted(&dir.to_string_lossy()))
+}
+
 /// `members` is not empty.
 pub(crate) fn created(dir: &Path, members: &[Member], backup: Option<&Backup>) -> String {
     let (admin, first) = (dir.join(ADMIN), &members[0]);
@@ -32,16 +40,17 @@ pub(crate) fn created(dir: &Path, members: &[Member], backup: Option<&Backup>) -
     );
     text += &match backup {
         Some(backup) => format!("  {}\n", verification(first, backup)),
-        None => "The cluster has no backup. To add one: stanchion init backup URL\n".to_owned(),
+        None => format!("The cluster has no backup. To add one: {}\n", later(dir, "backup URL")),
     };
     text + &format!(
         "\nThe console is at {}/console/, for root with the password in {}.\n\
          Your browser needs {} as an authority, and {} (empty password).\n\
-         Renew the certificates within {DAYS} days: stanchion init renew\n",
+         Renew the certificates within {DAYS} days: {}\n",
         first.client_url(),
         path(&admin, "root-password"),
         path(&admin, "ca.pem"),
         path(&admin, "browser.p12"),
+        later(dir, "renew"),
     )
 }
 

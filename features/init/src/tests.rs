@@ -497,6 +497,19 @@ fn a_host_cannot_be_changed_in_the_list() {
 }
 
 #[test]
+fn advised_commands_name_another_directory() {
+    let parent = TempDir::new().unwrap();
+    let steps = init(&parent, "a=10.0.0.1").unwrap();
+    let dir = parent.path().join("cluster");
+    fs::remove_dir_all(dir.join("a")).unwrap();
+    let text = steps + &init(&parent, "renew").unwrap_err();
+    for words in ["backup URL", "renew", "member a=10.0.0.1"] {
+        assert!(text.contains(&format!("stanchion init {words} --dir {}", dir.display())), "{text}");
+    }
+    assert_eq!(crate::steps::later(Path::new("cluster"), "renew"), "stanchion init renew");
+}
+
+#[test]
 fn mistakes_are_named_before_a_file_is_written() {
     let parent = TempDir::new().unwrap();
     for (line, words) in [
