@@ -64,6 +64,39 @@ var Intended = []Difference{
 			})
 		},
 	},
+	{
+		"If the majority needs a member that is stopped, its loss shows earlier.",
+		"etcd waits up to 7 s for open streams, and votes meanwhile.",
+		func(t Twins, f Finding) bool {
+			return anyMoment(f.Widen(notice, 0), t.dependsOnLateStop)
+		},
+	},
+}
+
+// dependsOnLateStop returns whether a member that has stopped still runs in etcd's twin, while no majority is undisturbed.
+func (t Twins) dependsOnLateStop(at record.Span) bool {
+	members := day.Each(t.Day.Members())
+	stillRuns := func(member string) bool {
+		return isIn(member, t.Ours.During(at, day.Stop)) && slices.ContainsFunc(t.Etcd.Faults, func(f record.Fault) bool {
+			return f.Kind == day.Stop && f.At == member && f.From > at.To
+		})
+	}
+	isDisturbed := func(member string) bool {
+		return slices.ContainsFunc(t.Ours.Faults, func(f record.Fault) bool {
+			return f.Kind.Silences() && isIn(member, f.At) && f.Overlaps(at)
+		})
+	}
+	return slices.ContainsFunc(members, stillRuns) && len(slices.DeleteFunc(members, isDisturbed)) < t.Day.Majority()
+}
+
+// anyMoment returns whether something holds at a moment of a period.
+func anyMoment(period record.Span, holds func(at record.Span) bool) bool {
+	for at := period.To; at >= period.From; at -= time.Second / 2 {
+		if holds(moment(at)) {
+			return true
+		}
+	}
+	return false
 }
 
 // damages are the events that change the files of a running member.
@@ -71,12 +104,9 @@ var damages = []day.EventKind{day.Rot, day.OldRot, day.Spoil, day.DeleteDB, day.
 
 // mayRepair returns whether a period has a moment at which a member has been damaged, and a majority can serve without it.
 func (t Twins) mayRepair(member string, period record.Span) bool {
-	for at := period.To; at >= period.From; at -= time.Second / 2 {
-		if isIn(member, t.Ours.During(record.Span{To: at}, damages...)) && t.hasMajority(moment(at), member) {
-			return true
-		}
-	}
-	return false
+	return anyMoment(period, func(at record.Span) bool {
+		return isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member)
+	})
 }
 
 // hasMajority returns whether a majority can store entries throughout a period, without the given member.

@@ -280,6 +280,32 @@ func TestDamageExcusesOnlyItsRowsAndARepairThatTheQuorumAllows(t *testing.T) {
 	}
 }
 
+func TestALateStopOfEtcdExcusesOnlyTheLossOfAMajority(t *testing.T) {
+	for _, c := range []struct {
+		items        string
+		late, second float64
+		isIntended   bool
+	}{
+		{"stop@c:3s-16s stop@a:6s-15s", 7, 11, true},
+		{"stop@c:3s-16s kill@a:6s-15s", 7, 11, true},
+		{"stop@c:3s-16s stop@a:6s-15s", 0, 11, false},
+		{"stop@c:3s-16s stop@a:6s-15s", 7, 5, false},
+		{"stop@c:3s-16s stop@a:6s-15s", 7, 20, false},
+		{"stop@c:3s-16s", 7, 8, false},
+		{"members=5 stop@c:3s-16s stop@a:6s-15s", 7, 11, false},
+	} {
+		both := twins(t, c.items)
+		for i, f := range both.Etcd.Faults {
+			if f.Kind == day.Stop {
+				both.Etcd.Faults[i].From += span(0, c.late).To
+			}
+		}
+		both.Etcd.Calls = calls(record.Write, "b", record.Succeeded)
+		both.Ours.Calls = []record.Call{call(record.Write, "b", c.second, c.second, record.Refused)}
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
+}
+
 func TestOnlyFindingsThatRepeatAreConfirmed(t *testing.T) {
 	slow, otherSlow, panics := Finding{Rule: inTime, Subject: "put"}, Finding{Rule: inTime, Subject: "get"}, Finding{Rule: noPanic}
 	for name, c := range map[string]struct {
