@@ -61,9 +61,25 @@ impl Placement {
                 None if round.is_steady(voter.id) => FIRST_PAUSE,
                 None => return None,
             };
+            if let Some(lost) = cut_off_by(round, voter.id) {
+                waits.push(Wait::new(called(voter), format!("it leads when it reaches {}", called(lost))));
+                continue;
+            }
             self.0.insert(voter.id, Attempts { last: now, pause });
             return Some(Step::Transfer { to: voter.id, reason: "it has a higher priority" });
         }
         None
     }
+}
+
+/// A voter that has the present leader, and would have none under `successor`.
+fn cut_off_by<'a>(round: &Round<'a>, successor: u64) -> Option<&'a Member> {
+    let lacks = |from, to| round.descriptor(from).map(|(_, running)| running.unconnected.contains(&to));
+    let leader = round.view.leadership.leader;
+    let is_cut_off = |voter: &&Member| {
+        voter.id != leader
+            && lacks(successor, voter.id) == Some(true)
+            && lacks(leader, voter.id) == Some(false)
+    };
+    round.view.cluster.voters().find(is_cut_off)
 }

@@ -107,6 +107,7 @@ impl Reconciler {
     /// The descriptor to show. `list` is `None` without `--auto-join`.
     #[must_use]
     pub fn descriptor(&self, view: &View, list: Option<&List>) -> Descriptor {
+        let is_reached = |id: &u64| *id == view.identity.member_id || view.connected.contains(id);
         let running = Running {
             cluster_id: view.identity.cluster_id,
             member_id: view.identity.member_id,
@@ -123,6 +124,12 @@ impl Reconciler {
             removed_sides: self.rivals.removed_sides().to_vec(),
             yields: self.rivals.yields(),
             is_damaged: view.is_damaged,
+            unconnected: view
+                .cluster
+                .members()
+                .map(|member| member.id)
+                .filter(|id| !is_reached(id))
+                .collect(),
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
         Descriptor { name, peer_urls, list: list.cloned(), state: State::Running(running) }

@@ -181,6 +181,8 @@ struct Running {
     lagging: Vec<u64>,
     damaged: Vec<u64>,
     connected: Vec<u64>,
+    /// Pairs of these members that have no connection.
+    cuts: Vec<[u64; 2]>,
     /// Further answers.
     others: Vec<(String, Answer)>,
     leadership: Leadership,
@@ -201,6 +203,7 @@ impl Running {
             lagging: Vec::new(),
             damaged: Vec::new(),
             connected: Vec::new(),
+            cuts: Vec::new(),
             others: Vec::new(),
             leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
             reconciler: Reconciler::new(settings(1)),
@@ -229,13 +232,15 @@ impl Running {
     }
 
     fn view(&self, member_id: u64) -> View {
+        let is_cut =
+            |other| self.cuts.iter().any(|cut| [[member_id, other], [other, member_id]].contains(cut));
         View {
             identity: Identity { member_id, cluster_id: self.cluster_id },
             cluster: Cluster::new(self.members.clone(), self.removed.clone()),
             leadership: self.leadership,
             is_current: !self.lagging.contains(&member_id),
             is_damaged: self.damaged.contains(&member_id),
-            connected: self.connected.clone(),
+            connected: self.connected.iter().copied().filter(|other| !is_cut(*other)).collect(),
             revision: self.revision,
             keys: self.keys.min(self.revision.cast_unsigned() - 1),
             in_use: 20_000,
@@ -430,6 +435,20 @@ fn leadership_moves_to_the_highest_priority_and_each_failure_doubles_the_pause()
     assert_eq!(cluster.run(1000), None);
     cluster.lagging.clear();
     assert_eq!(transfer(&mut cluster), (3, 3), "old failures are forgotten");
+}
+
+#[test]
+fn a_priority_cuts_off_no_voter() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    (cluster.priorities, cluster.connected, cluster.cuts) = (vec![(3, 10)], vec![1, 2, 3], vec![[2, 3]]);
+    assert_eq!(cluster.waits(), "m3: it leads when it reaches m2");
+    cluster.cuts.push([1, 2]);
+    assert!(matches!(cluster.run(0), Some((Step::Transfer { to: 3, .. }, _))), "m2 has no leader to lose");
+
+    let mut cluster = Running::new(&[1, 2, 3, 4, 5]);
+    (cluster.connected, cluster.cuts) = ((1..=5).collect(), vec![[4, 5]]);
+    cluster.priorities = vec![(2, 5), (5, 10)];
+    assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 2, .. }, _))), "the next priority");
 }
 
 #[test]
