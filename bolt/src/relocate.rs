@@ -51,8 +51,8 @@ impl Walk {
         self.visits == 0 || self.opened >= self.budget
     }
 
-    fn is_beyond(&self, run: Option<Run>) -> bool {
-        run.is_some_and(|run| run.end() > self.goal)
+    fn is_beyond(&self, run: Run) -> bool {
+        run.end() > self.goal
     }
 }
 
@@ -62,6 +62,8 @@ struct Place {
     run: Option<Run>,
     /// Unopened branches above the leaf.
     branches: Vec<Run>,
+    /// Number of all branches above the leaf.
+    depth: usize,
     /// The first key after the leaf in its bucket.
     upper: Option<Vec<u8>>,
     /// Number of leaves to merge, starting with this one, and number of pages that this saves.
@@ -93,7 +95,7 @@ impl WriteTx {
             }
             let Some(place) = self.place(tree, &key)? else { return Ok(None) };
             walk.visits = walk.visits.saturating_sub(place.looked_at);
-            if self.claim(&place, walk) {
+            if place.branches.iter().copied().chain(place.run).any(|run| walk.is_beyond(run)) {
                 self.open_for_move(tree, &key, &place, walk)?;
             }
             let place = self.join(tree, &key, place, walk)?;
@@ -120,20 +122,21 @@ impl WriteTx {
         }
     }
 
-    /// Whether to move a leaf. A leaf of several pages moves only if consecutive free pages can be reserved for it.
-    fn claim(&mut self, place: &Place, walk: &Walk) -> bool {
-        if !walk.is_beyond(place.run) && !place.branches.iter().any(|&b| walk.is_beyond(Some(b))) {
-            return false;
-        }
-        let Some(run) = place.run.filter(|run| run.len > 1) else { return true };
-        self.writer_mut().freelist.reserve(run.len, run.start)
-    }
-
+    /// Opens a leaf and its branches. A leaf of several pages moves only if consecutive free pages can be reserved for it.
+    /// Otherwise its branches move without it, if one of them is beyond the goal.
     fn open_for_move(&mut self, tree: usize, key: &[u8], place: &Place, walk: &mut Walk) -> Result<()> {
-        self.opening(tree, walk, |tx| tx.trees[tree].open_path(&mut tx.memory, key).map(drop))?;
-        let beyond = place.branches.iter().copied().chain(place.run).filter(|&r| walk.is_beyond(Some(r)));
-        walk.moved += beyond.map(|run| run.len).sum::<u64>();
-        Ok(())
+        let freelist = &mut self.writer_mut().freelist;
+        let stays = place.run.is_some_and(|run| run.len > 1 && !freelist.reserve(run.len, run.start));
+        let runs = place.branches.iter().copied().chain(place.run.filter(|_| !stays));
+        let moved: u64 = runs.filter(|&run| walk.is_beyond(run)).map(|run| run.len).sum();
+        walk.moved += moved;
+        if moved == 0 {
+            return Ok(());
+        }
+        self.opening(tree, walk, |tx| match stays {
+            true => tx.trees[tree].open_branches(&mut tx.memory, key, place.depth),
+            false => tx.trees[tree].open_path(&mut tx.memory, key).map(drop),
+        })
     }
 
     /// Merges the leaf with the following ones that have few entries. The commit splits the result into pages.
@@ -178,11 +181,11 @@ impl WriteTx {
             return Ok(None);
         };
         let (mut branches, mut upper, mut above) = (Vec::new(), None, None);
-        for _ in 0..MAX_DEPTH {
+        for depth in 0..MAX_DEPTH {
             if at.is_leaf() {
                 let (thin, looked_at) = self.thin(at, above)?;
                 let buckets = nested(&at, memory, key)?;
-                return Ok(Some(Place { run: at.run(), branches, upper, thin, looked_at, buckets }));
+                return Ok(Some(Place { run: at.run(), branches, depth, upper, thin, looked_at, buckets }));
             }
             branches.extend(at.run());
             let index = child_index(at.search(memory, key)?);

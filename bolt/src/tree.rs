@@ -150,6 +150,16 @@ impl Tree {
         Err(too_deep(&self.root))
     }
 
+    /// Opens the first `count` nodes on the path to the leaf for `key`. At least as many branches must be above that leaf.
+    pub(crate) fn open_branches(&mut self, memory: &mut Memory, key: &[u8], count: usize) -> Result<()> {
+        let mut at = self.open_root(memory)?;
+        for _ in 1..count {
+            let index = child_index(self.node(at).search(memory, key, None)?);
+            at = self.open_child(at, index, memory)?;
+        }
+        Ok(())
+    }
+
     /// Finds the leaf for `key` and the position in it.
     fn find(&mut self, memory: &mut Memory, key: &[u8]) -> Result<(NodeId, (usize, bool))> {
         if let Some((leaf, bounds)) = self.recent.filter(|(_, bounds)| bounds.surround(key)) {

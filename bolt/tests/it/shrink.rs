@@ -236,6 +236,32 @@ fn one_commit_moves_many_large_leaves_into_small_gaps() {
     }
 }
 
+/// The deletion writes a branch to the end of the file. Its leaves are large, and have no free pages before them.
+#[test]
+#[cfg_attr(miri, ignore = "files of 16 MiB")]
+fn a_branch_moves_without_its_large_leaves() {
+    for kept in [1000, 2000] {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(&dir.path().join("db"));
+        for mut keys in [0..kept, kept..4000] {
+            db.update::<_, stanchion_bolt::Error>(|tx| {
+                let mut bucket = tx.create_bucket_if_not_exists("key")?;
+                keys.try_for_each(|i| bucket.put(u32::to_be_bytes(i), [i as u8; 3000]))
+            })
+            .unwrap();
+        }
+        db.update::<_, stanchion_bolt::Error>(|tx| {
+            let mut bucket = tx.bucket_mut("key")?;
+            (kept..4000).try_for_each(|i| bucket.delete(i.to_be_bytes()).map(drop))
+        })
+        .unwrap();
+        shrink(&db, |_, _| {});
+        let (tx, stats) = (db.begin_read().unwrap(), db.stats());
+        assert_eq!((tx.bucket("key").unwrap().unwrap().iter().count(), tx.check()), (kept as usize, vec![]));
+        assert!(stats.free_pages + stats.pending_pages <= stats.pages / 10, "{kept}: {stats:?}");
+    }
+}
+
 /// With a quota of a few pages, every free page matters.
 #[test]
 fn small_files_shrink_to_what_is_in_them() {
