@@ -213,6 +213,20 @@ func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
 	}
 }
 
+func TestAWrongValueIsKnownOnlyInACopyFromEtcd(t *testing.T) {
+	for items, isKnown := range map[string]bool{
+		"etcd=a short-log rot@a:8s kill@b:5s-15s": true,
+		"etcd=a short-log rot@a:8s kill@c:5s-15s": false,
+		"etcd=a rot@a:8s kill@b:5s-15s":           false,
+		"etcd=c short-log rot@a:8s kill@b:5s-15s": false,
+		"short-log rot@a:8s kill@b:5s-15s":        false,
+	} {
+		both := twins(t, items)
+		both.Ours.Breaches = []record.Breach{{Promise: record.RightValues, Member: "b", Time: 20 * time.Second}}
+		require.Equal(t, isKnown, both.broken(false) == nil, items)
+	}
+}
+
 func TestAFullDiskExcusesOnlyRefusalsForSpaceWithoutAMajority(t *testing.T) {
 	const noSpace = "etcdserver: mvcc: database space exceeded"
 	for _, c := range []struct {
