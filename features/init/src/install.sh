@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes this machine the member of this folder, which `stanchion init` has written. Needs root and the package stanchion.
 # A later run updates the certificates and the list of members without a restart. It keeps keys, passwords and settings,
-# but adds those of `stanchion init backup`.
+# but adds those of `stanchion init backup`. It also keeps the certificates that the administrator has changed on this machine.
 # It refuses certificates that are not valid now, and a list that lacks a member which `stanchion init` has not removed.
 # With --leave, it updates only the list, and only if the machine is still this member.
 set -eu
@@ -33,11 +33,19 @@ former_settings() {
 unknown_members() {
     grep -sv '^[[:space:]]*#' $to/members | tr ', \t\r' '\n' | grep -vxF -e "$(sed 's/^# removed: //' members)" -e '' || true
 }
+decoded() { sed '/^-----BEGIN/,/^-----END/!d; /^-----/d' "$1" | base64 -di; }
+authority_in() { decoded "$1" | LC_ALL=C grep -aoE 'Stanchion [a-z]+ CA [0-9a-f]{8}' | head -n 1; }
+# is_changed_here FILE: this machine's file is for another key, from another authority, or has further certificates.
+is_changed_here() {
+    key=${1%.pem}-key.pem
+    { [ -e "$key" ] && ! cmp -s "$key" "$to/$key"; } || [ "$(authority_in "$1")" != "$(authority_in "$to/$1")" ] ||
+        [ "$(grep -c '^-----BEGIN' "$to/$1")" -gt "$(grep -c '^-----BEGIN' "$1")" ]
+}
 # check_period FILE: the first two times in a certificate are its beginning and its end. The machine may lack openssl.
 check_period() {
-    set -- "$1" $(sed '/^-----BEGIN/,/^-----END/!d; /^-----/d' "$1" | base64 -di | LC_ALL=C grep -aoE '[0-9]{12}Z' | tr -d Z)
+    set -- "$1" $(decoded "$1" | LC_ALL=C grep -aoE '[0-9]{12,14}Z' | sed -E 's/Z//; s/^[5-9].{11}$/19&/; s/^.{12}$/20&/')
     [ $# -ge 3 ] || refuse "$1 of $name is no certificate."
-    now=$(date -u +%y%m%d%H%M%S)
+    now=$(date -u +%Y%m%d%H%M%S)
     [ "$now" -ge "$2" ] || refuse "$1 of $name is not valid yet. Correct the clock of this machine, or that of yours and run: stanchion init renew"
     [ "$now" -le "$3" ] || refuse "$1 of $name has expired. Check the clocks of this machine and of yours, and run: stanchion init renew"
 }
@@ -81,6 +89,11 @@ if [ "${backup#/}" != "$backup" ]; then
         refuse "the user etcd cannot write $backup. It needs this right, and the same id on all machines; here it has $(id -u etcd)."
 fi
 
+changed=
+for file in ca.pem peer-ca.pem server.pem peer.pem; do
+    # A damaged file has no certificate, and is replaced.
+    if [ -e $to/peer-key.pem ] && grep -qs '^-----END' $to/$file && is_changed_here $file; then changed="$changed $file"; fi
+done
 [ -d $to ] || mkdir -m 755 $to
 for file in peer-key.pem server-key.pem root-password backup.*; do
     [ ! -e "$file" ] || [ -e "$to/$file" ] || copy etcd 600 "$file"
@@ -89,7 +102,12 @@ for file in backup.*; do
     [ ! -e "$file" ] || cmp -s "$file" "$to/$file" ||
         echo "$to/$file differs from the folder of $name, and stays. Copy it to all folders, or new machines get another secret."
 done
-for file in ca.pem peer-ca.pem server.pem peer.pem members; do copy root 644 $file; done
+for file in ca.pem peer-ca.pem server.pem peer.pem members; do
+    case "$changed " in
+        *" $file "*) echo "$to/$file has another key or authority than the folder of $name, and stays. Renew it on the machine." ;;
+        *) copy root 644 $file ;;
+    esac
+done
 
 if has_settings $to/stanchion.conf && [ -n "$backup" ]; then
     { echo && grep -E '^ETCD_BACKUP_(TO|KEY_FILE|CREDENTIALS_FILE)=' stanchion.conf; } >>$to/stanchion.conf

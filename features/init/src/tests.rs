@@ -390,7 +390,7 @@ fn a_machine_takes_only_certificates_that_are_valid_by_its_clock() {
     let site = Site::new();
     site.deploy(&[]).unwrap();
     init(&site.0, "renew").unwrap();
-    for (clock, words) in [("200101000000", "is not valid yet"), ("991231000000", "has expired")] {
+    for (clock, words) in [("20200101000000", "is not valid yet"), ("20991231000000", "has expired")] {
         fs::write(site.machine(1).join("clock"), clock).unwrap();
         let before = files(&site.machine(1));
         let refusal = site.deploy(&["a"]).unwrap_err();
@@ -399,6 +399,33 @@ fn a_machine_takes_only_certificates_that_are_valid_by_its_clock() {
     }
     fs::write(site.folder("b/peer.pem"), "").unwrap();
     assert!(site.deploy(&["b"]).unwrap_err().contains("peer.pem of b is no certificate"));
+}
+
+#[test]
+fn certificates_that_were_changed_on_a_machine_stay() {
+    let (site, other) = (Site::new(), Site::new());
+    site.deploy(&[]).unwrap();
+    let installed = |machine, file| site.machine(machine).join("etc/stanchion").join(file);
+    append(&installed(1, "ca.pem"), &fs::read_to_string(other.folder("a/ca.pem")).unwrap());
+    fs::copy(other.folder("b/ca.pem"), installed(2, "ca.pem")).unwrap();
+    for file in ["server.pem", "server-key.pem"] {
+        fs::copy(site.folder("a").join(file), installed(3, file)).unwrap();
+    }
+    fs::write(installed(3, "ca.pem"), "").unwrap();
+    let changed = [(1, "ca.pem"), (2, "ca.pem"), (3, "server.pem")];
+    let contents = || changed.map(|(machine, file)| fs::read(installed(machine, file)).unwrap());
+    let before = contents();
+    init(&site.0, "renew").unwrap();
+    let said = site.deploy(&[]).unwrap();
+    assert_eq!(said.matches("has another key or authority").count(), 3, "{said}");
+    assert!(contents() == before);
+    for (machine, name) in [(1, "a"), (2, "b"), (3, "c")] {
+        for file in ["ca.pem", "peer-ca.pem", "server.pem", "peer.pem"] {
+            let is_renewed = fs::read(installed(machine, file)).unwrap()
+                == fs::read(site.folder(name).join(file)).unwrap();
+            assert_eq!(is_renewed, !changed.contains(&(machine, file)), "{name}/{file}");
+        }
+    }
 }
 
 #[test]
