@@ -91,11 +91,7 @@ impl World {
             Fault::Transfer => {
                 let to = random.pick(&self.slots).id;
                 return self.with_node(slot, None, |world, node| {
-                    let local = world.local(slot, node);
-                    // A leader that has drawn itself hands over as it does before a stop.
-                    let successor = (to == world.slots[slot].id && to == local.leadership.leader)
-                        .then(|| node.supervisor.successor(&local, to, &local.connected));
-                    world.transfer(node, successor.flatten().unwrap_or(to))?;
+                    world.transfer(node, to)?;
                     world.hand_out(slot, node)
                 });
             }
