@@ -13,6 +13,7 @@ use super::verdict::{OwnState, PeerState, Verdict, judge};
 use super::{Finding, Job, Local, Memory, Outcome};
 use crate::is_mutant;
 use crate::member::Digest;
+use crate::membership::auto::round_limit;
 use crate::repair::OUTVOTED;
 
 /// Number of comparisons without a result after which a starting member serves clients.
@@ -87,7 +88,7 @@ impl Task for Comparison {
             (Step::FirstBarrier, Outcome::Done) => (Step::Hashing { since: cx.now }, Next::Run(Job::Hash)),
             (Step::Hashing { since }, Outcome::Hash { hash: keys, has_keys }) => {
                 // A peer needs about as long as this member.
-                let limit = cx.config.request_timeout + 4 * (cx.now - since);
+                let limit = self.patience(cx) + 4 * (cx.now - since);
                 let revision = if is_compacted(keys) { 0 } else { keys.revision };
                 let evidence = Evidence { keys, has_keys, peers: Vec::new() };
                 (Step::Asking(evidence), Next::Run(Job::AskStates { revision, limit }))
@@ -131,6 +132,15 @@ impl Comparison {
             self.failures = 0;
         }
         is_new
+    }
+
+    /// Time for a peer's answer, without its hashing. Clients wait for a start, so a peer without a connection gets less then.
+    fn patience(&self, cx: &Context<'_>) -> Duration {
+        let mut others = cx.state.peers.others(&cx.local.cluster);
+        if self.allows_start || others.all(|peer| cx.local.connected.contains(&peer.id)) {
+            return cx.config.request_timeout;
+        }
+        cx.config.request_timeout.min(2 * round_limit(cx.config.election_timeout))
     }
 
     fn conclude(&mut self, cx: &mut Context<'_>, evidence: &Evidence, digests: &[Digest]) -> Next {

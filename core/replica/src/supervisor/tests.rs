@@ -473,6 +473,20 @@ fn a_database_without_checksums_is_compared_before_the_member_serves() {
 }
 
 #[test]
+fn a_start_waits_only_briefly_for_the_state_of_a_peer_without_a_connection() {
+    for (connected, limit) in [(vec![2, 3], 7 * SECOND), (vec![2], 2 * SECOND)] {
+        let mut driver = Driver::published(3, false, Memory::default());
+        driver.local.connected = connected;
+        driver.finish(Outcome::Done);
+        driver.finish(Outcome::Hash {
+            hash: KvHash { hash: 7, compact_revision: 3, revision: 9 },
+            has_keys: true,
+        });
+        assert_eq!(driver.finish(Outcome::States(Vec::new())), Job::AskStates { revision: 9, limit });
+    }
+}
+
+#[test]
 fn an_outvoted_member_keeps_its_data_and_refuses_keys() {
     let mut driver = Driver::published(3, false, Memory::default());
     driver.compare(&[8, 8]);
