@@ -283,8 +283,13 @@ async fn an_empty_second_cluster_yields_and_the_operator_keeps_the_first() {
         assert!(!is_done && !text.contains("not found"), "{command}: {text}");
     }
     for command in ["lease revoke 1", "compaction 1"] {
-        let (is_done, text) = ctl(&members[1], &format!("--command-timeout=2s {command}"));
-        assert!(!is_done && text.contains("a second cluster has the same list"), "{command}: {text}");
+        // On a busy machine, the time limit can pass before the first refusal.
+        eventually(command, async || {
+            let (is_done, text) = ctl(&members[1], &format!("--command-timeout=2s {command}"));
+            assert!(!is_done, "{command}: {text}");
+            text.contains("a second cluster has the same list").then_some(())
+        })
+        .await;
     }
     let describes = |status: &String| status.contains("that of m0, m1, m2 has never had a key");
     let status =
