@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
-use http::{Method, StatusCode};
+use http::{Method, Response, StatusCode};
+use hyper::body::Incoming;
 use prost::Message as _;
 use stanchion_api::report::MemberReport;
 use stanchion_api::{etcdserverpb as pb, leasepb};
@@ -19,6 +20,7 @@ use crate::handler::{HashKv, MemberInfo, VersionInfo};
 use crate::identity::{CLUSTER_ID, PEER_URLS};
 use crate::idle::{Idle, Question};
 use crate::serve::{DESCRIPTOR, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
+use crate::tunnel::{self, Tunnel};
 use crate::url::{PeerUrl, PeerUrlError};
 
 /// Largest response in bytes. The keys of a lease can be many.
@@ -159,6 +161,14 @@ impl Asker {
         self.optional(url, "/members/digest", HeaderMap::new()).await
     }
 
+    /// The latencies at `url`; see [`Endpoints::latencies`](crate::Endpoints::latencies). `None` for a member without them.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn latencies(&self, url: &str) -> Result<Option<Bytes>, AskError> {
+        self.optional(url, "/members/latencies", HeaderMap::new()).await
+    }
+
     async fn optional(
         &self,
         url: &str,
@@ -273,16 +283,36 @@ impl Asker {
         let asking = async {
             let (mut connection, path) = (self.connect(url).await?, format!("{PATH}{member_id}"));
             let response = connection.send(Method::GET, &path, of_cluster(cluster_id), empty()).await?;
-            if response.status() != StatusCode::OK {
-                let whole = read_whole(response, ANSWER_LIMIT).await?;
-                return Err(AskError::Refused { status: whole.status, text: whole.text() });
-            }
-            let body = response.into_body();
+            let body = with_status(response, StatusCode::OK).await?.into_body();
             let size = hyper::body::Body::size_hint(&body).exact();
             let size = size.ok_or(AskError::Garbled { path: PATH, what: "no size".to_owned() })?;
             Ok(Download { size, body, limit: self.limit, _connection: connection })
         };
         timeout(self.limit, asking).await.map_err(|_| timed_out(PATH))?
+    }
+
+    /// Opens a tunnel to the member `member_id` at `url`. `query` must be valid in a URL. The time limit applies to the
+    /// opening, and to each write that makes no progress.
+    ///
+    /// # Errors
+    /// [`AskError`]. A member that takes no tunnel refuses it with status 404.
+    pub async fn tunnel(
+        &self,
+        url: &str,
+        cluster_id: u64,
+        member_id: u64,
+        query: &str,
+    ) -> Result<Tunnel, AskError> {
+        const PATH: &str = tunnel::PATH;
+        let opening = async {
+            let (mut connection, mut headers) = (self.connect(url).await?, of_cluster(cluster_id));
+            tunnel::add_upgrade(&mut headers);
+            let response =
+                connection.send(Method::GET, &format!("{PATH}{member_id}?{query}"), headers, empty()).await?;
+            let response = with_status(response, StatusCode::SWITCHING_PROTOCOLS).await?;
+            Ok(Tunnel::new(hyper::upgrade::on(response).await.map_err(io::Error::other)?))
+        };
+        timeout(self.limit, opening).await.map_err(|_| timed_out(PATH))?
     }
 
     async fn connect(&self, url: &str) -> Result<Connection, AskError> {
@@ -329,6 +359,18 @@ impl Asker {
             Err(AskError::Refused { status: whole.status, text: whole.text() })
         }
     }
+}
+
+/// Returns the response if it has the `expected` status, and otherwise its refusal.
+async fn with_status(
+    response: Response<Incoming>,
+    expected: StatusCode,
+) -> Result<Response<Incoming>, AskError> {
+    if response.status() == expected {
+        return Ok(response);
+    }
+    let whole = read_whole(response, ANSWER_LIMIT).await?;
+    Err(AskError::Refused { status: whole.status, text: whole.text() })
 }
 
 /// Headers that name the sender's cluster.

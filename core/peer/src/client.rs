@@ -60,7 +60,7 @@ impl Connection {
         let stream = TokioIo::new(WriteTimeout::new(stream, waits.write));
         let (sender, connection) = http1::handshake(stream).await.map_err(with_cause)?;
         // The task ends with the sender and its last response.
-        let task = Some(tokio::spawn(connection));
+        let task = Some(tokio::spawn(connection.with_upgrades()));
         Ok(Connection { sender, task, authority: url.authority() })
     }
 

@@ -253,6 +253,14 @@ pub trait Endpoints: Send + Sync + 'static {
     fn card(&self) -> Option<Bytes> {
         None
     }
+    /// The JSON with the latencies of this member's disks and links. Without it, other members get status 404, as from etcd.
+    fn latencies(&self) -> Option<Bytes> {
+        None
+    }
+    /// Admits a tunnel with the query of [`Asker::tunnel`](crate::Asker::tunnel). `None` refuses it with status 404, like etcd.
+    fn tunnel(&self, _query: &str) -> Option<crate::TunnelSink> {
+        None
+    }
     /// The encoded report of the load of this member's clients. Without it, other members get status 404, as from etcd.
     fn flows(&self) -> Option<Bytes> {
         None

@@ -47,6 +47,7 @@ mod shared;
 mod snapshot;
 mod status;
 mod transport;
+mod tunnel;
 mod url;
 mod version;
 mod writer;
@@ -62,6 +63,7 @@ pub use identity::{Identity, Mismatch};
 pub use serve::{PeerListener, PeerServer, RENEWALS_PER_REQUEST_MAX, WaitingPort};
 pub use shared::Timing;
 pub use transport::Transport;
+pub use tunnel::{Tunnel, TunnelSink};
 pub use url::{PeerUrl, PeerUrlError};
 #[allow(deprecated, reason = "the former name still works")]
 pub use version::Version;

@@ -1,10 +1,10 @@
-//! Probes a peer every few seconds to measure the round-trip time and the difference of the clocks.
+//! Probes a peer periodically to measure the round-trip time and the difference of the clocks.
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::{sleep_until, timeout};
@@ -50,7 +50,8 @@ pub(crate) async fn run(peer_id: u64, shared: Arc<Shared>, urls: Arc<UrlPick>) {
             };
             // The measurement excludes the connection setup.
             let started = Instant::now();
-            let response = connection.send(Method::GET, "/raft/probing", HeaderMap::new(), empty()).await?;
+            let response =
+                connection.send(Method::GET, "/raft/probing", shared.identity.headers(), empty()).await?;
             let whole = read_whole(response, ANSWER_LIMIT).await?;
             Ok::<_, io::Error>((connection, whole, started.elapsed()))
         };

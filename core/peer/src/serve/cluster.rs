@@ -12,6 +12,7 @@ use crate::database::{self, DonationError};
 use crate::handler::{Endpoints, HashError, LeaseError, MemberInfo, PromoteError};
 use crate::identity::CLUSTER_ID;
 use crate::transport::Transport;
+use crate::tunnel::{self, Tunnel};
 
 /// Path of the descriptor of a process.
 pub(crate) const DESCRIPTOR: &str = "/members/card";
@@ -56,12 +57,16 @@ pub(super) async fn answer(
         "/members/flows" => endpoints
             .flows()
             .map_or_else(reply::not_found, |flows| reply::with_type(StatusCode::OK, PROTOBUF, flows)),
+        "/members/latencies" => endpoints
+            .latencies()
+            .map_or_else(reply::not_found, |latencies| reply::with_type(StatusCode::OK, JSON, latencies)),
         DESCRIPTOR => endpoints
             .card()
             .map_or_else(reply::not_found, |descriptor| reply::with_type(StatusCode::OK, JSON, descriptor)),
         "/leases" => renew_lease(endpoints, request).await,
         RENEWALS => renew_leases(endpoints, request).await,
         "/leases/internal" => lease_time_to_live(endpoints, request).await,
+        _ if path.starts_with(tunnel::PATH) => open_tunnel(transport, endpoints, path, request),
         _ if path.starts_with(database::PATH) => donate(transport, endpoints, path, request).await,
         _ => match path.strip_prefix("/members/promote/") {
             Some(_) if request.method() != Method::POST => reply::not_allowed(Some("POST")),
@@ -106,6 +111,30 @@ async fn donate(
         Err(error @ DonationError::Busy) => reply::error(StatusCode::TOO_MANY_REQUESTS, &error.to_string()),
         Err(DonationError::Other(why)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &why),
     }
+}
+
+fn open_tunnel(
+    transport: &Transport,
+    endpoints: &dyn Endpoints,
+    path: &str,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let identity = transport.identity();
+    if request.headers().get(CLUSTER_ID).is_none_or(|id| id != identity.cluster_header()) {
+        return reply::error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+    }
+    if path[tunnel::PATH.len()..].parse() != Ok(identity.member_id) {
+        return reply::error(StatusCode::PRECONDITION_FAILED, "member ID mismatch");
+    }
+    let Some(sink) = endpoints.tunnel(request.uri().query().unwrap_or_default()) else {
+        return reply::not_found();
+    };
+    // The task ends with the response, or with the connection.
+    tokio::spawn(async move { hyper::upgrade::on(request).await.map(Tunnel::new).map(sink) });
+    let mut response = Response::new(crate::client::empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    tunnel::add_upgrade(response.headers_mut());
+    response
 }
 
 async fn promote(endpoints: &dyn Endpoints, id: &str, headers: &HeaderMap) -> Response<Body> {

@@ -183,6 +183,7 @@ impl PeerServer {
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEAD_TIMEOUT)
                 .serve_connection(stream, service)
+                .with_upgrades()
                 .await
         });
         if let Some(Err(error)) = ended.await {
@@ -206,7 +207,7 @@ impl PeerServer {
             "/raft/probing" => reply::with_type(StatusCode::OK, "text/plain; charset=utf-8", probe::answer()),
             "/raft/stream" => reply::redirect("/raft/stream/"),
             "/version" | "/members" | DESCRIPTOR | "/members/status" | "/members/flows"
-            | "/members/hashkv" | "/members/digest" | "/downgrade/enabled"
+            | "/members/hashkv" | "/members/digest" | "/members/latencies" | "/downgrade/enabled"
                 if !is(&Method::GET) =>
             {
                 reply::not_allowed(Some("GET"))

@@ -205,6 +205,14 @@ impl Endpoints for Answers {
         Box::pin(async { Ok(report) })
     }
 
+    /// Echoes the bytes of the tunnel with the query `echo`.
+    fn tunnel(&self, query: &str) -> Option<stanchion_peer::TunnelSink> {
+        (query == "echo").then_some(Box::new(|tunnel| {
+            let (mut input, mut output) = tokio::io::split(tunnel);
+            tokio::spawn(async move { tokio::io::copy(&mut input, &mut output).await });
+        }))
+    }
+
     fn downgrade_enabled(&self) -> Answer<bool, String> {
         Box::pin(async { Ok(true) })
     }

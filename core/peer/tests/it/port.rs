@@ -4,7 +4,7 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_peer::{AskError, Asker};
 use stanchion_raft::{MessageType, WireForm};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::harness::{Node, SOON, ask, headers, message, open, read_until};
@@ -28,6 +28,22 @@ fn replaced(
         }
     }
     headers
+}
+
+#[tokio::test]
+async fn a_tunnel_opens_only_at_the_meant_member() {
+    let (node, asker) = (Node::start(0xa).await, Asker::new(SOON));
+    let identity = node.transport.identity();
+    let (url, cluster) = (&identity.peer_urls[0], identity.cluster_id);
+    for (cluster, member, query, code) in
+        [(0, 0xa, "echo", 412), (cluster, 0xb, "echo", 412), (cluster, 0xa, "", 404)]
+    {
+        let refused = asker.tunnel(url, cluster, member, query).await.unwrap_err();
+        assert!(matches!(refused, AskError::Refused { status, .. } if status == code), "{refused}");
+    }
+    let mut tunnel = asker.tunnel(url, cluster, 0xa, "echo").await.unwrap();
+    tunnel.write_u64(7).await.unwrap();
+    assert_eq!(tunnel.read_u64().await.unwrap(), 7);
 }
 
 #[tokio::test]
