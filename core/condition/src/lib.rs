@@ -20,6 +20,10 @@ pub struct Condition {
     pub damage: Option<Damage>,
     /// It refuses all keys, because a second cluster runs on the machines of its list.
     pub yields: bool,
+    /// The fault of its disk or its links that delays requests.
+    pub sickness: Option<Sickness>,
+    /// The treatment of its clients while it is sick and the others serve. A status does not show it.
+    pub diversion: Option<Diversion>,
     /// The active alarms of all members.
     pub alarms: Vec<AlarmMember>,
 }
@@ -46,6 +50,45 @@ pub enum Disk {
     Full,
     /// A write of the database has failed for lack of space. The member serves only reads.
     Unwritable,
+}
+
+/// A gray failure: the member runs, but its clients would be better off at another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sickness {
+    /// The syncs of its log are much slower than those of the majority.
+    SlowLog,
+    /// A write of its log does not end.
+    HungLog,
+    /// A commit of its database does not end.
+    HungDatabase,
+    /// It does not reach the leader that the others have.
+    CutOff,
+}
+
+impl Sickness {
+    /// All kinds.
+    pub const ALL: [Sickness; 4] =
+        [Sickness::SlowLog, Sickness::HungLog, Sickness::HungDatabase, Sickness::CutOff];
+
+    /// The name in metrics and in JSON.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Sickness::SlowLog => "slow-log",
+            Sickness::HungLog => "hung-log",
+            Sickness::HungDatabase => "hung-database",
+            Sickness::CutOff => "cut-off",
+        }
+    }
+}
+
+/// The treatment of a sick member's clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Diversion {
+    /// The member that executes new calls, if one can.
+    pub substitute: Option<u64>,
+    /// The member makes no progress. It ends the calls that wait, and refuses those that it cannot forward.
+    pub is_blocked: bool,
 }
 
 /// Damage to the files of a running member, from the mildest to the worst. The member votes and stores the log with each.
@@ -111,6 +154,12 @@ impl Condition {
         self.phase == Phase::Serving && !self.refuses_keys()
     }
 
+    /// The sickness for which load balancers should choose another member. One that is only slow stays ready.
+    #[must_use]
+    pub fn unready_for(&self) -> Option<Sickness> {
+        self.sickness.filter(|sickness| *sickness != Sickness::SlowLog && self.diversion.is_some())
+    }
+
     /// Whether the member's disk has no space.
     #[must_use]
     pub fn has_full_disk(&self) -> bool {
@@ -135,6 +184,6 @@ impl Condition {
             (self.yields, "second-cluster"),
         ];
         let names = flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name));
-        names.chain(self.damage.map(Damage::name))
+        names.chain(self.damage.map(Damage::name)).chain(self.sickness.map(Sickness::name))
     }
 }

@@ -160,6 +160,8 @@ pub struct Config {
     pub v2_compacts: bool,
     /// Whether to free space automatically when the database nears its quota.
     pub auto_free_space: bool,
+    /// Whether a sick member gives up the leadership and forwards its clients.
+    pub avoid_sick_members: bool,
     /// Maximum number of learners.
     pub max_learners: usize,
     /// Whether to reset the membership to this member alone.
@@ -432,6 +434,7 @@ impl Config {
             corrupt_check_time: positive(s, "corrupt-check-time", Duration::ZERO),
             compact_hash_check_time: positive(s, "compact-hash-check-time", Duration::ZERO),
             downgrade_check_time: positive(s, "downgrade-check-time", Duration::ZERO),
+            avoid_sick_members: s.bool("avoid-sick-members"),
             wal_zero_fill: s.bool("wal-zero-fill"),
             unsafe_no_fsync: s.bool("unsafe-no-fsync"),
             backup: backup(s, notices),

@@ -342,7 +342,7 @@ fn line(text: Vec<u8>) -> Bytes {
     line.into()
 }
 
-fn error_line(status: &Status) -> Bytes {
+pub(crate) fn error_line(status: &Status) -> Bytes {
     let line = serde_json::json!({"error": error_object(status)});
     format!("{line}\n").into()
 }

@@ -13,6 +13,7 @@
 //! | `serve`, `waiting` | listeners of a member, and of a process that is none yet |
 //! | `http` | plain HTTP: probes, metrics, websockets, services of other crates |
 //! | `methods` | table of all methods, dispatch by path |
+//! | `forward` | calls that a sick member sends to another one |
 //! | `gateway` | calls in JSON |
 //! | `grpc` | calls in gRPC |
 //! | `services` | handlers, one file for each service |
@@ -41,6 +42,7 @@
 mod calls;
 mod connection;
 mod flows;
+mod forward;
 mod gateway;
 mod grpc;
 mod http;
@@ -187,8 +189,16 @@ pub struct Front {
     tracer: OnceLock<Tracer>,
     services: Vec<Arc<dyn HttpService>>,
     reserved: calls::reserved::Reserved,
-    /// Becomes true when the member stops.
-    stopping: tokio::sync::watch::Sender<bool>,
+    diverted: calls::diversion::Diverted,
+    stream_ends: tokio::sync::watch::Sender<StreamEnds>,
+}
+
+/// The events that end streams without an end of their own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct StreamEnds {
+    is_stopping: bool,
+    /// Number of times that a sickness has blocked the member.
+    interruptions: u64,
 }
 
 impl Front {
@@ -233,7 +243,8 @@ impl Front {
                     .collect(),
             ),
             services,
-            stopping: tokio::sync::watch::Sender::new(false),
+            diverted: calls::diversion::Diverted::default(),
+            stream_ends: tokio::sync::watch::Sender::default(),
         })
     }
 
@@ -245,7 +256,7 @@ impl Front {
     /// Ends watches and all other streams without an end, so that their clients continue on another member. Other calls
     /// continue.
     pub fn end_streams(&self) {
-        self.stopping.send_replace(true);
+        self.stream_ends.send_modify(|ends| ends.is_stopping = true);
         self.services.iter().for_each(|service| service.end_streams());
     }
 

@@ -8,15 +8,18 @@ use stanchion_api::v3electionpb::*;
 use stanchion_api::v3lockpb::*;
 use stanchion_observe::audit::Effect;
 use tonic::Status;
+use tonic::body::Body;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::calls::permissions::Need;
 use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
 use crate::connection::accept::ClientInfo;
+use crate::connection::origin::Origin;
 use crate::connection::unread;
+use crate::forward::{self, Encoding};
 use crate::gateway::{self, Json};
-use crate::grpc::message::refused;
+use crate::grpc::message::{Answer, refused};
 use crate::grpc::{GrpcRequest, GrpcResponse};
 use crate::services::grpc_health::{HealthListRequest, HealthListResponse};
 use crate::services::{auth, cluster, concurrency, downgrade, grpc_health, kv, lease, maintenance, watch};
@@ -137,6 +140,25 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
         unread::discard(request.into_body());
         return Box::pin(async { unknown });
     };
+    let Some(substitute) = forward::substitute(&front, method.route, &client.origin) else {
+        return execute_grpc(front, method, request, client);
+    };
+    Box::pin(async move {
+        let Some(tunnel) = forward::tunnel(&front, &client.origin, substitute).await else {
+            return execute_grpc(front, method, request, client).await;
+        };
+        let response =
+            forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await;
+        response.map_or_else(|status| refused(&status), |response| response.map(Answer::Any))
+    })
+}
+
+fn execute_grpc(
+    front: Arc<Front>,
+    method: &Method,
+    request: GrpcRequest,
+    client: Arc<ClientInfo>,
+) -> grpc::Serving {
     match &method.handler {
         Handler::Unary(handler) => {
             Box::pin(grpc::unary(front, request, client, method.route, handler.decode))
@@ -169,6 +191,13 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
     };
     if !posted {
         return gateway::error(&Status::unimplemented("Method Not Allowed"));
+    }
+    let origin = Origin::of(request.extensions());
+    if let Some(substitute) = forward::substitute(&front, *route, &origin)
+        && let Some(tunnel) = Box::pin(forward::tunnel(&front, &origin, substitute)).await
+    {
+        let response = Box::pin(forward::call(front, tunnel, request, *route, Encoding::Json)).await;
+        return response.unwrap_or_else(|status| gateway::error(&status));
     }
     let serving: gateway::Serving = match handler {
         Handler::Unary(OneRequest { json: Some(json), .. }) => {

@@ -9,18 +9,19 @@ use std::time::{Duration, Instant};
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use stanchion_member::SeenRevision;
+use stanchion_member::{SeenRevision, Tunnel};
 use tokio::io::{copy, sink};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Sleep, timeout};
 use tonic::body::Body;
 
-use crate::connection::accept::{Client, ClientInfo, Listener, Security, Socket, Stream, accept};
+use crate::connection::accept::{Client, ClientInfo, CommonName, Listener, Security, Socket, Stream, accept};
 use crate::connection::coalescing::CoalescingWriter;
 use crate::connection::executor::CallExecutor;
 use crate::connection::half_closed::{HalfClosed, PendingResponse};
+use crate::connection::origin::Origin;
 use crate::connection::pings::PingLimited;
 use crate::connection::progress::Progress;
 use crate::connection::unread::ReadToEnd;
@@ -32,6 +33,8 @@ use crate::{Front, grpc, http as plain, methods};
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 /// Time without progress after which a stop no longer waits for the transfers of a connection.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(400);
+/// Number of tunnels that may wait to be served, like the backlog of a listener.
+const TUNNEL_BACKLOG: usize = 1024;
 
 /// Listeners that are served together and stop together. Dropping them ends their connections.
 pub struct Servers {
@@ -50,6 +53,15 @@ impl Servers {
     /// Serves `listener` in a new task.
     pub fn add(&mut self, listener: Listener, security: Security, offer: Offer) {
         self.tasks.spawn(serve_with(self.front.clone(), listener, security, offer, self.stop.subscribe()));
+    }
+
+    /// Forwards the clients while the member is sick, and serves those that other members forward.
+    pub fn add_tunnels(&mut self) {
+        let (sender, tunnels) = mpsc::channel(TUNNEL_BACKLOG);
+        if let Ok(member) = self.front.backend.member() {
+            member.accept_tunnels(sender);
+            self.tasks.spawn(serve_tunnels(self.front.clone(), tunnels, self.stop.subscribe()));
+        }
     }
 
     /// Accepts no more connections, and [ends the streams](Front::end_streams). Other calls continue.
@@ -133,6 +145,49 @@ pub async fn serve_with(
     }
     // An open port would hold new clients in its backlog. A refusal sends them to another member at once.
     drop((listener, waiting, stop));
+    while connections.join_next().await.is_some() {}
+    Ok(())
+}
+
+/// Serves tunnels like the connections of a listener, and follows the member's own diversion.
+async fn serve_tunnels(
+    front: Arc<Front>,
+    mut tunnels: mpsc::Receiver<Tunnel>,
+    mut stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let (mut connections, mut following) = (JoinSet::new(), pin!(front.follow_diversion()));
+    loop {
+        let Tunnel { client, stream } = tokio::select! {
+            () = stopping(&mut stop) => break,
+            never = &mut following => match never {},
+            Some(_) = connections.join_next() => continue,
+            Some(tunnel) = tunnels.recv() => tunnel,
+        };
+        let Ok(permit) = front.permits.of(Offer::Everything).clone().try_acquire_owned() else { continue };
+        let (common_name, origin) =
+            (client.common_name.clone().map(CommonName), Origin::of_client(client, true));
+        // As with TLS, the content type tells gRPC from JSON, and pings have no limit.
+        let client_info = ClientInfo { is_secure: true, common_name, origin, seen: None };
+        let serving = connection(
+            front.clone(),
+            Box::new(stream),
+            true,
+            client_info,
+            permit,
+            Offer::Everything,
+            stop.clone(),
+        );
+        let slot = front.event_loops.slot();
+        let runtime = slot.runtime.clone();
+        connections.spawn_on(
+            async move {
+                serving.await;
+                drop(slot);
+            },
+            &runtime,
+        );
+    }
+    drop((tunnels, stop));
     while connections.join_next().await.is_some() {}
     Ok(())
 }

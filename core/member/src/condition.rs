@@ -4,7 +4,7 @@
 //! one that writes and reads these texts.
 
 use stanchion_api::etcdserverpb::{AlarmMember, AlarmType, StatusResponse};
-pub use stanchion_condition::{Condition, Damage, Disk, Phase};
+pub use stanchion_condition::{Condition, Damage, Disk, Diversion, Phase, Sickness};
 
 use crate::refusal::{DAMAGED, DISK_FULL, DISK_RESERVE, NO_LEADER, SECOND_CLUSTER, STOPPED};
 
@@ -19,6 +19,17 @@ const DAMAGE_TEXTS: [(Damage, &str); 5] = [
     (Damage::Diverged, "etcdserver: the majority of the members has other data"),
     (Damage::Stalled, "etcdserver: committed entries cannot be applied"),
 ];
+
+/// The text for a sickness.
+#[must_use]
+pub fn sickness_text(sickness: Sickness) -> &'static str {
+    match sickness {
+        Sickness::SlowLog => "etcdserver: the disk of the log is much slower than those of the other members",
+        Sickness::HungLog => "etcdserver: the disk of the log does not answer",
+        Sickness::HungDatabase => "etcdserver: the disk of the database does not answer",
+        Sickness::CutOff => "etcdserver: the member does not reach the leader of the other members",
+    }
+}
 
 /// Returns the errors of the status of a member in this condition.
 #[must_use]
@@ -36,6 +47,7 @@ pub fn to_errors(condition: &Condition) -> Vec<String> {
     let damage = DAMAGE_TEXTS.into_iter().filter(|(damage, _)| condition.damage == Some(*damage));
     refusals
         .chain(damage.map(|(_, text)| text.to_owned()))
+        .chain(condition.sickness.map(|sickness| sickness_text(sickness).to_owned()))
         .chain(condition.alarms.iter().map(alarm_text))
         .collect()
 }
@@ -56,6 +68,8 @@ pub fn of_status(status: &StatusResponse) -> Condition {
         },
         damage: named.or(says(&DAMAGED.message).then_some(Damage::Rows)),
         yields: says(&SECOND_CLUSTER.message),
+        sickness: Sickness::ALL.into_iter().find(|sickness| says(sickness_text(*sickness))),
+        diversion: None,
         alarms: status.errors.iter().filter_map(|text| parse_alarm(text)).collect(),
     }
 }
@@ -111,6 +125,10 @@ mod tests {
                 let condition = Condition { damage, disk, alarms, ..Condition::default() };
                 assert_eq!(of_status(&status(to_errors(&condition))), condition);
             }
+        }
+        for sickness in Sickness::ALL.map(Some) {
+            let condition = Condition { sickness, ..Condition::default() };
+            assert_eq!(of_status(&status(to_errors(&condition))), condition);
         }
         let leaving = Condition { phase: Phase::Leaving, yields: true, ..Condition::default() };
         assert_eq!(of_status(&status(to_errors(&leaving))), leaving);

@@ -22,6 +22,7 @@ mod deferred;
 pub mod flows;
 pub mod refusal;
 mod services;
+mod tunnel;
 mod upstream;
 
 use std::fmt;
@@ -46,6 +47,7 @@ use refusal::RpcError;
 pub use services::{
     Administration, Inspection, Leases, Member, MemberHandle, Reader, Reads, State, Users, Writes,
 };
+pub use tunnel::{Duplex, Tunnel, TunnelClient};
 pub use upstream::{ForwardedCall, Responses, SeenRevision, Upstream};
 
 /// The etcd release that the server is compatible with and reports.

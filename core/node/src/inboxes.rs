@@ -70,6 +70,8 @@ pub(crate) enum ToRaft {
     AdvanceElection(u32),
     /// Transfer leadership to this member.
     TransferLeader(u64),
+    /// Give that transfer more time.
+    ProlongTransfer,
     /// Return the highest log index known to be replicated to a member, and the same for this member.
     Matched(u64, oneshot::Sender<Option<(u64, u64)>>),
     /// Confirm a linearizable read.

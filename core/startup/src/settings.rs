@@ -78,6 +78,7 @@ pub fn runtime_config(
             advertised: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
             initial_peers,
             election: config.election_timeout,
+            avoids_sick_members: config.avoid_sick_members,
             request_timeout: config.request_timeout(),
             read_timeout: config.raft_read_timeout,
             write_timeout: config.raft_write_timeout,

@@ -122,6 +122,9 @@ impl Running {
         if let Some(file) = parts.limits_file.take() {
             following_limits.spawn(self.front.clone().limit_with(file).await);
         }
+        if config.avoid_sick_members {
+            self.for_clients.add_tunnels();
+        }
         tracing::info!("ready to serve client requests");
         let greeting = announce::greeting(config, &parts.listeners);
         for bound in take(&mut parts.listeners) {

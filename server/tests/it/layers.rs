@@ -126,6 +126,7 @@ fn no_part_of_front_uses_a_higher_one() {
         &["serve", "waiting"],
         &["http"],
         &["methods"],
+        &["forward"],
         &["gateway"],
         &["grpc"],
         &["services"],

@@ -17,6 +17,7 @@ options of run and soak:
   --steps M          steps of the scheduler until faults stop (12000)
   --members N        founding members, 1 to 7 (drawn)
   --auto-join        members found, join and resize their cluster by themselves
+  --sick             one member has a bad disk or link
   --forks            disks of such members go back to any state, and second clusters begin
   --damage           files are damaged, and members repair them
   --clients N        clients (drawn)
@@ -44,7 +45,7 @@ options of mutants:
 const THREADS_MAX: usize = 256;
 
 /// Known options: name, whether the option takes a value, and the commands that accept it.
-const KNOWN: [(&str, bool, &[Command]); 26] = {
+const KNOWN: [(&str, bool, &[Command]); 27] = {
     use Command::{Mutants, Run, Soak};
     const RUNS: &[Command] = &[Run, Soak];
     [
@@ -57,6 +58,7 @@ const KNOWN: [(&str, bool, &[Command]); 26] = {
         ("--auto-join", false, &[Run, Soak, Mutants]),
         ("--damage", false, &[Run, Soak, Mutants]),
         ("--forks", false, RUNS),
+        ("--sick", false, RUNS),
         ("--clients", true, RUNS),
         ("--watchers", true, RUNS),
         ("--electors", true, RUNS),
@@ -107,6 +109,7 @@ pub(crate) struct Options {
     pub(crate) auto_join: bool,
     pub(crate) damage: bool,
     forks: bool,
+    sick: bool,
     clients: Option<usize>,
     watchers: Option<usize>,
     electors: Option<usize>,
@@ -158,6 +161,11 @@ impl Options {
         if self.minutes.is_some() && self.seeds.is_some() {
             return Err("--minutes and --seeds both say when to end: give one of them".to_owned());
         }
+        if self.sick && (self.auto_join || self.forks || self.damage) {
+            return Err(
+                "--sick has its own checker: give it without --auto-join, --forks and --damage".to_owned()
+            );
+        }
         if self.forks && self.damage {
             return Err("--forks and --damage have different checkers: give one of them".to_owned());
         }
@@ -177,7 +185,7 @@ impl Options {
         let counts = [self.members, self.clients, self.watchers, self.electors, self.observers, self.users];
         let numbers = counts.iter().any(Option::is_some);
         let faults = self.with.is_some() || !self.without.is_empty() || !self.skip.is_empty();
-        let mode = self.auto_join || self.forks || self.damage;
+        let mode = self.auto_join || self.forks || self.damage || self.sick;
         numbers || faults || mode || self.think_us.is_some() || self.steps != STEPS
     }
 
@@ -186,6 +194,7 @@ impl Options {
             "--shrink" => self.shrink = true,
             "--auto-join" => self.auto_join = true,
             "--forks" => self.forks = true,
+            "--sick" => self.sick = true,
             "--damage" => self.damage = true,
             "--all" => self.all = true,
             _ => self.command = Command::Help,
@@ -225,6 +234,9 @@ impl Options {
     /// Returns the scenario of a seed with the values set on the command line.
     pub(crate) fn scenario(&self, seed: u64) -> Result<Scenario, String> {
         let mut scenario = Scenario::of_seed(seed, self.steps);
+        if self.sick {
+            scenario = scenario.with_sickness();
+        }
         if self.forks {
             scenario = scenario.with_forks();
         } else if self.auto_join {

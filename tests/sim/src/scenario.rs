@@ -103,6 +103,9 @@ pub struct Scenario {
     /// Whether the history forks, in a run with `auto_join`. Defaults to false in replay files without this field.
     #[serde(default)]
     pub forks: bool,
+    /// Whether a member gets a bad disk or link, and all have `--avoid-sick-members`.
+    #[serde(default)]
+    pub sick: bool,
     /// Longest interval between two damages of files, in microseconds. With it, the members have checksums and repair
     /// themselves. Defaults to none in replay files without this field.
     #[serde(default)]
@@ -269,6 +272,7 @@ impl Scenario {
             members,
             auto_join: false,
             forks: false,
+            sick: false,
             damage_us: None,
             wrong_value: false,
             restored: false,
@@ -335,6 +339,19 @@ impl Scenario {
         let timing =
             Scenario { think_us: 100_000, commit_us: 500_000, election_ticks: 10, pre_vote: true, ..quiet };
         Scenario { auto_join: true, forks: true, clients: 1, quota_bytes: None, ..timing }
+    }
+
+    /// Gives one member a bad disk or link. Half of the runs have no other fault, so that the reaction is certain.
+    #[must_use]
+    pub fn with_sickness(mut self) -> Scenario {
+        let mut random = Random::of(self.seed, "sickness", 0);
+        (self.sick, self.members, self.think_us) = (true, *random.pick(&[3, 3, 5]), 400_000);
+        if random.chance(0.5) {
+            (self.faults, self.quota_bytes, self.clients, self.patience_us) =
+                (Vec::new(), None, 6, 1_000_000);
+            (self.election_ticks, self.pre_vote, self.commit_us) = (10, true, 100_000);
+        }
+        self
     }
 
     /// Adds damage. One run in ten has [wrong data](Self::with_wrong_data), and the others have

@@ -74,6 +74,13 @@ fn clusters_with_auto_join_become_whole() {
 }
 
 #[test]
+fn only_a_sick_member_hands_over_and_forwards() {
+    for seed in 0..16 {
+        passes(&Scenario::of_seed(seed, 12_000).with_sickness());
+    }
+}
+
+#[test]
 fn forks_end_in_one_cluster_and_lose_no_write() {
     for seed in 1..=20 {
         let run = run(&Scenario::of_seed(seed, 1).with_forks(), false);

@@ -6,6 +6,7 @@
 pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod check;
+pub(crate) mod diversion;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
 pub(crate) mod request;
@@ -35,9 +36,9 @@ use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
 use crate::flows::{Permit, Prefix, Requester, micros};
-use crate::{Front, Inbound, Outbound, Raw};
+use crate::{Front, Inbound, Outbound, Raw, StreamEnds};
 use stanchion_member::flows::Usage;
-use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
+use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED, TIMEOUT};
 use stanchion_member::{Encoded, Responses, Upstream};
 use stanchion_observe::audit::{AuditLog, Pending};
 use stanchion_observe::metrics::Method;
@@ -221,7 +222,11 @@ pub(crate) async fn unary(
             }
             counted.serve(route, call, request).await
         });
-        within(deadline, answer).await
+        tokio::select! {
+            biased;
+            answer = within(deadline, answer) => answer,
+            () = front.diverted.interruption(route) => Err(TIMEOUT),
+        }
     };
     match &answer {
         Ok(answer) => {
@@ -328,17 +333,22 @@ fn answers(
     counted.count(Instant::now());
     match opened {
         Ok(answers) => {
-            let mut stopping = counted.front.stopping.subscribe();
+            let mut ends = counted.front.stream_ends.subscribe();
+            let running = StreamEnds { is_stopping: false, ..*ends.borrow() };
+            let has_ended = move |now: &StreamEnds| {
+                route.is_endless && (now.is_stopping || *now != running && route.concerns_cluster())
+            };
             // Without this adapter, a poll may return before it has stored the waker.
             let stopped = unconstrained(async move {
                 // The sender exists as long as the call.
-                let _ = stopping.wait_for(|stopping| *stopping && route.is_endless).await.map(|_| ());
+                let _ = ends.wait_for(has_ended).await.map(|_| ());
             });
             let stopped = Box::pin(stopped);
             Ok(Box::pin(Answers {
                 counted,
                 answers,
                 counts_responses,
+                running,
                 stopped,
                 waker: Waker::noop().clone(),
             }))
@@ -381,12 +391,14 @@ impl<Req> Stream for Received<Req> {
     }
 }
 
-/// Stream of responses that updates the metrics. One without an end of its own ends when the member stops.
+/// Stream of responses that updates the metrics. One without an end of its own ends when the member stops or is blocked.
 struct Answers {
     counted: Counted,
     answers: Outbound<()>,
     /// Whether the table of flows gets each response.
     counts_responses: bool,
+    /// The value while nothing has happened that could end the stream.
+    running: StreamEnds,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// The waker that `stopped` has.
     waker: Waker,
@@ -395,7 +407,7 @@ struct Answers {
 impl Answers {
     fn is_stopped(&mut self, context: &mut Context<'_>) -> bool {
         // Polling the future for each response would take longer than these comparisons.
-        if self.waker.will_wake(context.waker()) && !*self.counted.front.stopping.borrow() {
+        if self.waker.will_wake(context.waker()) && *self.counted.front.stream_ends.borrow() == self.running {
             return false;
         }
         self.waker.clone_from(context.waker());

@@ -17,6 +17,13 @@ pub(crate) struct Route {
     pub(crate) is_endless: bool,
 }
 
+impl Route {
+    /// Whether any member can answer. The other methods describe or maintain the member that gets the call.
+    pub(crate) fn concerns_cluster(self) -> bool {
+        !self.path.starts_with("/etcdserverpb.Maintenance/") && !self.path.starts_with("/grpc.health.")
+    }
+}
+
 /// Members that serve a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServedBy {

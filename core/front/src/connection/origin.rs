@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::Extensions;
-use stanchion_member::{Caller, State};
+use hyper::client::conn::http2::SendRequest;
+use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
 
 use crate::connection::transfers::Account;
@@ -25,17 +26,41 @@ struct Connection {
     /// The last credentials with their client. The verification of a signed token takes longer than a request.
     last_user: Mutex<Option<(Caller, Client)>>,
     account: Account,
+    verified: TunnelClient,
+    /// The connection is the tunnel of a sick member.
+    is_tunnel: bool,
+    outlet: tokio::sync::Mutex<Outlet>,
+}
+
+/// The tunnel in which this member forwards the calls of a connection.
+#[derive(Debug, Default)]
+pub(crate) enum Outlet {
+    #[default]
+    Unused,
+    /// It leads to this member.
+    Open(u64, SendRequest<tonic::body::Body>),
+    /// This member has not taken it. The next attempt waits until this time.
+    Failed(u64, tokio::time::Instant),
 }
 
 impl Origin {
     /// Clients of a Unix socket have no `remote`.
     pub(crate) fn new(remote: Option<SocketAddr>, common_name: Option<&Client>) -> Origin {
+        Origin::of_client(TunnelClient { remote, common_name: common_name.cloned() }, false)
+    }
+
+    /// Creates the origin of a client that has connected to this member, or to one that has opened a tunnel for it.
+    pub(crate) fn of_client(verified: TunnelClient, is_tunnel: bool) -> Origin {
+        let (remote, common_name) = (verified.remote, verified.common_name.as_ref());
         let host = || remote.map_or("unix".into(), |remote| remote.ip().to_canonical().to_string().into());
         Origin(Arc::new(Connection {
             address: remote.map_or("unix".to_owned(), |remote| remote.to_string()),
             client: common_name.filter(|name| !name.is_empty()).cloned().unwrap_or_else(host),
             last_user: Mutex::default(),
             account: Account::default(),
+            verified,
+            is_tunnel,
+            outlet: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -66,6 +91,18 @@ impl Origin {
             }
             _ => self.0.client.clone(),
         }
+    }
+
+    pub(crate) fn is_tunnel(&self) -> bool {
+        self.0.is_tunnel
+    }
+
+    pub(crate) fn tunnel_client(&self) -> TunnelClient {
+        self.0.verified.clone()
+    }
+
+    pub(crate) fn outlet(&self) -> &tokio::sync::Mutex<Outlet> {
+        &self.0.outlet
     }
 
     pub(crate) fn account(&self) -> &Account {

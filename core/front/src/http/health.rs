@@ -6,7 +6,7 @@ use stanchion_api::etcdserverpb as pb;
 use crate::http::{PLAIN, refusal, text};
 use crate::{Front, HttpResponse};
 use stanchion_member::Caller;
-use stanchion_member::condition::{Condition, Phase};
+use stanchion_member::condition::{Condition, Phase, sickness_text};
 use stanchion_member::refusal::{DAMAGED, SECOND_CLUSTER, STOPPED};
 
 /// Query parameters of the health endpoints.
@@ -43,6 +43,9 @@ async fn probe(front: &Front, condition: &Condition, serializable: bool) -> Resu
     }
     if !serializable && condition.phase == Phase::Leaving {
         return Err(STOPPED.to_string());
+    }
+    if let Some(sickness) = condition.unready_for().filter(|_| !serializable) {
+        return Err(sickness_text(sickness).to_owned());
     }
     let request = pb::RangeRequest {
         key: "health".into(),

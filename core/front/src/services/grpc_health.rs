@@ -1,6 +1,7 @@
 //! gRPC's standard health service. It has one service with an empty name.
 //!
-//! That service is serving unless the member refuses all keys or leaves, or `StopGRPCServiceOnDefrag` applies. As in etcd,
+//! That service is serving unless the member refuses all keys, leaves, or is sick while others serve, or
+//! `StopGRPCServiceOnDefrag` applies. As in etcd,
 //! the loss of the leader and alarms do not affect it.
 
 use std::collections::BTreeMap;
@@ -36,8 +37,10 @@ fn answer(status: ServingStatus) -> HealthCheckResponse {
 
 fn status(front: &Front) -> ServingStatus {
     let condition = front.backend.condition();
-    let is_out =
-        condition.refuses_keys() || condition.phase == Phase::Leaving || *front.is_defragmenting.borrow();
+    let is_out = condition.refuses_keys()
+        || condition.unready_for().is_some()
+        || condition.phase == Phase::Leaving
+        || *front.is_defragmenting.borrow();
     if is_out { ServingStatus::NotServing } else { ServingStatus::Serving }
 }
 

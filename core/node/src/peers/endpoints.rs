@@ -7,11 +7,11 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::report::MemberReport;
 use stanchion_peer::{
     Answer, Donation, DonationError, Endpoints, HashError, HashKv, LeaseError, MemberInfo, PromoteError,
-    VersionInfo,
+    TunnelSink, VersionInfo,
 };
 
 use super::layer::Peers;
-use crate::runtime::LeaseRequests;
+use crate::runtime::{LeaseRequests, Reports};
 use crate::shared::{Shared, client_member};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, MemberHandle};
@@ -22,11 +22,12 @@ pub(crate) struct Questions {
     member: MemberHandle,
     peers: Arc<Peers>,
     leases: Arc<LeaseRequests>,
+    reports: Reports,
 }
 
 impl Questions {
-    pub(crate) fn new(peers: Arc<Peers>, member: MemberHandle, leases: Arc<LeaseRequests>) -> Questions {
-        Questions { shared: peers.shared.clone(), member, peers, leases }
+    pub(crate) fn new(reports: Reports, member: MemberHandle, leases: Arc<LeaseRequests>) -> Questions {
+        Questions { shared: reports.shared.clone(), member, peers: reports.peers.clone(), leases, reports }
     }
 
     /// Refuses a request about a lease unless this member is the leader. The sender then asks another one.
@@ -89,6 +90,16 @@ impl Endpoints for Questions {
                 Err(error) => Err(PromoteError::Other(error.to_string())),
             }
         })
+    }
+
+    fn latencies(&self) -> Option<Bytes> {
+        let (local, supervision) = (self.reports.local(), &self.shared.supervision);
+        let latencies = supervision.with(|supervisor| supervisor.latencies(supervision.now(), &local))?;
+        serde_json::to_vec(&latencies).ok().map(Bytes::from)
+    }
+
+    fn tunnel(&self, query: &str) -> Option<TunnelSink> {
+        self.peers.admit_tunnel(query)
     }
 
     fn renew_lease(&self, lease_id: i64) -> Answer<i64, LeaseError> {

@@ -8,6 +8,7 @@ use stanchion_peer::{Asker, Dialler, Identity, Timing, Transport};
 use stanchion_raft::Message;
 use stanchion_replica::consensus::is_acknowledgement;
 use stanchion_replica::membership::Cluster;
+use stanchion_replica::supervisor::LinkTimers;
 use stanchion_snap::Snapshotter;
 use stanchion_sync::Mutex;
 
@@ -41,6 +42,16 @@ pub struct PeersConfig {
     pub write_timeout: Duration,
     /// Opens connections to peers.
     pub dialler: Dialler,
+    /// Value of `--avoid-sick-members`.
+    pub avoids_sick_members: bool,
+}
+
+impl PeersConfig {
+    /// Time between two measurements of the round trip to a peer.
+    pub(crate) fn ping_interval(&self) -> Duration {
+        let usual = Timing::for_election(self.election).probe;
+        if self.avoids_sick_members { usual.min(LinkTimers::interval(self.election)) } else { usual }
+    }
 }
 
 /// Maximum number of concurrent requests about leases to the leader. A leader that runs etcd thus gets up to 5,000
@@ -186,12 +197,13 @@ impl Peers {
     }
 }
 
-/// Timeouts of peer connections. Heartbeats and probes keep their default interval, because the other member
+/// Timeouts of peer connections. Heartbeats keep their default interval, because the other member
 /// may have shorter timeouts.
 fn timing(config: &PeersConfig) -> Timing {
     Timing {
         read: config.read_timeout,
         write: config.write_timeout,
+        probe: config.ping_interval(),
         snapshot_rate: u64::MAX,
         ..Timing::for_election(config.election)
     }
@@ -221,6 +233,7 @@ mod tests {
             advertised: Vec::new(),
             initial_peers: Vec::new(),
             election: second,
+            avoids_sick_members: false,
             request_timeout: second,
             read_timeout: 30 * second,
             write_timeout: 20 * second,

@@ -19,6 +19,7 @@ mod questions;
 mod renewals;
 mod snapshots;
 mod states;
+mod tunnels;
 
 pub use crate::inboxes::PeerMessage;
 pub use descriptors::{Admission, AdmissionError, MemberList};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use prometheus::{IntCounter, IntCounterVec};
@@ -58,6 +59,7 @@ fn name(peer_id: u64) -> String {
 
 impl Observer for Counts {
     fn active(&self, peer_id: u64) {
+        self.shared.timers.links.lock().connected(self.shared.clock.elapsed(), peer_id);
         self.change_connected(|connected| _ = connected.insert(peer_id, Instant::now()));
         self.shared.metrics.network.active_peers.with_label_values(&[&self.local, &name(peer_id)]).set(1);
     }
@@ -71,6 +73,7 @@ impl Observer for Counts {
 
     fn sent(&self, peer_id: u64, bytes: usize) {
         self.sent.add(peer_id, bytes);
+        self.shared.timers.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     fn received(&self, peer_id: u64, bytes: usize) {
@@ -98,6 +101,7 @@ impl Observer for Counts {
     }
 
     fn round_trip(&self, peer_id: u64, time: Duration) {
+        self.shared.timers.links.lock().answered(self.shared.clock.elapsed(), peer_id, time);
         self.shared
             .metrics
             .network

@@ -9,7 +9,7 @@ use stanchion_api::etcdserverpb::StatusResponse;
 use stanchion_member::condition;
 use stanchion_peer::{AskError, Asker, MemberInfo};
 use stanchion_replica::membership::{Cluster, Member};
-use stanchion_replica::supervisor::{DonorSearch, PeerReport, PeerStatus, Plan};
+use stanchion_replica::supervisor::{DonorSearch, Latencies, PeerReport, PeerStatus, Plan};
 
 /// Asks the process at `url` for its report. Returns `None` if it does not answer.
 pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
@@ -24,10 +24,13 @@ pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
             answer => answer.map(Some),
         }
     };
+    let latencies =
+        async { Ok(asker.latencies(url).await?.and_then(|json| serde_json::from_slice(&json).ok())) };
     // The first failure ends the probe, so a process that hangs costs only one time limit.
-    let ((is_current, (cluster_id, members)), report) = tokio::try_join!(membership, report).ok()?;
+    let ((is_current, (cluster_id, members)), report, latencies) =
+        tokio::try_join!(membership, report, latencies).ok()?;
     let status = match report {
-        Some(report) => Some(peer_status(&report.status?)?),
+        Some(report) => Some(peer_status(&report.status?, latencies)?),
         None => None,
     };
     Some(PeerReport {
@@ -53,9 +56,14 @@ pub(crate) async fn search_round(
     search.end_round(clock.elapsed(), answers)
 }
 
-fn peer_status(status: &StatusResponse) -> Option<PeerStatus> {
+fn peer_status(status: &StatusResponse, latencies: Option<Latencies>) -> Option<PeerStatus> {
     let member_id = status.header?.member_id;
-    Some(PeerStatus { member_id, leads: status.leader == member_id, condition: condition::of_status(status) })
+    Some(PeerStatus {
+        member_id,
+        leads: status.leader == member_id,
+        condition: condition::of_status(status),
+        latencies,
+    })
 }
 
 fn member(MemberInfo { id, peer_urls, is_learner, name, client_urls }: MemberInfo) -> Member {

@@ -64,6 +64,7 @@ impl LogThread {
             return Ok(go_on);
         }
         self.report(durable);
+        self.shared.timers.log.lock().begin(self.shared.clock.elapsed());
         self.writer.cut_if_due()?;
         for truncation in truncations {
             if let Some(removed) = self.writer.truncate(&truncation)? {
@@ -77,6 +78,7 @@ impl LogThread {
         if let Some(snapshot) = renewed {
             self.writer.renew_snapshot(&snapshot)?;
         }
+        self.shared.timers.log.lock().cancel();
         Ok(go_on)
     }
 
@@ -84,6 +86,7 @@ impl LogThread {
     fn make_durable(&mut self, writes: Vec<AppendWork>) -> Result<Vec<AppendWork>, LogError> {
         let began = Instant::now();
         let (segment, offset) = self.writer.tail();
+        self.shared.timers.log.lock().begin(began - self.shared.clock);
         self.writer.write(writes)?;
         if self.writer.written().is_empty() {
             return Ok(Vec::new());
@@ -92,6 +95,7 @@ impl LogThread {
         if self.writer.needs_sync() {
             self.sync()?;
         }
+        self.shared.timers.log.lock().cancel();
         let (last, end) = self.writer.tail();
         if last == segment {
             self.shared.metrics.wal.write_bytes.add(end.saturating_sub(offset).cast_signed());
@@ -111,6 +115,7 @@ impl LogThread {
         let began = Instant::now();
         self.writer.sync()?;
         let took = began.elapsed();
+        self.shared.timers.log.lock().synced(began + took - self.shared.clock);
         self.shared.metrics.wal.fsync_duration.observe(took.as_secs_f64());
         if took > SLOW_SYNC {
             tracing::warn!(?took, expected_duration = ?SLOW_SYNC, "slow fdatasync");

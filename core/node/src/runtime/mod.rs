@@ -48,6 +48,7 @@ pub use read_replica::{ReadReplica, ReadReplicaConfig};
 use requests::handle::Handle;
 pub(crate) use requests::leases::LeaseRequests;
 pub(crate) use requests::maintenance::open_image;
+pub(crate) use requests::report::Reports;
 use requests::{reads, time_slices};
 use start::assembly::{Threads, assemble};
 pub use start::error::StartError;
@@ -116,7 +117,7 @@ impl Runtime {
     #[must_use]
     pub fn peer_server(&self) -> PeerServer {
         let questions =
-            Questions::new(self.handle.peers.clone(), self.handle.clone(), self.handle.leases.clone());
+            Questions::new(self.handle.reports.clone(), self.handle.clone(), self.handle.leases.clone());
         PeerServer::new(self.handle.peers.transport().clone(), Arc::new(questions))
     }
 

@@ -8,6 +8,7 @@ mod journal;
 mod request_metrics;
 mod state;
 mod supervision;
+mod timers;
 mod traced_writes;
 mod waiters;
 mod write_buffer;
@@ -22,7 +23,7 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_member::flows::FlowSource;
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{ETCD_VERSION, RaftStatus, ResponseLimit, Standing, Versions, audit};
+use stanchion_member::{ETCD_VERSION, RaftStatus, ResponseLimit, Standing, Tunnel, Versions, audit};
 use stanchion_mvcc::{Store, schema};
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
@@ -128,8 +129,10 @@ pub(crate) struct Shared {
     pub(crate) access: Access,
     pub(crate) waiters: Waiters,
     pub(crate) write_buffer: WriteBuffer,
+    pub(crate) timers: timers::Timers,
     /// Empty until the member serves clients.
     pub(crate) flows: OnceLock<Callback<FlowSource>>,
+    pub(crate) tunnels: OnceLock<tokio::sync::mpsc::Sender<Tunnel>>,
     pub(crate) response_limit: OnceLock<Callback<ResponseLimit>>,
     pub(crate) traced_writes: Arc<TracedWrites>,
     /// Time at which the last transfer of a snapshot to this member began.
@@ -213,7 +216,9 @@ impl Shared {
             scrubbed: Mutex::new(Instant::now()),
             waiters: Waiters::new(),
             write_buffer: WriteBuffer::unlimited(),
+            timers: timers::Timers::default(),
             flows: OnceLock::new(),
+            tunnels: OnceLock::new(),
             response_limit: OnceLock::new(),
             traced_writes: Arc::default(),
             snapshot_began: Mutex::default(),

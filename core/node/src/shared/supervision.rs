@@ -25,6 +25,7 @@ pub(crate) struct Supervision {
     refuses_keys: AtomicBool,
     is_stalled: AtomicBool,
     yields: AtomicBool,
+    pauses_appends: AtomicBool,
     changed: Notify,
     pub(crate) journal: SharedJournal,
     /// The condition after the last turn of the driver.
@@ -41,6 +42,7 @@ impl Supervision {
             refuses_keys: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             yields: AtomicBool::new(false),
+            pauses_appends: AtomicBool::new(false),
             changed: Notify::new(),
             journal,
             conditions: watch::Sender::new(Condition { phase: Phase::Starting, ..Condition::default() }),
@@ -66,6 +68,7 @@ impl Supervision {
         self.refuses_keys.store(damage.is_some_and(Damage::affects_all_keys), Ordering::SeqCst);
         self.yields.store(supervisor.yields(), Ordering::SeqCst);
         self.is_stalled.store(damage == Some(Damage::Stalled), Ordering::SeqCst);
+        self.pauses_appends.store(supervisor.pauses_appends(), Ordering::SeqCst);
         result
     }
 
@@ -115,6 +118,11 @@ impl Supervision {
     /// See [`Condition::yields`].
     pub(crate) fn yields(&self) -> bool {
         self.yields.load(Ordering::SeqCst)
+    }
+
+    /// See [`Supervisor::pauses_appends`].
+    pub(crate) fn pauses_appends(&self) -> bool {
+        self.pauses_appends.load(Ordering::SeqCst)
     }
 
     /// See [`Damage::Stalled`].

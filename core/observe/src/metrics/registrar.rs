@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use prometheus::core::Collector;
 use prometheus::proto::MetricType;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    Result,
+    GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    Registry, Result,
 };
 
 /// Defines a group of metric families and their registration. The comment of a field is also its help text.
@@ -45,6 +45,9 @@ macro_rules! family {
     };
     (gauge) => {
         prometheus::IntGauge
+    };
+    (float_gauges) => {
+        prometheus::GaugeVec
     };
     (gauges) => {
         prometheus::IntGaugeVec
@@ -124,6 +127,10 @@ impl<'a> Registrar<'a> {
 
     pub(super) fn gauge(&self, name: &str, help: &str) -> Result<IntGauge> {
         self.register("gauge", IntGauge::new(name, help)?)
+    }
+
+    pub(super) fn float_gauges(&self, name: &str, help: &str, labels: &[&str]) -> Result<GaugeVec> {
+        self.register("gauge", GaugeVec::new(Opts::new(name, help), labels)?)
     }
 
     pub(super) fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> Result<IntGaugeVec> {

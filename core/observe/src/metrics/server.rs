@@ -58,7 +58,7 @@ families! {
         client_requests: counters("etcd_server_client_requests_total", &["type", "client_api_version"]);
         /// The end of a TLS certificate's validity in seconds since 1970.
         certificate_expiry: gauges("stanchion_certificate_expiry_timestamp_seconds", &["file"]);
-        /// 1 for each part of the member's condition: starting, leaving, no-leader, learner, full-disk, alarm, second-cluster, disputed, damaged-log, covered, damaged-rows, diverged or stalled
+        /// 1 for each part of the member's condition: starting, leaving, no-leader, learner, full-disk, alarm, second-cluster, disputed, damaged-log, covered, damaged-rows, diverged, stalled, slow-log, hung-log, hung-database or cut-off
         condition: gauges("stanchion_member_condition", &["cause"]);
         /// Free bytes on the file systems of the log and the database, whichever has fewer
         disk_free: gauge("stanchion_disk_free_bytes");
@@ -70,6 +70,10 @@ families! {
         scrub_passes: counter("stanchion_scrub_passes_total");
         /// Log entries that this leader has committed and a member has not acknowledged
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
+        /// Last round trip to a member, or the time for which its answer is missing
+        link_latency: float_gauges("stanchion_peer_latency_seconds", &["To"]);
+        /// Calls that this member has forwarded to another one while it was sick
+        forwarded_calls: counter("stanchion_forwarded_calls_total");
         /// 1 if this member has --auto-join
         auto_join: gauge("stanchion_auto_join");
         /// 1 while --auto-join or --leader-priority waits for this member, for this reason

@@ -292,6 +292,17 @@ impl<R> Consensus<R> {
         Ok(self.node.transfer_leader(member_id)?)
     }
 
+    /// Gives a running transfer of leadership another election timeout.
+    pub fn prolong_transfer(&mut self) -> Result<(), ConsensusError> {
+        let transferee = self.node.status().transferee;
+        if transferee != 0 {
+            // A transfer to the leader itself ends the running one.
+            self.node.transfer_leader(self.member_id)?;
+            self.node.transfer_leader(transferee)?;
+        }
+        Ok(())
+    }
+
     /// Takes applied entries back, in the order of the outputs.
     pub fn handle_applied(&mut self, report: Report) -> Result<(), ConsensusError> {
         let Report { work: ApplyWork { message }, changes, opened_term } = report;

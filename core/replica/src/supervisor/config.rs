@@ -34,6 +34,8 @@ pub struct Config {
     pub freed_quota: Option<u64>,
     /// Maximum size of a request in bytes.
     pub max_request_bytes: u64,
+    /// Value of `--avoid-sick-members`.
+    pub avoids_sick_members: bool,
     /// Settings of `--auto-join` and `--leader-priority`.
     pub membership: Option<Settings>,
 }
@@ -58,6 +60,7 @@ impl Config {
             retention: AutoCompaction::Off,
             freed_quota: None,
             max_request_bytes: 0,
+            avoids_sick_members: false,
             membership: None,
         }
     }

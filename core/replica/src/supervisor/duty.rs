@@ -6,6 +6,7 @@ use std::time::Duration;
 use stanchion_raft::Role;
 
 use super::damage::Findings;
+use super::health;
 use super::laggards::Laggards;
 use super::peers::Peers;
 use super::{Action, Config, Exit, Finding, Job, Local, Outcome};
@@ -62,6 +63,7 @@ pub(super) struct State {
     /// The owner of the member has begun to stop it.
     pub(super) is_stopping: bool,
     pub(super) peers: Peers,
+    pub(super) health: health::Verdict,
     pub(super) findings: Findings,
     pub(super) laggards: Laggards,
     /// A comparison has shown that members differ. The own database may then be the last right one.
@@ -83,6 +85,7 @@ impl State {
             is_published: false,
             is_stopping: false,
             peers,
+            health: health::Verdict::default(),
             findings,
             laggards: Laggards::default(),
             is_disputed: false,

@@ -7,7 +7,7 @@ use stanchion_api::etcdserverpb::AlarmMember;
 use stanchion_condition::Disk;
 use stanchion_mvcc::{KeyRange, KvHash, RangeOptions, Store};
 
-use super::{Duty, Finding, PeerState};
+use super::{Duty, Finding, Latencies, PeerState};
 use crate::consensus::Leadership;
 use crate::corruption::PeerHash;
 use crate::member::{Digest, OwnRequest};
@@ -31,6 +31,16 @@ pub struct Local {
     pub disk: Disk,
     /// The state of the database.
     pub database: Database,
+    /// The latencies of the disks and the links.
+    pub latencies: Latencies,
+    /// The commit index.
+    pub committed: u64,
+    /// Index of the last applied entry.
+    pub applied: u64,
+    /// The applied entries that the database lacks have used up their memory.
+    pub has_full_buffer: bool,
+    /// Bytes that the member has sent to its peers since its start.
+    pub sent_bytes: u64,
     /// The applied cluster version.
     pub cluster_version: Option<Version>,
     /// The target of a downgrade that is in progress.
@@ -94,6 +104,8 @@ pub enum Action {
     Probe(String),
     /// Ask raft to transfer the leadership to this member.
     TransferLeader(u64),
+    /// Call [`prolong_transfer`](crate::consensus::Consensus::prolong_transfer).
+    ProlongTransfer,
     /// Show the descriptor on the peer port, and the waits to the operator.
     Show(Box<Descriptor>, Vec<Wait>),
     /// Store whether the disk is the cause of this member's alarm `NOSPACE`.

@@ -156,6 +156,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         leadership: local.leadership,
         is_current: has_passed_barrier && is_sound && local.disk == Disk::Usable,
         is_damaged: cx.state.is_disputed || cx.state.findings.worst().is_some(),
+        is_unfit_to_lead: cx.now < cx.state.health.unfit_until,
         connected: local.connected.clone(),
         revision: local.database.revision,
         keys: local.database.keys,

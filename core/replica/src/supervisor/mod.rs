@@ -5,6 +5,7 @@ mod config;
 mod damage;
 mod donor;
 mod duty;
+mod health;
 mod interface;
 mod laggards;
 mod leader_checks;
@@ -22,11 +23,12 @@ mod versions;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use stanchion_condition::{Condition, Damage, Disk, Phase};
+pub use stanchion_condition::{Condition, Damage, Disk, Diversion, Phase, Sickness};
 
 pub use config::{Config, Memory};
 pub use damage::Finding;
 pub use donor::{DonorSearch, FetchFailure, Plan};
+pub use health::{DiskLatency, DiskTimer, Latencies, LinkTimers};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
 pub use laggards::SnapshotPlan;
 pub use peers::{PeerReport, PeerStatus};
@@ -54,6 +56,7 @@ pub struct Supervisor {
 /// The private state of each duty.
 #[derive(Debug)]
 struct Tasks {
+    health: health::Health,
     survey: survey::Survey,
     repair: damage::Repair,
     scrub: damage::Scrub,
@@ -72,6 +75,7 @@ struct Tasks {
 impl Tasks {
     fn of(&mut self, duty: Duty) -> &mut dyn Task {
         match duty {
+            Duty::Health => &mut self.health,
             Duty::Survey => &mut self.survey,
             Duty::Repair => &mut self.repair,
             Duty::Scrub => &mut self.scrub,
@@ -94,6 +98,7 @@ impl Supervisor {
     #[must_use]
     pub fn new(now: Duration, identity: Identity, config: Config, memory: Memory) -> Supervisor {
         let tasks = Tasks {
+            health: health::Health::default(),
             survey: survey::Survey,
             repair: damage::Repair::default(),
             scrub: damage::Scrub,
@@ -206,11 +211,13 @@ impl Supervisor {
     /// Chooses the voter that takes over from the leader `leaving`, which stops or is removed. `connected` has the other
     /// members with a connection, the longest connected first.
     ///
-    /// This member comes before them. Voters with known damage, a full disk or an alarm come last.
+    /// This member comes before them. Voters with known damage, a sickness, a full disk or an alarm come last.
     #[must_use]
     pub fn successor(&self, local: &Local, leaving: u64, connected: &[u64]) -> Option<u64> {
         let own = self.state.identity.member_id;
-        let is_unfit = |condition: &Condition| condition.damage.is_some() || condition.has_full_disk();
+        let is_unfit = |condition: &Condition| {
+            condition.damage.is_some() || condition.has_full_disk() || condition.sickness.is_some()
+        };
         let members = std::iter::once(&own).chain(connected).filter_map(|id| local.cluster.member(*id));
         let voters = members.filter(|member| !member.is_learner && member.id != leaving);
         // Among equals, `min_by_key` takes the first.
@@ -228,6 +235,20 @@ impl Supervisor {
     #[must_use]
     pub fn yields(&self) -> bool {
         self.tasks.membership.yields()
+    }
+
+    /// Whether the member drops the leader's entries. Its database hangs, so they would fill its memory, and a majority stores
+    /// them without it.
+    #[must_use]
+    pub fn pauses_appends(&self) -> bool {
+        self.state.health.pauses_appends
+    }
+
+    /// The latencies for the probe of a peer. `None` if the member takes no part in their comparison.
+    #[must_use]
+    pub fn latencies(&self, now: Duration, local: &Local) -> Option<Latencies> {
+        let has_handed_over = self.tasks.health.has_handed_over(now);
+        self.config.avoids_sick_members.then(|| Latencies { has_handed_over, ..local.latencies.clone() })
     }
 
     /// Returns the next action for the driver.
@@ -250,6 +271,7 @@ impl Supervisor {
     /// The condition of the member.
     #[must_use]
     pub fn condition(&self, local: &Local) -> Condition {
+        let (sickness, diversion) = self.state.health.sick.unzip();
         Condition {
             phase: match self.state.stage {
                 _ if self.state.exit.is_some() => Phase::Leaving,
@@ -262,6 +284,8 @@ impl Supervisor {
             disk: local.disk,
             damage: self.damage(),
             yields: self.yields(),
+            sickness: sickness.or_else(|| health::hung_disk(local, &self.config)),
+            diversion,
             alarms: local.alarms.clone(),
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stanchion_condition::{Condition, Damage, Phase};
 
+use super::Latencies;
 use crate::boot::Identity;
 use crate::membership::auto::round_limit;
 use crate::membership::replacement::called;
@@ -32,6 +33,8 @@ pub struct PeerStatus {
     pub leads: bool,
     /// Its condition.
     pub condition: Condition,
+    /// Its latencies, if it has `--avoid-sick-members`.
+    pub latencies: Option<Latencies>,
 }
 
 impl PeerReport {
@@ -77,12 +80,20 @@ pub(super) struct Peers {
     answers: BTreeMap<String, (Duration, Option<PeerReport>)>,
     /// The probes under way, and whether their answers count.
     probes: BTreeMap<String, bool>,
+    /// The starts of the last probe and of the last one that has ended.
+    starts: BTreeMap<String, (Duration, Duration)>,
 }
 
 impl Peers {
     pub(super) fn new(identity: Option<Identity>, election_timeout: Duration) -> Peers {
         let validity = 2 * round_limit(election_timeout);
-        Peers { identity, validity, answers: BTreeMap::new(), probes: BTreeMap::new() }
+        Peers {
+            identity,
+            validity,
+            answers: BTreeMap::new(),
+            probes: BTreeMap::new(),
+            starts: BTreeMap::new(),
+        }
     }
 
     /// Time after a change of this member's condition by which each peer has seen it, or has stopped on older evidence.
@@ -97,10 +108,22 @@ impl Peers {
         !self.probes.contains_key(url) && self.probes.insert(url.to_owned(), true).is_none()
     }
 
+    pub(super) fn time_probe(&mut self, now: Duration, url: &str) {
+        self.starts.entry(url.to_owned()).or_default().0 = now;
+    }
+
+    /// The start of the probe that has brought the last answer from `url`.
+    pub(super) fn asked(&self, url: &str) -> Option<Duration> {
+        self.starts.get(url).map(|(_, ended)| *ended)
+    }
+
     /// Takes the answer to a probe.
     pub(super) fn record(&mut self, now: Duration, url: &str, report: Option<PeerReport>) {
         let counts = self.probes.remove(url).unwrap_or_else(|| panic!("{url} answers without a probe"));
         let is_ours = |it: &PeerReport| self.identity.is_none_or(|own| own.cluster_id == it.cluster_id);
+        if let Some((last, ended)) = self.starts.get_mut(url) {
+            *ended = *last;
+        }
         if counts {
             self.answers.insert(url.to_owned(), (now, report.filter(is_ours)));
         }
@@ -181,7 +204,7 @@ impl Peers {
         let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
             _ if report.says(|it| it.phase == Phase::Leaving) => false,
             Absence::Ongoing => true,
-            Absence::Planned { .. } if report.says(Condition::has_full_disk) => false,
+            Absence::Planned { .. } if report.says(|it| it.has_full_disk() || it.sickness.is_some()) => false,
             Absence::Planned { known_from, .. } if report.says(awaits_repair) => {
                 time >= known_from && self.identity.is_some_and(|own| own.member_id < id)
             }

@@ -23,6 +23,7 @@ impl Task for Survey {
             || damage::wants_successor(cx)
             || cx.local.disk != Disk::Usable
             || ends_alarms
+            || cx.state.health.needs_peers
             || membership::has_short_log(cx);
         let peers = &mut cx.state.peers;
         if !is_needed {
@@ -31,6 +32,7 @@ impl Task for Survey {
         }
         let mut urls = peers.urls(peers.members().unwrap_or(&cx.local.cluster));
         urls.retain(|url| peers.begin_probe(url));
+        urls.iter().for_each(|url| peers.time_probe(cx.now, url));
         cx.actions.extend(urls.into_iter().map(Action::Probe));
         Next::Sleep(PAUSE)
     }

@@ -68,6 +68,7 @@ impl Peer {
                 member_id,
                 leads: self == Peer::Leads,
                 condition,
+                latencies: None,
             }),
         })
     }

@@ -16,6 +16,8 @@ pub enum Duty {
     Scrub,
     /// Compares the own store with those of the peers.
     Comparison,
+    /// Compares the own disks and links with those of the peers.
+    Health,
     /// Probes the peers.
     Survey,
     /// Records damage, and leaves for its repair.
@@ -42,9 +44,10 @@ pub enum Duty {
 
 impl Duty {
     /// The order within a tick. A duty comes after those whose results it uses.
-    pub(super) const ALL: [Duty; 13] = [
+    pub(super) const ALL: [Duty; 14] = [
         Duty::Scrub,
         Duty::Comparison,
+        Duty::Health,
         Duty::Survey,
         Duty::Repair,
         Duty::DiskAlarm,
@@ -67,6 +70,7 @@ impl Duty {
             Duty::Membership => (Stage::Opened, at_once(config.membership.is_some())),
             Duty::Comparison => (Stage::Joined, at_once(true)),
             Duty::Versions => (Stage::Compared, at_once(config.version_check.is_some())),
+            Duty::Health => (Stage::Serving, at_once(config.avoids_sick_members)),
             Duty::Downgrade => (Stage::Serving, config.downgrade_check),
             Duty::StoreCheck => (Stage::Serving, config.store_check),
             Duty::CompactionCheck => (Stage::Serving, config.compaction_check),

@@ -33,6 +33,7 @@ mod queue;
 mod restored;
 mod rollback;
 mod rounds;
+mod sickness;
 mod steps;
 mod supervisor;
 mod users;
@@ -170,6 +171,7 @@ pub struct World {
     forks: Option<Forks>,
     interventions: u64,
     added: u64,
+    gray_failure: Option<sickness::Failure>,
     finish: Option<Finish>,
     /// The log writer's thread may apply entries.
     applies_at_writer: bool,
@@ -220,6 +222,7 @@ impl World {
             interventions: 0,
             added: 0,
             finish: None,
+            gray_failure: None,
             applies_at_writer: Random::of(seed, "paths", 0).chance(0.5),
             scenario,
         };

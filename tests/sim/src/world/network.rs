@@ -37,7 +37,7 @@ impl World {
             let at = self.now + self.delay();
             self.queue.plan(at, Event::Deliver(message.clone()));
         }
-        let at = self.now + self.delay();
+        let at = self.now + self.delay() + self.distance(slot, to);
         self.queue.plan(at, Event::Deliver(message));
     }
 
@@ -84,6 +84,9 @@ impl World {
 
     /// Passes a message to raft. Raft may reject it; only a fatal error is a failure.
     fn give(&mut self, node: &mut Node, message: Message) -> Result<(), Trouble> {
+        if message.msg_type == MessageType::App && node.supervisor.pauses_appends() {
+            return Ok(());
+        }
         match node.consensus.handle_message(message) {
             Err(refused) => {
                 let what = format!("member {:x} must stop: {refused}", node.id);

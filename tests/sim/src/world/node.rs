@@ -123,6 +123,7 @@ pub(crate) struct Node {
     pub(crate) installed: u64,
     /// Index of the last entry that this process has made durable.
     pub(crate) durable_index: u64,
+    pub(crate) timers: super::sickness::Timers,
     pub(crate) hub: Hub,
     pub(crate) clock: Clock,
     /// Writes queued for the log writer.
@@ -256,6 +257,7 @@ impl Node {
             has_findings: true,
             barriers: BTreeMap::new(),
             installed: 0,
+            timers: Default::default(),
             durable_index: 0,
             files: DatabaseFiles { disk, layout, options, snapshots: booted.snapshots },
             clock: with.clock,

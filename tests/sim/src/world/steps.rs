@@ -26,6 +26,10 @@ const SHRINK_PAGES: u64 = 64;
 impl World {
     /// Executes one step of work.
     pub(super) fn work(&mut self, slot: usize, node: &mut Node, work: Work) -> Result<(), Trouble> {
+        if self.hangs(slot, node, &work) {
+            self.plan(slot, node, self.now + TICK_US, work);
+            return Ok(());
+        }
         match work {
             Work::Tick | Work::EarlyTick => {
                 let now = Duration::from_micros(node.clock.at(self.now));
@@ -33,6 +37,9 @@ impl World {
                 if matches!(work, Work::Tick) {
                     let at = self.now + node.clock.lasts(TICK_US);
                     self.plan(slot, node, at, Work::Tick);
+                }
+                if self.scenario.sick {
+                    self.tick_sickness(slot, node)?;
                 }
                 if self.supervises_often() { self.supervise(slot, node) } else { Ok(()) }
             }
@@ -233,7 +240,12 @@ impl World {
             let last = entries.last().map_or(0, |entry| entry.index);
             self.trace.add(self.now, Some(slot), What::Appended(entries.len() as u64, last));
         }
-        let wait = if node.log.needs_sync() { self.work_random.below(self.slots[slot].sync_us) } else { 0 };
+        let wait = if node.log.needs_sync() {
+            self.work_random.below(self.slots[slot].sync_us) + self.slowness(slot)
+        } else {
+            0
+        };
+        node.timers.log.begin(node.time(self.now));
         self.plan(slot, node, self.now + wait, Work::Sync);
         Ok(())
     }
@@ -249,7 +261,9 @@ impl World {
                 synced => or_stop!(synced, "log"),
             }
             self.trace.add(self.now, Some(slot), What::Synced);
+            node.timers.log.synced(node.time(self.now));
         }
+        node.timers.log.cancel();
         let durable = node.log.take_durable();
         let last = durable.iter().flat_map(AppendWork::entries).last();
         node.durable_index = last.map_or(node.durable_index, |entry| entry.index);

@@ -1,6 +1,6 @@
 //! Drives the supervisor of each member: passes observations on, and executes its actions on the simulated disk and network.
 //!
-//! In runs with `--damage` or `--auto-join`, a raft tick also ticks a supervisor whose deadline has passed. In other runs, its
+//! In runs with `--damage`, `--auto-join` or `--sick`, a raft tick also ticks a supervisor whose deadline has passed. In other runs, its
 //! only duty is that for versions, and each inspection ticks it.
 
 use std::time::Duration;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use stanchion_mvcc::schema;
 use stanchion_replica::repair::Part;
 use stanchion_replica::supervisor::{
-    Action, Config, Damage, Database, Duty, Exit, Job, Local, Outcome, PeerReport, PeerState, PeerStatus,
+    Action, Config, Damage, Database, Duty, Exit, Job, Latencies, Local, Outcome, PeerReport, PeerState,
+    PeerStatus,
 };
 use stanchion_replica::version::Version;
 
@@ -40,6 +41,7 @@ impl World {
             store_check: place.health.has_corrupt_check.then_some(Duration::from_secs(24 * 3600)),
             version_check: scenario.has(Fault::Upgrade).then_some(Duration::from_micros(version_check)),
             holds_version: place.holds_version,
+            avoids_sick_members: scenario.sick,
             membership: self.machine_of(slot).map(|n| self.settings_of(n)),
             ..Config::new(Version { major: 3, minor: place.release })
         }
@@ -47,7 +49,7 @@ impl World {
 
     /// Whether the supervisors have other duties than that for versions.
     pub(super) fn supervises_often(&self) -> bool {
-        self.scenario.auto_join || self.scenario.damage_us.is_some()
+        self.scenario.auto_join || self.scenario.damage_us.is_some() || self.scenario.sick
     }
 
     /// Ticks the supervisor if its deadline has passed, if it has new findings, or during a dispute, which depends on its connections.
@@ -130,6 +132,10 @@ impl World {
             },
             cluster_version: applier.cluster_version().and_then(Version::parse),
             list: self.machine_of(slot).map(|n| Ok(list(self.machines.all[n].size))),
+            latencies: if self.scenario.sick { self.latencies(node) } else { Latencies::default() },
+            committed: node.consensus.committed(),
+            applied: node.consensus.applied(),
+            has_full_buffer: self.scenario.sick,
             ..Local::default()
         }
     }
@@ -151,6 +157,10 @@ impl World {
                 Action::TransferLeader(to) => {
                     self.trace.add(self.now, Some(slot), What::Decided("it should lead", to));
                     self.transfer(node, to)?;
+                    self.hand_out(slot, node)?;
+                }
+                Action::ProlongTransfer => {
+                    or_stop!(node.consensus.prolong_transfer(), "raft");
                     self.hand_out(slot, node)?;
                 }
                 Action::Show(descriptor, waits) => self.show(slot, *descriptor, waits),
@@ -249,7 +259,7 @@ impl World {
     }
 
     /// The running member in `other`, if it answers a request of `slot` now.
-    fn answering(&self, slot: usize, other: usize) -> Option<&Node> {
+    pub(super) fn answering(&self, slot: usize, other: usize) -> Option<&Node> {
         let place = &self.slots[other];
         let is_reached =
             place.paused_until <= self.now && !self.is_cut(slot, other) && !self.is_cut(other, slot);
@@ -267,8 +277,9 @@ impl World {
     pub(super) fn probe(&self, slot: usize, url: &str) -> Option<PeerReport> {
         let other = self.slot_at(url)?;
         let peer = self.answering(slot, other)?;
-        let (leader, condition) =
-            (peer.consensus.leadership().leader, peer.supervisor.condition(&self.local(other, peer)));
+        let local = self.local(other, peer);
+        let (leader, condition) = (local.leadership.leader, peer.supervisor.condition(&local));
+        let latencies = peer.supervisor.latencies(peer.time(self.now), &local);
         Some(PeerReport {
             is_current: leader != 0 && !peer.is_stalled() && !self.awaits_snapshot(other),
             cluster_id: peer.cluster_id,
@@ -276,7 +287,7 @@ impl World {
                 .applier()
                 .cluster()
                 .clone(),
-            status: Some(PeerStatus { member_id: peer.id, leads: leader == peer.id, condition })
+            status: Some(PeerStatus { member_id: peer.id, leads: leader == peer.id, condition, latencies })
                 .filter(|_| !self.is_like_etcd(other) || self.scenario.damage_us.is_none()),
         })
     }

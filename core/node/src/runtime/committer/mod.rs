@@ -101,7 +101,9 @@ impl Committer {
     }
 
     pub(crate) fn run(mut self) -> Result<(), Fatal> {
-        let Err(error) = self.work() else { return Ok(()) };
+        let ended = self.work();
+        self.shared.timers.database.lock().cancel();
+        let Err(error) = ended else { return Ok(()) };
         let error = self.first_failure(error);
         // The callers of a running defragmentation get an error.
         (self.defragmentation, self.compaction_steps) = (None, None);
@@ -137,6 +139,7 @@ impl Committer {
             if self.shared.is_halted() {
                 return Ok(());
             }
+            self.begin_write();
             // A failed commit cannot be repeated, so a full disk must get the reserve before.
             self.disk.measure(self.shared.store.now().size());
             match self.inbox.queue.try_pop() {
@@ -168,9 +171,19 @@ impl Committer {
                 // With slow syncs, the next commit would be due at once, and each short step would wait for one.
                 self.schedule.begin_interval(self.clock.elapsed());
             }
+            if committed.is_some() {
+                self.shared.timers.database.lock().synced(self.shared.clock.elapsed());
+            }
+            self.begin_write();
             self.compaction_step()?;
             self.defragment_step()?;
+            self.shared.timers.database.lock().cancel();
         }
+    }
+
+    /// Starts the timer by which the supervisor notices a disk that hangs.
+    fn begin_write(&self) {
+        self.shared.timers.database.lock().begin(self.shared.clock.elapsed());
     }
 
     /// Handles a failed write of the database. The store refuses further commits until it is opened again.

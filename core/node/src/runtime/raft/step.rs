@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use stanchion_member::refusal::{self, RpcError};
+use stanchion_raft::MessageType;
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Consensus, ConsensusError};
 use stanchion_sync::pipeline::First;
 use tokio::sync::oneshot;
@@ -153,7 +154,11 @@ impl RaftLoop {
             ToRaft::ProposeChange(change) => raft.propose_change(change),
             ToRaft::Message(message) => {
                 self.heard = true;
-                if let Some(error) = raft.handle_message(message.take())? {
+                let message = message.take();
+                if message.msg_type == MessageType::App && self.shared.supervision.pauses_appends() {
+                    return Ok(());
+                }
+                if let Some(error) = raft.handle_message(message)? {
                     tracing::debug!(%error, "a peer's message was refused");
                 }
             }
@@ -177,6 +182,7 @@ impl RaftLoop {
             }
             ToRaft::AdvanceElection(ticks) => raft.advance_election(ticks)?,
             ToRaft::TransferLeader(target) => raft.transfer_leader(target)?,
+            ToRaft::ProlongTransfer => raft.prolong_transfer()?,
             ToRaft::Matched(member_id, reply) => {
                 let matched = raft.matched(member_id);
                 let own = raft.matched(self.shared.identity.member_id).unwrap_or_default();

@@ -16,12 +16,13 @@ use stanchion_member::condition::Condition;
 use stanchion_member::flows::{FlowReport, FlowSource};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{
-    Administration, Answer, Caller, Encoded, Image, Inspection, Leases, RaftStatus, Reads, ResponseLimit,
-    Space, Standing, State, Users, WatchStream, Writes, has_queue, refused,
+    Administration, Answer, Caller, Duplex, Encoded, Image, Inspection, Leases, RaftStatus, Reads,
+    ResponseLimit, Space, Standing, State, Tunnel, TunnelClient, Users, WatchStream, Writes, has_queue,
+    refused,
 };
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::lacks_space;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
@@ -480,6 +481,14 @@ impl Administration for Handle {
             return Box::pin(self.peers.clone().ask_flows(id));
         }
         Box::pin(std::future::ready(Ok(self.shared.flows.get().map(|Callback(source)| source()))))
+    }
+
+    fn accept_tunnels(&self, tunnels: mpsc::Sender<Tunnel>) {
+        self.shared.tunnels.get_or_init(|| tunnels);
+    }
+
+    fn open_tunnel(&self, id: u64, client: TunnelClient) -> Answer<Box<dyn Duplex>> {
+        Box::pin(self.peers.clone().open_tunnel(id, client))
     }
 
     /// Resolves when no more free pages can be returned to the file system.

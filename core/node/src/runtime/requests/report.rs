@@ -13,7 +13,8 @@ use stanchion_api::report::MemberReport;
 use stanchion_member::Answer;
 use stanchion_member::condition::{self, Condition, Disk};
 use stanchion_observe::metrics::Metrics;
-use stanchion_replica::supervisor::{Database, Local};
+use stanchion_replica::membership::Cluster;
+use stanchion_replica::supervisor::{Database, Latencies, Local};
 use stanchion_replica::version::Version;
 
 use crate::peers::Peers;
@@ -51,12 +52,25 @@ impl Reports {
                 () => Disk::Usable,
             },
             database: Database::of(&store, generation),
+            latencies: self.latencies(&view.cluster),
+            committed: self.shared.committed.load(Ordering::Relaxed),
+            applied: self.shared.applied(),
+            has_full_buffer: self.shared.write_buffer.is_full(),
+            sent_bytes: self.shared.timers.sent_bytes.load(Ordering::Relaxed),
             cluster_version: view.cluster_version.as_deref().and_then(Version::parse),
             downgrade: Version::parse(&view.downgrade.target_version).filter(|_| view.downgrade.enabled),
             cluster: view.cluster,
             alarms: view.alarms,
             list: list.map(|list| list.borrow().clone()),
         }
+    }
+
+    fn latencies(&self, cluster: &Cluster) -> Latencies {
+        let (timers, now) = (&self.shared.timers, self.shared.clock.elapsed());
+        let log = timers.log.lock().latency(now);
+        let database = timers.database.lock().latency(now);
+        let links = timers.links.lock().latencies(now, self.config.peers.ping_interval(), cluster);
+        Latencies { log, database, links, has_handed_over: false }
     }
 
     /// The condition at this moment.
@@ -157,6 +171,10 @@ impl Reports {
         for member in view.cluster.members() {
             let labels = [own.clone(), format!("{:x}", member.id)];
             metrics.network.known_peers.with_label_values(&labels).set(1);
+        }
+        metrics.server.link_latency.reset();
+        for (id, latency) in self.latencies(&view.cluster).links {
+            metrics.server.link_latency.with_label_values(&[format!("{id:x}")]).set(latency.as_secs_f64());
         }
         metrics.debugging.alarms.reset();
         for alarm in &view.alarms {

@@ -54,6 +54,7 @@ pub(crate) fn create(
         retention: config.auto_compaction,
         freed_quota: config.quota_bytes.filter(|_| config.auto_free_space),
         max_request_bytes: config.max_request_bytes as u64,
+        avoids_sick_members: config.peers.avoids_sick_members,
         membership: config.reconciler.as_ref().map(|reconciler| reconciler.settings.clone()),
     };
     supervision.begin(Supervisor::new(supervision.now(), booted.identity, config, memory));
@@ -153,6 +154,7 @@ impl Driver {
                 });
             }
             Action::TransferLeader(to) => member.proposer.send(ToRaft::TransferLeader(to)),
+            Action::ProlongTransfer => member.proposer.send(ToRaft::ProlongTransfer),
             Action::Show(descriptor, waits) => {
                 *shared.descriptor.lock() = Some(descriptor.to_json().into());
                 self.waits.show(&waits);

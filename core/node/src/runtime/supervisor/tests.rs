@@ -251,6 +251,7 @@ pub(crate) fn config(dir: &Path) -> RuntimeConfig {
         reconciler: None,
         peers: PeersConfig {
             advertised: vec![PEER.into()],
+            avoids_sick_members: true,
             initial_peers: Vec::new(),
             election: Duration::from_millis(500),
             request_timeout: limit,

@@ -31,6 +31,8 @@ pub struct View {
     pub is_current: bool,
     /// Whether it has damage, or is in a dispute. Its files may then need those of the others.
     pub is_damaged: bool,
+    /// Whether its disk or its links were bad in the last minute. It then has no priority.
+    pub is_unfit_to_lead: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,
     /// The revision of the store.
@@ -115,7 +117,7 @@ impl Reconciler {
             removed: view.cluster.removed().collect(),
             is_current: view.is_current,
             current_rounds: self.current_rounds,
-            priority: self.settings.priority,
+            priority: if view.is_unfit_to_lead { 0 } else { self.settings.priority },
             waits: self.waits.clone(),
             is_founding: view.leadership.log == LogState::Founding,
             revision: view.revision,

@@ -1,0 +1,152 @@
+//! Forwards the calls of a sick member's clients to its substitute, without decoding them.
+//!
+//! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
+//! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
+//! A stream stays in its tunnel after the member has recovered.
+
+use std::sync::Arc;
+
+use futures_util::stream;
+use http::header::{CONTENT_TYPE, HeaderMap};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use stanchion_member::TunnelClient;
+use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, STOPPED, TIMEOUT};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::calls::route::Route;
+use crate::connection::Offer;
+use crate::connection::origin::{Origin, Outlet};
+use crate::grpc::status;
+use crate::{Front, HttpRequest, HttpResponse, gateway};
+
+/// Smallest and largest flow-control window of a forwarded response, in bytes.
+const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
+/// Number of unread responses that a tunnel holds before they delay the others.
+const UNREAD_STREAMS: usize = 1024;
+
+/// The form of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Grpc,
+    Json,
+}
+
+/// The substitute for a call of this connection. A call passes at most one tunnel.
+pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin) -> Option<u64> {
+    front.diverted.substitute(route).filter(|_| !origin.is_tunnel())
+}
+
+/// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
+pub(crate) async fn tunnel(front: &Front, origin: &Origin, substitute: u64) -> Option<SendRequest<Body>> {
+    let mut outlet = origin.outlet().lock().await;
+    match &*outlet {
+        Outlet::Open(id, sender) if *id == substitute && !sender.is_closed() => return Some(sender.clone()),
+        Outlet::Failed(id, retry) if *id == substitute && Instant::now() < *retry => return None,
+        _ => {}
+    }
+    let election = front.limits.election_timeout;
+    let opened =
+        timeout(2 * election, open(front, origin.tunnel_client(), substitute)).await.unwrap_or(Err(TIMEOUT));
+    *outlet = match &opened {
+        Ok(sender) => Outlet::Open(substitute, sender.clone()),
+        Err(error) => {
+            tracing::warn!(%error, remote = origin.address(), "failed to forward a client to another member");
+            Outlet::Failed(substitute, Instant::now() + election)
+        }
+    };
+    opened.ok()
+}
+
+async fn open(
+    front: &Front,
+    mut client: TunnelClient,
+    substitute: u64,
+) -> Result<SendRequest<Body>, RpcError> {
+    let permit = front.permits.of(Offer::Everything).clone().try_acquire_owned();
+    let permit = permit.map_err(|_| RpcError::unknown("too many client connections"))?;
+    client.common_name.take_if(|_| !front.limits.client_cert_auth);
+    let stream = front.backend.member()?.open_tunnel(substitute, client).await?;
+    let share = front.limits.client_memory / UNREAD_STREAMS;
+    let window = share.clamp(STREAM_WINDOW.0, STREAM_WINDOW.1);
+    let (sender, connection) = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(window as u32)
+        .initial_connection_window_size((window * UNREAD_STREAMS) as u32)
+        .max_send_buf_size(STREAM_WINDOW.0)
+        .max_local_error_reset_streams(None)
+        // The client's own pings end here, so they do not notice a substitute that is gone.
+        .keep_alive_interval(front.limits.election_timeout)
+        .keep_alive_timeout(front.limits.request_timeout / 2)
+        .keep_alive_while_idle(true)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(RpcError::unknown)?;
+    // The task ends with the last sender.
+    tokio::spawn(async move { (connection.await, permit).0 });
+    Ok(sender)
+}
+
+/// Sends a call through a tunnel.
+pub(crate) async fn call(
+    front: Arc<Front>,
+    mut tunnel: SendRequest<Body>,
+    mut request: HttpRequest,
+    route: Route,
+    encoding: Encoding,
+) -> Result<HttpResponse, Status> {
+    let uri = format!("http://member{}", request.uri().path());
+    *request.uri_mut() = uri.parse().map_err(RpcError::unknown)?;
+    *request.version_mut() = http::Version::HTTP_2;
+    // The type tells the substitute the encoding.
+    let kind = if encoding == Encoding::Grpc { "application/grpc" } else { "application/json" };
+    request.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
+    front.metrics.server.forwarded_calls.inc();
+    let response = tokio::select! {
+        response = tunnel.try_send_request(request) => response,
+        () = front.stream_stops(route) => return Err(STOPPED.into()),
+    };
+    let mut response =
+        response.map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { TIMEOUT })?;
+    *response.version_mut() = http::Version::default();
+    let is_plain = response.body().is_end_stream() || !route.is_endless;
+    Ok(response.map(|body| if is_plain { Body::new(body) } else { endless(front, body, route, encoding) }))
+}
+
+/// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
+fn endless(front: Arc<Front>, body: Incoming, route: Route, encoding: Encoding) -> Body {
+    let frames = stream::unfold(Some((front, body)), move |open| async move {
+        let (front, mut body) = open?;
+        let next = tokio::select! {
+            biased;
+            frame = body.frame() => frame?.ok(),
+            () = front.stream_stops(route) => None,
+        };
+        let (frame, open) = match (next, encoding) {
+            (Some(frame), _) => (frame, Some((front, body))),
+            (None, Encoding::Json) => (Frame::data(gateway::error_line(&STOPPED.into())), None),
+            (None, Encoding::Grpc) => {
+                let mut trailers = HeaderMap::new();
+                status::add(&mut trailers, &STOPPED.into());
+                (Frame::trailers(trailers), None)
+            }
+        };
+        Some((Ok::<_, Status>(frame), open))
+    });
+    Body::new(StreamBody::new(frames))
+}
+
+impl Front {
+    /// Resolves when the member stops, if the method has no end of its own.
+    async fn stream_stops(&self, route: Route) {
+        if !route.is_endless {
+            return std::future::pending().await;
+        }
+        let _ = self.stream_ends.subscribe().wait_for(|ends| ends.is_stopping).await.map(|_| ());
+    }
+}

@@ -1,0 +1,16 @@
+//! Measurements of the disks and the links, which the supervisor compares with those of the peers.
+
+use std::sync::atomic::AtomicU64;
+
+use stanchion_replica::supervisor::{DiskTimer, LinkTimers};
+use stanchion_sync::Mutex;
+
+/// The timers. Their times are those of [`Shared::clock`](super::Shared::clock).
+#[derive(Debug, Default)]
+pub(crate) struct Timers {
+    pub(crate) log: Mutex<DiskTimer>,
+    pub(crate) database: Mutex<DiskTimer>,
+    pub(crate) links: Mutex<LinkTimers>,
+    /// Traffic to all peers since the start.
+    pub(crate) sent_bytes: AtomicU64,
+}

@@ -1,0 +1,131 @@
+//! Moves the leadership away from a member that is sick, far from its majority, or reaches fewer voters than a follower.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use stanchion_condition::Sickness;
+
+use super::history::Best;
+use super::{CHECKS, MUCH, Witness};
+use crate::supervisor::Action;
+use crate::supervisor::duty::Context;
+
+/// Shortest time between two handovers in a cluster.
+const PAUSE: Duration = Duration::from_secs(60);
+/// Election timeouts between two attempts. Writes wait during each of them.
+const RETRY: u32 = 10;
+/// Traffic to the peers, in bytes per second, that may fill a link. Its round trip would then rise under each leader.
+const BUSY_LINK: f64 = 1e6;
+
+#[derive(Debug, Default)]
+pub(super) struct Handover {
+    /// Since this time, each check has found a better leader.
+    due_since: Option<Duration>,
+    last: Option<Attempt>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    time: Duration,
+    term: u64,
+    round_trip: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Disk,
+    Distance,
+    Reach,
+}
+
+impl Handover {
+    pub(super) fn is_recent(&self, now: Duration) -> bool {
+        self.last.is_some_and(|last| now < last.time + PAUSE)
+    }
+
+    /// Starts a transfer if one is due. Returns whether the member leads with links that need a comparison.
+    pub(super) fn check(
+        &mut self,
+        cx: &mut Context<'_>,
+        own: &Best,
+        witnesses: &[Witness],
+        is_confirmed: bool,
+    ) -> bool {
+        let (now, cluster, election) = (cx.now, &cx.local.cluster, cx.config.election_timeout);
+        let has_bad_disk = cx.state.health.sick.is_some_and(|(sickness, _)| sickness != Sickness::CutOff);
+        let is_far = is_far(cx, own);
+        if has_bad_disk || is_far && now < cx.state.health.unfit_until {
+            cx.state.health.unfit_until = now + PAUSE;
+        }
+        if !cx.leads() {
+            self.due_since = None;
+            return false;
+        }
+        let failed = self.last.filter(|last| last.term == cx.local.leadership.term);
+        if failed.is_some_and(|it| now + election < it.time + it.round_trip * 2) {
+            // Raft would give up after an election timeout, and the transfer needs two round trips.
+            cx.act(Action::ProlongTransfer);
+        }
+        let better = successor(cx, witnesses, has_bad_disk && is_confirmed);
+        self.due_since = better.and(self.due_since.or(Some(now)));
+        if let Some(((to, cause), since)) = better.zip(self.due_since) {
+            let (wait, reason) = match cause {
+                Cause::Disk => (Duration::ZERO, "its disk is much faster"),
+                Cause::Distance => (election / CHECKS, "it is much nearer to a majority"),
+                // The members notice the return of a peer at different times.
+                Cause::Reach => (election, "it reaches more voters"),
+            };
+            // A leader cannot pause its appends, so its memory would grow during the pause.
+            let rests = !cx.state.health.pauses_appends
+                && (failed.is_none() && self.is_recent(now) || peer_has_handed_over(cx));
+            if now >= since + wait && !rests && failed.is_none_or(|it| now >= it.time + election * RETRY) {
+                let round_trip = own.latencies.links.get(&to).copied().unwrap_or_default().min(election * 2);
+                self.last = Some(Attempt { time: now, term: cx.local.leadership.term, round_trip });
+                cx.state.health.unfit_until = now + PAUSE;
+                cx.transfer_leader(to, reason);
+            }
+        }
+        is_far || own.latencies.reach(cluster, election) + 1 < cluster.voters().count()
+    }
+}
+
+/// Whether a majority has been much further away than the election timeout assumes.
+fn is_far(cx: &Context<'_>, own: &Best) -> bool {
+    own.latencies.to_majority(&cx.local.cluster) >= cx.config.election_timeout / MUCH
+        && own.send_rate < BUSY_LINK
+}
+
+fn peer_has_handed_over(cx: &Context<'_>) -> bool {
+    let reports = cx.local.cluster.voters().filter_map(|voter| cx.state.peers.report(voter));
+    reports.filter_map(|it| it.status.as_ref()?.latencies.as_ref()).any(|it| it.has_handed_over)
+}
+
+/// The best of the witnesses that would be a better leader.
+fn successor(cx: &Context<'_>, witnesses: &[Witness], has_bad_disk: bool) -> Option<(u64, Cause)> {
+    let (cluster, election) = (&cx.local.cluster, cx.config.election_timeout);
+    let ranked = witnesses.iter().filter_map(|witness| {
+        let Some(its) = &witness.latencies else {
+            return has_bad_disk.then_some((None, witness.id, Cause::Disk));
+        };
+        let own = &witness.own.latencies;
+        let (reach, distance) = (its.reach(cluster, election), its.to_majority(cluster));
+        let cause = match () {
+            () if has_bad_disk => Cause::Disk,
+            () if reach < own.reach(cluster, election) => return None,
+            () if is_far(cx, &witness.own) && distance < own.to_majority(cluster) / MUCH => Cause::Distance,
+            () if witness.own.send_rate < BUSY_LINK || is_disconnected(cx) => {
+                // Only a link that clearly works counts against one that clearly does not.
+                (its.reach(cluster, election / MUCH) > own.reach(cluster, election))
+                    .then_some(Cause::Reach)?
+            }
+            () => return None,
+        };
+        Some((Some((reach, Reverse(distance))), witness.id, cause))
+    });
+    ranked.max_by_key(|(rank, id, _)| (*rank, *id)).map(|(_, id, cause)| (id, cause))
+}
+
+/// Whether raft has lost its connection to a voter. A link that is only full keeps it.
+fn is_disconnected(cx: &Context<'_>) -> bool {
+    cx.local.cluster.voters().any(|voter| voter.id != cx.id() && !cx.local.connected.contains(&voter.id))
+}

@@ -1,0 +1,144 @@
+//! Latencies of a member's disks and links. An operation that has not ended counts with its age.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::membership::Cluster;
+
+/// Time after which finished writes no longer show that an idle disk is slow.
+const MEMORY: Duration = Duration::from_secs(15);
+
+/// Latencies of a member at one moment. Other releases read them, so fields may only be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Latencies {
+    /// Writes of the log.
+    pub log: DiskLatency,
+    /// Commits of the database.
+    pub database: DiskLatency,
+    /// Round trip to each member that has ever answered.
+    pub links: BTreeMap<u64, Duration>,
+    /// It has given up the leadership for its latencies within the last minute. Only the supervisor sets this.
+    pub has_handed_over: bool,
+}
+
+impl Latencies {
+    /// Round trips to the other voters, the shortest first.
+    fn to_voters(&self, cluster: &Cluster) -> Vec<Duration> {
+        let mut trips: Vec<_> = cluster.voters().filter_map(|it| self.links.get(&it.id).copied()).collect();
+        trips.sort_unstable();
+        trips
+    }
+
+    /// Time in which a majority answers this voter.
+    pub(super) fn to_majority(&self, cluster: &Cluster) -> Duration {
+        let trips = std::iter::once(Duration::ZERO).chain(self.to_voters(cluster));
+        trips.zip(1..).find(|(_, count)| cluster.is_majority(*count)).map_or(Duration::MAX, |(trip, _)| trip)
+    }
+
+    /// Number of other voters that answer within `limit`.
+    pub(super) fn reach(&self, cluster: &Cluster, limit: Duration) -> usize {
+        self.to_voters(cluster).partition_point(|trip| *trip < limit)
+    }
+
+    /// The lower of each latency.
+    pub(super) fn lower(mut self, other: &Latencies) -> Latencies {
+        for (id, trip) in &other.links {
+            self.links.entry(*id).and_modify(|own| *own = *trip.min(own)).or_insert(*trip);
+        }
+        Latencies { log: self.log.lower(other.log), database: self.database.lower(other.database), ..self }
+    }
+}
+
+/// Latency of a disk. A member compares its own lower bound with the upper bound of a peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskLatency {
+    /// Age of the write that has not ended.
+    pub pending: Duration,
+    /// The shorter of the last two writes, or `pending` if that is longer.
+    pub at_least: Duration,
+    /// The longest of them.
+    pub at_most: Duration,
+}
+
+impl DiskLatency {
+    fn lower(self, other: DiskLatency) -> DiskLatency {
+        DiskLatency {
+            pending: self.pending.min(other.pending),
+            at_least: self.at_least.min(other.at_least),
+            at_most: self.at_most.min(other.at_most),
+        }
+    }
+}
+
+/// Measures the writes of one thread.
+#[derive(Debug, Default)]
+pub struct DiskTimer {
+    began: Option<Duration>,
+    /// Durations of the last two writes with a sync, and the end of the last one.
+    last: [Duration; 2],
+    synced: Duration,
+}
+
+impl DiskTimer {
+    /// Notes the start of a write.
+    pub fn begin(&mut self, now: Duration) {
+        self.began = Some(now);
+    }
+
+    /// Notes its end without a sync. Such a write does not show how fast the disk is.
+    pub fn cancel(&mut self) {
+        self.began = None;
+    }
+
+    /// Notes the end of its sync.
+    pub fn synced(&mut self, now: Duration) {
+        if let Some(began) = self.began.take() {
+            (self.last, self.synced) = ([now.saturating_sub(began), self.last[0]], now);
+        }
+    }
+
+    /// The latency at `now`.
+    #[must_use]
+    pub fn latency(&self, now: Duration) -> DiskLatency {
+        let pending = self.began.map_or(Duration::ZERO, |began| now.saturating_sub(began));
+        let [last, before] = self.last;
+        let shorter = if now < self.synced + MEMORY { last.min(before) } else { Duration::ZERO };
+        DiskLatency { pending, at_least: pending.max(shorter), at_most: pending.max(last).max(before) }
+    }
+}
+
+/// Measures the links from periodic pings.
+#[derive(Debug, Default)]
+pub struct LinkTimers {
+    /// Time of each member's last answer, and its round trip.
+    answers: BTreeMap<u64, (Duration, Duration)>,
+}
+
+impl LinkTimers {
+    /// The interval of pings at which the supervisor notices a bad link in time.
+    #[must_use]
+    pub fn interval(election_timeout: Duration) -> Duration {
+        election_timeout / 2
+    }
+
+    /// Notes the answer to a ping.
+    pub fn answered(&mut self, now: Duration, id: u64, round_trip: Duration) {
+        self.answers.insert(id, (now, round_trip));
+    }
+
+    /// Notes a new connection. It proves the link while an earlier ping still waits.
+    pub fn connected(&mut self, now: Duration, id: u64) {
+        self.answers.entry(id).or_default().0 = now;
+    }
+
+    /// The round trips to the members of `cluster`. The next ping follows an answer within `interval`.
+    #[must_use]
+    pub fn latencies(&self, now: Duration, interval: Duration, cluster: &Cluster) -> BTreeMap<u64, Duration> {
+        let of_members = self.answers.iter().filter(|(id, _)| cluster.member(**id).is_some());
+        of_members.map(|(id, (time, trip))| (*id, now.saturating_sub(*time + interval).max(*trip))).collect()
+    }
+}

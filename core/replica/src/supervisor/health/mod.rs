@@ -1,0 +1,236 @@
+//! Detects a gray failure of this member: it runs, but its disk or a link is much worse than those of its peers.
+//!
+//! A member probes its peers only while it has a symptom. If they serve well without it, it is sick. It then forwards its
+//! clients, and [`handover`] moves the leadership. Silence is no evidence, so nothing happens without a quorum. All times
+//! are multiples of the election timeout, which operators already adapt to their disks and networks.
+
+mod handover;
+mod history;
+mod latency;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use stanchion_condition::{Condition, Diversion, Sickness};
+
+use super::duty::{Context, Next, Task};
+use super::peers::PeerReport;
+use super::{Config, Job, Local, Outcome};
+use crate::membership::auto::round_limit;
+use handover::Handover;
+use history::{Best, History};
+pub use latency::{DiskLatency, DiskTimer, Latencies, LinkTimers};
+
+/// A latency is much worse than another one from this ratio on.
+const MUCH: u32 = 4;
+/// Checks per election timeout. Two in sequence must agree.
+const CHECKS: u32 = 4;
+/// Heartbeats per election timeout, by default. A sync that is shorter than their interval is never slow.
+const HEARTBEATS: u32 = 10;
+/// Election timeouts for which a verdict outlasts its evidence, and for which calls wait at a sick member that makes no progress.
+const PATIENCE: u32 = 2;
+
+/// The decisions that other duties use.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    /// The member has a symptom, so it needs the reports of its peers.
+    pub(super) needs_peers: bool,
+    pub(super) sick: Option<(Sickness, Diversion)>,
+    /// See [`Supervisor::pauses_appends`](super::Supervisor::pauses_appends).
+    pub(super) pauses_appends: bool,
+    /// The member has no priority before this time.
+    pub(super) unfit_until: Duration,
+}
+
+/// The disk that has not answered for half of a request's time. This needs no comparison, and causes no action.
+pub(super) fn hung_disk(local: &Local, config: &Config) -> Option<Sickness> {
+    let Latencies { log, database, .. } = local.latencies;
+    let disks = [(log, Sickness::HungLog), (database, Sickness::HungDatabase)];
+    disks.into_iter().find(|(disk, _)| disk.pending >= config.request_timeout / 2).map(|(_, it)| it)
+}
+
+/// A sound voter that has passed a read barrier.
+#[derive(Debug)]
+struct Witness {
+    id: u64,
+    leads: bool,
+    /// `None` if it runs etcd, or takes no part.
+    latencies: Option<Latencies>,
+    /// The own state since an election timeout before the probe.
+    own: Best,
+    /// This member has had no leader since the probe began.
+    is_alone: bool,
+}
+
+impl Witness {
+    /// Whether this member has the sickness, and the witness does not.
+    fn confirms(&self, sickness: Sickness, election: Duration) -> bool {
+        let Latencies { log, database, .. } = self.own.latencies;
+        match (sickness, &self.latencies) {
+            (Sickness::CutOff, _) => self.is_alone,
+            (Sickness::SlowLog | Sickness::HungLog, _) if log.at_least < election / HEARTBEATS => false,
+            (Sickness::HungDatabase, _) if database.pending < election => false,
+            (Sickness::SlowLog | Sickness::HungLog, Some(its)) => its.log.at_most < log.at_least / MUCH,
+            (Sickness::HungDatabase, Some(its)) => its.database.at_most < database.pending / MUCH,
+            (Sickness::SlowLog, None) => false,
+            (Sickness::HungLog, None) => self.own.is_stuck,
+            // etcd passes no barrier while it commits.
+            (Sickness::HungDatabase, None) => true,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    history: History,
+    /// The last check has had evidence of a sickness.
+    was_confirmed: bool,
+    /// Last time at which the peers have justified the verdict.
+    justified: Duration,
+    /// Last time at which the member was not sick, or has made progress.
+    progressed: Duration,
+    handover: Handover,
+}
+
+impl Task for Health {
+    fn begin(&mut self, cx: &mut Context<'_>) -> Next {
+        if cx.local.cluster.voters().count() < 3 || cx.local.is_learner(cx.id()) {
+            // No majority exists without this voter, and a learner has no clients.
+            (*self, cx.state.health) = Default::default();
+            return Next::Idle;
+        }
+        let election = cx.config.election_timeout;
+        self.history.add(cx.now, cx.local, cx.config.request_timeout + election);
+        let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
+        let (symptoms, mut witnesses) = (symptoms(cx, &own), self.witnesses(cx));
+        self.judge(cx, &own, &symptoms, &mut witnesses);
+        let has_bad_links = self.handover.check(cx, &own, &witnesses, self.was_confirmed);
+        let is_sick = cx.state.health.sick.is_some();
+        cx.state.health.needs_peers = is_sick || has_bad_links || !symptoms.is_empty();
+        if is_sick && symptoms.is_empty() {
+            // Clients return when the member has caught up.
+            return Next::Run(Job::Barrier(round_limit(election)));
+        }
+        pause(cx)
+    }
+
+    fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
+        if matches!(outcome, Outcome::Done) {
+            end_sickness(cx, "it has recovered");
+        }
+        pause(cx)
+    }
+}
+
+impl Health {
+    /// See [`Latencies::has_handed_over`].
+    pub(super) fn has_handed_over(&self, now: Duration) -> bool {
+        self.handover.is_recent(now)
+    }
+
+    fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {
+        let is_unfit = |it: &Condition| {
+            !it.serves_keys() || it.damage.is_some() || it.has_full_disk() || it.sickness.is_some()
+        };
+        let witness = |id: u64, url: &str, report: &PeerReport| {
+            let (asked, status) = (cx.state.peers.asked(url)?, report.status.as_ref());
+            Some(Witness {
+                id,
+                leads: status.is_some_and(|status| status.leads),
+                latencies: status.and_then(|status| status.latencies.clone()),
+                own: self.history.best(asked, cx.config.election_timeout)?,
+                is_alone: !self.history.best(asked, Duration::ZERO)?.had_leader,
+            })
+        };
+        let sound = cx.state.peers.current_voters(cx.now).filter(|(.., report)| !report.says(is_unfit));
+        sound.filter_map(|(voter, url, report)| witness(voter.id, url, report)).collect()
+    }
+
+    /// Updates the verdict. If the witnesses confirm a sickness, only those remain that do not have it.
+    fn judge(
+        &mut self,
+        cx: &mut Context<'_>,
+        own: &Best,
+        symptoms: &[Sickness],
+        witnesses: &mut Vec<Witness>,
+    ) {
+        let (now, local, election) = (cx.now, cx.local, cx.config.election_timeout);
+        // The barrier of one peer proves a majority with a leader.
+        let suffice =
+            |sickness, count| local.cluster.is_majority(count) || sickness == Sickness::CutOff && count > 0;
+        let confirming = |sickness| witnesses.iter().filter(|it| it.confirms(sickness, election)).count();
+        let confirmed = symptoms.iter().copied().find(|sickness| suffice(*sickness, confirming(*sickness)));
+        witnesses.retain(|it| confirmed.is_none_or(|sickness| it.confirms(sickness, election)));
+        let is_repeated = std::mem::replace(&mut self.was_confirmed, confirmed.is_some());
+        let before = cx.state.health.sick;
+        let Some(sickness) = confirmed.filter(|_| is_repeated).or(before.map(|(sickness, _)| sickness))
+        else {
+            self.progressed = now;
+            return;
+        };
+        let catches_up = symptoms.is_empty() && suffice(sickness, witnesses.len());
+        if confirmed.is_some() || catches_up {
+            self.justified = now;
+        } else if now >= self.justified + election * PATIENCE {
+            return end_sickness(cx, "the other members serve no better");
+        }
+        let pauses_appends = local.has_full_buffer && symptoms.contains(&Sickness::HungDatabase);
+        let waits = symptoms.iter().any(|it| matches!(it, Sickness::HungLog | Sickness::CutOff));
+        if !(waits || pauses_appends || own.is_stuck) {
+            self.progressed = now;
+        }
+        let present = before.and_then(|(_, diversion)| diversion.substitute);
+        let substitute = substitute(cx, sickness, witnesses, present);
+        let diversion = Diversion { substitute, is_blocked: now >= self.progressed + election * PATIENCE };
+        if before != Some((sickness, diversion)) {
+            let to = substitute.map(|id| format!("{id:x}"));
+            let (cause, ends_calls) = (sickness.name(), diversion.is_blocked);
+            tracing::warn!(cause, forwards_to = to, ends_calls, "this member is sick, and the others serve");
+        }
+        (cx.state.health.sick, cx.state.health.pauses_appends) =
+            (Some((sickness, diversion)), pauses_appends);
+    }
+}
+
+/// The possible sicknesses, the worst first.
+fn symptoms(cx: &Context<'_>, own: &Best) -> Vec<Sickness> {
+    let election = cx.config.election_timeout;
+    let is_slow = own.latencies.log.at_least >= election / HEARTBEATS;
+    let all = [
+        (is_slow && cx.local.latencies.log.pending >= election, Sickness::HungLog),
+        (own.latencies.database.pending >= election, Sickness::HungDatabase),
+        (cx.local.leadership.leader == 0, Sickness::CutOff),
+        (is_slow, Sickness::SlowLog),
+    ];
+    all.into_iter().filter_map(|(has, sickness)| has.then_some(sickness)).collect()
+}
+
+/// Chooses the member that executes the calls: the leader, because that adds no hop, or else the `present` one.
+fn substitute(
+    cx: &Context<'_>,
+    sickness: Sickness,
+    witnesses: &[Witness],
+    present: Option<u64>,
+) -> Option<u64> {
+    let own = &cx.local.latencies;
+    let limit = match (sickness, present) {
+        // A large response needs several round trips, which must cost less than the own disk.
+        (Sickness::SlowLog, None) => own.log.at_most / HEARTBEATS,
+        _ => cx.config.election_timeout,
+    };
+    let is_near = |id: &u64| own.links.get(id).is_some_and(|trip| *trip < limit);
+    let able = witnesses.iter().filter(|it| it.latencies.is_some() && is_near(&it.id));
+    let best = able.max_by_key(|it| (it.leads, Some(it.id) == present));
+    // No barrier passes during an election.
+    best.map(|it| it.id).or(present.filter(is_near))
+}
+
+fn end_sickness(cx: &mut Context<'_>, reason: &str) {
+    (cx.state.health.sick, cx.state.health.pauses_appends) = (None, false);
+    tracing::info!(reason, "this member serves its clients itself again");
+}
+
+fn pause(cx: &Context<'_>) -> Next {
+    Next::Sleep(cx.config.election_timeout / CHECKS)
+}

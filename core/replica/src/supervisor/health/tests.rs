@@ -1,0 +1,374 @@
+//! Runs the supervisors of a cluster on a model of its disks and links.
+
+use std::collections::BTreeMap;
+
+use stanchion_raft::Role;
+
+use super::*;
+use crate::boot::Identity;
+use crate::consensus::Leadership;
+use crate::membership::{Cluster, Member};
+use crate::supervisor::{Action, Database, Memory, PeerStatus, Supervisor};
+use crate::version::Version;
+
+const NEVER: Duration = Duration::from_secs(1 << 20);
+const STEP: Duration = ms(10);
+const PING: Duration = ms(500);
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// A disk that always has work.
+#[derive(Default)]
+struct BusyDisk {
+    takes: Duration,
+    began: Duration,
+    timer: DiskTimer,
+}
+
+impl BusyDisk {
+    fn step(&mut self, now: Duration) {
+        if now >= self.began + self.takes {
+            self.timer.synced(now);
+            self.timer.begin(now);
+            self.began = now;
+        }
+    }
+}
+
+struct Machine {
+    supervisor: Supervisor,
+    log: BusyDisk,
+    database: BusyDisk,
+    links: LinkTimers,
+    /// Start of the ping to each peer that is under way.
+    pings: BTreeMap<u64, Duration>,
+    probes: Vec<(Duration, String, Option<PeerReport>)>,
+    runs_etcd: bool,
+    has_full_buffer: bool,
+}
+
+/// Members with ids from 1 on. The first one leads.
+struct Model {
+    now: Duration,
+    cluster: Cluster,
+    machines: BTreeMap<u64, Machine>,
+    trips: BTreeMap<[u64; 2], Duration>,
+    leader: u64,
+    /// Traffic of each member, in bytes per millisecond.
+    traffic: u64,
+    transfers: Vec<Duration>,
+    probes: usize,
+    has_diverted: bool,
+}
+
+impl Model {
+    fn new(voters: u64) -> Model {
+        Model::with(voters, true)
+    }
+
+    fn with(voters: u64, avoids_sick_members: bool) -> Model {
+        let member = |id: u64| Member { id, peer_urls: vec![id.to_string()], ..Member::default() };
+        let machine = |member_id| {
+            let config = Config { avoids_sick_members, ..Config::new(Version { major: 3, minor: 7 }) };
+            let identity = Identity { member_id, cluster_id: 9 };
+            let mut supervisor = Supervisor::new(Duration::ZERO, identity, config, Memory::default());
+            supervisor.handle_published();
+            let (log, database, links, pings, probes) = Default::default();
+            Machine {
+                supervisor,
+                log,
+                database,
+                links,
+                pings,
+                probes,
+                runs_etcd: false,
+                has_full_buffer: false,
+            }
+        };
+        let mut model = Model {
+            now: Duration::ZERO,
+            cluster: Cluster::new((1..=voters).map(member), []),
+            machines: (1..=voters).map(|id| (id, machine(id))).collect(),
+            trips: BTreeMap::new(),
+            leader: 1,
+            traffic: 0,
+            transfers: Vec::new(),
+            probes: 0,
+            has_diverted: false,
+        };
+        model.run(3_000);
+        assert_eq!(model.probes, 0, "sound members send no probes");
+        model
+    }
+
+    fn machine(&mut self, id: u64) -> &mut Machine {
+        self.machines.get_mut(&id).unwrap()
+    }
+
+    fn trip(&self, a: u64, b: u64) -> Duration {
+        self.trips.get(&[a.min(b), a.max(b)]).copied().unwrap_or_default()
+    }
+
+    fn set_links(&mut self, links: &[[u64; 2]], trip: Duration) {
+        self.trips.extend(links.iter().map(|link| (*link, trip)));
+    }
+
+    fn local(&self, id: u64) -> Local {
+        let (machine, now) = (&self.machines[&id], self.now);
+        let reached = |from| self.machines.keys().copied().filter(move |to| self.trip(from, *to) < NEVER);
+        let has_leader =
+            self.trip(id, self.leader) < NEVER && self.cluster.is_majority(reached(self.leader).count());
+        let stored = |machine: &Machine| machine.log.began.as_millis() as u64;
+        let mut logs: Vec<u64> = self.machines.values().map(stored).collect();
+        logs.sort_unstable();
+        Local {
+            cluster: self.cluster.clone(),
+            leadership: Leadership {
+                leader: if has_leader { self.leader } else { 0 },
+                role: if has_leader && id == self.leader { Role::Leader } else { Role::Follower },
+                term: self.transfers.len() as u64,
+                ..Leadership::default()
+            },
+            connected: reached(id).collect(),
+            database: Database { is_verified: true, ..Database::default() },
+            latencies: Latencies {
+                log: machine.log.timer.latency(now),
+                database: machine.database.timer.latency(now),
+                links: machine.links.latencies(now, PING, &self.cluster),
+                has_handed_over: false,
+            },
+            committed: logs[logs.len() / 2],
+            applied: stored(machine).min(logs[logs.len() / 2]),
+            has_full_buffer: machine.has_full_buffer,
+            sent_bytes: self.traffic * now.as_millis() as u64,
+            ..Local::default()
+        }
+    }
+
+    fn condition(&self, id: u64) -> Condition {
+        self.machines[&id].supervisor.condition(&self.local(id))
+    }
+
+    /// The sickness, the substitute, and whether the member is blocked.
+    fn verdict(&self, id: u64) -> Option<(Sickness, Option<u64>, bool)> {
+        let Condition { sickness, diversion, .. } = self.condition(id);
+        diversion.map(|it| (sickness.unwrap(), it.substitute, it.is_blocked))
+    }
+
+    fn probe(&mut self, from: u64, url: String) {
+        let to = url.parse().unwrap();
+        let (peer, condition) = (&self.machines[&to], self.condition(to));
+        let latencies = peer.supervisor.latencies(self.now, &self.local(to));
+        let takes = self.trip(from, to) * 2 + self.trip(to, self.leader);
+        let report = PeerReport {
+            is_current: !condition.lacks_leader,
+            cluster_id: 9,
+            members: self.cluster.clone(),
+            status: (!peer.runs_etcd).then_some(PeerStatus {
+                member_id: to,
+                leads: to == self.leader,
+                condition,
+                latencies,
+            }),
+        };
+        let answer = (self.now + takes.min(ms(7_000)), url, (takes < NEVER).then_some(report));
+        self.machine(from).probes.push(answer);
+        self.probes += 1;
+    }
+
+    fn step(&mut self, id: u64) {
+        let now = self.now;
+        for peer in (1..=self.machines.len() as u64).filter(|peer| *peer != id) {
+            let (trip, machine) = (self.trip(id, peer), self.machine(id));
+            if (now + ms(170 * id)).as_millis().is_multiple_of(PING.as_millis()) {
+                machine.pings.entry(peer).or_insert(now);
+            }
+            if let Some(began) = machine.pings.get(&peer).copied().filter(|began| now >= *began + trip) {
+                machine.pings.remove(&peer);
+                machine.links.answered(now, peer, now - began);
+            }
+        }
+        self.machine(id).log.step(now);
+        self.machine(id).database.step(now);
+        let (local, machine) = (self.local(id), self.machine(id));
+        if machine.runs_etcd {
+            return;
+        }
+        for (_, url, report) in machine.probes.extract_if(.., |(due, ..)| *due <= now) {
+            machine.supervisor.handle_report(now, &local, &url, report);
+        }
+        machine.supervisor.handle_tick(now, &local);
+        while let Some(action) = self.machine(id).supervisor.poll_action() {
+            match action {
+                Action::Probe(url) => self.probe(id, url),
+                Action::Run(duty, Job::Barrier(_)) => {
+                    self.machine(id).supervisor.handle_outcome(now, &local, duty, Outcome::Done)
+                }
+                Action::TransferLeader(to) => {
+                    self.leader = to;
+                    self.transfers.push(now);
+                }
+                action => panic!("{action:?}"),
+            }
+        }
+        self.has_diverted |= self.machines[&id].supervisor.condition(&local).diversion.is_some();
+    }
+
+    fn run(&mut self, millis: u64) {
+        let end = self.now + ms(millis);
+        while self.now < end {
+            self.now += STEP;
+            (1..=self.machines.len() as u64).for_each(|id| self.step(id));
+        }
+    }
+
+    #[track_caller]
+    fn assert_no_action(&self) {
+        assert_eq!((self.has_diverted, &self.transfers[..]), (false, &[][..]));
+    }
+}
+
+#[test]
+fn a_follower_whose_log_hangs_forwards_then_ends_its_calls_and_returns() {
+    let mut model = Model::new(3);
+    model.machine(2).log.takes = NEVER;
+    model.run(2_200);
+    assert_eq!(model.verdict(2), Some((Sickness::HungLog, Some(1), false)));
+    model.run(2_000);
+    assert_eq!(model.verdict(2), Some((Sickness::HungLog, Some(1), true)));
+    assert_eq!((model.verdict(1), model.verdict(3), model.leader), (None, None, 1));
+    model.machine(2).log.takes = STEP;
+    model.run(1_000);
+    assert_eq!(model.condition(2), Condition::default());
+}
+
+#[test]
+fn a_leader_with_a_slow_log_hands_over_and_stays_ready() {
+    for voters in [3, 5] {
+        let mut model = Model::new(voters);
+        model.machine(1).log.takes = ms(300);
+        model.run(4_000);
+        assert_eq!(model.transfers.len(), 1);
+        model.run(10_000);
+        assert_eq!(model.verdict(1), Some((Sickness::SlowLog, Some(model.leader), false)));
+        assert_eq!(model.condition(1).unready_for(), None);
+    }
+}
+
+#[test]
+fn a_slow_log_is_better_than_a_long_tunnel() {
+    let mut model = Model::new(3);
+    model.set_links(&[[1, 2], [1, 3], [2, 3]], ms(100));
+    model.machine(2).log.takes = ms(300);
+    model.run(5_000);
+    assert_eq!(model.verdict(2), Some((Sickness::SlowLog, None, false)));
+}
+
+#[test]
+fn a_hung_database_pauses_the_appends_only_while_the_majority_does_not_need_them() {
+    let mut model = Model::new(3);
+    model.machine(1).database.takes = NEVER;
+    model.run(4_000);
+    assert_eq!((model.leader, model.condition(1).unready_for()), (3, Some(Sickness::HungDatabase)));
+    assert!(!model.machine(1).supervisor.pauses_appends());
+    model.machine(1).has_full_buffer = true;
+    model.run(300);
+    assert!(model.machine(1).supervisor.pauses_appends());
+    model.set_links(&[[1, 2], [2, 3]], NEVER);
+    model.run(4_500);
+    assert_eq!((model.verdict(1), model.machine(1).supervisor.pauses_appends()), (None, false));
+    assert_eq!(model.condition(1).sickness, Some(Sickness::HungDatabase));
+}
+
+#[test]
+fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
+    let mut model = Model::new(3);
+    model.set_links(&[[1, 2]], NEVER);
+    model.run(1_000);
+    assert_eq!(model.verdict(2), Some((Sickness::CutOff, Some(3), false)));
+    model.run(3_500);
+    assert_eq!(model.leader, 3);
+    model.run(70_000);
+    assert_eq!((model.transfers.len(), model.verdict(2)), (1, None));
+}
+
+#[test]
+fn a_distant_leader_hands_over_unless_its_own_traffic_may_fill_the_link() {
+    for (traffic, transfers) in [(10, 1), (10_000, 0)] {
+        let mut model = Model { traffic, ..Model::new(3) };
+        model.set_links(&[[1, 2], [1, 3]], ms(600));
+        model.run(4_500);
+        assert_eq!((model.transfers.len(), model.has_diverted), (transfers, false));
+    }
+}
+
+#[test]
+fn a_fault_of_all_members_causes_no_action() {
+    let faults: [fn(&mut Model, Duration); 3] = [
+        |model, time| model.machines.values_mut().for_each(|it| it.log.takes = time),
+        |model, time| model.machines.values_mut().for_each(|it| it.database.takes = time),
+        |model, time| model.set_links(&[[1, 2], [1, 3], [2, 3]], time),
+    ];
+    for (fault, time) in
+        faults.into_iter().flat_map(|fault| [ms(300), ms(950), NEVER].map(|time| (fault, time)))
+    {
+        let mut model = Model::new(3);
+        for lasts in [1_310, 2_430, 8_070] {
+            fault(&mut model, time);
+            model.run(lasts);
+            fault(&mut model, STEP);
+            model.run(3_000);
+        }
+        model.assert_no_action();
+    }
+}
+
+#[test]
+fn a_member_that_the_majority_needs_is_not_sick() {
+    let mut model = Model::new(3);
+    model.set_links(&[[1, 3], [2, 3]], NEVER);
+    model.machine(1).log.takes = ms(300);
+    model.run(10_000);
+    model.machine(2).log.takes = ms(300);
+    model.set_links(&[[1, 3], [2, 3]], STEP);
+    model.run(10_000);
+    model.assert_no_action();
+}
+
+#[test]
+fn a_cause_that_follows_the_leader_moves_it_once_a_minute() {
+    let mut model = Model::new(3);
+    for _ in 0..130 {
+        let leader = model.leader;
+        model
+            .machines
+            .iter_mut()
+            .for_each(|(id, it)| it.log.takes = if *id == leader { ms(300) } else { STEP });
+        model.run(1_000);
+    }
+    assert_eq!(model.transfers.len(), 3);
+    assert!(model.transfers.windows(2).all(|pair| pair[1] - pair[0] >= ms(60_000)));
+}
+
+#[test]
+fn next_to_etcd_only_a_hang_counts_and_calls_are_refused() {
+    let mut model = Model::new(3);
+    (model.machine(1).runs_etcd, model.machine(3).runs_etcd) = (true, true);
+    model.machine(2).log.takes = ms(300);
+    model.run(5_000);
+    model.assert_no_action();
+    model.machine(2).log.takes = NEVER;
+    model.run(4_500);
+    assert_eq!(model.verdict(2), Some((Sickness::HungLog, None, true)));
+}
+
+#[test]
+fn without_the_flag_a_hung_disk_is_only_named() {
+    let mut model = Model::with(3, false);
+    model.machine(1).database.takes = NEVER;
+    model.run(5_000);
+    model.assert_no_action();
+    assert_eq!((model.probes, model.condition(1).sickness), (0, Some(Sickness::HungDatabase)));
+}
