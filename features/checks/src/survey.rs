@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Error};
-use stanchion_member::condition::{self, Condition};
+use stanchion_member::condition::{self, Condition, Sickness};
 use stanchion_replica::membership;
 use stanchion_replica::space::disk::FreeSpace;
 use tokio::task::JoinSet;
 
 use crate::flows::{self, Flows};
 use crate::metrics::Metrics;
+use crate::rules::sickness_fact;
 use crate::waits::waits;
 
 /// Time limit for the response of one member.
@@ -62,6 +63,8 @@ pub enum Silence {
     OnlyVotes,
     /// The process is no member yet. The text names what it waits for.
     Waits(String),
+    /// The member's metrics show this sickness. It may not know the token of a recent login.
+    Sick(Sickness),
     /// A reason without a remedy of its own.
     Other(&'static str),
 }
@@ -75,6 +78,7 @@ impl fmt::Display for Silence {
             Silence::Unlisted(id) => write!(f, "belongs to {id:x}, which is no longer a member"),
             Silence::OnlyVotes => f.write_str("the member has found its database damaged, and only votes"),
             Silence::Waits(awaited) => write!(f, "the process runs, and waits for {awaited}"),
+            Silence::Sick(sickness) => write!(f, "the member {}", sickness_fact(*sickness)),
             Silence::Other(reason) => f.write_str(reason),
         }
     }
@@ -235,6 +239,15 @@ impl Seen {
         self.answer.as_ref().is_ok_and(|answer| answer.space() == FreeSpace::Full)
     }
 
+    /// Returns the sickness that the member reports.
+    pub fn sickness(&self) -> Option<Sickness> {
+        match &self.answer {
+            Ok(answer) => answer.condition().sickness,
+            Err(Silence::Sick(sickness)) => Some(*sickness),
+            Err(_) => None,
+        }
+    }
+
     /// Returns the metrics, if they could be read.
     pub fn metrics(&self) -> Option<&Metrics> {
         self.answer.as_ref().ok()?.metrics.as_ref().ok()
@@ -346,9 +359,9 @@ impl Survey {
             asked.spawn(async move {
                 let answer = match client {
                     Ok(client) => ask_one(&endpoint, &client).await,
-                    Err(error) => Err(error),
+                    Err(error) => Err(Silence::Failed(error)),
                 };
-                let answer = answer.map_err(Silence::Failed).and_then(|answer| match answer.cluster_id() {
+                let answer = answer.and_then(|answer| match answer.cluster_id() {
                     id if id == cluster_id => Ok(answer),
                     _ if condition::standby_lag(&answer.status).is_some() => {
                         Err(Silence::Other("it is a standby"))
@@ -399,9 +412,16 @@ impl Lists {
     }
 }
 
-async fn ask_one(endpoint: &str, client: &Client) -> Result<Answer, Error> {
-    let status = client.call(&StatusRequest {}).await?;
-    let metrics = Metrics::fetch(client, endpoint, REQUEST_TIMEOUT).await;
+async fn ask_one(endpoint: &str, client: &Client) -> Result<Answer, Silence> {
+    let (status, metrics) =
+        tokio::join!(client.call(&StatusRequest {}), Metrics::fetch(client, endpoint, REQUEST_TIMEOUT));
+    let shows = |sickness: &Sickness| {
+        let mut causes = metrics.iter().flat_map(|it| it.by_label("stanchion_member_condition", "cause"));
+        causes.any(|(cause, _)| cause == sickness.name())
+    };
+    let status = status.map_err(|error| {
+        Sickness::ALL.into_iter().find(shows).map_or(Silence::Failed(error), Silence::Sick)
+    })?;
     Ok(Answer { endpoint: endpoint.to_owned(), status, metrics })
 }
 

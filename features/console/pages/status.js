@@ -26,6 +26,9 @@ export function condition(member, cluster) {
   if (reports(member, "damaged-log")) return { level: "warning", text: "Damaged log" };
   if (reports(member, "covered")) return { level: "warning", text: "Files covered" };
   if (hasFullDisk(member)) return { level: "bad", text: "Disk full" };
+  if (reports(member, "hung-log", "hung-database")) return { level: "bad", text: "Disk hangs" };
+  if (reports(member, "cut-off")) return { level: "bad", text: "Cut off" };
+  if (reports(member, "slow-log")) return { level: "warning", text: "Slow disk" };
   if (member.is_leader) return { level: "accent", text: "Leader" };
   if (!cluster.leader) return { level: "warning", text: "No leader" };
   return { level: member.lag > BEHIND ? "warning" : "good", text: member.is_learner ? "Learner" : "Follower" };
@@ -49,6 +52,10 @@ export function assess(cluster) {
   const lost = voters.filter((member) => !member.is_connected);
   const spare = voters.length - lost.length - majority;
   const without = lost.length ? `${names(lost)} ${lost.length === 1 ? "is" : "are"} not connected. ` : "";
+  const hung = cluster.members.filter((member) => reports(member, "hung-log", "hung-database"));
+  if (hung.length) return { level: "bad", text: `The disk of ${names(hung)} does not answer. ${without}`.trim() };
+  const cutOff = cluster.members.filter((member) => reports(member, "cut-off"));
+  if (cutOff.length) return { level: "bad", text: `The cluster has a leader, which ${names(cutOff)} cannot reach.` };
   if (!cluster.leader) {
     return { level: "bad", text: `The cluster has no leader, so writes wait. ${without}${majority} of ${voters.length} members are needed.` };
   }

@@ -44,6 +44,7 @@ pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
         Silence::Unlisted(_) => Some("stop its process, and remove it from --endpoints"),
         Silence::Failed(Error::Invalid(text)) if text == IS_PROXY => Some("name a member in --endpoints"),
         Silence::Failed(error) => remedy_of_reason(error.diagnosis()?),
+        Silence::Sick(_) => Some("use another endpoint; the member returns by itself"),
         Silence::Other(_) => None,
     }
 }

@@ -76,6 +76,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             // A member with wrong data must not be promoted.
             Ok(_) if data.is_some_and(|data| data.damaged().contains(&seen.member.id)) => {}
             Ok(answer) => findings.extend(progress(seen, answer, committed, is_on_trial(cluster, seen))),
+            Err(Silence::Sick(_)) => {}
             // It may run in the other cluster, so neither a start nor a removal helps.
             Err(_) if yields || second.contains(&seen.name()) => {}
             Err(reason) if cluster.runs(seen) => findings.push(Finding::new(
@@ -246,7 +247,7 @@ fn urls(seen: &Seen, spans_machines: bool) -> Vec<Finding> {
 fn progress(seen: &Seen, answer: &Answer, committed: Option<u64>, is_on_trial: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let status = &answer.status;
-    if status.leader == 0 {
+    if status.leader == 0 && seen.sickness().is_none() {
         findings.push(Finding::new(
             Severity::Error,
             "no-leader",

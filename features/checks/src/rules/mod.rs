@@ -10,6 +10,7 @@ mod directory;
 pub mod finding;
 mod measurements;
 mod membership;
+mod sickness;
 mod standpoint;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use self::access::wants_user;
 pub use self::connection::remedy as connection_remedy;
 pub use self::directory::Directory;
 use self::finding::{Finding, Severity};
+pub use self::sickness::sickness_fact;
 pub use self::standpoint::Standpoint;
 use crate::damage::Damage;
 use crate::data::Data;
@@ -58,6 +60,7 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
     let mut findings = membership::check(&cluster, data.as_ref());
     findings.extend(alarms::check(&cluster, data.as_ref()));
+    findings.extend(sickness::check(&cluster));
     findings.extend(measurements::check(&cluster, now));
     findings.extend(clients::check(&flows));
     findings.extend(backup::check(&cluster));

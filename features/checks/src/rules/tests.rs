@@ -58,8 +58,13 @@ fn measure(cluster: &mut Cluster, index: usize, text: &str) {
 }
 
 fn check(cluster: &Cluster) -> Vec<Finding> {
-    [membership::check(cluster, None), alarms::check(cluster, None), measurements::check(cluster, NOW)]
-        .concat()
+    [
+        membership::check(cluster, None),
+        alarms::check(cluster, None),
+        measurements::check(cluster, NOW),
+        super::sickness::check(cluster),
+    ]
+    .concat()
 }
 
 /// Returns the remedies for a cluster whose first members have these hashes, while an alarm blames the member 2.
@@ -122,6 +127,29 @@ fn a_damaged_member_is_not_replaced_while_members_differ() {
         seen.answer.as_mut().unwrap().status.errors = condition::to_errors(&condition);
     }
     assert!(super::damage::check(&cluster)[0].remedy.contains("Members with different data"));
+}
+
+#[test]
+fn a_bad_disk_or_link_is_named_with_its_member() {
+    use stanchion_member::condition::{Sickness, sickness_text};
+    expect(Severity::Warning, "sick", "m2: the member syncs its log much more slowly", |cluster| {
+        status(cluster, 1).errors = vec![sickness_text(Sickness::SlowLog).to_owned()];
+    });
+    expect(Severity::Error, "sick", "m3: the member waits for the disk of its log", |cluster| {
+        cluster.members[2].answer = Err(Silence::Sick(Sickness::HungLog));
+    });
+    let links = |cluster: &mut Cluster, latency: fn(usize, usize) -> f64| {
+        for from in 1..=3 {
+            let line = |to| format!("stanchion_peer_latency_seconds{{To=\"{to}\"}} {}\n", latency(from, to));
+            measure(cluster, from - 1, &(1..=3).filter(|to| *to != from).map(line).collect::<String>());
+        }
+    };
+    expect(Severity::Warning, "cut-link", "m1: the member gets no answer from m3", |cluster| {
+        links(cluster, |from, to| if (from, to) == (1, 3) { 2.5 } else { 0.3 });
+    });
+    expect(Severity::Warning, "slow-peer", "m1: the member is 600 ms away", |cluster| {
+        links(cluster, |from, to| if from.min(to) == 1 { 0.6 } else { 0.002 });
+    });
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The `status` command: tells on one screen whether the cluster is safe.
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
@@ -9,6 +9,7 @@ use stanchion_checks::survey::{Cluster, Seen, Silence, Survey};
 use stanchion_checks::{rules, waits};
 use stanchion_client::Client;
 use stanchion_client::proto::{AlarmType, MemberListRequest};
+use stanchion_member::condition::Sickness;
 use stanchion_replica::membership::auto::Wait;
 use stanchion_replica::space::disk::FreeSpace;
 
@@ -83,7 +84,7 @@ struct Report {
     #[serde(skip)]
     may_fail_at_best: usize,
     voters: usize,
-    /// Voting members that are down, or do not know the leader.
+    /// Voting members that are down, do not know the leader, or cannot write their log.
     failed: Vec<String>,
     /// Voting members that do not answer here, but are connected to the others or needed for the proven majority.
     not_reached: Vec<String>,
@@ -125,13 +126,21 @@ struct Line {
     disk_free_bytes: Option<u64>,
     #[serde(skip)]
     space: FreeSpace,
+    /// `slow-log`, `hung-log`, `hung-database` or `cut-off`.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "sickness_name")]
+    sickness: Option<Sickness>,
     /// Reason why the member does not answer.
     error: Option<String>,
 }
 
+fn sickness_name<S: Serializer>(sickness: &Option<Sickness>, serializer: S) -> Result<S::Ok, S::Error> {
+    sickness.map(Sickness::name).serialize(serializer)
+}
+
 impl Line {
     fn new(cluster: &Cluster, seen: &Seen) -> Line {
-        let line = Line { name: seen.name(), role: seen.role(), ..Line::default() };
+        let line =
+            Line { name: seen.name(), role: seen.role(), sickness: seen.sickness(), ..Line::default() };
         match &seen.answer {
             Ok(answer) => Line {
                 version: answer.status.version.clone(),
@@ -169,15 +178,24 @@ impl Report {
             votes.filter(|(_, line)| is_meant(line)).map(|(_, line)| line.name.clone()).collect()
         };
         let leader = cluster.answers().map(|(_, answer)| answer.status.leader).find(|id| *id != 0);
-        let fails = |line: &Line| line.role == "down" || line.role == "no leader" && leader.is_some();
+        let is_out = |line: &Line| matches!(line.sickness, Some(Sickness::HungLog | Sickness::CutOff));
+        let fails =
+            |line: &Line| line.role == "down" || line.role == "no leader" && leader.is_some() || is_out(line);
+        // A member whose log hangs still answers heartbeats, and stores no write.
+        let has_quorum =
+            has_quorum && (names(&is_out).is_empty() || voters - names(&fails).len() >= majority);
         let with_space = names(&|line| !fails(line) && line.space != FreeSpace::Full).len();
         // A damaged member votes, but may not survive a restart.
         let damage = Damage::of(cluster);
-        let is_sound = |line: &Line| damage.iter().all(|it| it.is_repaired || it.member != line.name);
+        let is_sound = |line: &Line| {
+            line.sickness != Some(Sickness::HungDatabase)
+                && damage.iter().all(|it| it.is_repaired || it.member != line.name)
+        };
         let sound = names(&|line| !fails(line) && line.space != FreeSpace::Full && is_sound(line)).len();
         let alarms = cluster.alarms();
         let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
-        let not_reached = names(&|line| matches!(line.role, "connected" | "unknown"));
+        let not_reached =
+            names(&|line| matches!(line.role, "connected" | "unknown") && line.sickness.is_none());
         let mut answers = cluster.answers().filter(|(seen, _)| !seen.member.is_learner);
         let refuses_keys =
             not_reached.is_empty() && answers.all(|(_, answer)| answer.condition().refuses_keys());
@@ -220,6 +238,8 @@ impl Report {
             details.push(format!("all {} voting members answer", self.voters));
         }
         details.extend(self.disks());
+        let sick = self.members.iter().filter_map(|line| Some((&line.name, line.sickness?)));
+        details.extend(sick.map(|(name, sickness)| format!("{name} {}", rules::sickness_fact(sickness))));
         details.join("; ")
     }
 

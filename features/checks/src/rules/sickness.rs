@@ -1,0 +1,70 @@
+//! Checks for members that run with a bad disk or link now. The checks in `measurements` look at the time since the start.
+
+use stanchion_member::condition::Sickness;
+
+use super::finding::{Finding, Severity};
+use crate::survey::{Cluster, Seen};
+
+/// Latency of a link, in seconds, from which its member is distant: a quarter of the default election timeout.
+const DISTANT: f64 = 0.25;
+/// Latency from which a link counts as cut.
+const CUT: f64 = 2.0;
+const CHECK_LINK: &str = "check port 2380 between the machines, in both directions: nc -zv HOST 2380";
+
+/// Describes a sickness, as the end of a sentence about the member.
+pub fn sickness_fact(sickness: Sickness) -> &'static str {
+    match sickness {
+        Sickness::SlowLog => "syncs its log much more slowly than the others",
+        Sickness::HungLog => "waits for the disk of its log, which does not answer",
+        Sickness::HungDatabase => "waits for the disk of its database, which does not answer",
+        Sickness::CutOff => "does not reach the leader that the others have",
+    }
+}
+
+pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
+    let of_member = |seen| sick(seen).into_iter().chain(distant(cluster, seen)).chain(cut(cluster, seen));
+    cluster.members.iter().flat_map(of_member).collect()
+}
+
+fn sick(seen: &Seen) -> Option<Finding> {
+    let sickness = seen.sickness()?;
+    let severity = if sickness == Sickness::SlowLog { Severity::Warning } else { Severity::Error };
+    let remedy = match sickness {
+        Sickness::CutOff => CHECK_LINK,
+        _ => "check that disk on its machine (iostat -x 1, dmesg); the member returns by itself",
+    };
+    Some(Finding::new(
+        severity,
+        "sick",
+        seen.name(),
+        format!("the member {}", sickness_fact(sickness)),
+        remedy,
+    ))
+}
+
+/// The latencies from a member to the others that answer here, in seconds.
+fn links<'a>(cluster: &'a Cluster, from: &'a Seen) -> impl Iterator<Item = (&'a Seen, f64)> {
+    cluster.answers().filter_map(|(to, _)| {
+        let mut all = from.metrics()?.by_label("stanchion_peer_latency_seconds", "To");
+        all.find(|(id, _)| u64::from_str_radix(id, 16) == Ok(to.member.id)).map(|(_, time)| (to, time))
+    })
+}
+
+fn distant(cluster: &Cluster, seen: &Seen) -> Option<Finding> {
+    let nearest = |seen| links(cluster, seen).map(|(_, time)| time).min_by(f64::total_cmp);
+    let (own, best) = (nearest(seen)?, cluster.members.iter().filter_map(nearest).min_by(f64::total_cmp)?);
+    ((DISTANT..CUT).contains(&own) && best < own / 4.0).then(|| {
+        let fact = format!("the member is {:.0} ms away from the others, and its clients wait as long", own * 1e3);
+        let remedy = "measure the network of its machine (ping HOST); until then, remove it from the endpoints of clients";
+        Finding::new(Severity::Warning, "slow-peer", seen.name(), fact, remedy)
+    })
+}
+
+fn cut(cluster: &Cluster, seen: &Seen) -> Option<Finding> {
+    let lost: Vec<u64> =
+        links(cluster, seen).filter(|(_, time)| *time >= CUT).map(|(to, _)| to.member.id).collect();
+    (!lost.is_empty()).then(|| {
+        let fact = format!("the member gets no answer from {} on the peer port", cluster.names(&lost));
+        Finding::new(Severity::Warning, "cut-link", seen.name(), fact, CHECK_LINK)
+    })
+}
