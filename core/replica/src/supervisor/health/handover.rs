@@ -103,15 +103,19 @@ fn peer_has_handed_over(cx: &Context<'_>) -> bool {
 /// The best of the witnesses that would be a better leader.
 fn successor(cx: &Context<'_>, witnesses: &[Witness], has_bad_disk: bool) -> Option<(u64, Cause)> {
     let (cluster, election) = (&cx.local.cluster, cx.config.election_timeout);
+    let mut known = witnesses.iter().filter_map(|witness| witness.latencies.as_ref());
+    let has_cut_follower =
+        known.any(|its| its.reach(cluster, election) < cx.local.latencies.reach(cluster, election));
     let ranked = witnesses.iter().filter_map(|witness| {
         let Some(its) = &witness.latencies else {
-            return has_bad_disk.then_some((None, witness.id, Cause::Disk));
+            return (has_bad_disk && !has_cut_follower).then_some((None, witness.id, Cause::Disk));
         };
         let own = &witness.own.latencies;
         let (reach, distance) = (its.reach(cluster, election), its.to_majority(cluster));
         let cause = match () {
+            // The clients of a voter without a leader would pay more than those of this member, which forwards them.
+            () if reach < own.reach(cluster, election) && !cx.state.health.pauses_appends => return None,
             () if has_bad_disk => Cause::Disk,
-            () if reach < own.reach(cluster, election) => return None,
             () if is_far(cx, &witness.own) && distance < own.to_majority(cluster) / MUCH => Cause::Distance,
             () if witness.own.send_rate < BUSY_LINK || is_disconnected(cx) => {
                 // Only a link that clearly works counts against one that clearly does not.

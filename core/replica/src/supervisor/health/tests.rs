@@ -295,6 +295,15 @@ fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
 }
 
 #[test]
+fn a_sick_leader_stays_if_each_successor_would_cut_off_a_voter() {
+    let mut model = Model::new(3);
+    model.set_links(&[[2, 3]], NEVER);
+    model.machine(1).database.takes = NEVER;
+    model.run(10_000);
+    assert_eq!((model.leader, model.verdict(1)), (1, Some((Sickness::HungDatabase, Some(3), false))));
+}
+
+#[test]
 fn a_distant_leader_hands_over_unless_its_own_traffic_may_fill_the_link() {
     for (traffic, transfers) in [(10, 1), (10_000, 0)] {
         let mut model = Model { traffic, ..Model::new(3) };
