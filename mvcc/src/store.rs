@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use stanchion_disk::Disk;
+use stanchion_disk::{Disk, anchor};
 use stanchion_sync::{CheckedMutex, Mutex, RwLock};
 
 use crate::buffer::{Buffer, RowArena};
@@ -218,6 +218,7 @@ impl Store {
             Checkpoints::check_path(checkpoint, path)?;
         }
         let file = File::open(disk.clone(), path, &file_options)?;
+        let disk = anchor(disk, options.checkpoint.as_deref().unwrap_or(path));
         let image = Arc::new(file.image()?);
         let opening = settings.checksums.as_ref().map(|_| Opening::begin(&image)).transpose()?;
         let mut rows = RowImage { image, frozen: None, active: Arc::new(Buffer::new(i64::MAX)) };

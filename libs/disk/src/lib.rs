@@ -23,6 +23,7 @@
 //! After a failed sync, the state of all bytes written since the last successful sync is unknown. The kernel may have
 //! dropped the dirty pages and may report success the next time. Therefore the caller must stop using the file.
 
+mod anchored;
 mod deprecated;
 mod map;
 mod platform;
@@ -35,6 +36,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use anchored::anchor;
 #[expect(deprecated, reason = "released functions stay")]
 pub use deprecated::{has_wakeup_preemption, set_time_slices, set_wakeup_preemption, shorten_time_slices};
 pub use map::Map;
@@ -193,7 +195,14 @@ pub trait Disk: fmt::Debug + Send + Sync {
         Ok(false)
     }
 
-    /// Creates a directory and its missing parents. Syncs the parent of each new directory.
+    /// Returns this disk with relative paths that always start at the present working directory; see [`anchor`]. The default,
+    /// `None`, suits disks whose working directory cannot change.
+    fn anchored(&self) -> Option<Arc<dyn Disk>> {
+        None
+    }
+
+    /// Creates a directory and its missing parents. Syncs the parent of each new directory. The directories of a failed or
+    /// interrupted call are not new to the next one, so they need [`Disk::sync_ancestors`].
     ///
     /// # Errors
     /// Those of [`Disk::create_dir`]; [`io::ErrorKind::AlreadyExists`] only if the path is a file.
@@ -202,6 +211,8 @@ pub trait Disk: fmt::Debug + Send + Sync {
         if path.as_os_str().is_empty() {
             return Ok(());
         }
+        // This drops a final `/.`, with which no directory can be created.
+        let path = path.components().as_path();
         if self.exists(path)? {
             let is_dir = self.metadata(path)?.is_dir;
             return if is_dir { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) };

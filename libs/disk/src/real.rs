@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use stanchion_system::file::{sync_all, sync_data};
 
+use crate::anchored::Anchored;
 use crate::platform::{self, Platform, flocked};
 use crate::{Disk, File, LockKind, Map, Metadata, OpenOptions, dirs_above, sync_dirs};
 
@@ -76,6 +77,10 @@ impl Disk for RealDisk {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(e) => Err(e),
         }
+    }
+
+    fn anchored(&self) -> Option<Arc<dyn Disk>> {
+        Some(Arc::new(Anchored::here()?))
     }
 
     fn sync_ancestors(&self, path: &Path) -> io::Result<()> {
