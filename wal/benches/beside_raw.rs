@@ -119,6 +119,8 @@ fn row(entry_len: usize, batch: u64, seconds: u64) -> (usize, [Vec<Duration>; 3]
 /// Removes old segments, so that the directory stays small.
 fn trim(wal: &mut Wal) {
     if wal.held_segments().count() > 2 {
+        let mark = stanchion_wal::SnapshotMark::new(wal.last_index(), state().term);
+        wal.save_snapshot(&mark).expect("snapshot");
         wal.release_to(wal.last_index()).expect("release");
         stanchion_wal::purge(&*disk(), wal.dir(), 1).expect("purge");
     }

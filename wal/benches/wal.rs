@@ -40,6 +40,8 @@ fn append_sync(c: &mut Criterion) {
 /// Removes old segments, so that a long measurement does not fill the disk.
 fn trim(wal: &mut Wal) {
     if wal.held_segments().count() > 2 {
+        let mark = stanchion_wal::SnapshotMark::new(wal.last_index(), state().term);
+        wal.save_snapshot(&mark).expect("snapshot");
         wal.release_to(wal.last_index()).expect("release");
         stanchion_wal::purge(&*disk(), wal.dir(), 1).expect("purge");
     }

@@ -1,6 +1,6 @@
 //! The directory of a log: lists, validates, locks and removes segments.
 
-use std::io::ErrorKind::{InvalidInput, NotFound, PermissionDenied, ReadOnlyFilesystem};
+use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,24 +8,16 @@ use stanchion_disk::{Disk, File, LockKind, OpenOptions};
 
 use crate::error::{Error, Result};
 use crate::name::SegmentName;
+use crate::replay::newest_index;
 
 /// Permissions of a new log directory.
 const DIR_MODE: u32 = 0o700;
 
 /// Creates the directory of a log if it is missing, and makes its name durable.
 pub(crate) fn create(disk: &dyn Disk, dir: &Path) -> Result<()> {
-    // This drops a final `/.`, with which no directory can be created.
-    let dir: PathBuf = dir.components().collect();
-    if !disk.exists(&dir).map_err(|e| Error::io("look up", &dir, e))? {
-        return disk.create_dir_all(&dir, DIR_MODE).map_err(|e| Error::io("create", &dir, e));
-    }
-    // The creator of the directory may not have synced its parent.
-    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    match disk.sync_dir(parent) {
-        // A volume may be mounted in a directory that this user cannot open, or in an image that has no syncs.
-        Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput) => Ok(()),
-        synced => synced.map_err(|e| Error::io("sync", parent, e)),
-    }
+    disk.create_dir_all(dir, DIR_MODE).map_err(|e| Error::io("create", dir, e))?;
+    // The caller, or an attempt that has failed, may have created directories without a sync.
+    disk.sync_ancestors(dir).map_err(|e| Error::io("sync the directories above", dir, e))
 }
 
 /// Returns `path` with `suffix` at its end. The path may be any bytes.
@@ -141,15 +133,19 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool> {
 
 /// Removes the oldest segments until `keep` are left. Returns the names of the removed segments.
 ///
-/// Stops at the first locked segment. Segments that an open log needs are locked and therefore never removed (see
-/// [`Wal::release_to`](crate::Wal::release_to)).
+/// Stops at the first segment that the open log has not [released](crate::Wal::release_to). A log that is not open is read,
+/// and keeps the entries after its newest snapshot.
 ///
 /// # Errors
-/// Errors of the file system, and [`Error::NotALog`].
+/// Errors of the file system, and [`Error::NotALog`]. Damage in a log that is not open.
 pub fn purge(disk: &dyn Disk, dir: &Path, keep: usize) -> Result<Vec<SegmentName>> {
     let segments = segments(disk, dir)?;
+    let surplus = segments.len().saturating_sub(keep.max(1));
     let mut removed = Vec::new();
-    for &name in segments.iter().take(segments.len().saturating_sub(keep.max(1))) {
+    if surplus == 0 {
+        return Ok(removed);
+    }
+    for &name in &segments[..surplus.min(count_released(disk, dir, &segments)?)] {
         let path = dir.join(name.to_string());
         // Hold the lock until the file is removed, so that no other process opens it for writing.
         let _lock = match open_locked(disk, &path, OpenOptions::write()) {
@@ -164,6 +160,18 @@ pub fn purge(disk: &dyn Disk, dir: &Path, keep: usize) -> Result<Vec<SegmentName
         removed.push(name);
     }
     Ok(removed)
+}
+
+/// Number of the segments before the first locked one, or else before the newest snapshot.
+fn count_released(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<usize> {
+    for (count, name) in segments.iter().enumerate() {
+        match open_locked(disk, &dir.join(name.to_string()), OpenOptions::write()) {
+            Err(Error::Locked { .. }) => return Ok(count),
+            opened => drop(opened?),
+        }
+    }
+    let snapshot = newest_index(disk, dir, segments)?;
+    Ok(segments.iter().take_while(|name| name.index <= snapshot).count().saturating_sub(1))
 }
 
 #[cfg(test)]

@@ -144,6 +144,12 @@ impl<'a> EntryRef<'a> {
         Self { index, term, body: Body::Encoded(bytes) }
     }
 
+    /// An upper bound for the size of its frame in bytes.
+    pub(crate) fn frame_len_max(&self) -> u64 {
+        let (Body::Encoded(bytes) | Body::Parts { data: bytes, .. }) = self.body;
+        bytes.len() as u64 + 64
+    }
+
     /// Checks that a reader accepts the entry, and finds the same index and term.
     #[inline]
     pub(crate) fn check(&self) -> Result<(), &'static str> {

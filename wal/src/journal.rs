@@ -3,22 +3,23 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use stanchion_disk::Disk;
+use stanchion_disk::{Disk, anchor};
 
-use crate::dir::{exists, purge};
+use crate::dir::{self, exists, purge};
 use crate::entry::{ENTRY_NORMAL, EntryRef};
 use crate::error::Result;
 use crate::open::{Opening, Options};
 use crate::record::{HardState, SnapshotMark};
-use crate::replay::newest_snapshot;
+use crate::replay::newest_mark;
 use crate::wal::Wal;
 
 impl Wal {
-    /// Opens the log in `dir` behind its discarded entries, that is, at its [newest snapshot](newest_snapshot). Creates
-    /// the log with `metadata` if it does not exist.
+    /// Opens the log in `dir` behind its discarded entries, that is, at its [newest snapshot](crate::newest_snapshot).
+    /// A snapshot above the commit index counts only if the log lacks entries before it. Creates the log with `metadata` if it does
+    /// not exist.
     ///
     /// # Errors
-    /// Those of [`Wal::create`], [`newest_snapshot`] and [`Wal::open`].
+    /// Those of [`Wal::create`], [`newest_snapshot`](crate::newest_snapshot) and [`Wal::open`].
     pub fn open_or_create(
         disk: Arc<dyn Disk>,
         dir: impl Into<PathBuf>,
@@ -26,10 +27,14 @@ impl Wal {
         options: Options,
     ) -> Result<Opening> {
         let dir = dir.into();
-        if !exists(&*disk, &dir)? {
+        let disk = anchor(disk, &dir);
+        if exists(&*disk, &dir)? {
+            // The log may have been moved here without a sync.
+            dir::create(&*disk, &dir)?;
+        } else {
             Self::create(Arc::clone(&disk), &dir, metadata, options)?.close()?;
         }
-        let start = newest_snapshot(&disk, &dir)?.id();
+        let start = newest_mark(&disk, &dir, true)?.id();
         Self::open_at(disk, dir, start, options)
     }
 
@@ -59,6 +64,10 @@ impl Wal {
         let last = index.saturating_sub(1).min(self.last_index());
         // Without a term, the entry is discarded already.
         let Some(term) = self.order.term_at(last).filter(|_| last > 0) else { return Ok(()) };
+        if self.held.count_before(last + 1) == 0 {
+            // The spare bytes are for a call that frees a segment.
+            self.reserve(&[])?;
+        }
         let state = self.hard_state();
         // Both records go into the current segment, because the disk may have no space for the next one before this call.
         self.put_state(&HardState { term: state.term.max(1), commit: state.commit.max(last), ..state });

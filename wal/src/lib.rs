@@ -12,7 +12,7 @@
 //! | `record`, `entry`, `frame`, `proto`, `crc`, `name` | format |
 //! | `segment`, `torn`, `records` | reading; torn ends and damage |
 //! | `replay`, `order` | which entries count: overwritten ones, gaps, terms, snapshots |
-//! | `open`, `draft`, `repair`, `dir` | creation, opening, truncation of a torn end, removal of segments |
+//! | `open`, `draft`, `repair`, `dir`, `held` | creation, opening, truncation of a torn end, locks and removal of segments |
 //! | `wal`, `job`, `pipeline`, `zeros` | append, sync, next segment, zeros behind the log |
 //! | `end`, `salvage` | durable end, which reveals lost records; a new log from the sound rest of a damaged one |
 //! | `committer` | group commit for several threads |
@@ -41,6 +41,7 @@ mod end;
 mod entry;
 mod error;
 mod frame;
+mod held;
 mod job;
 mod journal;
 #[cfg(feature = "mutants")]

@@ -1,18 +1,18 @@
 //! Creates logs, and opens existing ones for appending.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stanchion_disk::{Disk, File, OpenOptions, SnapshotId};
+use stanchion_disk::{Disk, File, SnapshotId, anchor};
 
 use crate::dir;
 use crate::draft::{Draft, first_records};
 use crate::end::DurableEnd;
 use crate::entry::Entry;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, is_no_space};
 use crate::frame::FRAME_ALIGNMENT;
+use crate::held::Held;
 use crate::name::SegmentName;
 use crate::order::Order;
 use crate::pipeline::Prepare;
@@ -20,7 +20,7 @@ use crate::record::HardState;
 use crate::records::{Bookmark, Tail};
 use crate::repair::{self, Repair};
 use crate::replay::{Recovery, Replay};
-use crate::wal::{HeldSegment, Start, Wal};
+use crate::wal::{Start, Wal};
 
 /// Default size of a segment in bytes: 64 MB, as in etcd. See [`Options::segment_size`].
 pub const SEGMENT_SIZE: u64 = 64_000_000;
@@ -102,6 +102,7 @@ impl Wal {
         options: Options,
     ) -> Result<Self> {
         let dir = dir.into();
+        let disk = anchor(disk, &dir);
         let check_absent = || match dir::exists(&*disk, &dir)? {
             true => Err(Error::Exists { dir: dir.clone() }),
             false => Ok(()),
@@ -123,7 +124,7 @@ impl Wal {
             state: HardState::default(),
             order: Order::after(0, 0),
             crc,
-            held: VecDeque::from([HeldSegment { name, file }]),
+            held: Held::new(name, file),
             written: head.len() as u64,
         })
     }
@@ -156,11 +157,13 @@ impl Wal {
         options: Options,
     ) -> Result<Opening> {
         let dir = dir.into();
+        let disk = anchor(disk, &dir);
         let (names, unwritten) = dir::segments_from(&*disk, &dir, index)?;
-        let mut held = VecDeque::with_capacity(names.len());
-        for &name in &names {
-            let file = dir::open_locked(&*disk, &dir.join(name.to_string()), OpenOptions::write())?;
-            held.push_back(HeldSegment { name, file });
+        let held = Held::lock(&*disk, &dir, &names)?;
+        // A writer may have begun further segments, and unlocked these, since they were listed.
+        let listed = unwritten.unwrap_or(held.last_name());
+        if let Some(newer) = dir::segments(&*disk, &dir)?.pop().filter(|last| *last != listed) {
+            return Err(Error::Locked { path: dir.join(newer.to_string()) });
         }
         let replay = Replay::new(Arc::clone(&disk), dir.clone(), names, index, term)?;
         Ok(Opening { disk, dir, options, held, unwritten, replay, end: None })
@@ -177,7 +180,7 @@ pub struct Opening {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: Options,
-    held: VecDeque<HeldSegment>,
+    held: Held,
     /// An unwritten newest segment, which is not part of the log.
     unwritten: Option<SegmentName>,
     replay: Replay,
@@ -230,11 +233,11 @@ impl Opening {
         let mut recovery = self.replay.recovery()?;
         let (records, order) = self.replay.into_parts();
         let tail = records.into_tail();
-        let last = &self.held[self.held.len() - 1];
-        let path = self.dir.join(last.name.to_string());
+        let last = &**self.held.last_file();
+        let path = self.dir.join(self.held.last_name().to_string());
         recovery.repair = match recovery.end.torn {
-            Some(torn) => Some(repair::cut_off(&*self.disk, &path, &*last.file, tail.offset, torn)?),
-            None => clear_behind(&path, &*last.file, tail).map(|()| None::<Repair>)?,
+            Some(torn) => Some(repair::cut_off(&*self.disk, &path, last, tail.offset, torn)?),
+            None => clear_behind(&path, last, tail).map(|()| None::<Repair>)?,
         };
         if let Some(name) = self.unwritten {
             // A torn write in the previous segment is more informative, so report that instead.
@@ -243,7 +246,7 @@ impl Opening {
         }
         // If the previous process was killed, the records may exist only in the page cache. Sync them and the last
         // rename now, because the caller relies on them.
-        last.file.sync_data().map_err(|e| Error::io("sync", &path, e))?;
+        last.sync_data().map_err(|e| Error::io("sync", &path, e))?;
         self.disk.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;
 
         let mut wal = Wal::start(Start {
@@ -277,6 +280,9 @@ fn clear_behind(path: &Path, file: &dyn File, tail: Tail) -> Result<()> {
     // Sync the zeros before new records are written. Otherwise a power cut could restore parts of the old bytes
     // between the new records.
     file.sync_data().map_err(|e| Error::io("sync", path, e))?;
-    let len = tail.file_len - tail.offset;
-    file.allocate(tail.offset, len).map_err(|e| Error::io("preallocate", path, e))
+    match file.allocate(tail.offset, tail.file_len - tail.offset) {
+        // The writer reserves its space later.
+        Err(e) if is_no_space(&e) => Ok(()),
+        allocated => allocated.map_err(|e| Error::io("preallocate", path, e)),
+    }
 }

@@ -61,17 +61,42 @@ pub(crate) struct Order {
     runs: Vec<(u64, u64)>,
     /// Highest term of all hard states and entries.
     known_term: u64,
+    /// Highest index of a snapshot record; 0 after an entry that it covers.
+    recorded: u64,
 }
 
 impl Order {
     /// Creates the state for a log that continues after a snapshot; (0, 0) for none.
     pub(crate) fn after(index: u64, term: u64) -> Self {
-        Self { base: index, next: index.saturating_add(1), runs: vec![(index, term)], known_term: term }
+        Self {
+            base: index,
+            next: index.saturating_add(1),
+            runs: vec![(index, term)],
+            known_term: term,
+            recorded: 0,
+        }
     }
 
     /// Index of the last entry that cannot be overwritten.
     pub(crate) fn base(&self) -> u64 {
         self.base
+    }
+
+    /// Index of the newest snapshot at which the log can be opened.
+    pub(crate) fn snapshot(&self) -> u64 {
+        self.recorded.max(self.base)
+    }
+
+    /// Notes the record of a snapshot.
+    pub(crate) fn observe_snapshot(&mut self, index: u64) {
+        if index < self.next {
+            self.recorded = self.recorded.max(index);
+        }
+    }
+
+    /// Highest term of all hard states and entries.
+    pub(crate) fn known_term(&self) -> u64 {
+        self.known_term
     }
 
     /// Index after the last entry.
@@ -102,6 +127,9 @@ impl Order {
         if term > self.known_term.saturating_add(TERM_LEAP_MAX) {
             return Err(OrderError::TermLeap { index, term, known: self.known_term });
         }
+        if index <= self.recorded {
+            self.recorded = 0;
+        }
         self.runs.truncate(kept);
         if term > before {
             self.runs.push((index, term));
@@ -119,11 +147,13 @@ impl Order {
             let known_term = self.known_term.max(term);
             *self = Self { known_term, ..Self::after(index, term) };
         }
+        self.observe_snapshot(index);
         replaced
     }
 
     /// Handles an entry at or below `base`, which invalidates all later entries.
     pub(crate) fn rewind_below_base(&mut self, term: u64) {
+        self.recorded = 0;
         self.runs.clear();
         self.runs.push((self.base, term));
         self.next = self.base.saturating_add(1);
@@ -154,7 +184,7 @@ impl Order {
 
 impl Clone for Order {
     fn clone(&self) -> Self {
-        Self { base: self.base, next: self.next, runs: self.runs.clone(), known_term: self.known_term }
+        Self { runs: self.runs.clone(), ..*self }
     }
 
     /// Copies without allocation if the runs fit.
@@ -163,6 +193,7 @@ impl Clone for Order {
         self.next = source.next;
         self.runs.clone_from(&source.runs);
         self.known_term = source.known_term;
+        self.recorded = source.recorded;
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stanchion_disk::{Disk, OpenOptions};
+use stanchion_disk::{Disk, OpenOptions, anchor};
 
 use crate::dir;
 use crate::entry::Entry;
@@ -83,6 +83,7 @@ impl Records {
     /// [`Error::MissingSegments`], or an error of the file system, also if the bookmark's segment was removed.
     pub fn open_at(disk: Arc<dyn Disk>, dir: impl Into<PathBuf>, bookmark: Bookmark) -> Result<Self> {
         let (dir, Position { segment, offset }) = (dir.into(), bookmark.position);
+        let disk = anchor(disk, &dir);
         let mut segments = vec![segment];
         segments.extend(dir::segments(&*disk, &dir)?.into_iter().filter(|name| *name > segment));
         dir::take_unwritten(&*disk, &dir, &mut segments)?;
@@ -95,6 +96,7 @@ impl Records {
 
     /// Creates a reader for these segments; there must be at least one.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, segments: Vec<SegmentName>) -> Result<Self> {
+        let disk = anchor(disk, &dir);
         let reader = open_reader(&*disk, &dir, segments[0], None)?;
         Ok(Self { disk, dir, segments, current: 0, reader, count: 0, metadata: None, end: None })
     }
@@ -265,7 +267,12 @@ pub(crate) struct Tail {
     pub(crate) crc: u32,
 }
 
-fn open_reader(disk: &dyn Disk, dir: &Path, name: SegmentName, crc: Option<u32>) -> Result<SegmentReader> {
+pub(crate) fn open_reader(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: SegmentName,
+    crc: Option<u32>,
+) -> Result<SegmentReader> {
     let path = dir.join(name.to_string());
     let file = disk.open(&path, OpenOptions::read()).map_err(|e| Error::io("open", &path, e))?;
     SegmentReader::new(file, path, crc)

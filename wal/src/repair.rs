@@ -17,7 +17,7 @@ pub struct Repair {
     pub offset: u64,
     /// Kind of the torn write.
     pub torn: Torn,
-    /// Copy of the original segment.
+    /// Copy of the original segment. The path is empty if the disk had no space for it.
     pub copy: PathBuf,
 }
 
@@ -36,8 +36,12 @@ pub(crate) fn cut_off(
     offset: u64,
     torn: Torn,
 ) -> Result<Repair> {
-    let copy = with_suffix(path, ".broken");
-    copy_file(disk, path, file, &copy)?;
+    let mut copy = with_suffix(path, ".broken");
+    match copy_file(disk, path, file, &copy) {
+        // Only an open log can discard entries, and so make space. The file may not have been created.
+        Err(error) if error.is_no_space() => drop(disk.remove_file(&std::mem::take(&mut copy))),
+        copied => copied?,
+    }
     if let Some(dir) = path.parent() {
         disk.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
     }

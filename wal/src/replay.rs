@@ -2,7 +2,7 @@
 //!
 //! This module only reads. Module `open` opens logs for appending.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,8 +14,9 @@ use crate::error::{Damage, Error, Result};
 use crate::name::SegmentName;
 use crate::order::Order;
 use crate::record::{HardState, Record, SnapshotMark};
-use crate::records::{End, Position, Records};
+use crate::records::{End, Position, Records, open_reader};
 use crate::repair::Repair;
+use crate::segment::Step;
 
 /// Result of a replay, in addition to the entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,13 +110,11 @@ impl Replay {
     /// Reads the rest of the log and removes overwritten entries.
     pub(crate) fn read_entries(&mut self, entries: &mut Vec<Entry>) -> Result<()> {
         while let Some(entry) = self.next_entry()? {
-            // Indexes have no gaps, so the position of an entry follows from its index.
-            let kept = (entry.index - self.at.index - 1) as usize;
-            entries.truncate(kept);
+            while entries.pop_if(|earlier| earlier.index >= entry.index).is_some() {}
             entries.push(entry);
         }
         // Remove entries that were invalidated by an entry below the snapshot or by another snapshot.
-        entries.truncate((self.order.next() - 1 - self.at.index) as usize);
+        entries.truncate(entries.partition_point(|entry| entry.index < self.order.next()));
         Ok(())
     }
 
@@ -176,7 +175,8 @@ impl Replay {
                         self.below = (mark.index, mark.term);
                     }
                 }
-                Record::Snapshot(_) | Record::Metadata(_) | Record::Crc(_) => {}
+                Record::Snapshot(mark) => self.order.observe_snapshot(mark.index),
+                Record::Metadata(_) | Record::Crc(_) => {}
             }
         }
     }
@@ -229,7 +229,7 @@ impl Iterator for Replay {
 /// # Errors
 /// Those of [`Records`].
 pub fn valid_snapshots(disk: Arc<dyn Disk>, dir: impl Into<PathBuf>) -> Result<Vec<SnapshotMark>> {
-    usable_marks(Records::open(disk, dir)?)
+    Ok(Marks::read(Records::open(disk, dir)?)?.committed())
 }
 
 /// Returns the record of the usable snapshot with the highest index, or the default if there is none. The result is that
@@ -238,14 +238,22 @@ pub fn valid_snapshots(disk: Arc<dyn Disk>, dir: impl Into<PathBuf>) -> Result<V
 /// # Errors
 /// Those of [`Records`], for the segments that are read.
 pub fn newest_snapshot(disk: &Arc<dyn Disk>, dir: impl Into<PathBuf>) -> Result<SnapshotMark> {
-    let dir = dir.into();
-    let mut names = dir::segments(&**disk, &dir)?;
-    dir::take_unwritten(&**disk, &dir, &mut names)?;
-    dir::check_sequence(&dir, &names)?;
+    newest_mark(disk, &dir.into(), false)
+}
+
+/// Implements [`newest_snapshot`]. With `if_needed`, a snapshot above the commit index counts too if the log lacks entries before it.
+pub(crate) fn newest_mark(disk: &Arc<dyn Disk>, dir: &Path, if_needed: bool) -> Result<SnapshotMark> {
+    let mut names = dir::segments(&**disk, dir)?;
+    dir::take_unwritten(&**disk, dir, &mut names)?;
+    dir::check_sequence(dir, &names)?;
     let mut count = 1;
     loop {
         let first = names.len().saturating_sub(count);
-        let marks = usable_marks(Records::new(Arc::clone(disk), dir.clone(), names[first..].to_vec())?)?;
+        let records = Records::new(Arc::clone(disk), dir.to_owned(), names[first..].to_vec())?;
+        let marks = Marks::read(records)?;
+        let committed = marks.newest_up_to(marks.commit);
+        let lacks_entries = committed < marks.gap || first == 0 && committed < names[0].index;
+        let marks = if if_needed && lacks_entries { marks.all } else { marks.committed() };
         let newest = marks.into_iter().max_by_key(|mark| mark.index);
         // The name of a segment contains the index of the next entry at its creation. All earlier snapshots are below.
         if first == 0 || newest.as_ref().is_some_and(|mark| mark.index + 1 >= names[first].index) {
@@ -255,26 +263,70 @@ pub fn newest_snapshot(disk: &Arc<dyn Disk>, dir: impl Into<PathBuf>) -> Result<
     }
 }
 
-fn usable_marks(mut records: Records) -> Result<Vec<SnapshotMark>> {
-    let mut marks = Vec::new();
-    let mut commit = 0;
-    while let Some((_, record)) = records.next_record()? {
+/// Index of the newest usable snapshot in `segments`, which are all of a closed log; 0 if there is none.
+pub(crate) fn newest_index(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<u64> {
+    let mut marks = Marks::default();
+    for name in segments {
+        let mut reader = open_reader(disk, dir, *name, None)?;
+        while let Step::Record { record, .. } = reader.next(segments.last() == Some(name))? {
+            marks.follow(record);
+        }
+    }
+    // A log without commits has no use for that index.
+    Ok(marks.newest_up_to(if marks.commit == 0 { u64::MAX } else { marks.commit }))
+}
+
+/// The snapshot records of a log, and the facts that decide which of them count.
+#[derive(Default)]
+struct Marks {
+    all: Vec<SnapshotMark>,
+    commit: u64,
+    /// Index of the last entry.
+    last: u64,
+    /// Index of the last entry that the log has skipped.
+    gap: u64,
+}
+
+impl Marks {
+    fn read(mut records: Records) -> Result<Self> {
+        let mut marks =
+            Self { last: records.next_position().segment.index.saturating_sub(1), ..Self::default() };
+        while let Some((_, record)) = records.next_record()? {
+            marks.follow(record);
+        }
+        Ok(marks)
+    }
+
+    #[inline]
+    fn follow(&mut self, record: Record) {
         match record {
-            Record::Snapshot(mark) => marks.push(mark),
-            Record::State(state) => commit = state.commit,
-            // After a snapshot is installed, the log never contains entries that it covers. If one follows, the
-            // process ended before it saved the matching hard state, and the snapshot was not installed. It stays
-            // invalid even if the commit index reaches it later.
-            Record::Entry(entry) => marks.retain(|mark| mark.index < entry.index),
+            Record::Snapshot(mut mark) => {
+                // Copy the membership. A reference would keep the whole block in memory.
+                mark.conf_state = mark.conf_state.map(|bytes| Bytes::copy_from_slice(&bytes));
+                self.all.push(mark);
+            }
+            Record::State(state) => self.commit = state.commit,
+            Record::Entry(entry) => {
+                // After a snapshot is installed, the log never contains entries that it covers. If one follows, the
+                // process ended before it saved the matching hard state, and the snapshot was not installed. It stays
+                // invalid even if the commit index reaches it later.
+                self.all.retain(|mark| mark.index < entry.index);
+                if entry.index - 1 > std::mem::replace(&mut self.last, entry.index) {
+                    self.gap = entry.index - 1;
+                }
+            }
             Record::Metadata(_) | Record::Crc(_) => {}
         }
     }
-    marks.retain(|mark| mark.index <= commit);
-    // Copy the memberships. References would keep the whole blocks in memory.
-    for mark in &mut marks {
-        mark.conf_state = mark.conf_state.as_ref().map(|bytes| Bytes::copy_from_slice(bytes));
+
+    fn newest_up_to(&self, limit: u64) -> u64 {
+        self.all.iter().map(|mark| mark.index).filter(|index| *index <= limit).max().unwrap_or(0)
     }
-    Ok(marks)
+
+    fn committed(mut self) -> Vec<SnapshotMark> {
+        self.all.retain(|mark| mark.index <= self.commit);
+        self.all
+    }
 }
 
 /// Checks a log after the snapshot `(index, term)`, without locks or changes. Another process may write it meanwhile.

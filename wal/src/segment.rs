@@ -261,7 +261,10 @@ impl SegmentReader {
         let old = std::mem::take(&mut self.block);
         let mut block = old.try_into_mut().unwrap_or_else(|_| BytesMut::new());
         block.resize(block_len, 0);
-        self.file.read_exact_at(&mut block, self.offset).map_err(|e| Error::io("read", &self.path, e))?;
+        let read =
+            self.file.read_at(&mut block, self.offset).map_err(|e| Error::io("read", &self.path, e))?;
+        // A writer may have finished the segment meanwhile, and taken its unused space off.
+        block[read..].fill(0);
         self.block = block.freeze();
         self.block_offset = self.offset;
         Ok(())

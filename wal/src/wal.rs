@@ -3,17 +3,17 @@
 //! This module determines the order of disk operations. Module `record` encodes the records, and `open` creates and
 //! opens logs.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stanchion_disk::{Disk, File, LockKind};
+use stanchion_disk::{Disk, File};
 
 use crate::end::DurableEnd;
 use crate::entry::EntryRef;
 use crate::error::{Error, Result};
 use crate::frame::put_frame;
+use crate::held::Held;
 use crate::job::{self, Failure, Job, Running, SyncDone, SyncJob, Write, Written};
 use crate::name::SegmentName;
 use crate::open::Options;
@@ -33,6 +33,12 @@ const BUFFER_KEEP_MAX: usize = 4 << 20;
 /// The next segment is preallocated when 1/4 of the current one is written. This is early enough to be ready in time.
 /// It is late enough that a rarely written log does not take the space of two segments.
 const PREPARE_SHARE: u64 = 4;
+
+/// Reserved bytes behind the entries. They take a hard state, and on a full disk the records that free old segments.
+const SPARE_LEN: u64 = 256;
+
+/// A segment without reserved space grows by 1/64 of its usual size more than necessary.
+const GROWTH_SHARE: u64 = 64;
 
 /// A write-ahead log that is open for appending.
 ///
@@ -63,11 +69,15 @@ pub struct Wal {
     /// The last appended hard state; empty if there is none.
     state: HardState,
     pub(crate) order: Order,
+    /// Index of the newest snapshot whose record is durable.
+    snapshot: u64,
     /// Buffer of [`Wal::admit`], kept to avoid allocations.
     order_after: Order,
     crc: u32,
-    /// The locked segments, oldest first; never empty. The last one is being written.
-    held: VecDeque<HeldSegment>,
+    /// The last of these segments is being written.
+    pub(crate) held: Held,
+    /// Offset up to which the last segment has space on the disk.
+    reserved: u64,
     /// Encoded records that are not in the file yet.
     pending: Vec<u8>,
     /// Offset of `pending` in the file of the last segment.
@@ -91,12 +101,6 @@ pub struct Wal {
     pipeline: Pipeline,
 }
 
-#[derive(Debug)]
-pub(crate) struct HeldSegment {
-    pub(crate) name: SegmentName,
-    pub(crate) file: Arc<dyn File>,
-}
-
 /// The initial state of a [`Wal`].
 pub(crate) struct Start {
     pub(crate) disk: Arc<dyn Disk>,
@@ -106,20 +110,22 @@ pub(crate) struct Start {
     pub(crate) state: HardState,
     pub(crate) order: Order,
     pub(crate) crc: u32,
-    pub(crate) held: VecDeque<HeldSegment>,
+    pub(crate) held: Held,
     pub(crate) written: u64,
 }
 
 impl Wal {
     pub(crate) fn start(start: Start) -> Result<Self> {
-        assert!(!start.held.is_empty(), "a log has at least one segment");
+        let path = start.dir.join(start.held.last_name().to_string());
         Ok(Self {
+            reserved: start.held.last_file().len().map_err(|e| Error::io("read the length of", &path, e))?,
             pipeline: Pipeline::start(Arc::clone(&start.disk), &start.dir, start.options)?,
             disk: start.disk,
             dir: start.dir,
             options: start.options,
             metadata: start.metadata,
             state: start.state,
+            snapshot: start.order.snapshot(),
             order_after: start.order.clone(),
             order: start.order,
             crc: start.crc,
@@ -164,7 +170,7 @@ impl Wal {
     /// The current segment, and the offset of the next record in it, in bytes.
     #[must_use]
     pub fn tail(&self) -> (SegmentName, u64) {
-        (self.tail_segment().name, self.written + self.pending.len() as u64)
+        (self.held.last_name(), self.written + self.pending.len() as u64)
     }
 
     /// The place before the next appended record. [`Records::open_at`](crate::Records::open_at) reads from there after a sync.
@@ -196,13 +202,14 @@ impl Wal {
     /// ones. If the current segment is full, a new one is started first.
     ///
     /// # Errors
-    /// [`Error::Order`], [`Error::StateWithoutTerm`], [`Error::InvalidRecord`], [`Error::Poisoned`], or an error of
-    /// starting a new segment. The call has no effect in these cases.
+    /// [`Error::Order`], [`Error::StateWithoutTerm`], [`Error::InvalidRecord`], [`Error::Poisoned`], [`Error::NoSpace`], or
+    /// another error of starting a new segment. The call has no effect in these cases.
     pub fn append(&mut self, state: &HardState, entries: &[EntryRef<'_>]) -> Result<()> {
         self.check_usable()?;
         self.check_state(state)?;
         self.admit(state, entries)?;
         self.cut_if_due()?;
+        self.reserve(entries)?;
         std::mem::swap(&mut self.order, &mut self.order_after);
         for entry in entries {
             entry.put(&mut self.pending, &mut self.crc);
@@ -214,6 +221,19 @@ impl Wal {
         }
         self.needs_sync |= !entries.is_empty();
         self.put_state(state);
+        Ok(())
+    }
+
+    /// Ensures that the segment has space for `entries` and the spare bytes. Records that wait for space would keep the log from
+    /// recording a snapshot, and so from freeing any.
+    pub(crate) fn reserve(&mut self, entries: &[EntryRef<'_>]) -> Result<()> {
+        let needed = self.tail().1 + entries.iter().map(EntryRef::frame_len_max).sum::<u64>() + SPARE_LEN;
+        if needed > self.reserved {
+            let end = needed + self.options.segment_size / GROWTH_SHARE;
+            let allocated = self.held.last_file().allocate(self.reserved, end - self.reserved);
+            allocated.map_err(|e| Error::io("preallocate", &self.tail_path(), e))?;
+            self.reserved = end;
+        }
         Ok(())
     }
 
@@ -239,18 +259,48 @@ impl Wal {
     }
 
     /// Appends the record of a snapshot and syncs. The snapshot itself must already be durable. If the log ends before
-    /// the snapshot, it continues after it.
+    /// the snapshot, it continues after it. If it has that entry with another term, the snapshot replaces all entries, like that of
+    /// a raft leader.
     ///
     /// # Errors
-    /// Those of [`Wal::append`] and [`Wal::sync`].
+    /// Those of [`Wal::append`] and [`Wal::sync`]. [`Error::InvalidRecord`] for another term that no leader can have sent: the entry
+    /// is committed, or the log has seen no election.
     pub fn save_snapshot(&mut self, mark: &SnapshotMark) -> Result<()> {
         self.settle()?;
-        if mark.index == self.order.base() && self.order.term_at(mark.index) != Some(mark.term) {
-            let reason = "the log continues from this index with another term";
-            return Err(Error::InvalidRecord { record: "snapshot", index: mark.index, reason });
+        self.check_mark(mark).map_err(|reason| Error::InvalidRecord {
+            record: "snapshot",
+            index: mark.index,
+            reason,
+        })?;
+        match self.cut_if_due() {
+            // The record fits into the spare bytes, and lets the caller remove segments.
+            Err(error) if error.is_no_space() => {}
+            cut => cut?,
         }
-        self.cut_if_due()?;
         self.put_snapshot(mark)
+    }
+
+    fn check_mark(
+        &self,
+        &SnapshotMark { index, term, .. }: &SnapshotMark,
+    ) -> std::result::Result<(), &'static str> {
+        if i64::try_from(index).is_err() {
+            return Err("an index has at most 63 bits");
+        }
+        if self.order.term_at(index).is_none_or(|own| own == term) {
+            return Ok(());
+        }
+        if index == self.order.base() {
+            return Err("the log continues from this index with another term");
+        }
+        let has_leaders = self.order.known_term() > 1 || self.state.vote != 0;
+        let may_replace = has_leaders && term > 0 && index > self.state.commit;
+        if index < self.last_index() && !may_replace {
+            return Err(
+                "its term is not that of this entry, so it would drop the later ones; pass the entry's term",
+            );
+        }
+        Ok(())
     }
 
     /// Appends the record of a snapshot to the current segment, and syncs.
@@ -259,10 +309,13 @@ impl Wal {
         self.order.install(mark.index, mark.term);
         #[cfg(feature = "mutants")]
         if crate::mutant::active(crate::mutant::Mutant::MarkNotSynced) {
+            self.snapshot = self.order.snapshot();
             return Ok(());
         }
         self.needs_sync = true;
-        self.sync()
+        self.sync()?;
+        self.snapshot = self.order.snapshot();
+        Ok(())
     }
 
     /// Ends the current segment and starts the next one, regardless of the size. On return, all appended records are
@@ -287,7 +340,7 @@ impl Wal {
         if !self.state.is_empty() {
             put_frame(&mut head, &mut crc, Kind::State, &self.state.encode(), Some(&[]));
         }
-        let name = SegmentName { seq: self.tail_segment().name.seq + 1, index: self.order.next() };
+        let name = SegmentName { seq: self.held.last_name().seq + 1, index: self.order.next() };
         if let Err(error) = self.publish(&*next, &head, name) {
             // The file may contain a part of this head, so the next attempt needs a new file.
             self.pipeline.discard();
@@ -297,7 +350,8 @@ impl Wal {
         self.written = head.len() as u64;
         self.synced = self.written;
         self.zeros.restart(self.written);
-        self.held.push_back(HeldSegment { name, file: next });
+        self.reserved = self.options.segment_size;
+        self.held.push(name, next);
         Ok(())
     }
 
@@ -322,28 +376,25 @@ impl Wal {
         self.pipeline.prepare()
     }
 
-    /// Unlocks the segments that are not needed for a replay from `index` on, so that [`purge`](crate::purge) can
-    /// remove them. The segment that contains `index` stays locked.
+    /// Releases the segments that are not needed for a replay from `index` on, so that [`purge`](crate::purge) can
+    /// remove them. The segment that contains `index` stays.
     ///
-    /// The log opens only at a snapshot, so `index` must be at most that of a [saved](Wal::save_snapshot) one plus 1.
-    /// [`Wal::discard_before`] has no such condition.
+    /// The log opens only at a snapshot, so the entries after the newest [saved](Wal::save_snapshot) one stay too, whatever `index` is.
+    /// [`Wal::discard_before`] needs no snapshot.
     ///
     /// # Errors
-    /// Errors of the file system.
+    /// Errors of the file system; [`Error::Poisoned`].
     pub fn release_to(&mut self, index: u64) -> Result<()> {
-        let ahead = self.held.iter().position(|segment| segment.name.index >= index);
-        let needed_from = ahead.unwrap_or(self.held.len()).saturating_sub(1);
-        for segment in self.held.drain(..needed_from) {
-            let unlock = segment.file.unlock(LockKind::OfdExclusive);
-            unlock.map_err(|e| Error::io("unlock", &self.dir.join(segment.name.to_string()), e))?;
-        }
+        self.check_usable()?;
+        let index = index.min(self.snapshot.min(self.order.snapshot()).saturating_add(1));
+        self.held.release_before(&*self.disk, &self.dir, index)?;
         self.order.forget_before(index);
         Ok(())
     }
 
-    /// The segments that this log keeps locked, oldest first.
+    /// The segments that this log has not released, oldest first.
     pub fn held_segments(&self) -> impl Iterator<Item = SegmentName> + '_ {
-        self.held.iter().map(|segment| segment.name)
+        self.held.names()
     }
 
     /// Creates a job that makes all appended records durable. Another thread can run it while this one continues to
@@ -397,8 +448,7 @@ impl Wal {
         } else {
             0..0
         };
-        let tail = self.tail_segment();
-        Some(Write { file: Arc::clone(&tail.file), offset, bytes, zeros, sync: self.options.sync })
+        Some(Write { file: Arc::clone(self.held.last_file()), offset, bytes, zeros, sync: self.options.sync })
     }
 
     /// Processes the result of a sync job. After a success, the records from before [`Wal::begin_sync`] are durable.
@@ -442,12 +492,13 @@ impl Wal {
     /// Converts the failure of a write at `written`, or of a sync.
     fn failed(&mut self, failure: Failure) -> Error {
         self.zeros.restart(self.written);
+        self.reserved = self.written;
         match failure {
             Failure::NotWritten(source) => Error::io("write", &self.tail_path(), source),
             Failure::NotSynced(source) => {
                 // Linux keeps the pages of a failed sync in its cache, and never writes them. The next start would replay
                 // them, and append behind a hole. Report the error of the sync, not that of the truncation.
-                let _ = self.tail_segment().file.set_len(self.synced);
+                let _ = self.held.last_file().set_len(self.synced);
                 self.poisoned_by(Error::io("sync", &self.tail_path(), source))
             }
         }
@@ -474,12 +525,8 @@ impl Wal {
         self.job.is_some()
     }
 
-    fn tail_segment(&self) -> &HeldSegment {
-        &self.held[self.held.len() - 1]
-    }
-
     fn tail_path(&self) -> PathBuf {
-        self.dir.join(self.tail_segment().name.to_string())
+        self.dir.join(self.held.last_name().to_string())
     }
 
     fn check_usable(&self) -> Result<()> {
@@ -544,7 +591,7 @@ impl Wal {
         if self.pending.is_empty() {
             return Ok(());
         }
-        job::write(&*self.tail_segment().file, &self.pending, self.written).map_err(|e| self.failed(e))?;
+        job::write(&**self.held.last_file(), &self.pending, self.written).map_err(|e| self.failed(e))?;
         self.written += self.pending.len() as u64;
         self.pending.clear();
         self.pending.shrink_to(BUFFER_KEEP_MAX);
@@ -554,7 +601,7 @@ impl Wal {
 
     fn sync_tail(&mut self) -> Result<()> {
         if self.options.sync {
-            self.tail_segment().file.sync_data().map_err(|e| self.failed(Failure::NotSynced(e)))?;
+            self.held.last_file().sync_data().map_err(|e| self.failed(Failure::NotSynced(e)))?;
         }
         self.synced = self.written;
         self.needs_sync = false;
@@ -564,7 +611,8 @@ impl Wal {
 
     /// Truncates the current segment to its used size and syncs it for the last time.
     fn finish_tail(&mut self) -> Result<()> {
-        let cut = self.tail_segment().file.set_len(self.written);
+        self.reserved = self.written;
+        let cut = self.held.last_file().set_len(self.written);
         cut.map_err(|e| Error::io("take the unused space off", &self.tail_path(), e))?;
         #[cfg(feature = "mutants")]
         if crate::mutant::active(crate::mutant::Mutant::TailNotSynced) {

@@ -229,6 +229,14 @@ fn no_space_for_a_record_that_crosses_the_end() {
     let mut wal = create(&disk).unwrap();
     save(&mut wal, b"small").unwrap();
     full(&disk, 4096);
+    assert!(save(&mut wal, &vec![9; 3 * SEGMENT_SIZE as usize]).unwrap_err().is_no_space());
+    assert!(wal.last_index() == 1 && !wal.needs_sync(), "it is refused");
+
+    // Some file systems only extend a file, and reserve no space.
+    let segment = disk.open(&wal.dir().join(wal.tail().0.to_string()), OpenOptions::write()).unwrap();
+    drop(wal);
+    segment.set_len(4 * SEGMENT_SIZE).unwrap();
+    let (mut wal, _) = open(&disk).unwrap();
     let error = save(&mut wal, &vec![9; 3 * SEGMENT_SIZE as usize]).unwrap_err();
     assert!(error.is_no_space());
     assert!(

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_disk::{Disk, RealDisk, SimDisk, SnapshotId};
+use stanchion_disk::{Disk, Faults, RealDisk, SimDisk, SnapshotId};
 use stanchion_wal::{Error, HardState, Options, Prepare, Salvaged, SnapshotMark, Wal, exists};
 
 fn options() -> Options {
@@ -107,4 +107,19 @@ fn a_log_in_a_directory_that_was_never_synced_survives_a_power_cut() {
     disk.create_dir(Path::new("log"), 0o700).unwrap();
     Wal::create(Arc::new(disk.clone()), "log", b"", options()).unwrap();
     assert!((0..20).all(|seed| exists(&disk.after_power_cut(seed), Path::new("log")).unwrap()));
+}
+
+#[test]
+fn a_repeated_creation_syncs_the_directories_of_the_failed_one() {
+    for seed in 0..40 {
+        let disk = SimDisk::new(seed);
+        disk.set_faults(Faults { sync_error: 0.3, ..Faults::default() });
+        assert!(
+            (0..10_000).any(|_| Wal::open_or_create(Arc::new(disk.clone()), "a/b/c", b"", options()).is_ok())
+        );
+        assert!(
+            (0..10).all(|cut| disk.after_power_cut(cut).exists(Path::new("a/b/c")).unwrap()),
+            "seed {seed}"
+        );
+    }
 }

@@ -4,8 +4,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_disk::{Disk, Faults, SimDisk};
-use stanchion_wal::{Options, Prepare, Record, Records, Result, Wal};
+use stanchion_disk::{Disk, Faults, OpenOptions, SimDisk};
+use stanchion_wal::{
+    EntryRef, Error, HardState, Options, Prepare, Record, Records, Result, SnapshotMark, Wal, purge,
+};
 
 fn data(index: u64) -> Vec<u8> {
     format!("{index:0100}").into_bytes()
@@ -129,5 +131,124 @@ fn a_failed_sync_truncates_the_segment_to_its_durable_records() -> Result<()> {
         drop(wal);
         assert_eq!(open(&disk)?.1, 1..count + 1);
     }
+    Ok(())
+}
+
+#[test]
+fn a_journal_opens_after_any_snapshot_release_and_purge() -> Result<()> {
+    for discarded in [0, 10] {
+        for snapshot in [None, Some(11), Some(30), Some(60), Some(90)] {
+            for (release, is_open) in
+                [0, 25, 31, 61, u64::MAX].into_iter().flat_map(|to| [(to, true), (to, false)])
+            {
+                let case = format!("{discarded} {snapshot:?} {release} {is_open}");
+                let disk = SimDisk::new(1);
+                let (mut wal, _) = open(&disk)?;
+                push(&mut wal, 60)?;
+                wal.discard_before(discarded + 1)?;
+                snapshot.map_or(Ok(()), |index| wal.save_snapshot(&SnapshotMark::new(index, 1)))?;
+                push(&mut wal, 20)?;
+                wal.sync()?;
+                wal.release_to(release)?;
+                let (end, _wal) = (wal.last_index() + 1, is_open.then_some(wal));
+                let removed = purge(&disk, Path::new("log"), 1)?;
+                let frees = snapshot >= Some(30) && if is_open { release > 0 } else { discarded == 0 };
+                assert!(!frees || !removed.is_empty(), "{case}");
+                let (_, found) = open(&disk.after_power_cut(1)).expect(&case);
+                assert!(
+                    [Some(discarded), snapshot].contains(&Some(found.start - 1)) && found.end == end,
+                    "{case}"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_snapshot_with_a_wrong_term_drops_no_entries() -> Result<()> {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = open(&disk)?;
+    push(&mut wal, 10)?;
+    for state in [HardState::default(), HardState { term: 3, vote: 1, commit: 5 }] {
+        wal.append(&state, &[])?;
+        for (index, term) in [(5, 0), (5, 2), (7, 0), (u64::MAX, 1)] {
+            let saved = wal.save_snapshot(&SnapshotMark::new(index, term));
+            assert!(matches!(saved, Err(Error::InvalidRecord { .. })), "{index} {term}");
+        }
+    }
+    wal.close()?;
+    assert_eq!(open(&disk)?.1, 1..11);
+    Ok(())
+}
+
+fn fill(disk: &SimDisk) {
+    disk.set_faults(Faults { space_bytes: Some(disk.used_bytes()), ..Faults::default() });
+}
+
+#[test]
+fn a_journal_frees_a_disk_without_any_space() -> Result<()> {
+    for len in (1..5000).step_by(97) {
+        let disk = SimDisk::new(1);
+        let options = Options::default().segment_size(8192).prepare(Prepare::OnDemand);
+        let mut wal = Wal::create(Arc::new(disk.clone()), "log", b"", options)?;
+        push(&mut wal, 200)?;
+        wal.sync()?;
+        fill(&disk);
+        while wal.push(&vec![7; len]).and_then(|_| wal.sync()).is_ok() {}
+        if len % 2 == 0 {
+            // These calls free nothing.
+            (2..30).for_each(|index| _ = wal.discard_before(index));
+            wal.discard_before(200)?;
+        } else {
+            wal.save_snapshot(&SnapshotMark::new(199, 1))?;
+            wal.release_to(200)?;
+            purge(&disk, wal.dir(), 1)?;
+        }
+        wal.push(&vec![7; len])?;
+        wal.sync()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_torn_journal_opens_on_a_full_disk() -> Result<()> {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = open(&disk)?;
+    push(&mut wal, 30)?;
+    let (name, end) = wal.tail();
+    wal.close()?;
+    disk.open(&Path::new("log").join(name.to_string()), OpenOptions::write())
+        .unwrap()
+        .set_len(end - 8)
+        .unwrap();
+    fill(&disk);
+    let (mut wal, found) = open(&disk)?;
+    assert_eq!(found, 1..30);
+    assert!(disk.list(wal.dir()).unwrap().iter().all(|name| name.ends_with(".wal")));
+    wal.discard_before(25)
+}
+
+#[test]
+fn the_rest_of_a_replay_has_no_replaced_entries() -> Result<()> {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = open(&disk)?;
+    push(&mut wal, 4)?;
+    wal.append(&HardState::default(), &[EntryRef::new(3, 2, 0, b"new")])?;
+    wal.close()?;
+    let mut opening = Wal::open(Arc::new(disk), "log", 0, 0, Options::default())?;
+    opening.next().transpose()?;
+    assert!(opening.read_all()?.2.iter().map(|entry| (entry.index, entry.term)).eq([(2, 1), (3, 2)]));
+    Ok(())
+}
+
+#[test]
+fn a_reader_continues_in_a_segment_that_the_writer_finishes() -> Result<()> {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = open(&disk)?;
+    push(&mut wal, 2)?;
+    let replay = stanchion_wal::Replay::open(Arc::new(disk), "log", 0, 0)?;
+    wal.cut()?;
+    assert_eq!(replay.finish()?.last_index, 2);
     Ok(())
 }
