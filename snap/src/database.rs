@@ -1,11 +1,11 @@
 //! Databases received from another member. They are written as a stream and installed with one rename.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use stanchion_disk::{Disk, File, OpenOptions};
+use stanchion_disk::{Disk, File};
 
 use crate::error::{Error, Result};
 use crate::{Snapshotter, name};
@@ -40,31 +40,6 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, index: u64) -> Result<Self> {
-        let mut number = 0_u64;
-        loop {
-            let temp = dir.join(format!("tmp{number:06}"));
-            match disk.open(&temp, OpenOptions::create_new()) {
-                Ok(file) => {
-                    let (dir, file, interval) = (dir.to_owned(), Some(file), SYNC_AFTER);
-                    return Ok(Self {
-                        disk,
-                        dir,
-                        temp,
-                        file,
-                        index,
-                        written: 0,
-                        synced: 0,
-                        sync: None,
-                        interval,
-                    });
-                }
-                Err(e) if e.kind() == io::ErrorKind::AlreadyExists => number += 1,
-                Err(e) => return Err(Error::io("create", &temp)(e)),
-            }
-        }
-    }
-
     /// Appends a piece.
     ///
     /// # Errors
@@ -151,7 +126,9 @@ impl Snapshotter {
     /// # Errors
     /// [`Error::Io`].
     pub fn receive_database(&self, index: u64) -> Result<Receiver> {
-        Receiver::new(Arc::clone(&self.disk), &self.dir, index)
+        let (temp, file) = self.create_temp(None)?;
+        let (disk, dir, file) = (Arc::clone(&self.disk), self.dir.clone(), Some(file));
+        Ok(Receiver { disk, dir, temp, file, index, written: 0, synced: 0, sync: None, interval: SYNC_AFTER })
     }
 
     /// Path of the received database of the snapshot at `index`.

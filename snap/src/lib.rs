@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stanchion_disk::{Disk, OpenOptions};
+use stanchion_disk::{Disk, File, LockKind, OpenOptions, anchor};
 
 pub use stanchion_disk as disk;
 pub use stanchion_disk::SnapshotId;
@@ -74,16 +74,43 @@ pub struct Snapshotter {
 
 impl Snapshotter {
     /// Opens a directory and creates it if necessary. Removes incomplete files left by a crash, and returns their
-    /// names.
+    /// names. Files that another handle is writing stay.
     ///
     /// # Errors
     /// [`Error::Io`].
     pub fn open(disk: Arc<dyn Disk>, dir: impl Into<PathBuf>) -> Result<(Self, Vec<String>)> {
         let dir = dir.into();
+        let disk = anchor(disk, &dir);
         disk.create_dir_all(&dir, DIR_MODE).map_err(Error::io("create", &dir))?;
         let this = Self { disk, dir };
-        let removed = this.remove_where(name::is_orphan)?;
+        if !this.list()?.iter().any(|name| name::is_snapshot(name) || name == name::INSTALLED) {
+            // The caller, or an attempt that has failed, may have created directories without a sync.
+            this.disk
+                .sync_ancestors(&this.dir)
+                .map_err(Error::io("sync the directories above", &this.dir))?;
+        }
+        let removed = this.remove_where(|name| name::is_orphan(name) && !this.is_being_written(name))?;
         Ok((this, removed))
+    }
+
+    fn is_being_written(&self, name: &str) -> bool {
+        let file = self.disk.open(&self.dir.join(name), OpenOptions::write());
+        matches!(file.and_then(|file| file.try_lock(LockKind::OfdExclusive)), Ok(false))
+    }
+
+    /// Creates and locks a temporary file that no other call uses. It has the name `preferred` if that is free.
+    fn create_temp(&self, preferred: Option<String>) -> Result<(PathBuf, Arc<dyn File>)> {
+        let mut names = preferred.into_iter().chain((0_u64..).map(|number| format!("tmp{number:06}")));
+        loop {
+            let temp = self.dir.join(names.next().expect("a directory has fewer than 2^64 files"));
+            match self.disk.open(&temp, OpenOptions::create_new()) {
+                // Another handle is opening the directory, and removes the file. A file system without locks is no error.
+                Ok(file) if matches!(file.try_lock(LockKind::OfdExclusive), Ok(false)) => {}
+                Ok(file) => return Ok((temp, file)),
+                Err(e) if e.kind() == ErrorKind::AlreadyExists => {}
+                Err(e) => return Err(Error::io("create", &temp)(e)),
+            }
+        }
     }
 
     /// Path of the directory.
@@ -117,9 +144,9 @@ impl Snapshotter {
             return Err(Error::TooMuchData { term, index, size, max: DATA_BYTES_MAX });
         }
         let name = name::snapshot(term, index);
-        let temp = self.dir.join(format!("tmp-{name}"));
+        let (temp, file) = self.create_temp(Some(format!("tmp-{name}")))?;
         let path = self.dir.join(name);
-        self.write_durably(&temp, data)
+        Self::write_durably(&*file, &temp, data)
             .and_then(|()| self.disk.rename(&temp, &path).map_err(Error::io("rename", &temp)))
             .inspect_err(|_| {
                 // An error is harmless, because the next start removes remaining files.
@@ -129,9 +156,7 @@ impl Snapshotter {
         Ok(path)
     }
 
-    fn write_durably(&self, temp: &Path, data: &[u8]) -> Result<()> {
-        let options = OpenOptions::create().truncate();
-        let file = self.disk.open(temp, options).map_err(Error::io("create", temp))?;
+    fn write_durably(file: &dyn File, temp: &Path, data: &[u8]) -> Result<()> {
         let header = codec::header(data);
         file.write_vectored_at(&[IoSlice::new(&header), IoSlice::new(data)], 0)
             .map_err(Error::io("write", temp))?;
@@ -168,9 +193,18 @@ impl Snapshotter {
 
     fn load_where(&self, wanted: impl Fn(&Snapshot) -> bool) -> Result<(Option<Snapshot>, Vec<Broken>)> {
         let mut broken = Vec::new();
-        for name in self.list()?.into_iter().rev() {
+        let mut names = self.list()?;
+        while let Some(name) = names.pop() {
             let Some(place) = name::snapshot_place(&name) else { continue };
-            match self.load(&name, place)? {
+            let loaded = self.load(&name, place);
+            // Another thread may have saved a newer snapshot, and removed this one.
+            if loaded.is_err()
+                && let Some(now) = self.list().ok().filter(|now| !now.contains(&name))
+            {
+                names = now;
+                continue;
+            }
+            match loaded? {
                 Ok(snapshot) if wanted(&snapshot) => return Ok((Some(snapshot), broken)),
                 Ok(_) => {}
                 Err(damage) => {

@@ -1,5 +1,8 @@
 //! File names in a snapshot directory.
 
+/// The name under which etcd installs a database.
+pub(crate) const INSTALLED: &str = "db";
+
 /// `<term16>-<index16>.snap`. The term comes first, unlike the sequence number and index of log segments.
 pub(crate) fn snapshot(term: u64, index: u64) -> String {
     format!("{term:016x}-{index:016x}.snap")

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use proptest::prelude::*;
 use stanchion_disk::{Disk as _, SimDisk};
-use stanchion_snap::Result;
+use stanchion_snap::{Result, Snapshotter};
 
 use crate::{DIR, open, payload};
 
@@ -42,7 +43,7 @@ fn database_bytes(index: u64, pieces: &[usize]) -> Vec<u8> {
 
 /// Runs one step. Updates `promise` if it succeeds.
 fn run(disk: &SimDisk, step: &Step, promise: &mut Promise) -> Result<()> {
-    let snapshots = open(disk);
+    let (snapshots, _) = Snapshotter::open(Arc::new(disk.clone()), DIR)?;
     match step {
         Step::Save { term, index, bytes } => {
             let data = payload(*term, *index, &vec![*index as u8; *bytes]);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_disk::{Disk, OpenOptions, RealDisk, SimDisk};
+use stanchion_disk::{Disk, Faults, OpenOptions, RealDisk, SimDisk};
 use stanchion_snap::{Damage, SnapshotId, Snapshotter};
 
 use crate::{DIR, open, payload};
@@ -95,7 +95,8 @@ fn a_database_arrives_in_pieces_and_replaces_the_old_one() {
 fn opening_removes_orphans() {
     let disk = SimDisk::new(1);
     let snapshots = open(&disk);
-    std::mem::forget(snapshots.receive_database(3).unwrap());
+    let _killed = snapshots.receive_database(3).unwrap();
+    let disk = disk.fork(1).unwrap();
     disk.open(&Path::new(DIR).join("db.tmp.7"), OpenOptions::create()).unwrap();
     let others = ["db", "db.tmpl", "tmp-notes", "tmpl.html"];
     for name in others {
@@ -129,4 +130,44 @@ fn an_id_names_the_file_and_finds_it_again() {
     assert_eq!(snapshots.load_newest().unwrap().0.unwrap().id(), new);
     assert_eq!(snapshots.load_newest_recorded(&[old]).unwrap().0.unwrap().id(), old);
     assert_eq!(snapshots.load_newest_recorded(&[]).unwrap().0, None);
+}
+
+#[test]
+fn a_repeated_creation_syncs_the_directories_of_the_failed_one() {
+    for seed in 0..40 {
+        let disk = SimDisk::new(seed);
+        disk.set_faults(Faults { sync_error: 0.3, ..Faults::default() });
+        assert!((0..10_000).any(|_| Snapshotter::open(Arc::new(disk.clone()), "a/b/c/.").is_ok()));
+        assert!(
+            (0..10).all(|cut| disk.after_power_cut(cut).exists(Path::new("a/b/c")).unwrap()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn threads_save_and_load_one_snapshot_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (snapshots, _) = &Snapshotter::open(Arc::new(RealDisk), dir.path()).unwrap();
+    std::thread::scope(|scope| {
+        for thread in 1..=4 {
+            scope.spawn(move || {
+                for index in 1..=10 {
+                    snapshots.save(1, index, &vec![7; thread * 10_000]).unwrap();
+                    assert_eq!(snapshots.load_newest().unwrap().1, []);
+                    snapshots.purge(1).unwrap();
+                }
+            });
+        }
+    });
+    assert_eq!(snapshots.load_newest().unwrap().0.unwrap().index, 10);
+}
+
+#[test]
+fn a_second_handle_leaves_a_running_transfer_alone() {
+    let disk = SimDisk::new(1);
+    let mut first = open(&disk).receive_database(1).unwrap();
+    first.write(b"first").unwrap();
+    let _second = open(&disk).receive_database(2).unwrap();
+    assert_eq!(disk.read(&first.finish(5).unwrap()).unwrap(), b"first");
 }
