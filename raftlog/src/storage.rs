@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stanchion_disk::{Disk, RealDisk, SnapshotId};
+use stanchion_disk::{Disk, RealDisk, SnapshotId, anchor};
 use stanchion_raft::{
     ConfState, Entry, HardState, InitialState, Ready, Snapshot, SnapshotMetadata, Storage, StorageError,
 };
@@ -107,6 +107,7 @@ impl DiskStorage {
     /// # Errors
     /// Those of `open`.
     pub fn open_with(dir: impl AsRef<Path>, members: &ConfState, options: Options) -> Result<Self> {
+        let options = Options { disk: anchor(options.disk, dir.as_ref()), ..options };
         let (dir, disk) = (dir.as_ref(), &options.disk);
         let (log_dir, snap_dir) = (dir.join("wal"), dir.join("snap"));
         let segment_size = options.segment_size();
