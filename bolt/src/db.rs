@@ -205,7 +205,10 @@ impl Db {
         }
         // The high-water mark of the older meta page is unknown. It may include every page of the file.
         let older_mark = file.len().map_err(|e| io("get the length of", e))? / u64::from(meta.page_size);
-        let cut = older_mark - meta.high_water > 2 * open::MAX_FILE_STEP / u64::from(meta.page_size);
+        // More space than growth leaves, also in bbolt, is the rest of an interrupted shrink.
+        let (used, len) =
+            (meta.high_water * u64::from(meta.page_size), older_mark * u64::from(meta.page_size));
+        let cut = len - used > (used + open::MIN_FILE_STEP).min(2 * open::MAX_FILE_STEP);
         let writer = Writer { freelist, older_mark, cut, ..Writer::default() };
         let state = State { current: Arc::new(snapshot), readers: Vec::new(), poisoned: false };
         let shared = Shared {

@@ -26,7 +26,7 @@ const MAP_STEP: u64 = 1 << 30;
 /// The file grows by this fraction of its size, but at least by the minimum and at most by the maximum in bytes. bbolt
 /// always uses the maximum.
 const FILE_STEP_DIVISOR: u64 = 4096;
-const MIN_FILE_STEP: u64 = 64 << 10;
+pub(crate) const MIN_FILE_STEP: u64 = 64 << 10;
 pub(crate) const MAX_FILE_STEP: u64 = 16 << 20;
 
 /// Opens and locks the file. Writes the initial pages if it is new.
@@ -37,7 +37,10 @@ pub(crate) fn open_file(disk: &dyn Disk, path: &Path, options: &Options) -> Resu
     lock(&*file, path, options)?;
     if !options.read_only && is_blank(&*file, options.page_size).map_err(|e| io("read", e))? {
         check_page_size(options.page_size, path)?;
-        initialise(&*file, options.page_size).map_err(|e| io("create", e))?;
+        // A part of a meta page would look like a damaged database. Report the original error, not that of the truncation.
+        initialise(&*file, options.page_size)
+            .inspect_err(|_| drop(file.set_len(0).and_then(|()| file.sync_data())))
+            .map_err(|e| io("create", e))?;
         let dir = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
         disk.sync_dir(dir).map_err(|e| io("sync the directory of", e))?;
     }

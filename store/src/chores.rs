@@ -28,16 +28,17 @@ pub(crate) struct Chores {
     is_shrinking: bool,
 }
 
-/// Whether most of the file is free.
-fn is_sparse(file: &mvcc::Store) -> bool {
-    file.size() > 2 * file.size_in_use() + SLACK_BYTES
+/// Whether most of the first `len` bytes of the file are free.
+fn is_sparse(file: &mvcc::Store, len: u64) -> bool {
+    len > 2 * file.size_in_use() + SLACK_BYTES
 }
 
 impl Chores {
-    pub(crate) fn recover(file: &mvcc::Store) -> Result<Self> {
+    /// `len` is the length of the file. After an interrupted shrink, it is far above its size in pages.
+    pub(crate) fn recover(file: &mvcc::Store, len: u64) -> Result<Self> {
         let record = file.read().record(Table::Meta, COMPACTED_SIZE).map_err(Error::of)?;
         let compacted_size = record.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u64::from_be_bytes);
-        Ok(Self { compacted_size, is_shrinking: is_sparse(file) })
+        Ok(Self { compacted_size, is_shrinking: is_sparse(file, len) })
     }
 
     /// The revision at which a compaction is due. It visits all keys, so it waits until the old revisions, the deleted keys or
@@ -62,7 +63,7 @@ impl Chores {
             if let CompactionStep::Finished(_) = file.compaction_step(STEP_ROWS)? {
                 self.compacted_size = file.size_in_use();
                 // The file stops being sparse some steps before its end is truncated.
-                self.is_shrinking |= is_sparse(file);
+                self.is_shrinking |= is_sparse(file, file.size());
                 engine.peak_keys.store(file.indexed_key_count() as u64, Relaxed);
                 let mut txn = file.write();
                 txn.put_record(
@@ -145,7 +146,7 @@ mod tests {
         write(&|txn| (0..700_u32).try_for_each(|n| txn.put(n.to_be_bytes(), [0; 16 << 10])));
         write(&|txn| txn.delete_range(..).map(drop));
         let mut chores = engine.chores.lock();
-        while !chores.is_shrinking || is_sparse(&engine.file) {
+        while !chores.is_shrinking || is_sparse(&engine.file, engine.file.size()) {
             assert!(chores.step(&engine).unwrap());
         }
         drop(chores);

@@ -24,7 +24,8 @@ pub(crate) fn copy(disk: &dyn Disk, view: &ReadTxn, path: &Path) -> Result<()> {
             false => Ok(()),
         };
     check_absent()?;
-    let part = path.with_added_extension("part");
+    // Other programs use `.part` too.
+    let part = path.with_added_extension("stanchion-part");
     if disk.is_link_or_mount(&part).map_err(failed)? {
         let text = format!("{} is a link; remove it or choose another path", part.display());
         return Err(failed(io::Error::new(ErrorKind::AlreadyExists, text)));

@@ -96,8 +96,11 @@ impl Engine {
 
         let mut deadlines = Deadlines::default();
         found.lease_keys.iter().for_each(|leased| deadlines.set(&leased.key, leased.lease));
+        let metadata = options.disk.metadata(path);
+        let len =
+            metadata.map_err(|error| Error::io(format!("cannot look up {}: {error}", path.display())))?.len;
         let engine = Self {
-            chores: Mutex::new(Chores::recover(&file)?),
+            chores: Mutex::new(Chores::recover(&file, len)?),
             peak_keys: AtomicU64::new(file.indexed_key_count() as u64),
             file,
             options,

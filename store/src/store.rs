@@ -236,8 +236,8 @@ impl Store {
     }
 
     /// Writes a checked copy of the store with its history to a new file, while reads and writes continue. The copy contains all
-    /// writes that have returned before this call. Only its owner can read it. It has the name `<path>.part` until it is complete
-    /// and durable, and replaces a file of that name.
+    /// writes that have returned before this call. Only its owner can read it. It has the name `<path>.stanchion-part` until it is
+    /// complete and durable. The next copy replaces such a file that a crash has left.
     ///
     /// # Errors
     /// [`Error::Io`], also if `path` exists or is a link; [`Error::Damaged`]; [`Error::Locked`] during another copy to `path`.

@@ -44,7 +44,7 @@ fn a_copy_without_space_names_its_target_and_leaves_the_store_writable() {
     disk.set_faults(Faults { space_bytes: Some(disk.used_bytes() + (64 << 10)), ..Faults::default() });
     let text = store.copy_to("monday").unwrap_err().to_string();
     assert!(text.starts_with("cannot copy the store to monday: "), "{text}");
-    assert!(!disk.exists(Path::new("monday.part")).unwrap());
+    assert!(!disk.exists(Path::new("monday.stanchion-part")).unwrap());
     disk.set_faults(Faults::default());
     store.put("k", "v").unwrap();
 }
@@ -136,11 +136,36 @@ fn a_power_cut_at_each_write_of_a_compaction_or_a_copy_loses_nothing() {
 #[test]
 fn a_copy_replaces_no_file() {
     let disk = SimDisk::new(1);
-    let store = Store::open_with("db.part", Clock::default().options(&disk)).unwrap();
+    let store = Store::open_with("db.stanchion-part", Clock::default().options(&disk)).unwrap();
     store.put("k", "v").unwrap();
-    assert!(store.copy_to("db.part").unwrap_err().to_string().contains("it exists"));
+    assert!(store.copy_to("db.stanchion-part").unwrap_err().to_string().contains("it exists"));
     assert!(matches!(store.copy_to("db"), Err(Error::Locked { .. })));
     store.verify().unwrap();
+    disk.open(Path::new("copy.part"), OpenOptions::create()).unwrap().write_all_at(b"mine", 0).unwrap();
+    store.copy_to("copy").unwrap();
+    assert_eq!(disk.read(Path::new("copy.part")).unwrap(), b"mine");
+}
+
+#[test]
+fn a_store_opens_after_a_failed_creation() {
+    for seed in 0..1000 {
+        let disk = SimDisk::new(seed);
+        disk.set_faults(Faults { write_error: 0.4, sync_error: 0.1, ..Faults::default() });
+        drop(open(&disk, 10));
+        disk.set_faults(Faults::default());
+        for disk in [disk.after_power_cut(seed), disk] {
+            open(&disk, 10).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        }
+    }
+}
+
+#[test]
+fn a_truncation_that_a_power_cut_has_undone_is_repeated() {
+    let disk = SimDisk::new(1);
+    open(&disk, 10).unwrap().put("k", "v").unwrap();
+    disk.open(Path::new("db"), OpenOptions::write()).unwrap().set_len(8 << 20).unwrap();
+    open(&disk, 10).unwrap().maintain().unwrap();
+    assert!(file_len(&disk) < 1 << 20, "{} bytes", file_len(&disk));
 }
 
 #[test]
@@ -286,7 +311,9 @@ fn a_copy_is_private_and_follows_no_link() {
     store.copy_to(path("copy")).unwrap();
     assert_eq!(path("copy").metadata().unwrap().mode() & 0o777, 0o600);
     std::fs::write(path("notes"), "mine").unwrap();
-    symlink("notes", path("one.part")).and_then(|()| symlink("unmounted/two", path("two"))).unwrap();
+    symlink("notes", path("one.stanchion-part"))
+        .and_then(|()| symlink("unmounted/two", path("two")))
+        .unwrap();
     assert!(store.copy_to(path("one")).is_err() && store.copy_to(path("two")).is_err());
     assert!(std::fs::read(path("notes")).unwrap() == b"mine" && path("two").is_symlink());
 }
