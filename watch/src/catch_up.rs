@@ -48,8 +48,15 @@ pub(crate) struct Reader {
     pub(crate) generation: u32,
     pub(crate) range: Arc<KeyRange>,
     pub(crate) flags: Flags,
-    /// The next revision that the watcher needs.
-    pub(crate) next: i64,
+    /// The revision before the next one that the watcher needs.
+    pub(crate) seen: i64,
+}
+
+impl Reader {
+    /// Whether its next revision is below `compact_revision`.
+    fn is_compacted(&self, compact_revision: i64) -> bool {
+        self.seen < compact_revision.saturating_sub(1)
+    }
 }
 
 /// A job that reads history for a group of watchers. Created by [`Hub::begin_catch_up`](crate::Hub::begin_catch_up).
@@ -67,8 +74,8 @@ pub struct CatchUp {
 /// Result of a scan for one watcher.
 #[derive(Debug)]
 pub(crate) enum Found {
-    /// Positions of the watcher's events in the batch. Everything before `next` has been read.
-    Events { picks: Vec<u32>, next: i64 },
+    /// Positions of the watcher's events in the batch. Everything up to `seen` has been read.
+    Events { picks: Vec<u32>, seen: i64 },
     /// The next revision of the watcher is compacted.
     Compacted { compact_revision: i64 },
     /// The store failed. The watcher waits for another scan.
@@ -96,25 +103,29 @@ impl CatchUp {
     pub fn run(self, history: &impl History) -> CaughtUp {
         let compact_revision = history.compact_revision();
         let mut scan = Scan::new(&self.readers, compact_revision, self.bytes_max);
-        let from = self.readers.iter().map(|r| r.next).filter(|&next| next >= compact_revision).min();
-        let result = match from {
-            Some(from) if from <= self.to => {
+        let seen = self.readers.iter().filter(|r| !r.is_compacted(compact_revision)).map(|r| r.seen).min();
+        let result = match seen {
+            Some(seen) if seen < self.to => {
                 let index = RangeIndex::of(&self.readers);
                 let wanted = |key: &[u8]| index.matches(key);
-                history.scan(from, self.to, &wanted, &mut |event| scan.handle(&index, &self.readers, event))
+                history
+                    .scan(seen + 1, self.to, &wanted, &mut |event| scan.handle(&index, &self.readers, event))
             }
             _ => Ok(()),
         };
-        let stopped_at = scan.stopped_at.unwrap_or(self.to + 1);
+        let stopped_at = scan.stopped_at;
         let found =
             scan.states.into_iter().zip(&self.readers).map(|(state, reader)| match (&result, state) {
                 (_, State::Compacted) => Found::Compacted { compact_revision },
-                (Err(HistoryError::Compacted { compact_revision }), _) if reader.next < *compact_revision => {
+                (Err(HistoryError::Compacted { compact_revision }), _)
+                    if reader.is_compacted(*compact_revision) =>
+                {
                     Found::Compacted { compact_revision: *compact_revision }
                 }
                 (Err(_), _) => Found::Nothing,
                 (Ok(()), State::Reading { picks, full_at, .. }) => {
-                    Found::Events { picks, next: full_at.unwrap_or(stopped_at).max(reader.next) }
+                    let seen = full_at.or(stopped_at).map_or(self.to, |unread| unread - 1);
+                    Found::Events { picks, seen: seen.max(reader.seen) }
                 }
             });
         let found: Vec<Found> = found.collect();
@@ -164,7 +175,7 @@ impl Scan {
     fn new(readers: &[Reader], compact_revision: i64, bytes_max: usize) -> Scan {
         let states: Vec<State> = readers
             .iter()
-            .map(|reader| match reader.next < compact_revision {
+            .map(|reader| match reader.is_compacted(compact_revision) {
                 #[cfg(feature = "mutants")]
                 _ if crate::mutant::active(crate::mutant::Mutant::CompactionUnnoticed) => {
                     State::Reading { picks: Vec::new(), revisions: 0, last: 0, full_at: None }
@@ -200,7 +211,7 @@ impl Scan {
     /// Offers the event at position `at` of the batch to one reader. Returns whether the reader takes it.
     fn offer(&mut self, n: usize, reader: &Reader, revision: i64, kind: EventKind, at: u32) -> bool {
         let State::Reading { picks, revisions, last, full_at } = &mut self.states[n] else { return false };
-        if revision < reader.next || full_at.is_some() || reader.flags.drops(kind) {
+        if revision <= reader.seen || full_at.is_some() || reader.flags.drops(kind) {
             return false;
         }
         if *last < revision {

@@ -58,11 +58,11 @@ impl Job {
 
 /// The most recently published batches. A watcher that has missed only these does not need to read history.
 ///
-/// Invariant: revisions ascend, and all published revisions from `begin` on are present.
+/// Invariant: revisions ascend, and all published revisions after `base` are present.
 #[derive(Debug)]
 pub(crate) struct Recent {
     batches: VecDeque<(i64, Arc<[Event]>)>,
-    begin: i64,
+    base: i64,
     bytes: usize,
 }
 
@@ -74,7 +74,7 @@ impl Recent {
 
     /// Creates an empty list for a store at revision `current`.
     pub(crate) fn after(current: i64) -> Recent {
-        Recent { batches: VecDeque::new(), begin: current + 1, bytes: 0 }
+        Recent { batches: VecDeque::new(), base: current, bytes: 0 }
     }
 
     pub(crate) fn push(
@@ -88,14 +88,14 @@ impl Recent {
         while self.batches.len() > batches_max || self.bytes > bytes_max {
             let Some((revision, batch)) = self.batches.pop_front() else { break };
             self.bytes -= weight(&batch);
-            self.begin = revision + 1;
+            self.base = revision;
         }
     }
 
-    /// The positions of the batches from revision `next` on, or `None` if one of them is missing.
-    fn since(&self, next: i64) -> Option<Range<usize>> {
-        let first = self.batches.partition_point(|(revision, _)| *revision < next);
-        (next >= self.begin).then_some(first..self.batches.len())
+    /// The positions of the batches after revision `seen`, or `None` if one of them is missing.
+    fn since(&self, seen: i64) -> Option<Range<usize>> {
+        let first = self.batches.partition_point(|(revision, _)| *revision <= seen);
+        (seen >= self.base).then_some(first..self.batches.len())
     }
 }
 
@@ -118,13 +118,13 @@ impl Hub {
             let Some((slot, generation)) = self.slow.unsynced.pop_front() else { break };
             let Some(watcher) = self.same(slot, generation) else { continue };
             debug_assert!(watcher.group == Group::Unsynced, "only unsynced watchers wait for a scan");
-            let (range, flags, next) = (watcher.range.clone(), watcher.flags, watcher.next);
+            let (range, flags, seen) = (watcher.range.clone(), watcher.flags, watcher.seen);
             if self.is_full(watcher.stream) {
                 self.enter_parked(slot);
                 continue;
             }
             self.watcher_mut(slot).group = Group::Scanned;
-            readers.push(Reader { slot, generation, range, flags, next });
+            readers.push(Reader { slot, generation, range, flags, seen });
         }
         if readers.is_empty() {
             return None;
@@ -150,7 +150,7 @@ impl Hub {
             let slot = reader.slot;
             let expected = self.same(slot, reader.generation).is_some_and(|w| {
                 // A restore during the scan may have put the watcher back into the queue.
-                w.group == Group::Scanned && w.next == reader.next
+                w.group == Group::Scanned && w.seen == reader.seen
             });
             if !expected {
                 continue;
@@ -158,15 +158,15 @@ impl Hub {
             match found {
                 Found::Compacted { compact_revision } => self.enter_gone(slot, compact_revision),
                 Found::Nothing => self.enter_unsynced(slot),
-                Found::Events { picks, next } => {
-                    self.watcher_mut(slot).next = next;
+                Found::Events { picks, seen } => {
+                    self.watcher_mut(slot).seen = seen;
                     let events = Events::new(batch.clone(), picks);
                     // The header names the store's revision at the time when the scan was created.
                     let response = (!events.is_empty()).then(|| self.watcher(slot).events(to, events));
                     match response.map_or(Ok(()), |response| self.enqueue(slot, response)) {
                         #[cfg(feature = "mutants")]
                         Ok(()) if crate::mutant::active(crate::mutant::Mutant::SyncedTooEarly) => {
-                            self.watcher_mut(slot).next = self.current + 1;
+                            self.watcher_mut(slot).seen = self.current;
                             self.enter_synced(slot);
                         }
                         Ok(()) => self.advance(slot),
@@ -186,9 +186,9 @@ impl Hub {
             let Some(watcher) = self.watchers.get_mut(slot) else { continue };
             match watcher.group {
                 Group::Synced => {
-                    watcher.next = watcher.next.max(before + 1);
-                    let (range, next) = (watcher.range.clone(), watcher.next);
-                    if next <= current {
+                    watcher.seen = watcher.seen.max(before);
+                    let (range, seen) = (watcher.range.clone(), watcher.seen);
+                    if seen < current {
                         self.synced.remove(&range, slot);
                         self.enter_unsynced(slot);
                     }
@@ -222,18 +222,18 @@ impl Hub {
 
     /// Brings a watcher up to the current revision from the recent batches, or queues it for a scan.
     fn advance(&mut self, slot: u32) {
-        let next = self.watcher(slot).next;
-        if next > self.current {
+        let seen = self.watcher(slot).seen;
+        if seen >= self.current {
             return self.enter_synced(slot);
         }
         let waiting = self.streams.get(&self.watcher(slot).stream).map_or(0, |open| open.waiting.len());
         let batches_max = Recent::USUAL.0.max(Recent::SEARCHED_MAX / (waiting + 1));
-        let batches = self.recent.since(next).filter(|batches| batches.len() <= batches_max);
+        let batches = self.recent.since(seen).filter(|batches| batches.len() <= batches_max);
         let Some(batches) = batches else { return self.enter_unsynced(slot) };
         for position in batches {
             let (revision, batch) = &self.recent.batches[position];
             let watcher = self.watchers.get_mut(slot).expect("a slot in use holds a watcher");
-            watcher.next = revision + 1;
+            watcher.seen = *revision;
             let wanted =
                 |event: &Event| watcher.range.contains(&event.key) && !watcher.flags.drops(event.kind);
             let picks: Vec<u32> =
@@ -247,13 +247,18 @@ impl Hub {
                 return self.enter_victims(slot, response);
             }
         }
-        self.watcher_mut(slot).next = self.current + 1;
+        self.watcher_mut(slot).seen = self.current;
         self.enter_synced(slot);
     }
 
     pub(crate) fn enter_synced(&mut self, slot: u32) {
         let watcher = self.watchers.get_mut(slot).expect("a slot in use holds a watcher");
-        debug_assert!(watcher.next > self.current, "synced at {} but needs {}", self.current, watcher.next);
+        debug_assert!(
+            watcher.seen >= self.current,
+            "synced at {} but has seen {}",
+            self.current,
+            watcher.seen
+        );
         watcher.group = Group::Synced;
         self.synced.insert_shared(&mut watcher.range, slot);
     }

@@ -91,16 +91,16 @@ pub(crate) enum Group {
 
 /// One watcher. Kept small, because a hub may hold a million of them.
 ///
-/// Invariant: every matching event below `next` has been queued in its stream or waits with the
-/// [victims](Group::Victim); no event at or above `next` has. If no recent event matched a synced watcher, `next` may
-/// be lower than the current revision + 1; the higher of the two then applies.
+/// Invariant: every matching event up to `seen` has been queued in its stream or waits with the
+/// [victims](Group::Victim); no later event has. If no recent event matched a synced watcher, `seen` may
+/// be lower than the current revision; the higher of the two then applies.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub(crate) stream: StreamId,
     pub(crate) id: WatchId,
     /// Synced watchers of the same keys share one range.
     pub(crate) range: Arc<KeyRange>,
-    pub(crate) next: i64,
+    pub(crate) seen: i64,
     /// Distinguishes this watcher from earlier ones in the same slot.
     pub(crate) generation: u32,
     pub(crate) group: Group,
@@ -272,20 +272,20 @@ impl Hub {
             id => (id, place(id).err().ok_or(CreateError::Duplicate { id })?),
         };
         self.reply(stream, Response { watch_id: id, revision: self.current, kind: ResponseKind::Created });
-        let next = if options.start_revision == 0 { self.current + 1 } else { options.start_revision };
+        let seen = if options.start_revision == 0 { self.current } else { options.start_revision - 1 };
         self.generation = self.generation.wrapping_add(1);
         let slot = self.watchers.insert(Watcher {
             stream,
             id,
             range: Arc::new(range),
-            next,
+            seen,
             generation: self.generation,
             group: Group::Scanned,
             flags: Flags::of(options),
             quiet: true,
         });
         self.streams.get_mut(&stream).expect("open above").watchers.insert(at, slot);
-        if next > self.current {
+        if seen >= self.current {
             self.enter_synced(slot);
         } else {
             self.enter_unsynced(slot);
@@ -472,7 +472,7 @@ impl Hub {
     /// future.
     fn is_caught_up(&self, slot: u32) -> bool {
         let watcher = self.watcher(slot);
-        watcher.group == Group::Synced && watcher.next <= self.current + 1
+        watcher.group == Group::Synced && watcher.seen <= self.current
     }
 
     /// Queues the selected events of a live batch for a synced watcher.
@@ -484,10 +484,10 @@ impl Hub {
         picks: impl ExactSizeIterator<Item = u32>,
     ) {
         let watcher = self.watcher_mut(slot);
-        if revision < watcher.next {
+        if revision <= watcher.seen {
             return;
         }
-        watcher.next = revision + 1;
+        watcher.seen = revision;
         let flags = watcher.flags;
         let keep = |n: &u32| !flags.drops(batch[*n as usize].kind);
         // If the watcher takes the whole batch, the common case, nothing is allocated.

@@ -17,7 +17,7 @@
 //!
 //! # Invariants
 //!
-//! - A stream has received every matching event below the watcher's `next` revision, and none at or above it.
+//! - A stream has received every matching event up to the watcher's `seen` revision, and no later one.
 //! - A short buffer of recent batches covers the events that are published during a scan of history.
 #![forbid(unsafe_code)]
 

@@ -416,3 +416,22 @@ fn events_carry_the_flags_for_previous_pairs_and_fragments() {
         .collect();
     assert_eq!(told, [(1, true, true), (1, true, true), (2, false, false)], "from history, then live");
 }
+
+#[test]
+fn the_highest_revision_is_delivered_once() {
+    const MAX: i64 = i64::MAX;
+    let (mut store, mut hub) = (Store { revision: MAX - 1, ..Store::default() }, Hub::new(MAX - 1, 1));
+    let [live, past, late] = [(); 3].map(|()| hub.open());
+    hub.create(live, 1, key("a"), from(0)).unwrap();
+    store.put(&mut hub, b"a");
+    hub.create(past, 1, key("a"), from(MAX)).unwrap();
+    hub.create(late, 1, key("a"), from(0)).unwrap();
+    hub.restore(MAX);
+    for (stream, count) in [(live, 1), (past, 1), (late, 0)] {
+        let mut lines = drain(&mut hub, stream);
+        store.catch_up(&mut hub);
+        lines.extend(drain(&mut hub, stream));
+        assert_eq!(lines[1..], vec![format!("1@{MAX} {MAX}:a"); count]);
+        assert!(hub.request_progress(stream));
+    }
+}
