@@ -17,7 +17,12 @@ jobs:
       matrix:
         include:
           - name: judges
-            run: tests/conformance/run
+            run: CRASH_SECONDS=1800 CLUSTER_SECONDS=180 tests/conformance/run
+          # By default, these judges start no further test after a minute. Four hours fit into the job.
+          - name: suites
+            run: >-
+              CONFORMANCE_LANES=4 ETCD_TESTS_SECONDS=14400 PROXY_SECONDS=14400 ROBUSTNESS_SECONDS=14400 KUBERNETES_SECONDS=14400
+              tests/conformance/run etcd-tests proxy robustness kubernetes
           - name: twin
             run: tests/conformance/run twin
           - name: measurements
