@@ -32,6 +32,7 @@ var (
 	times    = flag.Bool("times", true, "compare the times of calls that succeed")
 	repeats  = flag.Int("repeats", 3, "number of repetitions that confirm a finding")
 	shrinks  = flag.Bool("shrink", true, "shrink a day that fails")
+	sick     = flag.Bool("sick", true, "draw bad disks, cut links and pauses too; without them, one reaction to a sickness fails the day")
 	keeps    = flag.Bool("keep", false, "keep the logs and records of all plays in the current directory")
 )
 
@@ -74,12 +75,16 @@ func main() {
 func explore(t *trial, first uint64) {
 	t.judge.Say("days from seed %d for %s", first, *duration)
 	end := time.Now().Add(*duration)
+	var omitted []day.EventKind
+	if !*sick {
+		omitted = day.Sicknesses
+	}
 	var begun atomic.Uint64
 	var workers sync.WaitGroup
 	for range *lanes {
 		workers.Go(func() {
 			for n := begun.Add(1) - 1; n == 0 || time.Now().Before(end); n = begun.Add(1) - 1 {
-				t.try(day.Draw(first + n))
+				t.try(day.Draw(first+n, omitted...))
 			}
 		})
 	}

@@ -50,7 +50,11 @@ func (t *trial) try(d day.Day) {
 	}
 	t.mu.Unlock()
 
-	confirmed := verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding { return t.replay(d, open) })
+	// A run without sick members looks for rare reactions, which would not repeat.
+	confirmed := slices.DeleteFunc(slices.Clone(result.New), func(f verdict.Finding) bool { return *sick || f.Rule != verdict.OnlySickReact })
+	if len(confirmed) == 0 {
+		confirmed = verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding { return t.replay(d, open) })
+	}
 	if len(confirmed) == 0 {
 		remarks := list("did not repeat: ", result.New)
 		if result.Busy > 0 {
@@ -126,6 +130,9 @@ func command(d day.Day) string {
 	words := []string{os.Args[0], "-shrink=false", fmt.Sprint("-seed=", d.Seed)}
 	if !*times {
 		words = append(words, "-times=false")
+	}
+	if !*sick {
+		words = append(words, "-sick=false")
 	}
 	if items := d.Items(); len(items) > 0 {
 		return strings.Join(append(words, items...), " ")

@@ -131,3 +131,11 @@ func TestShrinkingKeepsWhatTheCauseNeeds(t *testing.T) {
 func TestShrinkingKeepsOneOfTwoCauses(t *testing.T) {
 	require.Equal(t, []string{"users"}, shrink(t, "tls users scrub", "tls", "users"))
 }
+
+func TestADayHasNoOmittedEvents(t *testing.T) {
+	for seed := range uint64(500) {
+		d := Draw(seed, Sicknesses...)
+		require.Empty(t, d.Hit(Sicknesses...), d)
+		require.GreaterOrEqual(t, len(d.Events), 2, d)
+	}
+}

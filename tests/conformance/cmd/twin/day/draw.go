@@ -17,8 +17,8 @@ var options = []struct {
 	{AutoJoin, 50, true}, {Priority, 35, true}, {Backup, 55, true}, {Standby, 45, true}, {Limits, 20, true}, {Scrub, 75, true},
 }
 
-// Draw returns the day of a seed.
-func Draw(seed uint64) Day {
+// Draw returns the day of a seed. It has no event of the omitted kinds.
+func Draw(seed uint64, omitted ...EventKind) Day {
 	const ms = time.Millisecond
 	rng := rand.New(rand.NewPCG(seed, 0))
 	d := Day{Seed: seed, Size: pick(rng, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5), Sync: pick(rng, 0, 0, 0, 2*ms, 10*ms, 50*ms, 300*ms)}
@@ -41,7 +41,9 @@ func Draw(seed uint64) Day {
 		d.try(func(next *Day) { next.Clients = append(next.Clients, c) })
 	}
 	for count := 2 + rng.IntN(2); len(d.Events) < count; {
-		d.try(func(next *Day) { next.Events = append(next.Events, drawEvent(rng, d)) })
+		if e := drawEvent(rng, d); !slices.Contains(omitted, e.Kind) {
+			d.try(func(next *Day) { next.Events = append(next.Events, e) })
+		}
 	}
 	return d
 }

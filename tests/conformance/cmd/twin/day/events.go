@@ -1,6 +1,9 @@
 package day
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Event is something that happens to members.
 type Event struct {
@@ -52,6 +55,13 @@ const (
 	Restore        EventKind = "restore"
 	Replace        EventKind = "replace"
 	RollingRestart EventKind = "rolling-restart"
+)
+
+// The events that can make a member sick. To a paused member, both its disk and its peers seem slow.
+var (
+	DiskFaults = []EventKind{SlowDisk, HungDisk, HungDB, FullDisk, Pause}
+	LinkFaults = []EventKind{Isolate, Cut, Pause}
+	Sicknesses = slices.Concat(DiskFaults, LinkFaults)
 )
 
 // reach is the number of members at which an event happens.

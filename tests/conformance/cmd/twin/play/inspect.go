@@ -37,6 +37,20 @@ func (p *play) inspect(isFinal bool) {
 	p.note(func(r *record.Record) { r.Inspections = append(r.Inspections, i) })
 }
 
+// noteReactions records the reactions in the members' logs.
+func (p *play) noteReactions() {
+	for _, m := range p.machines {
+		logged, err := m.Reactions()
+		must("the log of "+m.Name, err)
+		for _, line := range logged {
+			// Clocks jump by whole hours.
+			since := line.Time.Sub(*p.began.Load())
+			reaction := record.Reaction{Member: m.Name, Cause: line.Cause, Time: since - since.Round(time.Hour), BlamesLinks: line.BlamesLinks}
+			p.note(func(r *record.Record) { r.Reactions = append(r.Reactions, reaction) })
+		}
+	}
+}
+
 func (p *play) doctor(comparesData bool) *record.Doctor {
 	if comparesData {
 		return report[record.Doctor](p, "doctor")
@@ -61,6 +75,9 @@ var sampleLine = regexp.MustCompile(`(?m)^(\w+) (\S+)$`)
 
 // probe asks a member like a load balancer and a Prometheus. A probe without an answer has failed.
 func (p *play) probe(m *machine) (probes record.Probes) {
+	if since := m.volume.hungSince.Load(); since != nil {
+		probes.Hung = time.Since(*since)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	var parts sync.WaitGroup

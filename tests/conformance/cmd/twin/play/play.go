@@ -98,6 +98,7 @@ func run(d day.Day, release, dir string) record.Record {
 	if release == harness.Ours {
 		p.treat()
 		p.audit(morning)
+		p.noteReactions()
 	}
 	// The lock is kept, because members and watchers go on until the process ends.
 	p.mu.Lock()

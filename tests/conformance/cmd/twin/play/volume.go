@@ -32,6 +32,8 @@ type volume struct {
 	// delay is the usual time of a sync.
 	delay                        atomic.Int64
 	isSlow, hangs, databaseHangs atomic.Bool
+	// hungSince is nil unless a sync of the log or the database hangs.
+	hungSince atomic.Pointer[time.Time]
 
 	mu     sync.Mutex
 	isFull bool
@@ -53,9 +55,14 @@ func (v *volume) sync(path string) {
 	if !strings.HasPrefix(path+"/", v.mountPoint+"/") {
 		return
 	}
-	for v.hangs.Load() || v.databaseHangs.Load() && strings.HasSuffix(path, database) {
+	began, isDatabase := time.Now(), strings.HasSuffix(path, database)
+	for v.hangs.Load() || v.databaseHangs.Load() && isDatabase {
+		if isDatabase || strings.HasSuffix(path, ".wal") {
+			v.hungSince.CompareAndSwap(nil, &began)
+		}
 		time.Sleep(20 * time.Millisecond)
 	}
+	v.hungSince.CompareAndSwap(&began, nil)
 	if v.isSlow.Load() {
 		time.Sleep(slowSync)
 	}

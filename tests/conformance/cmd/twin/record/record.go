@@ -16,6 +16,7 @@ type Record struct {
 	Exits       []Exit
 	Inspections []Inspection
 	Treatments  []Treatment
+	Reactions   []Reaction
 	Breaches    []Breach
 	// Stalls are the periods in which the judge has waited for a processor.
 	Stalls []Span
@@ -116,6 +117,14 @@ type Exit struct {
 	Log string
 }
 
+// Reaction is a log line in which a member calls itself sick, or hands over the leadership for its disk or its links.
+type Reaction struct {
+	Member, Cause string
+	Time          time.Duration
+	// BlamesLinks is false if the member blames its disk.
+	BlamesLinks bool
+}
+
 // Inspection is what Stanchion has said about itself at one time.
 type Inspection struct {
 	Span
@@ -162,6 +171,8 @@ type Probes struct {
 	Ready, Serving bool
 	// Metrics is empty if the member has not answered.
 	Metrics map[string]float64
+	// Hung is the time for which the judge had held a sync of its log or its database, when it asked.
+	Hung time.Duration
 }
 
 // The metrics that are judged.

@@ -18,28 +18,6 @@ type knownFault struct {
 
 var known = []knownFault{
 	{
-		"gRPC's health service says SERVING at a member that cannot serve",
-		func(_ Twins, f Finding) bool { return f.Rule == probesFail && f.Subject == "gRPC health" },
-	},
-	{
-		"status and doctor take a member whose disk hangs for a sound one",
-		func(t Twins, f Finding) bool {
-			hung := t.Ours.During(f.Widen(notice, 0), day.HungDisk, day.HungDB)
-			// Such a member does not measure its free space either.
-			isAboutDisk := slices.Contains([]string{string(day.HungDisk), string(day.FullDisk), record.DiskFree}, f.Subject)
-			return f.is(statusCountsRight, doctorNamesFault, metricsShowFault) && isAboutDisk && isIn(f.Member, hung) ||
-				f.Rule == statusKnowsWrites && f.Subject == tooHopeful && hung != ""
-		},
-	},
-	{
-		"the member with the highest priority takes the leadership although it cannot reach a follower",
-		func(t Twins, f Finding) bool {
-			cut := t.during(f, day.Cut)
-			return f.Rule.Verdict == NeverWorse && t.Day.Has(day.Priority) && isIn("a", cut) && f.Member != "a" &&
-				(f.Member == "" || isIn(f.Member, cut))
-		},
-	},
-	{
 		"a damaged member leaves although the majority then needs a member with a slow disk",
 		func(t Twins, f Finding) bool {
 			slow := t.during(f, day.SlowDisk)
@@ -64,8 +42,6 @@ var known = []knownFault{
 		},
 	},
 }
-
-func (f Finding) is(rules ...Rule) bool { return slices.Contains(rules, f.Rule) }
 
 // during returns the members that have one of these faults at the time of a finding, or had it shortly before.
 func (t Twins) during(f Finding, kinds ...day.EventKind) string {

@@ -88,7 +88,7 @@ func (i *inspection) find(rule Rule, subject, member, format string, args ...any
 // broken returns the faults that have made a member useless throughout the period. It omits members that another event
 // has restarted, because that can undo a fault.
 func (i *inspection) broken() (faults []record.Fault) {
-	kinds := []day.EventKind{day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.FullDisk}
+	kinds := []day.EventKind{day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.HungDB, day.FullDisk}
 	if i.Day.Has(day.Scrub) {
 		kinds = append(kinds, day.DeleteDB, day.DeleteLog)
 	}
@@ -96,8 +96,9 @@ func (i *inspection) broken() (faults []record.Fault) {
 		interferes := func(other record.Fault) bool {
 			return other != f && isIn(f.At, other.At) && slices.Contains(restarts, other.Kind) && other.From < i.To
 		}
-		// A member of etcd does not tell the state of its disk.
-		isHidden := isIn(f.At, i.Day.Etcd) && (f.Kind == day.FullDisk || f.Kind == day.HungDisk)
+		// A member of etcd does not tell the state of its disk, and no member knows that it hangs before a sync does.
+		hangs := f.Kind == day.HungDisk || f.Kind == day.HungDB
+		isHidden := isIn(f.At, i.Day.Etcd) && (f.Kind == day.FullDisk || hangs) || hangs && i.Probes[f.At].Hung < notice
 		if slices.Contains(kinds, f.Kind) && f.Covers(i.period) && !isHidden && !slices.ContainsFunc(i.Ours.Faults, interferes) {
 			faults = append(faults, f)
 		}
@@ -192,8 +193,8 @@ func (i *inspection) isNamed(member string) bool {
 }
 
 func (i *inspection) doctor() {
-	for _, f := range i.broken() {
-		if !i.isNamed(f.At) {
+	for _, f := range slices.Concat(i.broken(), i.cuts()) {
+		if !slices.ContainsFunc(day.Each(f.At), i.isNamed) {
 			i.find(doctorNamesFault, string(f.Kind), f.At, "it does not name %s, despite %s@%s", f.At, f.Kind, f.At)
 		}
 	}
@@ -213,6 +214,10 @@ func (i *inspection) isJustified(advice record.Advice) bool {
 		return isIn(advice.Subject, i.Day.Destroyed()) || advice.Subject == "cluster" && i.Day.Destroyed() != ""
 	case "disk-space":
 		return isIn(advice.Subject, i.Ours.During(i.period, day.FullDisk))
+	case "sick":
+		return !i.Final && isIn(advice.Subject, i.Ours.During(record.Span{To: i.To}, day.Sicknesses...))
+	case "cut-link":
+		return i.mayLackPeer(advice.Subject)
 	case "clocks":
 		return i.Ours.During(i.period, day.ClockAhead, day.ClockBehind) != ""
 	}
@@ -224,11 +229,15 @@ func (i *inspection) isJustified(advice record.Advice) bool {
 func (i *inspection) probes(member string, probes record.Probes) {
 	// Like etcd's, these probes pass while a member only refuses writes.
 	reads, all := i.service(member, record.Read), i.service(member, record.Read, record.Write)
+	// Like etcd's, gRPC health passes without a quorum: no other member would be a better choice.
+	mustFail := map[string]bool{"/readyz": reads == none, "gRPC health": reads == none && i.knowsOthersServe(member)}
+	// A member that hangs or is cut off fails its probes, although it forwards its calls.
+	mayFail := isIn(member, i.Day.Destroyed()+i.Ours.During(i.period, day.FullDisk, day.HungDisk, day.HungDB, day.Cut))
 	for name, passes := range map[string]bool{"/readyz": probes.Ready, "gRPC health": probes.Serving} {
-		if passes && reads == none {
+		if passes && mustFail[name] {
 			i.find(probesFail, name, member, "it passes at %s, where no read has succeeded for %s", member, notice)
 		}
-		if !passes && all == prompt && !isIn(member, i.Day.Destroyed()+i.Ours.During(i.period, day.FullDisk, day.HungDB)) {
+		if !passes && all == prompt && !mayFail {
 			i.find(probesPass, name, member, "it fails at %s, where all calls succeed", member)
 		}
 	}

@@ -78,7 +78,7 @@ func (t Twins) Judge(comparesTimes bool) Result {
 			result.Busy += notice
 		}
 	}
-	for _, f := range slices.Concat(t.safe(), t.neverWorse(comparesTimes), t.truthful()) {
+	for _, f := range slices.Concat(t.safe(), t.neverWorse(comparesTimes), t.truthful(), t.reactions()) {
 		if slices.ContainsFunc(Intended, func(d Difference) bool { return f.Rule.Verdict == NeverWorse && d.matches(t, f) }) {
 			continue
 		}

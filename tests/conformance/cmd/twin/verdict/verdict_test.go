@@ -194,16 +194,16 @@ func TestARemedyMustHelpAndSpareSoundMembers(t *testing.T) {
 }
 
 func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
+	defer func(listed []knownFault) { known = listed }(known)
+	known = []knownFault{{"an example", func(t Twins, f Finding) bool { return isIn(f.Member, t.Ours.During(f.Span, day.Cut)) }}}
 	for _, c := range []struct {
 		items, at string
 		second    float64
 		isKnown   bool
 	}{
-		{"priority cut@ac:4s-14s", "c", 10, true},
-		{"priority cut@ac:4s-14s", "c", 20, false},
-		{"priority cut@ac:4s-14s", "b", 10, false},
-		{"priority cut@bc:4s-14s", "c", 10, false},
-		{"cut@ac:4s-14s", "c", 10, false},
+		{"cut@ac:4s-14s", "c", 10, true},
+		{"cut@ac:4s-14s", "c", 20, false},
+		{"cut@ac:4s-14s", "b", 10, false},
 	} {
 		both := twins(t, c.items)
 		both.Etcd.Calls = calls(record.Write, c.at, record.Succeeded)

@@ -1,0 +1,109 @@
+package verdict
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"stanchion.invalid/conformance/cmd/twin/day"
+	"stanchion.invalid/conformance/cmd/twin/record"
+)
+
+// inspected returns a day with one inspection, at which c has given these answers. Calls succeed only at the serving members.
+func inspected(t *testing.T, items, serving string, c record.Probes, advice ...record.Advice) *Twins {
+	both := twins(t, items)
+	for _, member := range day.Each(both.Day.Members()) {
+		outcome := record.TimedOut
+		if isIn(member, serving) {
+			outcome = record.Succeeded
+		}
+		both.Ours.Calls = slices.Concat(both.Ours.Calls, calls(record.Read, member, outcome), calls(record.Write, member, outcome))
+	}
+	both.Ours.Inspections = []record.Inspection{{Span: span(11, 12), Doctor: &record.Doctor{Findings: advice}, Probes: map[string]record.Probes{"c": c}}}
+	return both
+}
+
+func TestGRPCHealthMustFailOnlyAtAMemberThatKnowsThatOthersServe(t *testing.T) {
+	for _, c := range []struct {
+		items, serving string
+		hasLeader      float64
+		mustFail       bool
+	}{
+		{"hung-disk@c:2s-16s", "ab", 1, true},
+		{"hung-disk@c:2s-16s kill@b:2s-16s", "", 1, false},
+		{"hung-disk@c:2s-16s cut@bc:2s-16s", "ab", 1, false},
+		{"cut@ac:2s-16s", "ab", 0, true},
+		{"isolate@c:2s-16s", "ab", 0, false},
+	} {
+		both := inspected(t, c.items, c.serving, record.Probes{Serving: true, Metrics: map[string]float64{record.HasLeader: c.hasLeader}})
+		require.Equal(t, c.mustFail, slices.Contains(both.broken(false), probesFail), c)
+	}
+}
+
+func TestProbesMayFailAtAMemberThatForwardsUnlessItIsOnlySlow(t *testing.T) {
+	for event, mayFail := range map[string]bool{"hung-disk@c": true, "hung-db@c": true, "cut@ac": true, "slow-disk@c": false, "cut@ab": false} {
+		both := inspected(t, event+":2s-16s", "abc", record.Probes{})
+		require.Equal(t, mayFail, !slices.Contains(both.broken(false), probesPass), event)
+	}
+}
+
+func TestDoctorMustNameHungSyncsAndCutLinks(t *testing.T) {
+	for _, c := range []struct {
+		items    string
+		hung     time.Duration
+		mustName bool
+	}{
+		{"hung-disk@c:2s-16s", notice, true},
+		{"hung-db@c:2s-16s", notice, true},
+		{"hung-db@c:2s-16s", time.Second, false},
+		{"cut@bc:2s-16s", 0, true},
+		{"cut@bc:8s-16s", 0, false},
+		{"etcd=b cut@bc:2s-16s", 0, true},
+		{"etcd=ab cut@ab:2s-16s", 0, false},
+	} {
+		probes := record.Probes{Ready: true, Serving: true, Hung: c.hung}
+		require.Equal(t, c.mustName, slices.Contains(inspected(t, c.items, "abc", probes).broken(false), doctorNamesFault), c)
+		require.Empty(t, inspected(t, c.items, "abc", probes, record.Advice{Severity: "warning", Subject: "c"}).broken(false), c)
+	}
+}
+
+func TestDoctorNeedsACauseForASickMemberOrACutLink(t *testing.T) {
+	for _, c := range []struct {
+		items, check string
+		hasCause     bool
+	}{
+		{"slow-disk@c:2s-16s", "sick", true},
+		{"slow-disk@b:2s-16s", "sick", false},
+		{"sync=300ms", "sick", false},
+		{"cut@ac:2s-16s", "cut-link", true},
+		{"isolate@a:2s-16s", "cut-link", true},
+		{"cut@ab:2s-16s", "cut-link", false},
+		{"cut@ac:1s-3s", "cut-link", false},
+		{"hung-disk@c:2s-16s", "cut-link", false},
+	} {
+		both := inspected(t, c.items, "abc", record.Probes{}, record.Advice{Severity: "warning", Check: c.check, Subject: "c"})
+		require.Equal(t, c.hasCause, !slices.Contains(both.broken(false), doctorBlamesRight), c)
+	}
+}
+
+func TestAReactionNeedsAnEarlierFaultOfItsKindAtItsMember(t *testing.T) {
+	for _, c := range []struct {
+		items                 string
+		blamesLinks, hasCause bool
+	}{
+		{"slow-disk@c:2s-9s", false, true},
+		{"slow-disk@c:2s-9s", true, false},
+		{"slow-disk@c:12s-16s", false, false},
+		{"slow-disk@b:2s-16s", false, false},
+		{"cut@ac:2s-16s", true, true},
+		{"cut@ac:2s-16s", false, false},
+		{"kill@c:2s-9s", true, false},
+	} {
+		both := twins(t, c.items)
+		both.Ours.Stalls = []record.Span{span(0, 24)}
+		both.Ours.Reactions = []record.Reaction{{Member: "c", Time: 10 * time.Second, BlamesLinks: c.blamesLinks}}
+		require.Equal(t, c.hasCause, both.broken(false) == nil, c)
+	}
+}

@@ -1,0 +1,42 @@
+package members
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"time"
+)
+
+// Reaction is a log line in which Stanchion calls itself sick, or hands over the leadership for its disk or its links.
+type Reaction struct {
+	// Time is that of the member's clock.
+	Time time.Time
+	// Cause is the sickness, or the reason for the handover.
+	Cause string
+	// BlamesLinks is false if the member blames its disk.
+	BlamesLinks bool
+}
+
+// handovers has these reasons for a handover, and whether they are about links.
+var handovers = map[string]bool{"its disk is much faster": false, "it is much nearer to a majority": true, "it reaches more voters": true}
+
+// Reactions returns those of all processes of the member.
+func (m *Member) Reactions() (all []Reaction, err error) {
+	log, err := os.ReadFile(m.Dir + ".log")
+	for text := range bytes.Lines(log) {
+		var line struct {
+			TS                 time.Time
+			Msg, Cause, Reason string
+		}
+		// A panic is no JSON, and a kill can cut a line short.
+		if json.Unmarshal(text, &line) != nil {
+			continue
+		}
+		if line.Msg == "this member is sick, and the others serve" {
+			all = append(all, Reaction{line.TS, line.Cause, line.Cause == "cut-off"})
+		} else if blamesLinks, isListed := handovers[line.Reason]; isListed {
+			all = append(all, Reaction{line.TS, line.Reason, blamesLinks})
+		}
+	}
+	return all, err
+}
