@@ -1,0 +1,204 @@
+package main
+
+// The clients: etcd's Go client with its defaults, and plain HTTP.
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"stanchion.invalid/conformance/internal/harness"
+	"stanchion.invalid/conformance/internal/members"
+)
+
+const (
+	// timeout is the default time limit of etcdctl.
+	timeout = 5 * time.Second
+	// leaseSeconds outlasts a pause of the machine of 20 s. The client renews after a third of it.
+	leaseSeconds = 30
+)
+
+// session is a Go client with a watch of all written keys, and a lease.
+type session struct {
+	*clientv3.Client
+	leasedKey string
+	// watched is the revision of the last event.
+	watched, renewals atomic.Int64
+}
+
+// open starts a session. It calls `fail` if the watch has a gap, or if the watch or the lease ends.
+func (c *cluster) open(name string, fail func(error), endpoints ...string) (*session, error) {
+	client, err := members.ConnectWith(c.tls[app], endpoints...)
+	if err != nil {
+		return nil, err
+	}
+	c.cleanups = append(c.cleanups, func() { client.Close() })
+	s := &session{Client: client, leasedKey: prefix + name}
+	var lease *clientv3.LeaseGrantResponse
+	var first *clientv3.PutResponse
+	if err := harness.Again(s.Ctx(), func(ctx context.Context) (err error) {
+		if lease, err = s.Grant(ctx, leaseSeconds); err == nil {
+			first, err = s.Put(ctx, s.leasedKey, "", clientv3.WithLease(lease.ID))
+		}
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	renewals, err := s.KeepAlive(s.Ctx(), lease.ID)
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		for range renewals {
+			s.renewals.Add(1)
+		}
+		fail(fmt.Errorf("the lease of %s has ended", name))
+	}()
+	s.watched.Store(first.Header.Revision)
+	go func() { fail(fmt.Errorf("the watch of %s: %w", name, s.watch())) }()
+	return s, nil
+}
+
+// watch returns at the first fault. Each revision has one event, and only an expired lease deletes a key.
+func (s *session) watch() error {
+	for response := range s.Watch(s.Ctx(), prefix, clientv3.WithPrefix(), clientv3.WithRev(s.watched.Load()+1)) {
+		if err := response.Err(); err != nil {
+			return err
+		}
+		for _, event := range response.Events {
+			if due := s.watched.Load() + 1; event.Kv.ModRevision != due || event.Type != clientv3.EventTypePut {
+				return fmt.Errorf("%s of %s at revision %d, instead of a put at %d", event.Type, event.Kv.Key, event.Kv.ModRevision, due)
+			}
+			s.watched.Add(1)
+		}
+	}
+	return errors.New("it has ended")
+}
+
+// watches returns a check that the watch gets a write from after this call.
+func (s *session) watches() func(context.Context) error {
+	var written *clientv3.PutResponse
+	return func(ctx context.Context) (err error) {
+		if written == nil {
+			if written, err = s.Put(ctx, prefix+"mark", ""); err != nil {
+				return err
+			}
+		}
+		watched := s.watched.Load()
+		return expect(watched >= written.Header.Revision, "the watch is at revision %d of %d", watched, written.Header.Revision)
+	}
+}
+
+// renews returns a check that the lease is renewed after this call.
+func (s *session) renews() func(context.Context) error {
+	before := s.renewals.Load()
+	return func(context.Context) error {
+		return expect(s.renewals.Load() > before, "%s has no renewal", s.leasedKey)
+	}
+}
+
+// load counts the puts of 16 workers.
+type load struct {
+	succeeded, failed atomic.Int64
+	// streaks has the successes of each worker since its last failure.
+	streaks [16]atomic.Int64
+}
+
+// start writes until the session is closed.
+func (l *load) start(s *session, pause time.Duration) {
+	for i := range l.streaks {
+		go func() {
+			for ; s.Ctx().Err() == nil; time.Sleep(pause) {
+				ctx, cancel := context.WithTimeout(s.Ctx(), timeout)
+				if _, err := s.Put(ctx, fmt.Sprint(prefix, i), "value"); err == nil {
+					l.succeeded.Add(1)
+					l.streaks[i].Add(1)
+				} else {
+					l.failed.Add(1)
+					l.streaks[i].Store(0)
+				}
+				cancel()
+			}
+		}()
+	}
+}
+
+// succeeds returns a check that each worker has several successes in a row after this call. The client uses its endpoints in turn.
+func (l *load) succeeds() func(context.Context) error {
+	for i := range l.streaks {
+		l.streaks[i].Store(0)
+	}
+	return func(context.Context) error {
+		for i := range l.streaks {
+			if streak := l.streaks[i].Load(); streak < 5 {
+				return fmt.Errorf("worker %d has %d successes in a row; %d puts have failed", i, streak, l.failed.Load())
+			}
+		}
+		return nil
+	}
+}
+
+// rate waits for a period, and returns its puts per second.
+func (l *load) rate(period time.Duration) float64 {
+	began, before := time.Now(), l.succeeded.Load()
+	time.Sleep(period)
+	return float64(l.succeeded.Load()-before) / time.Since(began).Seconds()
+}
+
+// fetch gets a page of the sick member, or posts a message. Any status but 200 is an error.
+func (t *trial) fetch(ctx context.Context, path, token string, message map[string]any) ([]byte, error) {
+	method, body := http.MethodGet, &bytes.Buffer{}
+	if message != nil {
+		method = http.MethodPost
+		if err := json.NewEncoder(body).Encode(message); err != nil {
+			return nil, err
+		}
+	}
+	request, err := http.NewRequestWithContext(ctx, method, t.member.Client+path, body)
+	if err != nil {
+		return nil, err
+	}
+	if token != "" {
+		request.Header.Set("Authorization", token)
+	}
+	// The gateway refuses certificates with a name.
+	response, err := (&http.Transport{TLSClientConfig: t.tls[nameless], DisableKeepAlives: true}).RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	page, err := io.ReadAll(response.Body)
+	return page, errors.Join(err, expect(response.StatusCode == http.StatusOK, "%s: %s: %s", path, response.Status, page))
+}
+
+// putJSON writes a key through the sick member's gateway.
+func (t *trial) putJSON(ctx context.Context, user, key string) error {
+	var login struct{ Token string }
+	if t.hasUsers && user != nameless {
+		page, err := t.fetch(ctx, "/v3/auth/authenticate", "", map[string]any{"name": user, "password": password})
+		if err = errors.Join(err, json.Unmarshal(page, &login)); err != nil {
+			return err
+		}
+	}
+	_, err := t.fetch(ctx, "/v3/kv/put", login.Token, map[string]any{"key": []byte(key)})
+	return err
+}
+
+// putGRPC writes a key on a new connection to the sick member.
+func (t *trial) putGRPC(ctx context.Context, user, key string) error {
+	client, err := members.ConnectWith(t.tls[user], t.member.Client)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	_, err = client.Put(ctx, key, "")
+	return err
+}
