@@ -26,6 +26,8 @@ var (
 const (
 	// notice is the time that Stanchion has to notice a fault or its end.
 	notice = 6 * time.Second
+	// hungSync is the time that it has to notice a sync that does not end.
+	hungSync = 5 * time.Second
 	// fullBelow is the free space in bytes below which the manual calls a disk full.
 	fullBelow = 64e6
 	// The two ways in which status can be wrong about writes.
@@ -96,10 +98,12 @@ func (i *inspection) broken() (faults []record.Fault) {
 		interferes := func(other record.Fault) bool {
 			return other != f && isIn(f.At, other.At) && slices.Contains(restarts, other.Kind) && other.From < i.To
 		}
-		// A member of etcd does not tell the state of its disk, and no member knows that it hangs before a sync does.
-		hangs := f.Kind == day.HungDisk || f.Kind == day.HungDB
-		isHidden := isIn(f.At, i.Day.Etcd) && (f.Kind == day.FullDisk || hangs) || hangs && i.Probes[f.At].Hung < notice
-		if slices.Contains(kinds, f.Kind) && f.Covers(i.period) && !isHidden && !slices.ContainsFunc(i.Ours.Faults, interferes) {
+		// A member of etcd does not tell the state of its disk, and has no probes.
+		isKnown := f.Covers(i.period) && !(f.Kind == day.FullDisk && isIn(f.At, i.Day.Etcd))
+		if f.Kind == day.HungDisk || f.Kind == day.HungDB {
+			isKnown = f.Covers(i.Span) && i.Probes[f.At].Hung >= hungSync
+		}
+		if slices.Contains(kinds, f.Kind) && isKnown && !slices.ContainsFunc(i.Ours.Faults, interferes) {
 			faults = append(faults, f)
 		}
 	}
