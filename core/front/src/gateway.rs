@@ -23,7 +23,7 @@ use crate::calls::request::{Arrived, Serve};
 use crate::calls::route::Route;
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
-use crate::flows::{LARGE, Permit, Requester};
+use crate::flows::{LARGE, Permit, Requester, Resource};
 use crate::grpc::parse_timeout;
 use crate::{Front, HttpRequest, HttpResponse, Inbound, Outbound, Raw, calls};
 use stanchion_member::refusal::RpcError;
@@ -82,7 +82,7 @@ async fn answer(
     };
     let _processor = match answer.encoded_len() {
         ..LARGE => None,
-        bytes => Some(front.flows.take_processor(&requester, bytes * JSON_WORK).await),
+        bytes => Some(front.flows.take_processor(Resource::Reads, &requester, bytes * JSON_WORK).await),
     };
     let text = front.flows.transfers.until_part_sent(&requester.origin, (json.write)(answer)?.into());
     Ok(Body::new(http_body_util::Full::new(text)))

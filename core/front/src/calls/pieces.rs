@@ -18,7 +18,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::Front;
 use crate::connection::transfers::{RECHECK, keeping};
-use crate::flows::{Permit, READ_BYTES_MAX, Requester};
+use crate::flows::{Permit, READ_BYTES_MAX, Requester, Resource};
 
 /// Work for a byte of a piece, which is looked up, copied and sent, relative to a byte of a range.
 const PIECE_WORK: usize = 4;
@@ -123,11 +123,16 @@ impl Response {
             }
         }
         let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);
-        let processor =
-            match refreshing(&mut **rows, front.flows.take_to_respond(requester, bytes * PIECE_WORK)).await {
-                Some(processor) => processor,
-                None => front.flows.take_processor(requester, bytes * PIECE_WORK).await,
-            };
+        let work = bytes * PIECE_WORK;
+        let processor = match refreshing(
+            &mut **rows,
+            front.flows.take_to_respond(Resource::Reads, requester, work),
+        )
+        .await
+        {
+            Some(processor) => processor,
+            None => front.flows.take_processor(Resource::Reads, requester, work).await,
+        };
         Ok((bytes, processor))
     }
 }

@@ -64,15 +64,17 @@ pub(crate) enum Resource {
     Writes,
     /// Processors for large reads, in bytes of their results.
     Reads,
+    /// Event loops for large watch responses. A stream needs a turn for each, so it would fall behind in the queue of reads.
+    Events,
     /// Threads that hash passwords.
     Passwords,
 }
 
 impl Resource {
-    const ALL: [Resource; 4] = [Resource::Memory, Resource::Writes, Resource::Reads, Resource::Passwords];
+    const ALL: [Resource; 5] = [Self::Memory, Self::Writes, Self::Reads, Self::Events, Self::Passwords];
 
     fn name(self) -> &'static str {
-        ["memory", "writes", "reads", "passwords"][self as usize]
+        ["memory", "writes", "reads", "events", "passwords"][self as usize]
     }
 
     fn sizes(self, budget: Budget) -> Sizes {
@@ -81,7 +83,7 @@ impl Resource {
             Resource::Memory => (budget.requests() / 4 * 3, budget.requests() / 4),
             Resource::Writes => (WINDOW_MIN, WINDOW_MIN / 4),
             // The other processors remain for connections and raft.
-            Resource::Reads => (READ_BYTES_MAX * processors.div_ceil(2), READ_BYTES_MAX),
+            Resource::Reads | Resource::Events => (READ_BYTES_MAX * processors.div_ceil(2), READ_BYTES_MAX),
             Resource::Passwords => (passwords::threads(), 0),
         };
         Sizes { main, reserve }
@@ -201,16 +203,16 @@ impl Flows {
     }
 
     /// Takes a processor for the `work` of a call that is admitted.
-    pub(crate) async fn take_processor(&self, requester: &Requester, work: usize) -> Permit {
+    pub(crate) async fn take_processor(&self, of: Resource, requester: &Requester, work: usize) -> Permit {
         let amount = work.clamp(1, READ_BYTES_MAX);
-        match self.gate(Resource::Reads).try_take(&requester.flow, amount) {
+        match self.gate(of).try_take(&requester.flow, amount) {
             Some(permit) => permit,
-            None => self.wait(Resource::Reads, requester, amount, 0).await,
+            None => self.wait(of, requester, amount, 0).await,
         }
     }
 
     /// Takes a processor for the `work` of a large response, as soon as its connection does not use up the memory.
-    pub(crate) async fn take_to_respond(&self, requester: &Requester, work: usize) -> Permit {
+    pub(crate) async fn take_to_respond(&self, of: Resource, requester: &Requester, work: usize) -> Permit {
         let mut first_in_line = None;
         loop {
             if self.transfers.is_used_up_by(&requester.origin) {
@@ -219,7 +221,7 @@ impl Flows {
                 }
                 self.transfers.await_own(&requester.origin).await;
             }
-            let permit = self.take_processor(requester, work).await;
+            let permit = self.take_processor(of, requester, work).await;
             if !self.transfers.is_used_up_by(&requester.origin) {
                 return permit;
             }

@@ -26,7 +26,7 @@ use crate::calls::reserved::writes_of;
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
 use crate::connection::transfers::RECHECK;
-use crate::flows::{LARGE, Requester, micros};
+use crate::flows::{LARGE, Requester, Resource, micros};
 use crate::methods::{Handler, Method, by_path};
 use crate::{Front, calls};
 
@@ -195,7 +195,7 @@ impl Pass {
             if work < LARGE {
                 break None;
             }
-            let processor = front.flows.take_to_respond(&requester, work).await;
+            let processor = front.flows.take_to_respond(Resource::Reads, &requester, work).await;
             if !transfers.is_used_up() {
                 break Some(processor);
             }

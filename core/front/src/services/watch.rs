@@ -25,7 +25,7 @@ use crate::calls::admission::Call;
 use crate::calls::spans::WatcherSpans;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
-use crate::flows::{Flows, LARGE, Prefix, Requester};
+use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
 use crate::services::fan_out::Keys;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
@@ -210,7 +210,7 @@ impl Session {
         self.building = Some(cut);
         tokio::spawn(async move {
             let _processor = tokio::select! {
-                processor = flows.take_to_respond(&requester, bytes * EVENT_WORK) => processor,
+                processor = flows.take_to_respond(Resource::Events, &requester, bytes * EVENT_WORK) => processor,
                 () = sender.closed() => return,
             };
             let cut = parts.cut_counted(&flows, &requester);

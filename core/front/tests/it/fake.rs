@@ -35,6 +35,8 @@ pub(crate) struct State {
     pub(crate) leaving: Vec<(i64, mpsc::Sender<WatchDelivery>)>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
+    /// If set, ranges of several keys never return, and each needs a whole processor.
+    pub(crate) hold_lists: bool,
     /// If set, proposals return only after it has become true.
     pub(crate) hold_proposals: Option<tokio::sync::watch::Receiver<bool>>,
     /// If set, the member lags behind its results until it has become true.
@@ -316,6 +318,9 @@ impl Reads for Fake {
     }
     fn range(&self, _: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
         let mut state = self.0.lock().unwrap();
+        if state.hold_lists && !request.range_end.is_empty() {
+            return Box::pin(std::future::pending());
+        }
         let mut response = state.range(&request);
         let limit = state.response_limit.as_ref().filter(|_| !request.range_end.is_empty());
         let answer = Ok(match limit.is_some_and(|limit| response.encoded_len() > limit()) {
@@ -343,7 +348,8 @@ impl Reads for Fake {
         request.range_end.is_empty()
     }
     fn work(&self, request: &pb::RangeRequest) -> usize {
-        self.0.lock().unwrap().range(request).encoded_len()
+        let state = self.0.lock().unwrap();
+        if state.hold_lists { usize::MAX } else { state.range(request).encoded_len() }
     }
     fn limit_responses(&self, limit: ResponseLimit) {
         self.0.lock().unwrap().response_limit = Some(limit);

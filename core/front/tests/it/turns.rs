@@ -98,6 +98,30 @@ fn joined(mut chunks: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_large_event_does_not_wait_for_lists() {
+    const WAITING_READS: &str = r#"stanchion_client_waiting_requests{queue="reads"}"#;
+    let (server, mut lists) = (start().await, JoinSet::new());
+    server.fake.0.lock().unwrap().hold_lists = true;
+    for _ in 0..=std::thread::available_parallelism().unwrap().get().div_ceil(2) {
+        let mut kv = server.kv();
+        lists.spawn(async move { kv.range(list()).await });
+    }
+    until(&server, WAITING_READS, |waiting| waiting == 1).await;
+
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    let mut client = pb::watch_client::WatchClient::new(server.channel.clone());
+    let requests = tokio_stream::once(pb::WatchRequest { request_union });
+    let mut responses = client.watch(requests).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+    server.kv().put(put("k", &"v".repeat(200 << 10))).await.unwrap();
+    tokio::select! {
+        response = responses.message() => assert_eq!(response.unwrap().unwrap().events.len(), 1),
+        () = until(&server, WAITING_READS, |waiting| waiting > 1) => panic!("the event waits behind the lists"),
+    }
+}
+
+#[tokio::test]
 async fn no_call_waits_for_clients_that_have_stopped_reading_or_sending() {
     let server = small_server(NEVER).await;
     let silent = [not_reading(&server, get("large")).await, half_sending(&server).await];
