@@ -4,7 +4,7 @@
 //! without any record of its flow. Otherwise it may take a small share of the reserve, so that a quiet flow does not wait
 //! for the end of a long request. All other requests wait for the main part.
 //!
-//! The order is self-clocked fair queuing on two levels: clients get equal amounts, and so do the prefixes of a client. A
+//! The order is self-clocked fair queuing on two levels: clients get equal amounts, and so do the classes of a client. A
 //! request is due at the virtual time at which its turn would end. The first request is never overtaken in the main part,
 //! so large ones do not starve.
 
@@ -37,6 +37,10 @@ pub(crate) struct Grant {
 /// Virtual time at which a request is due, and its number.
 type Place = (u128, u64);
 
+/// Requests that keep their order: a prefix, and whether they are as large as the reserve. In one class, each page of a list
+/// would wait for all whole lists of its prefix.
+type Class = (Prefix, bool);
+
 /// Identifies a waiting request.
 #[derive(Debug)]
 pub(crate) struct Position {
@@ -65,16 +69,16 @@ pub(crate) struct Scheduler<W> {
 struct Queue<W> {
     /// Virtual time among the clients at which its next turn begins.
     begin: u128,
-    /// Virtual time among its prefixes.
+    /// Virtual time among its classes.
     now: u128,
-    /// For each prefix, the time at which its last request is due, and the number of its requests.
-    prefixes: HashMap<Prefix, (u128, usize)>,
+    /// For each class, the time at which its last request is due, and the number of its requests.
+    classes: HashMap<Class, (u128, usize)>,
     requests: BTreeMap<Place, Request<W>>,
 }
 
 #[derive(Debug)]
 struct Request<W> {
-    prefix: Prefix,
+    class: Class,
     amount: usize,
     waker: W,
 }
@@ -115,12 +119,12 @@ impl<W> Scheduler<W> {
     /// Adds a request to the queue.
     pub(crate) fn enqueue(&mut self, flow: &Flow, amount: usize, waker: W) -> Position {
         self.last_number += 1;
-        let number = self.last_number;
+        let (number, class) = (self.last_number, (flow.prefix, amount >= self.sizes.reserve));
         let place = self.edit(&flow.client, |queue| {
-            let (last, count) = queue.prefixes.entry(flow.prefix).or_default();
+            let (last, count) = queue.classes.entry(class).or_default();
             (*last, *count) = (queue.now.max(*last) + amount as u128, *count + 1);
             let place = (*last, number);
-            queue.requests.insert(place, Request { prefix: flow.prefix, amount, waker });
+            queue.requests.insert(place, Request { class, amount, waker });
             place
         });
         Position { client: flow.client.clone(), place }
@@ -129,7 +133,7 @@ impl<W> Scheduler<W> {
     /// Removes a request if it still waits. Its flow gets the turn back.
     pub(crate) fn cancel(&mut self, position: &Position) {
         self.remove(&position.client, position.place, |queue, request| {
-            if let Some((last, _)) = queue.prefixes.get_mut(&request.prefix) {
+            if let Some((last, _)) = queue.classes.get_mut(&request.class) {
                 *last = last.saturating_sub(request.amount as u128);
             }
         });
@@ -182,10 +186,10 @@ impl<W> Scheduler<W> {
         let request = self.edit(client, |queue| {
             let request = queue.requests.remove(&place)?;
             settle(queue, &request);
-            if let Entry::Occupied(mut prefix) = queue.prefixes.entry(request.prefix) {
-                prefix.get_mut().1 -= 1;
-                if prefix.get().1 == 0 {
-                    prefix.remove();
+            if let Entry::Occupied(mut class) = queue.classes.entry(request.class) {
+                class.get_mut().1 -= 1;
+                if class.get().1 == 0 {
+                    class.remove();
                 }
             }
             Some(request)
@@ -195,7 +199,7 @@ impl<W> Scheduler<W> {
 
     /// Changes the queue of a client, and keeps the order of the clients current.
     fn edit<T>(&mut self, client: &Client, change: impl FnOnce(&mut Queue<W>) -> T) -> T {
-        let new = || Queue { begin: self.now, now: 0, prefixes: HashMap::new(), requests: BTreeMap::new() };
+        let new = || Queue { begin: self.now, now: 0, classes: HashMap::new(), requests: BTreeMap::new() };
         let queue = self.queues.entry(client.clone()).or_insert_with(new);
         let before = queue.place();
         let result = change(queue);

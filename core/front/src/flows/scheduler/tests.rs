@@ -43,6 +43,15 @@ fn flows_get_equal_amounts() {
 }
 
 #[test]
+fn short_requests_do_not_wait_for_all_long_ones_of_their_flow() {
+    let ((mut scheduler, all), flow) = (saturated(Sizes { reserve: 100, ..SIZES }), Flow::new("a", "/x/"));
+    (0..3).for_each(|_| _ = scheduler.enqueue(&flow, 100, 'L'));
+    (0..4).for_each(|_| _ = scheduler.enqueue(&flow, 40, 's'));
+    assert_eq!(served(&mut scheduler, all), "ssLssLL");
+    assert_idle(&scheduler);
+}
+
+#[test]
 fn many_prefixes_give_a_client_no_larger_share() {
     let (mut scheduler, all) = saturated(Sizes { reserve: 80, ..SIZES });
     let wide = |n: usize| Flow::new("wide", &format!("/{n}/"));
