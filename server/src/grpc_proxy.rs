@@ -46,7 +46,7 @@ async fn serve(start: &Start) -> Result<Stop> {
     let metrics = Arc::new(Metrics::new(true).context("metrics")?);
     let proxy = GrpcProxy::open(start, metrics.clone()).await?;
     // Reloads changed certificates until it is dropped.
-    let _keeper = Keeper::start(proxy.certificates(), |_| {}).context("no thread for certificates")?;
+    let _keeper = Keeper::spawn(proxy.certificates(), |_| {});
     let acceptor = proxy.acceptor();
     let handshakes = acceptor.map(Handshakes::start).transpose().context("no threads for TLS handshakes")?;
     let security = handshakes.map_or(Security::Plain, Security::Tls);

@@ -33,7 +33,7 @@ pub struct Tls {
 
 impl Tls {
     /// Loads certificates, keys and revocation lists, and generates the certificates for `--auto-tls` and
-    /// `--peer-auto-tls`.
+    /// `--peer-auto-tls`. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// A file cannot be used or written.
@@ -74,7 +74,7 @@ impl Tls {
             let file = certificate.file.display().to_string();
             expiry.with_label_values(&[&file]).set(i64::try_from(seconds).unwrap_or(i64::MAX));
         };
-        let keeper = if parts.is_empty() { None } else { Some(Keeper::start(parts, observe)?) };
+        let keeper = (!parts.is_empty()).then(|| Keeper::spawn(parts, observe));
         let dialler = Dialler { tls: connector, local_address: config.local_address() };
         Ok(Tls { clients, peers, dialler, _keeper: keeper })
     }

@@ -2,7 +2,6 @@
 
 use std::path::{self, Path};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -102,7 +101,7 @@ impl Backup {
             drop(done);
         };
         // A target can hang, and a blocking task of tokio would then delay the end of the process.
-        thread::Builder::new().name("console-backup".to_owned()).spawn(list).map_err(RpcError::unknown)?;
+        stanchion_pool::spawn(list).map_err(RpcError::unknown)?;
         state.running = Some(began);
         Ok(Some(is_done))
     }

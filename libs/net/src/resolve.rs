@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, LazyLock};
-use std::thread::Builder;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,7 +18,7 @@ static LOOKUPS: LazyLock<Mutex<Lookups>> = LazyLock::new(|| Mutex::new(Lookups::
 
 /// Returns all addresses of a host, in the order that the system prefers.
 ///
-/// A lookup cannot be interrupted, and takes many seconds if the DNS server is silent. It therefore has its own thread,
+/// A lookup cannot be interrupted, and takes many seconds if the DNS server is silent. It therefore runs on a detached thread,
 /// for which the shutdown of a runtime does not wait. Calls for the same host share it, so a caller that repeats its call
 /// after a timeout gets a late answer.
 ///
@@ -53,7 +52,7 @@ async fn shared(
         let (mut lookups, key) = (LOOKUPS.lock(), (host.to_owned(), port));
         if !lookups.contains_key(&key) {
             let ((sender, receiver), own) = (watch::channel(None), key.clone());
-            Builder::new().name("resolver".to_owned()).spawn(move || {
+            stanchion_pool::spawn(move || {
                 let found = lookup(&own.0, port);
                 LOOKUPS.lock().remove(&own);
                 sender.send_replace(Some(found.map_err(Arc::new)));

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{RecvTimeoutError, Sender, TryRecvError, unbounded};
+use tokio::sync::Mutex;
 
 use crate::acceptor::Acceptor;
 use crate::connector::Connector;
@@ -48,7 +50,7 @@ impl Refresh for Connector {
     }
 }
 
-/// Handle of the reloading thread, which ends when this is dropped.
+/// Handle of the reloading thread or task, which ends when this is dropped.
 pub struct Keeper {
     _stop: Sender<()>,
 }
@@ -69,23 +71,51 @@ impl Keeper {
         observe: impl Fn(&Certificate) + Send + 'static,
     ) -> io::Result<Keeper> {
         let (stop, stopped) = unbounded();
-        let mut warnings = Warnings::default();
+        let mut round = round(parts, observe);
         thread::Builder::new().name("tls-files".to_owned()).spawn(move || {
-            loop {
-                let now = SystemTime::now();
-                for part in &parts {
-                    part.refresh(now);
-                    if let Some(certificate) = part.certificate() {
-                        observe(&certificate);
-                        warnings.look(&certificate, now);
-                    }
-                }
-                if stopped.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
-                    return;
-                }
+            round();
+            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+                round();
             }
         })?;
         Ok(Keeper { _stop: stop })
+    }
+
+    /// Does the same as [`start`](Self::start) with a tokio task. The files are read on the shared threads of the process, for
+    /// which the end of the runtime does not wait.
+    ///
+    /// # Panics
+    /// The caller is not within a tokio runtime.
+    #[must_use]
+    pub fn spawn(parts: Vec<Box<dyn Refresh>>, observe: impl Fn(&Certificate) + Send + 'static) -> Keeper {
+        let (stop, stopped) = unbounded();
+        let round = Arc::new(Mutex::new(round(parts, observe)));
+        tokio::spawn(async move {
+            while stopped.try_recv() == Err(TryRecvError::Empty) {
+                // The last round holds the lock as long as its file system hangs.
+                let mut round = round.clone().lock_owned().await;
+                if let Err(error) = stanchion_pool::spawn(move || (*round)()) {
+                    tracing::warn!(%error, "no thread to look for changed certificates; trying again");
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        });
+        Keeper { _stop: stop }
+    }
+}
+
+/// Returns a function that refreshes all `parts` once.
+fn round(parts: Vec<Box<dyn Refresh>>, observe: impl Fn(&Certificate)) -> impl FnMut() {
+    let mut warnings = Warnings::default();
+    move || {
+        let now = SystemTime::now();
+        for part in &parts {
+            part.refresh(now);
+            if let Some(certificate) = part.certificate() {
+                observe(&certificate);
+                warnings.look(&certificate, now);
+            }
+        }
     }
 }
 

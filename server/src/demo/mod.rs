@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use stanchion_client::op;
 pub use stanchion_demo::{Demo, parse};
-use tokio::sync::mpsc;
+use tokio::sync::oneshot;
 
 use crate::TestCluster;
 use crate::front::raise_limit;
@@ -95,11 +95,9 @@ async fn run_for_tests(election_timeout: Duration) -> Result<Stop> {
 }
 
 async fn serve(election_timeout: Duration) -> Result<()> {
-    let mut lines = read_lines().context("no thread for the input")?;
     let mut cluster = TestCluster::start_with(|member| member.election_timeout(election_timeout)).await?;
     print(&json!({ "endpoints": cluster.endpoints(), "dir": cluster.dir().to_string_lossy() }))?;
-    while let Some(line) = lines.recv().await {
-        let line = line.context("the input cannot be read")?;
+    while let Some(line) = next_line().await.context("the input cannot be read")? {
         if !line.trim_ascii().is_empty() {
             let answer = execute(&mut cluster, &line).await;
             print(&answer.unwrap_or_else(|error| json!({ "error": format!("{error:#}") })))?;
@@ -148,18 +146,11 @@ fn print(answer: &Value) -> io::Result<()> {
     writeln!(out, "{answer}").and_then(|()| out.flush())
 }
 
-/// Reads the input on a thread, because such a read cannot be cancelled.
-fn read_lines() -> io::Result<mpsc::Receiver<io::Result<Vec<u8>>>> {
-    let (sender, lines) = mpsc::channel(1);
-    std::thread::Builder::new().name("input".to_owned()).spawn(move || {
-        let mut input = io::stdin().lock();
-        while let Some(line) = read_line(&mut input).transpose() {
-            if sender.blocking_send(line).is_err() {
-                return;
-            }
-        }
-    })?;
-    Ok(lines)
+/// Reads a line of the input on a detached thread, because such a read cannot be cancelled.
+async fn next_line() -> io::Result<Option<Vec<u8>>> {
+    let (sender, line) = oneshot::channel();
+    stanchion_pool::spawn(move || drop(sender.send(read_line(&mut io::stdin().lock()))))?;
+    line.await.map_err(io::Error::other)?
 }
 
 /// Returns the next line, or `None` at the end. Of a line that is too long, it returns one byte more than the limit.

@@ -6,13 +6,14 @@ use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::thread::Builder;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use chrono::{Local, NaiveDateTime, TimeDelta, Utc};
-use crossbeam_channel::{Sender, bounded};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
+use stanchion_sync::Mutex;
 
 /// Format of the time in the name of an old file.
 const TIME: &str = "%Y-%m-%dT%H-%M-%S%.3f";
@@ -86,8 +87,14 @@ pub(super) struct RotatingFile {
     bytes_left: u64,
     /// The last rotation has failed. Each write repeats it, without another warning.
     is_overdue: bool,
-    /// Wakes the thread that removes and compresses old files. A compression takes too long for the writer of lines.
-    tidy: Sender<()>,
+    tidying: Arc<Tidying>,
+}
+
+/// The jobs for old files. At most one runs, and at most one waits for it.
+#[derive(Default)]
+struct Tidying {
+    running: Mutex<()>,
+    is_pending: AtomicBool,
 }
 
 impl RotatingFile {
@@ -100,22 +107,28 @@ impl RotatingFile {
             let is_moved = files.path.is_file() && files.retire().is_ok();
             if is_moved { append_to(&files.path, None) } else { Err(error) }
         })?;
-        let (tidy, wakes) = bounded(1);
-        let old = files.clone();
-        Builder::new().name("log-rotation".to_owned()).spawn(move || {
-            for () in std::iter::once(()).chain(wakes) {
-                if let Err(error) = old.tidy(old.rotation.now()) {
-                    tracing::warn!(%error, "old log files cannot be removed or compressed");
-                }
-            }
-        })?;
-        Ok(RotatingFile {
-            bytes_left: files.rotation.bytes_max.saturating_sub(file.metadata()?.len()),
-            is_overdue: false,
-            files,
-            file,
-            tidy,
-        })
+        let bytes_left = files.rotation.bytes_max.saturating_sub(file.metadata()?.len());
+        let opened = RotatingFile { files, file, bytes_left, is_overdue: false, tidying: Arc::default() };
+        opened.begin_tidying();
+        Ok(opened)
+    }
+
+    /// Removes and compresses old files on another thread. A compression takes too long for the writer of lines.
+    fn begin_tidying(&self) {
+        if self.tidying.is_pending.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let warn = |error: io::Error| tracing::warn!(%error, "old log files cannot be removed or compressed");
+        let (files, tidying) = (self.files.clone(), self.tidying.clone());
+        let job = move || {
+            let _running = tidying.running.lock();
+            tidying.is_pending.store(false, Ordering::SeqCst);
+            files.tidy(files.rotation.now()).unwrap_or_else(warn);
+        };
+        if let Err(error) = stanchion_pool::spawn(job) {
+            self.tidying.is_pending.store(false, Ordering::SeqCst);
+            warn(error);
+        }
     }
 
     fn rotate(&mut self) -> io::Result<()> {
@@ -123,8 +136,7 @@ impl RotatingFile {
         self.files.create_dir()?;
         self.files.retire()?;
         self.file = append_to(&self.files.path, Some(&before))?;
-        // Fails if a wake-up is pending.
-        let _ = self.tidy.try_send(());
+        self.begin_tidying();
         Ok(())
     }
 }

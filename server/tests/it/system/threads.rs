@@ -22,7 +22,7 @@ int sched_yield(void) {
 "#;
 
 /// Threads that are not on the path of a request. They wait with `crossbeam-channel`, which yields first.
-pub(crate) const BACKGROUND: [&str; 4] = ["checkpoints", "committer", "log", "tls-files"];
+pub(crate) const BACKGROUND: [&str; 4] = ["checkpoints", "committer", "log", "detached"];
 
 /// Writes and reads a key, given in base64. Returns the HTTP status of both calls.
 fn put_and_get(address: &str, key: &str) -> (u16, u16) {
