@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use serde_json::json;
 use stanchion_member::Member;
+use stanchion_member::condition::{Condition, Phase};
 use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET};
 use stanchion_observe::metrics::Metrics;
 use tokio::runtime::Handle;
@@ -46,6 +47,8 @@ pub enum Awaited {
     /// A connection that can only carry gRPC is closed, so that clients choose another member before they send a call. With
     /// TLS, HTTP/2 also carries pages. Calls then get the refusal that etcd's client repeats, here or elsewhere.
     Vote,
+    /// The end of its start as a member. Its metrics have its condition. Calls are treated as with `Vote`.
+    Start(Weak<dyn Member>),
     /// The repair of its database. It votes, and its metrics have its condition. Calls are treated as with `Vote`.
     Repair(Weak<dyn Member>),
     /// Its first data. Calls and probes fail at once with the reason.
@@ -54,7 +57,7 @@ pub enum Awaited {
 
 impl Awaited {
     fn closes_grpc(&self) -> bool {
-        matches!(self, Awaited::Vote | Awaited::Repair(_))
+        !matches!(self, Awaited::Data(_))
     }
 }
 
@@ -67,7 +70,7 @@ pub async fn serve_waiting(
     awaited: Awaited,
 ) -> Infallible {
     // `ctl` knows only this port, and reads the condition of a member that only votes from its metrics.
-    let is_closed = offer == Offer::Grpc && matches!(awaited, Awaited::Vote);
+    let is_closed = offer == Offer::Grpc && matches!(awaited, Awaited::Vote | Awaited::Start(_));
     let mut connections = JoinSet::new();
     loop {
         let accepted = listener.accept().await;
@@ -125,16 +128,19 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
     if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let mut response = text(StatusCode::OK, "application/grpc", "");
         let refused = match awaited {
-            Awaited::Vote | Awaited::Repair(_) => Status::from(NOT_SERVING_YET),
+            Awaited::Vote | Awaited::Start(_) | Awaited::Repair(_) => Status::from(NOT_SERVING_YET),
             Awaited::Data(obstacle) => Status::failed_precondition(obstacle.reason()),
         };
         status::add(response.headers_mut(), &refused);
         return response;
     }
-    if let Awaited::Repair(member) = awaited
+    if let Awaited::Start(member) | Awaited::Repair(member) = awaited
         && let Some(member) = member.upgrade()
     {
         member.refresh(metrics);
+    } else if matches!(awaited, Awaited::Vote) {
+        let condition = Condition { phase: Phase::Starting, ..Condition::default() };
+        condition.causes().for_each(|cause| metrics.server.condition.with_label_values(&[cause]).set(1));
     }
     match request.uri().path() {
         "/livez" | "/livez/serializable_read" => text(StatusCode::OK, PLAIN, "ok\n"),
@@ -148,7 +154,7 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
         }
         "/health" => {
             let reason = match awaited {
-                Awaited::Vote => "NO VOTER".to_owned(),
+                Awaited::Vote | Awaited::Start(_) => "NO VOTER".to_owned(),
                 Awaited::Repair(_) => DAMAGED.to_string(),
                 Awaited::Data(obstacle) => obstacle.reason(),
             };
@@ -157,7 +163,9 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
         }
         _ => {
             let reason = match awaited {
-                Awaited::Vote => "this process is no voter yet; see 'stanchion ctl status'".to_owned(),
+                Awaited::Vote | Awaited::Start(_) => {
+                    "this process serves no clients yet; see 'stanchion ctl status'".to_owned()
+                }
                 Awaited::Repair(_) => DAMAGED.to_string(),
                 Awaited::Data(obstacle) => obstacle.reason(),
             };

@@ -92,10 +92,11 @@ impl Running {
             anyhow::Ok(())
         };
         let probes = async {
-            if !only_votes(member) {
-                return parts.serve_probes(config.auto_join).await;
-            }
-            let awaited = Awaited::Repair(Arc::downgrade(member));
+            let awaited = match only_votes(member) {
+                true => Awaited::Repair(Arc::downgrade(member)),
+                false if config.auto_join => Awaited::Start(Arc::downgrade(member)),
+                false => return std::future::pending().await,
+            };
             turn_clients_away(&parts.listeners, &parts.tls, &parts.metrics, awaited).await
         };
         tokio::select! {
