@@ -104,7 +104,7 @@ fn parsed<Args>(words: &[OsString], parse: impl FnOnce(&[OsString]) -> Result<Ar
 fn run_standby(args: &[String], vars: &[(String, String)]) -> ! {
     let (from, args) = match standby::parse(args) {
         Ok(parsed) => parsed,
-        Err(text) if text == standby::USAGE => {
+        Err(text) if standby::wants_help(args) => {
             print(&text);
             std::process::exit(0)
         }

@@ -16,7 +16,7 @@ use stanchion_disk::{Disk, RealDisk};
 use stanchion_node::runtime::ReadReplicaConfig;
 use stanchion_replica::boot::NewCluster;
 use stanchion_standby::arguments::is_same_place;
-pub use stanchion_standby::arguments::{USAGE, parse};
+pub use stanchion_standby::arguments::{USAGE, parse, wants_help};
 use stanchion_standby::pages::{Health, Promotion};
 use stanchion_standby::promotion::finish;
 use stanchion_standby::record::Places;

@@ -14,12 +14,9 @@ use tokio::task::JoinSet;
 use crate::flows::{self, Flows};
 use crate::metrics::Metrics;
 use crate::rules::sickness_fact;
-use crate::waits::waits;
 
 /// Time limit for the response of one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Error for an endpoint that lists itself instead of the members.
-pub(crate) const IS_PROXY: &str = "the endpoint is a gRPC proxy, which does not list the members";
 
 /// Queries a cluster repeatedly. Connections stay open between the rounds.
 #[derive(Debug)]
@@ -59,8 +56,14 @@ pub enum Silence {
     Forked,
     /// A member with this id answers, which the cluster does not list.
     Unlisted(u64),
+    /// A gRPC proxy answers, which lists itself instead of the members.
+    Proxy,
     /// The member votes without its database.
     OnlyVotes,
+    /// The process runs, and serves no clients yet.
+    Starts,
+    /// The member has started, and has not found a leader since.
+    StartsWithoutLeader,
     /// The process is no member yet. The text names what it waits for.
     Waits(String),
     /// The member's metrics show this sickness. It may not know the token of a recent login.
@@ -76,7 +79,10 @@ impl fmt::Display for Silence {
             Silence::OtherCluster(id) => write!(f, "belongs to another cluster, {id:x}"),
             Silence::Forked => f.write_str("belongs to a second cluster with the same id and another leader"),
             Silence::Unlisted(id) => write!(f, "belongs to {id:x}, which is no longer a member"),
+            Silence::Proxy => f.write_str("the endpoint is a gRPC proxy, which does not list the members"),
             Silence::OnlyVotes => f.write_str("the member has found its database damaged, and only votes"),
+            Silence::Starts => f.write_str("the process runs, and serves no clients yet"),
+            Silence::StartsWithoutLeader => f.write_str("the member runs, and waits for a leader"),
             Silence::Waits(awaited) => write!(f, "the process runs, and waits for {awaited}"),
             Silence::Sick(sickness) => write!(f, "the member {}", sickness_fact(*sickness)),
             Silence::Other(reason) => f.write_str(reason),
@@ -162,8 +168,9 @@ impl Cluster {
         let members: Vec<&Seen> = self.members.iter().filter(|seen| self.has_left(seen)).collect();
         let is_named = |url: &String| members.iter().any(|seen| seen.member.client_ur_ls.contains(url));
         let endpoints = self.unusable.iter().filter(|(url, reason)| is_other(reason) && !is_named(url));
-        let rivals = waits(self.members.iter().filter_map(Seen::metrics));
-        let rivals = rivals.into_iter().filter(|wait| wait.is_for_second_cluster()).map(|wait| wait.member);
+        let metrics = self.members.iter().filter_map(Seen::metrics);
+        let rivals = metrics.flat_map(|it| it.by_label("stanchion_second_cluster_member", "name"));
+        let rivals = rivals.map(|(name, _)| name.to_owned());
         let names = members.iter().map(|seen| seen.name());
         let places: BTreeSet<String> =
             names.chain(endpoints.map(|(url, _)| url.clone())).chain(rivals).collect();
@@ -262,12 +269,13 @@ impl Survey {
 
     /// Queries all members concurrently. Each is reached at a configured endpoint, or else at its advertised
     /// client URLs.
-    pub async fn ask(&mut self) -> Result<Cluster, Error> {
+    pub async fn ask(&mut self) -> Result<Cluster, Silence> {
         // A serializable request works even if the cluster has no leader.
-        let listed = self.client.call(&MemberListRequest { linearizable: false }).await?;
+        let listed =
+            self.client.call(&MemberListRequest { linearizable: false }).await.map_err(Silence::Failed)?;
         // No member has the id 0.
         if listed.members.first().is_some_and(|member| member.id == 0) {
-            return Err(Error::Invalid(IS_PROXY.to_owned()));
+            return Err(Silence::Proxy);
         }
         let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
         let endpoints = self.client.endpoints();

@@ -15,13 +15,12 @@ const METRIC: &str = "stanchion_waiting_for_member";
 /// Time limit for the metrics of a process that has not answered a call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether the member at one of the client's endpoints votes without its database.
-pub async fn finds_only_voting(client: &Client) -> bool {
-    metrics_at(client, silent(client, None)).await.values().any(only_votes)
+fn only_votes(metrics: &Metrics) -> bool {
+    has_condition(metrics, Damage::Stalled.name())
 }
 
-fn only_votes(metrics: &Metrics) -> bool {
-    metrics.by_label("stanchion_member_condition", "cause").any(|(cause, _)| cause == Damage::Stalled.name())
+fn has_condition(metrics: &Metrics, name: &str) -> bool {
+    metrics.by_label("stanchion_member_condition", "cause").any(|(cause, _)| cause == name)
 }
 
 /// Returns the waits of all members, and of the processes at endpoints that serve no calls. `cluster` is `None` if no
@@ -33,16 +32,15 @@ pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
 }
 
 /// Says what the processes at the client's endpoints wait for. Returns `None` if none waits for its cluster.
-pub(crate) async fn cause_of_silence(client: &Client) -> Option<Silence> {
+pub async fn cause_of_silence(client: &Client) -> Option<Silence> {
     let all = metrics_at(client, silent(client, None)).await;
-    if all.values().any(only_votes) { Some(Silence::OnlyVotes) } else { cause(all.values()) }
+    explanation(&all.values().collect::<Vec<_>>())
 }
 
 /// Replaces the error of each process that waits for its cluster with the cause of the wait.
 pub(crate) async fn explain(client: &Client, cluster: &mut Cluster) {
     for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster))).await {
-        let cause = if only_votes(&metrics) { Some(Silence::OnlyVotes) } else { cause([&metrics]) };
-        let Some(cause) = cause else { continue };
+        let Some(cause) = explanation(&[&metrics]) else { continue };
         let unusable = cluster.unusable.iter_mut().filter(|(known, _)| *known == endpoint);
         let members = cluster.members.iter_mut().filter(|seen| seen.member.client_ur_ls.contains(&endpoint));
         let errors = members.filter_map(|seen| seen.answer.as_mut().err());
@@ -70,11 +68,22 @@ async fn metrics_at(client: &Client, endpoints: BTreeSet<String>) -> BTreeMap<St
     asking.join_all().await.into_iter().flatten().collect()
 }
 
-pub(crate) fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
+fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
     let pairs =
         all.flat_map(|metrics| metrics.by_label(METRIC, "member").zip(metrics.by_label(METRIC, "reason")));
     let pairs: BTreeSet<(&str, &str)> = pairs.map(|((member, _), (reason, _))| (member, reason)).collect();
     pairs.into_iter().map(|(member, reason)| Wait::new(member, reason)).collect()
+}
+
+/// Returns the most specific reason why these processes serve no calls.
+fn explanation(all: &[&Metrics]) -> Option<Silence> {
+    if all.iter().copied().any(only_votes) {
+        return Some(Silence::OnlyVotes);
+    }
+    let starting = all.iter().filter(|it| has_condition(it, "starting"));
+    let lacks_leader = starting.map(|it| has_condition(it, "no-leader")).max();
+    let starts = lacks_leader.map(|lacks| if lacks { Silence::StartsWithoutLeader } else { Silence::Starts });
+    cause(all.iter().copied()).or(starts)
 }
 
 /// Describes the waits of the processes without an id. Those of a member do not explain why it serves no calls.

@@ -25,7 +25,7 @@ pub fn parse(args: &[String]) -> Result<(String, Vec<String>), String> {
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
-            "--help" | "-h" | "help" => return Err(USAGE.to_owned()),
+            _ if wants_help(std::slice::from_ref(arg)) => return Err(USAGE.to_owned()),
             "--from" | "-from" => from = args.next().cloned(),
             text => match text.trim_start_matches('-').strip_prefix("from=") {
                 Some(url) if text.starts_with('-') => from = Some(url.to_owned()),
@@ -37,6 +37,12 @@ pub fn parse(args: &[String]) -> Result<(String, Vec<String>), String> {
         Some(from) => Ok((from, rest)),
         None => Err("standby needs --from URL: the value of --backup-to of the cluster".to_owned()),
     }
+}
+
+/// Whether the command line asks for [`USAGE`].
+#[must_use]
+pub fn wants_help(args: &[String]) -> bool {
+    args.iter().any(|arg| matches!(arg.as_str(), "--help" | "-h" | "help"))
 }
 
 /// Whether two values of `--backup-to` name one archive.

@@ -64,16 +64,22 @@ impl Waits {
 
     /// Replaces the current waits.
     pub(crate) fn show(&mut self, waits: &[Wait]) {
-        let gauges = &self.metrics.server.waiting_for;
-        for (Wait { member, reason }, _) in self.shown.extract_if(.., |(wait, _)| !waits.contains(wait)) {
+        let (gauges, second) = (&self.metrics.server.waiting_for, &self.metrics.server.second_cluster);
+        for (Wait { member, reason, .. }, _) in self.shown.extract_if(.., |(wait, _)| !waits.contains(wait)) {
             // It fails only for a series that does not exist.
             let _ = gauges.remove_label_values(&[&member, &reason]);
+            if !waits.iter().any(|wait| wait.is_for_second_cluster && wait.member == member) {
+                let _ = second.remove_label_values(&[&member]);
+            }
         }
-        for wait @ Wait { member, reason } in waits {
+        for wait @ Wait { member, reason, .. } in waits {
             match self.shown.iter_mut().find(|(shown, _)| shown == wait) {
                 None => {
                     tracing::info!(member, reason, "waiting for a member");
                     gauges.with_label_values(&[member, reason]).set(1);
+                    if wait.is_for_second_cluster {
+                        second.with_label_values(&[member]).set(1);
+                    }
                     self.shown.push((wait.clone(), Instant::now()));
                 }
                 Some((_, logged)) if logged.elapsed() >= REMINDER => {

@@ -78,6 +78,8 @@ families! {
         auto_join: gauge("stanchion_auto_join");
         /// 1 while --auto-join or --leader-priority waits for this member, for this reason
         waiting_for: gauges("stanchion_waiting_for_member", &["member", "reason"]);
+        /// 1 for each listed member that runs in a second cluster
+        second_cluster: gauges("stanchion_second_cluster_member", &["name"]);
         /// 1 for each other member in --initial-cluster, if this member has started alone on data of another cluster
         ignored_member: gauges("stanchion_initial_cluster_ignored_member", &["name"]);
         /// Lines that the audit log lost because its target was slow

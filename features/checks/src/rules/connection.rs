@@ -2,7 +2,7 @@
 
 use stanchion_client::{Error, Reason};
 
-use crate::survey::{IS_PROXY, Silence};
+use crate::survey::Silence;
 
 /// The start of a member that is down, while none is known to run etcd.
 pub(super) const START: &str =
@@ -36,13 +36,18 @@ pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
         Silence::OnlyVotes => Some(
             "keep it running and start the missing members; name another member in --endpoints for the details",
         ),
+        Silence::Starts => Some(MEMBER_STARTS),
+        Silence::StartsWithoutLeader => Some(
+            "keep it running, start the missing members, and check port 2380 between the machines; if a majority is lost, see \
+             \"No quorum\" in docs/troubleshooting.md",
+        ),
         Silence::Waits(_) => {
             Some("correct the cause in this message, if it lasts; the process then goes on by itself")
         }
         Silence::OtherCluster(_) => Some("remove it from --endpoints"),
         Silence::Forked => Some(SECOND_CLUSTER),
         Silence::Unlisted(_) => Some("stop its process, and remove it from --endpoints"),
-        Silence::Failed(Error::Invalid(text)) if text == IS_PROXY => Some("name a member in --endpoints"),
+        Silence::Proxy => Some("name a member in --endpoints"),
         Silence::Failed(error) => remedy_of_reason(error.diagnosis()?),
         Silence::Sick(_) => Some("use another endpoint; the member returns by itself"),
         Silence::Other(_) => None,
@@ -96,7 +101,7 @@ mod tests {
             (Silence::Waits("c: tls: certificate required".to_owned()), "goes on by itself"),
             (Silence::Failed(Error::TimedOut { limit, cause: None }), "no quorum"),
             (Silence::Failed(Error::Unreachable { reason }), "systemctl start"),
-            (Silence::Failed(Error::Invalid(IS_PROXY.to_owned())), "name a member"),
+            (Silence::Proxy, "name a member"),
         ] {
             assert!(remedy(&silence).contains(words), "{silence}: {}", remedy(&silence));
         }

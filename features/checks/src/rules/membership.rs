@@ -8,12 +8,16 @@ use super::connection;
 use super::finding::{Finding, Severity};
 use crate::address::{host_and_port, is_local, is_unspecified};
 use crate::data::Data;
-use crate::metrics::Metrics;
 use crate::survey::{Answer, Cluster, Seen, Silence};
 
 /// Maximum replication lag in log entries. Servers reject writes when 5000 entries are committed but not
 /// applied.
 const LAG_MAX: u64 = 1000;
+
+/// Remedy for a lost member of a cluster with `--auto-join`.
+const REPLACE_LISTED: &str = "start a member with its name and address, --auto-join and an empty data directory; the cluster \
+                              then replaces it. For another address or fewer members, change the list of all members; see \
+                              docs/membership.md";
 
 /// `data` is `None` if the members were not compared.
 pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
@@ -64,8 +68,12 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
     let committed = led.map(|(_, answer)| answer.status.raft_index).max();
     // Only a cluster with a quorum can remove a member. If the data differs, the missing member may decide which is right.
     let may_remove = committed.is_some() && data.is_none_or(|data| data.compared != Compared::NoMajority);
-    let removal =
-        |seen: &Seen| may_remove.then(|| format!("stanchion ctl member remove {:x}", seen.member.id));
+    let removal = |seen: &Seen| {
+        may_remove.then(|| match follows_list(cluster) {
+            true => REPLACE_LISTED.to_owned(),
+            false => format!("stanchion ctl member remove {:x}", seen.member.id),
+        })
+    };
     for seen in &cluster.members {
         // Members publish their client URLs when they join.
         let has_joined = seen.answer.is_ok() || !seen.member.client_ur_ls.is_empty();
@@ -123,13 +131,17 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
     findings
 }
 
+/// Whether a member has `--auto-join`.
+fn follows_list(cluster: &Cluster) -> bool {
+    cluster.members.iter().filter_map(Seen::metrics).any(|it| it.value("stanchion_auto_join") == Some(1.0))
+}
+
 fn voters(cluster: &Cluster) -> Option<Finding> {
     let voters = cluster.members.iter().filter(|seen| !seen.member.is_learner).count();
     // A learner is the next voter, and has a finding of its own.
     let has_learner = cluster.members.iter().any(|seen| seen.member.is_learner);
     let scheme = scheme(cluster.members.iter().flat_map(|seen| &seen.member.peer_ur_ls));
-    let has_auto_join = |metrics: &Metrics| metrics.value("stanchion_auto_join") == Some(1.0);
-    let remedy = if cluster.members.iter().filter_map(Seen::metrics).any(has_auto_join) {
+    let remedy = if follows_list(cluster) {
         "the cluster follows its list of members (--auto-join): start each listed member, or give all a list with one more \
          or one less; see \"Change the size\" in docs/membership.md"
             .to_owned()

@@ -39,15 +39,15 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     let mut survey = Survey::new(client);
     let mut cluster = match survey.ask().await {
         Ok(cluster) => cluster,
-        Err(error) if access::wants_user(&error) => {
+        Err(Silence::Failed(error)) if access::wants_user(&error) => {
             return vec![Finding { severity: Severity::Error, ..access::unchecked("members", &error) }];
         }
         Err(error) => {
-            let cause =
-                waits::cause_of_silence(client).await.unwrap_or_else(|| Silence::Failed(error.clone()));
+            let cause = waits::cause_of_silence(client).await.unwrap_or_else(|| error.clone());
             let remedy = connection::remedy(&cause);
             let fact = match error {
-                stanchion_client::Error::Invalid(text) => text,
+                Silence::Failed(stanchion_client::Error::Invalid(text)) => text,
+                Silence::Proxy => error.to_string(),
                 _ => format!("no endpoint answers: {cause}"),
             };
             return vec![Finding::new(Severity::Error, "endpoint", "cluster", fact, remedy)];

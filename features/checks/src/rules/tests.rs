@@ -193,6 +193,9 @@ fn a_second_cluster_is_found_from_the_side_that_serves() {
             cluster.members[1].answer = Err(reason);
         });
     }
+    expect(Severity::Error, "second-cluster", "a second cluster at m9", |cluster| {
+        measure(cluster, 0, "stanchion_second_cluster_member{name=\"m9\"} 1\n");
+    });
     expect(Severity::Warning, "not-reached", "belongs to another cluster", |cluster| {
         cluster.members[1].answer = Err(Silence::OtherCluster(0x7f));
         measure(cluster, 0, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1\n");
@@ -225,6 +228,16 @@ fn a_cluster_that_follows_a_list_gets_no_member_by_hand() {
     for (value, words) in [(0, "member add"), (1, "list of members")] {
         expect(Severity::Warning, "even-voters", words, |cluster| {
             cluster.members.truncate(2);
+            measure(cluster, 1, &format!("stanchion_auto_join {value}"));
+        });
+    }
+}
+
+#[test]
+fn a_cluster_that_follows_a_list_loses_no_member_by_hand() {
+    for (value, words) in [(0, "for good: stanchion ctl member remove 3"), (1, "for good: start a member")] {
+        expect(Severity::Error, "unreachable", words, |cluster| {
+            cluster.members[2].answer = Err(Silence::Other("refused"));
             measure(cluster, 1, &format!("stanchion_auto_join {value}"));
         });
     }

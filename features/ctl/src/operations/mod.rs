@@ -62,12 +62,13 @@ fn refused(error: stanchion_client::Error) -> Failure {
 }
 
 /// Converts the failure of a survey to a command failure, with the remedy of `doctor`.
-pub(crate) fn unsurveyed(error: stanchion_client::Error) -> Failure {
-    if rules::wants_user(&error) {
-        return refused(error);
+pub(crate) fn unsurveyed(silence: Silence) -> Failure {
+    match silence {
+        Silence::Failed(error) if rules::wants_user(&error) => refused(error),
+        _ => {
+            Failure::new(exit_code::ERROR, format!("{silence}\nfix: {}", rules::connection_remedy(&silence)))
+        }
     }
-    let silence = Silence::Failed(error);
-    Failure::new(exit_code::ERROR, format!("{silence}\nfix: {}", rules::connection_remedy(&silence)))
 }
 
 /// Tells whether `--write-out` selects JSON. These commands support only text and JSON.

@@ -6,7 +6,7 @@ use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
 use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Silence, Survey};
-use stanchion_checks::{rules, waits};
+use stanchion_checks::waits;
 use stanchion_client::Client;
 use stanchion_client::proto::{AlarmType, MemberListRequest};
 use stanchion_member::condition::Sickness;
@@ -33,14 +33,15 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
     let waits = waits::ask(client, surveyed.as_ref().ok()).await;
     let cluster = match surveyed {
         Ok(cluster) => cluster,
-        Err(_) if waits::finds_only_voting(client).await => {
-            let (cause, remedy) = (Silence::OnlyVotes, rules::connection_remedy(&Silence::OnlyVotes));
-            return Err(Failure::new(exit_code::ERROR, format!("{cause}\nfix: {remedy}")));
-        }
-        Err(error) if waits.is_empty() => return Err(unsurveyed(error)),
-        Err(_) => {
-            let text =
-                format!("WAITING: no process at these endpoints is a voter yet\n\n{}", wait_lines(&waits));
+        Err(error) => {
+            let cause = waits::cause_of_silence(client).await.unwrap_or(error);
+            if waits.is_empty() || matches!(cause, Silence::OnlyVotes) {
+                return Err(unsurveyed(cause));
+            }
+            let text = format!(
+                "WAITING: no process at these endpoints serves clients yet\n\n{}",
+                wait_lines(&waits)
+            );
             print(if is_json {
                 format!("{}\n", json!({"accepts_writes": false, "waits": waits}))
             } else {

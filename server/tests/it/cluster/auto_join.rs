@@ -107,6 +107,20 @@ async fn a_cluster_is_founded_by_all_and_replaces_a_lost_disk_and_a_lost_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_starts_without_a_majority_shows_its_condition() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = machines(2, 2, dir.path(), "http");
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    for member in &mut members {
+        member.kill();
+    }
+    members[0].start();
+    doctor_says(&members[0], "the member runs, and waits for a leader").await;
+    assert_eq!((probe(&members[0], "/livez"), probe(&members[0], "/readyz")), (Some(200), Some(503)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_follows_its_list_and_meets_the_directories_of_removed_members() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, list) = (machines(5, 3, dir.path(), "http"), dir.path().join("members"));

@@ -85,12 +85,15 @@ pub struct Wait {
     pub member: String,
     /// The cause, as a sentence without a full stop.
     pub reason: String,
+    /// This process has found that the member runs in a second cluster of the same list.
+    #[serde(skip)]
+    pub is_for_second_cluster: bool,
 }
 
 impl Wait {
     /// Creates the description of a wait.
     pub fn new(member: impl Into<String>, reason: impl Into<String>) -> Wait {
-        Wait { member: member.into(), reason: reason.into() }
+        Wait { member: member.into(), reason: reason.into(), is_for_second_cluster: false }
     }
 }
 

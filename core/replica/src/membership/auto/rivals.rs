@@ -18,17 +18,6 @@ use crate::membership::replacement::called;
 /// Maximum number of rounds for which a start waits to know its rivals.
 const START_ROUNDS: u32 = 3;
 
-/// The first words of the wait for a rival.
-const DESCRIPTION: &str = "it has the data of another cluster: ";
-
-impl Wait {
-    /// Whether the awaited member runs in a second cluster of the same list.
-    #[must_use]
-    pub fn is_for_second_cluster(&self) -> bool {
-        self.reason.starts_with(DESCRIPTION)
-    }
-}
-
 /// The rivals of a running member.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
@@ -97,7 +86,8 @@ impl Rivals {
             let state = (rival.running.side(), rival.has_served, self.yields);
             if rival.shown.as_ref().is_none_or(|(shown, _)| *shown != state) {
                 let reason = describe(ours, rival, self.yields);
-                rival.shown = Some((state, Wait::new(&rival.name, reason)));
+                let wait = Wait { is_for_second_cluster: true, ..Wait::new(&rival.name, reason) };
+                rival.shown = Some((state, wait));
             }
         }
 
@@ -191,8 +181,8 @@ fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
     let (name, endpoint) =
         (member.map(called).unwrap_or_default(), member.and_then(|it| it.client_urls.first()));
     format!(
-        "{DESCRIPTION}{}; {}{}. To keep the data of {name}, run 'stanchion ctl --endpoints={} member \
-         remove {:x}'; the files of the other cluster then move to member.former{}",
+        "it has the data of another cluster: {}; {}{}. To keep the data of {name}, run 'stanchion ctl \
+         --endpoints={} member remove {:x}'; the files of the other cluster then move to member.former{}",
         side(theirs, &rival.name),
         side(ours, &name),
         if yields { ", and refuses all keys" } else { "" },

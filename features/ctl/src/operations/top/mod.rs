@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use stanchion_checks::flows::Flows;
-use stanchion_checks::survey::{Cluster, Survey};
+use stanchion_checks::survey::{Cluster, Silence, Survey};
 use stanchion_client::{Client, Error};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -69,14 +69,14 @@ async fn once(client: &Client, is_json: bool) -> Result<(), Failure> {
     }
 }
 
-async fn round(survey: &mut Survey) -> Result<(Cluster, Flows), Error> {
+async fn round(survey: &mut Survey) -> Result<(Cluster, Flows), Silence> {
     let cluster = survey.ask().await?;
     let flows = survey.flows(&cluster).await;
     Ok((cluster, flows))
 }
 
 enum Event {
-    Round(Result<(Cluster, Flows), Error>),
+    Round(Result<(Cluster, Flows), Silence>),
     Prefixes(Result<Usage, Error>),
 }
 
