@@ -81,10 +81,12 @@ faults! {
     TornChange = "torn-change",
     /// With `--auto-join`, a disk returns to an earlier state, or is absent at a start.
     Rollback = "rollback",
+    /// A member stops on request, and restarts. A leader hands over first.
+    Stop = "stop",
 }
 
 /// Kinds of faults that have their own random generator. They do not change the rest of a seed's scenario.
-pub(crate) const SEPARATE_FAULTS: [Fault; 3] = [Fault::Refusal, Fault::Etcd, Fault::TornChange];
+pub(crate) const SEPARATE_FAULTS: [Fault; 4] = [Fault::Refusal, Fault::Etcd, Fault::TornChange, Fault::Stop];
 
 /// Complete input of a run. Equal scenarios produce equal runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

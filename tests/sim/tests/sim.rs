@@ -138,6 +138,19 @@ fn a_laggard_votes_with_the_snapshot_of_a_damaged_leader() {
 }
 
 #[test]
+fn a_leader_that_stops_hands_over() {
+    let faults = vec![Fault::Stop];
+    let scenario =
+        Scenario { members: 3, faults, intervention_us: 1_000_000, ..Scenario::of_seed(1, 12_000) };
+    let is_reached = (1..=20).any(|seed| {
+        let run = run(&Scenario { seed, ..scenario.clone() }, true);
+        assert_eq!(run.outcome, Outcome::Passed, "seed {seed}: {}", run.story);
+        run.records.iter().any(|record| record.what.to_string().contains("it leads after the stop"))
+    });
+    assert!(is_reached);
+}
+
+#[test]
 fn former_failures_do_not_return() {
     for (seed, what) in REGRESSIONS {
         let run = run(&Scenario::of_seed(seed, 12_000), false);

@@ -46,11 +46,8 @@ impl World {
             Fault::Partition => self.part(random),
             Fault::Refusal => self.refuse_peers(random),
             Fault::PowerCut => return self.cut_power(slot, random),
-            Fault::Kill => {
-                self.trace.add(self.now, Some(slot), What::Killed);
-                self.report_end(slot);
-                self.take_down(slot);
-            }
+            Fault::Kill => self.end_process(slot),
+            Fault::Stop => return self.stop_on_request(slot),
             Fault::DiskError => {
                 let rate = *random.pick(&[0.02, 0.2, 1.0]);
                 let faults = match random.below(10) {
@@ -131,6 +128,29 @@ impl World {
             | Fault::Upgrade
             | Fault::Etcd
             | Fault::TornChange => {}
+        }
+        Ok(())
+    }
+
+    fn end_process(&mut self, slot: usize) {
+        self.trace.add(self.now, Some(slot), What::Killed);
+        self.report_end(slot);
+        self.take_down(slot);
+    }
+
+    /// Stops a member. A leader first hands over to its supervisor's successor. It does not wait for the result, like a server
+    /// whose time for the stop has run out.
+    fn stop_on_request(&mut self, slot: usize) -> Result<(), String> {
+        self.with_node(slot, None, |world, node| {
+            let local = world.local(slot, node);
+            let successor = node.supervisor.successor(&local, node.id, &local.connected);
+            let Some(to) = successor.filter(|_| local.leadership.leader == node.id) else { return Ok(()) };
+            world.trace.add(world.now, Some(slot), What::Decided("it leads after the stop", to));
+            world.transfer(node, to)?;
+            world.hand_out(slot, node)
+        })?;
+        if self.slots[slot].state == State::Up {
+            self.end_process(slot);
         }
         Ok(())
     }
