@@ -184,17 +184,16 @@ impl Admission {
         Ok(())
     }
 
-    /// Lets a follower remember that the archive has its log. Returns whether it has, up to the term of the present leader.
+    /// Lets a follower remember that the archive has its log. Returns whether it has, up to the term of the present leader,
+    /// and the follower has its key.
     pub(super) fn learn(&mut self, member: &Member<'_>, now_ms: u64) -> Result<bool, Failure> {
         let archive = Archive::outline(member.objects.target(), member.newest.index)?;
         let Some((head, end)) = archive.head().and_then(|head| Some((head, archive.end(head)?))) else {
             return Ok(false);
         };
         let (known, has_term) = (self.known()?, end.term == member.newest.term);
-        let mut descent = archive.descent(head);
-        if !has_term || known != Some(Lineage::Member(descent)) {
-            let evidence;
-            (descent, evidence) = member.relate(&archive, head, known)?;
+        let (descent, evidence) = member.relate(&archive, head, known)?;
+        if !has_term || known != Some(Lineage::Member(archive.descent(head))) {
             if matches!(evidence, Evidence::Same(_)) {
                 self.remember(Lineage::Member(descent))?;
             }
@@ -208,7 +207,7 @@ impl Admission {
         let is_current =
             has_term && self.known()? == Some(Lineage::Member(descent)) && member.source.has_leader();
         self.is_insider |= is_current;
-        Ok(is_current)
+        Ok(is_current && evidence != Evidence::Locked)
     }
 
     /// Decides for a leader.

@@ -106,7 +106,7 @@ pub enum Condition {
     Incomplete,
     /// The leader archives nothing.
     Refused(Refusal),
-    /// This follower does not find the leader's writes in its own target.
+    /// This follower does not find the leader's writes in its own target, or lacks their key.
     Elsewhere,
 }
 

@@ -187,6 +187,22 @@ fn a_follower_with_another_target_reports_it() {
 }
 
 #[test]
+fn a_follower_with_another_key_reports_it() {
+    for other in [Keys::default(), keys(&["0b"])] {
+        let mut cluster = archived(keys(&["0a"]));
+        let shared = std::mem::replace(&mut cluster.keys, other);
+        cluster.restart(1);
+        cluster.keys = shared;
+        cluster.pass(40, true);
+        assert!(cluster.is_green());
+        assert_eq!(
+            [1, 2].map(|member| cluster.condition_of(member)),
+            [Condition::Elsewhere, Condition::Unknown]
+        );
+    }
+}
+
+#[test]
 fn of_two_copies_that_start_together_one_writes() {
     let original = archived(Keys::default());
     let (mut first, mut second) = (original.copy(2), original.copy(3));
