@@ -74,7 +74,7 @@ impl Backup {
         let (problem, remedy) = trouble.unzip();
         let is_elsewhere =
             |seen: &&&Seen| seen.metrics().and_then(|metrics| metrics.value(ELSEWHERE)) == Some(1.0);
-        let elsewhere = with.iter().filter(is_elsewhere).filter(|_| problem.is_none());
+        let elsewhere = with.iter().filter(is_elsewhere).filter(|_| leader.is_some() && problem.is_none());
         Some(Backup {
             members_elsewhere: elsewhere.map(|seen| seen.name()).collect(),
             age_seconds,
@@ -93,7 +93,8 @@ impl Backup {
     /// The lines of `status`.
     pub fn lines(&self) -> String {
         let remedy = self.remedy.map(|remedy| format!("        fix: {remedy}\n"));
-        let elsewhere = |name| format!("        {name} does not find this backup at its --backup-to\n");
+        let elsewhere =
+            |name| format!("        {name} does not find this backup at its --backup-to, or lacks its key\n");
         let elsewhere: String = self.members_elsewhere.iter().map(elsewhere).collect();
         format!("backup  {}\n{}{elsewhere}", self.fact(), remedy.unwrap_or_default())
     }
@@ -129,6 +130,11 @@ mod tests {
     #[test]
     fn a_member_that_never_led_does_not_judge_the_archive() {
         assert!(lines_with(0, &["1"]).unwrap().contains("the state of the archive is unknown"));
+    }
+
+    #[test]
+    fn no_target_is_blamed_without_a_leader() {
+        assert!(!lines_with(0, &["997\nstanchion_backup_elsewhere 1"]).unwrap().contains("does not find"));
     }
 
     #[test]

@@ -30,7 +30,7 @@ export function judge({ to, listing, listing_seconds: waiting, refusal, is_elsew
   if (newest.is_own === false) return problem("Foreign", "The newest states of the archive are those of another cluster.", "restore the archive, or set --backup-to to an empty folder");
   const age = Math.max(0, (listing.at_ms - newest.to_ms) / 1000), text = `The newest restorable state was ${duration(age)} old at the last check.`;
   if (age > LATE) return problem("Late", text);
-  if (isElsewhere) return problem("Elsewhere", "This member does not find the leader's writes in the archive.", "give it the --backup-to of the leader");
+  if (isElsewhere) return problem("Elsewhere", "This member cannot read the leader's writes.", "give it the leader's --backup-to and --backup-key-file");
   if (!newest.is_own) return { level: "warning", title: "Not verified", text: `${text} This member has no proof yet that it is a state of this cluster.` };
   if (newest.to_ms - listing.at_ms > 1000 * LATE) return { level: "warning", title: "Clocks differ", text: `The archive ends in the future, at ${at(newest.to_ms)}, so its age is unknown.`, fix: "synchronize the clocks of the members" };
   if (leads && verified === null) return { level: "warning", title: "Not verified", text: `${text} The leader has not verified it yet.` };

@@ -21,9 +21,8 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         )
     });
     let elsewhere = backup.members_elsewhere.iter().map(|name| {
-        let fact =
-            "it does not find the leader's writes at its --backup-to, so it cannot continue the archive";
-        let remedy = "give it the --backup-to of the leader, and check its mount and credentials";
+        let fact = "it cannot read the leader's writes at its --backup-to, so it cannot continue the archive";
+        let remedy = "compare --backup-to, its mount, the keys and the credentials here and at the leader";
         Finding::new(Severity::Warning, "backup", name, fact, remedy)
     });
     stopped.into_iter().chain(without).chain(elsewhere).collect()
