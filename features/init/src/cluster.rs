@@ -26,6 +26,8 @@ const PERIOD: Duration = Duration::from_secs(DAYS * 24 * 3600);
 const AUTHORITY_PERIOD: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// Secrets of all members. Those of the backup are optional.
 const SECRETS: [&str; 3] = ["root-password", "backup.keys", "backup.credentials"];
+/// File of the administrator with further hosts for the certificates of the client port, one in each line.
+const BALANCERS: &str = "load-balancers";
 
 /// An open directory.
 pub(crate) struct Cluster {
@@ -41,33 +43,52 @@ pub(crate) struct Cluster {
 
 struct Authority {
     issuer: Issuer,
-    /// Name and content of the file with its certificate.
+    /// Name of the file with its certificate.
     file: String,
     certificate: String,
+    /// The other authorities that the administrator has put into this file.
+    others: String,
 }
 
 impl Authority {
     fn open(admin: &Path, name: &str) -> Result<Authority> {
+        const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+        const END: &str = "-----END CERTIFICATE-----";
         let (credential, file) = (read_credential(admin, name)?, format!("{name}.pem"));
-        let issuer = Issuer::open(&credential)
-            .with_context(|| format!("{} and {name}-key.pem", admin.join(&file).display()))?;
-        Ok(Authority { issuer, file, certificate: credential.certificate })
+        let path = admin.join(&file);
+        let mut all = (credential.certificate.split(BEGIN).skip(1))
+            .map(|rest| rest.split_once(END).map(|(body, _)| format!("{BEGIN}{body}{END}\n")))
+            .collect::<Option<Vec<String>>>()
+            .filter(|all| !all.is_empty())
+            .with_context(|| format!("{}: expected complete certificates in PEM form", path.display()))?;
+        let open = |text: &str| {
+            Issuer::open(&Credential { certificate: text.to_owned(), key: credential.key.clone() })
+        };
+        // If none has this key, the first one gives the error.
+        let certificate = all.remove(all.iter().position(|text| open(text).is_ok()).unwrap_or(0));
+        let issuer = open(&certificate).with_context(|| format!("{} and {name}-key.pem", path.display()))?;
+        Ok(Authority { issuer, file, certificate, others: all.concat() })
     }
 
     /// Issues a certificate in a new folder, and adds the authority's own.
     fn issue(&self, folder: &Draft, name: &str, subject: &str, purpose: Purpose<'_>) -> Result<()> {
-        folder.write(&self.file, &self.certificate, PUBLIC)?;
+        folder.write(&self.file, self.certificate.clone() + &self.others, PUBLIC)?;
         folder.write_credential(name, &self.issuer.issue(subject, purpose, PERIOD)?)
     }
 
-    fn renewed(&self, file: &Path, period: Duration) -> Result<String> {
-        self.issuer.renew(&read(file)?, period).with_context(|| file.display().to_string())
+    fn renewed(&self, file: &Path, further_hosts: &[String]) -> Result<String> {
+        self.issuer.renew(&read(file)?, further_hosts, PERIOD).with_context(|| file.display().to_string())
     }
 }
 
 impl Cluster {
     /// Creates the directory with new authorities and secrets.
-    pub(crate) fn create(dir: &Path, members: &[Member], backup: Option<&Backup>) -> Result<()> {
+    pub(crate) fn create(
+        dir: &Path,
+        members: &[Member],
+        backup: Option<&Backup>,
+        balancers: &[String],
+    ) -> Result<()> {
         member::check_distinct(members)?;
         ensure!(
             !folder::has_files(dir),
@@ -99,6 +120,7 @@ impl Cluster {
         admin.write("common.conf", settings::common(backup), PUBLIC)?;
         admin.write("members", member::list(members), PUBLIC)?;
         admin.write("env", settings::variables(&dir.join(ADMIN), members)?, PUBLIC)?;
+        admin.write(BALANCERS, lines(balancers), PUBLIC)?;
         admin.finish()?;
         draft.write(DEPLOY, include_str!("deploy.sh"), EXECUTABLE)?;
         let cluster = Cluster::open(draft.path())?;
@@ -177,28 +199,34 @@ impl Cluster {
         files.iter().try_for_each(|(file, content, mode)| write(file, content, *mode))
     }
 
-    /// Renews the certificates of the authorities, the administrator, the listed members and the programs. Returns the
-    /// folders of the programs.
-    pub(crate) fn renew(&self) -> Result<Vec<PathBuf>> {
+    /// Renews the certificates of the authorities, the administrator, the listed members and the programs. Those of the
+    /// client port also name the `added` load balancers. Returns the folders of the programs.
+    pub(crate) fn renew(&self, added: &[String]) -> Result<Vec<PathBuf>> {
         self.check_folders()?;
         let (admin, programs) = (self.dir.join(ADMIN), self.programs()?);
         let machines = || self.members.iter().map(|member| self.dir.join(&member.name));
+        let mut balancers = self.balancers()?;
+        balancers.extend_from_slice(added);
+        balancers.sort();
+        balancers.dedup();
         let mut of_clients = vec![admin.join("root.pem")];
         of_clients.extend(machines().map(|folder| folder.join("server.pem")));
         of_clients.extend(programs.iter().map(|folder| folder.join("client.pem")));
         let of_peers = machines().map(|folder| folder.join("peer.pem")).collect();
 
         // Nothing is written unless all certificates can be renewed.
-        let mut files = Vec::new();
+        let mut files = vec![(admin.join(BALANCERS), lines(&balancers))];
         for (authority, certificates) in [(&self.clients, of_clients), (&self.peers, of_peers)] {
-            let own = authority.renewed(&admin.join(&authority.file), AUTHORITY_PERIOD)?;
+            let own =
+                authority.issuer.renew(&authority.certificate, &[], AUTHORITY_PERIOD)? + &authority.others;
             files.push((admin.join(&authority.file), own.clone()));
             for file in certificates {
                 files.push((file.with_file_name(&authority.file), own.clone()));
-                files.push((file.clone(), authority.renewed(&file, PERIOD)?));
+                let hosts = if file.ends_with("server.pem") { balancers.as_slice() } else { &[] };
+                files.push((file.clone(), authority.renewed(&file, hosts)?));
             }
         }
-        let certificate = self.clients.renewed(&admin.join("browser.pem"), PERIOD)?;
+        let certificate = self.clients.renewed(&admin.join("browser.pem"), &[])?;
         let browser = Credential { certificate, ..read_credential(&admin, "browser")? };
         let bundle =
             browser.to_pkcs12().with_context(|| admin.join("browser-key.pem").display().to_string())?;
@@ -214,10 +242,11 @@ impl Cluster {
     fn write_member(&self, member: &Member, further: &str) -> Result<()> {
         let (folder, admin) = (Draft::new(&self.dir.join(&member.name))?, self.dir.join(ADMIN));
         let own = [member.host.clone()];
-        let with_loopback = [member.host.as_str(), "127.0.0.1", "localhost"].map(str::to_owned);
+        let mut hosts = [member.host.as_str(), "127.0.0.1", "localhost"].map(str::to_owned).to_vec();
+        hosts.extend(self.balancers()?);
         // A common name would make the holder of this certificate a user.
         let subject = format!("O=Stanchion member,OU={}", member.name);
-        self.clients.issue(&folder, "server", &subject, Purpose::Server(&with_loopback))?;
+        self.clients.issue(&folder, "server", &subject, Purpose::Server(&hosts))?;
         self.peers.issue(&folder, "peer", &format!("CN={}", member.name), Purpose::Server(&own))?;
         let common = read(&admin.join("common.conf"))?;
         for secret in SECRETS.iter().filter(|secret| common.contains(&settings::installed(secret))) {
@@ -227,6 +256,13 @@ impl Cluster {
         folder.write("members", member::list(&self.members), PUBLIC)?;
         folder.write("install", include_str!("install.sh"), EXECUTABLE)?;
         folder.finish()
+    }
+
+    fn balancers(&self) -> Result<Vec<String>> {
+        let file = self.dir.join(ADMIN).join(BALANCERS);
+        let text = if file.exists() { read(&file)? } else { String::new() };
+        let host = |word| member::host(word).map_err(|reason| anyhow!("{}: {reason}", file.display()));
+        text.split_whitespace().map(host).collect()
     }
 
     /// Checks that each listed member has its folder, and that it is for the listed host.
@@ -250,14 +286,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes the list of members to their folders, and their endpoints to the administrator's variables.
+    /// Writes the list of members to their folders, and their endpoints to the administrator's variables. The scripts call
+    /// each other, so all get the version of this program.
     fn distribute_list(&self) -> Result<()> {
         let admin = self.dir.join(ADMIN);
-        let files = || self.members.iter().map(|member| self.dir.join(&member.name).join("members"));
-        let former: Vec<String> =
-            files().filter(|file| file.exists()).map(|file| read(&file)).collect::<Result<_>>()?;
-        let list = member::list_after(&self.members, &former);
-        files().try_for_each(|file| write(&file, &list, PUBLIC))?;
+        for folder in self.members.iter().map(|member| self.dir.join(&member.name)) {
+            write(&folder.join("members"), member::list(&self.members), PUBLIC)?;
+            write(&folder.join("install"), include_str!("install.sh"), EXECUTABLE)?;
+        }
+        write(&self.dir.join(DEPLOY), include_str!("deploy.sh"), EXECUTABLE)?;
         write(&admin.join("env"), settings::variables(&admin, &self.members)?, PUBLIC)
     }
 
@@ -276,6 +313,10 @@ impl Cluster {
         folders.sort();
         Ok(folders)
     }
+}
+
+fn lines(words: &[String]) -> String {
+    words.iter().flat_map(|word| [word.as_str(), "\n"]).collect()
 }
 
 fn random_hex(bytes: usize) -> Result<String> {

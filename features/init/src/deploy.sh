@@ -1,25 +1,44 @@
 #!/bin/sh
 # Copies each member's folder to its machine with ssh, runs the script `install` there as root, and deletes the copy.
-#   deploy [-l LOGIN] [NAME...]      default: all members in admin/members
-# Before that, each member that leaves gets the new list. A new machine is installed only with the settings of a present member.
+#   deploy [-l LOGIN] [--remove NAME=HOST]... [--replace FILE]... [NAME...]      default: all members in admin/members
+# It installs new machines, adds members and renews certificates. A new machine needs the settings of a present member.
+#   --remove     permits the removal of this member, which admin/members no longer has
+#   --replace    installs this certificate also if it has other names or authorities than that of the machine
+# `stanchion init` rewrites this script.
 set -eu
-login=
-if [ "${1:-}" = -l ] && [ $# -gt 1 ]; then
-    login=$2@
+usage() {
+    echo "deploy: $1; usage: deploy [-l LOGIN] [--remove NAME=HOST]... [--replace FILE]... [NAME...]" >&2
+    exit 2
+}
+login= leaving= replaced= options=
+while [ $# -gt 1 ]; do
+    case $1:$2 in
+        -l:*) login=$2@ ;;
+        --remove:*[!A-Za-z0-9_.:=-]* | --remove:*=-*) usage "$2 is no member such as c=10.0.0.3" ;;
+        --remove:?*=?*) leaving="$leaving $2" ;;
+        --remove:*) usage "--remove needs a name and a host, such as c=10.0.0.3" ;;
+        --replace:ca.pem | --replace:peer-ca.pem | --replace:server.pem | --replace:peer.pem) replaced="$replaced $2" ;;
+        --replace:*) usage "--replace needs ca.pem, peer-ca.pem, server.pem or peer.pem" ;;
+        *) break ;;
+    esac
+    options="$options $1 $2"
     shift 2
-fi
+done
 cd "$(dirname "$0")"
 # Lines with a name and a host.
 entries() { sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p' "$1"; }
 members=$(entries admin/members)
-# host_of NAME [LIST]
-host_of() { entries "${2:-admin/members}" | awk -v "name=$1" '$1 == name { print $2 }'; }
+host_of() { echo "$members" | awk -v "name=$1" '$1 "" == name { print $2 }'; }
 [ $# -gt 0 ] || set -- $(echo "$members" | cut -d ' ' -f 1)
-for name in "$@"; do
-    [ -n "$(host_of "$name")" ] && [ -d "$name" ] || {
-        echo "deploy: $name is no member with a folder; usage: deploy [-l LOGIN] [NAME...]" >&2
+[ $# -gt 0 ] || usage "$PWD/admin/members names no member"
+for member in $leaving; do
+    [ "$(host_of "${member%%=*}")" != "${member#*=}" ] || {
+        echo "deploy: first delete the line of ${member%%=*} in $PWD/admin/members, and run: stanchion init renew --dir '$PWD'" >&2
         exit 2
     }
+done
+for name in "$@"; do
+    [ -n "$(host_of "$name")" ] && [ -d "$name" ] || usage "$name is no member with a folder"
     [ "$(entries "$name/members" | sort)" = "$(echo "$members" | sort)" ] || {
         echo "deploy: admin/members has changed. First run: stanchion init renew --dir '$PWD'" >&2
         exit 2
@@ -39,56 +58,22 @@ if [ -t 0 ]; then terminal=-t; else terminal=-T; fi
 send() {
     machine=$login$1 command=$2
     shift 2
-    copy=$(tar -cf - "$@" | ssh "$machine" 'copy=$(mktemp -d) && tar -xof - -C $copy && echo $copy' | tail -n 1)
+    copy=$(tar -cf - "$@" | ssh -o ConnectTimeout=10 "$machine" 'copy=$(mktemp -d) && tar -xof - -C $copy && echo $copy' | tail -n 1)
     [ -n "$copy" ] &&
         ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/$command"
 }
 
-# remember NAME HOST: keeps what `install --leave` needs, because the folder of a member may be replaced or deleted.
-remember() {
-    mkdir -p "admin/machines/$2"
-    (umask 077 && cp "$1/install" "$1/stanchion.conf" "$1/peer-key.pem" "$1/members" "admin/machines/$2")
-}
-# has_host LIST HOST
-has_host() { entries "$1" | cut -d ' ' -f 2 | grep -qxF "$2"; }
-# serves FOLDER
-serves() {
-    ETCDCTL_ENDPOINTS=$(sed -n 's/^ETCD_ADVERTISE_CLIENT_URLS=//p' "$1/stanchion.conf") ETCDCTL_CACERT=admin/ca.pem \
-        ETCDCTL_CERT=admin/root.pem ETCDCTL_KEY=admin/root-key.pem stanchion ctl endpoint status >/dev/null 2>&1
-}
-
-# Another copy of this directory may have installed a member that leaves.
-for list in */members; do
-    name=${list%/members}
-    host=$(host_of "$name" "$list")
-    [ -n "$host" ] && [ -z "$(host_of "$name")" ] || continue
-    has_host admin/members "$host" || remember "$name" "$host"
-    cp admin/members "$list"
+# A removal needs the new list on a majority, which may include members that leave.
+for member in $leaving; do
+    send "${member#*=}" "install --leave$leaving" -C "$1" install members peer-ca.pem ||
+        echo "deploy: $member has not got the new list. It leaves if a majority has it; see: stanchion ctl status" >&2
 done
-
-# A removal needs the new list on a majority. New members that no old one calls would found a second, empty cluster.
-missed=
-for folder in admin/machines/*; do
-    host=${folder##*/}
-    [ -d "$folder" ] && ! has_host admin/members "$host" && ! cmp -s admin/members "$folder/members" || continue
-    # The list has changed again. The member needs it only if it has not left yet.
-    if ! has_host "$folder/members" "$host" && ! serves "$folder"; then
-        rm -r "$folder"
-        continue
-    fi
-    send "$host" 'install --leave' -C "$PWD/$folder" install stanchion.conf peer-key.pem -C "$PWD/admin" members || {
-        echo "deploy: $host leaves, but has not got the new list. If this machine is lost, delete $PWD/$folder. Then run this again." >&2
-        missed=yes
-        continue
-    }
-    cp admin/members "$folder"
-done
-[ -z "$missed" ] || exit 1
 
 # settings_at HOST: prints the settings of the service, or nothing if no member is installed there.
 settings_at() {
     ssh -n -o ConnectTimeout=10 "$login$1" '[ -e /etc/stanchion/peer-key.pem ] || exit 0
-        systemctl show --value -p Environment stanchion | xargs -n 1
+        grep -hs "^ *Environment=" /etc/systemd/system/etcd.service.d/*.conf /etc/systemd/system/stanchion.service.d/*.conf |
+            cut -d = -f 2- | xargs -n 1
         cat /etc/stanchion/stanchion.conf'
 }
 is_member() { printf '%s\n' "$1" | grep -q '^ETCD_LISTEN_PEER_URLS='; }
@@ -108,11 +93,11 @@ fits() {
     found=$(settings_at "$2") || { [ $? != 255 ]; return; }
     ! is_member "$found" || return 0
     own=$(shared <"$1/stanchion.conf") model= silent=
-    # Machines that are not listed may have left long ago, so they count only if no other has a member.
-    hosts=$(echo "$members" | cut -d ' ' -f 2)
-    for other in $hosts $(ls admin/machines 2>/dev/null | grep -vxF "$hosts"); do
+    for other in $(echo "$members" | cut -d ' ' -f 2) $leaving; do
+        # A member that leaves counts only if no other one is installed.
+        case $other in *=*) [ -z "$model" ] || break ;; esac
+        other=${other#*=}
         [ "$other" != "$2" ] || continue
-        [ -z "$model" ] || has_host admin/members "$other" || break
         case " $lost " in *" $other "*) silent=yes && continue ;; esac
         found=$(settings_at "$other") || { silent=yes lost="$lost $other" && continue; }
         is_member "$found" || continue
@@ -137,9 +122,9 @@ MESSAGE
 failed= lost=
 for name in "$@"; do
     host=$(host_of "$name")
-    if fits "$name" "$host" && send "$host" install -C "$name" .; then remember "$name" "$host"; else failed="$failed $name"; fi
+    fits "$name" "$host" && send "$host" "install$leaving$replaced" -C "$name" . || failed="$failed $name"
 done
 [ -z "$failed" ] || {
-    echo "deploy: not installed:$failed. Correct the cause above, and run: $0${login:+ -l ${login%@}}$failed" >&2
+    echo "deploy: not installed:$failed. Correct the cause above, and run: $0$options$failed" >&2
     exit 1
 }

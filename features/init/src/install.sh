@@ -1,13 +1,16 @@
 #!/bin/sh
 # Makes this machine the member of this folder, which `stanchion init` has written. Needs root and the package stanchion.
-# A later run updates the certificates and the list of members without a restart. It keeps keys, passwords and settings,
-# but adds those of `stanchion init backup`. It also keeps the certificates that the administrator has changed on this machine.
-# It refuses certificates that are not valid now, and a list that lacks a member which `stanchion init` has not removed.
-# With --leave, it updates only the list, and only if the machine is still this member.
+#   install [--leave] [NAME=HOST]... [FILE]...
+# A later run renews the certificates and updates the list of members, without a restart. It keeps keys, passwords and settings,
+# but adds those of `stanchion init backup`. The folder may be outdated, so other changes need an argument:
+#   NAME=HOST    this member may be removed from the list
+#   FILE         this certificate may get other names or authorities
+#   --leave      updates only the list, on a machine whose member is removed
 set -eu
 cd "$(dirname "$0")"
 to=/etc/stanchion
 units=/etc/systemd/system
+permitted=$(printf '%s\n' "$@")
 
 refuse() {
     echo "install: $*" >&2
@@ -17,8 +20,9 @@ setting() { sed -n "s/^ETCD_$1=//p" stanchion.conf | tail -n 1; }
 has_settings() { grep -qs '^[[:space:]]*[A-Za-z_]' "$@"; }
 # copy OWNER MODE FILE: a running member never reads a partial file.
 copy() {
-    install -o "$1" -m "$2" "$3" "$to/.$3.new"
-    mv "$to/.$3.new" "$to/$3"
+    install -o "$1" -m "$2" "$3" "$to/.$3.$$"
+    sync "$to/.$3.$$"
+    mv "$to/.$3.$$" "$to/$3"
 }
 # Prints the files with settings of an earlier use of this machine. They would apply to the new member, or be replaced.
 former_settings() {
@@ -29,18 +33,23 @@ former_settings() {
         grep -lsE '^[[:space:]]*(Environment=.*(ETCD_|DAEMON_ARGS=)|EnvironmentFile=|ExecStart=|AssertPathExists=!)' $unit.d/*.conf || true
     done
 }
-# Prints the members of this machine's list that the folder has neither as members nor as removed ones.
-unknown_members() {
-    grep -sv '^[[:space:]]*#' $to/members | tr ', \t\r' '\n' | grep -vxF -e "$(sed 's/^# removed: //' members)" -e '' || true
+# entries LIST: prints its members as NAME=HOST.
+entries() { grep -sv '^[[:space:]]*#' "$1" | tr ', \t\r' '\n' | sed -n 's|:[0-9]*$||; s|=https*://|=|p' | tr -d '[]'; }
+check_removals() {
+    removed=$(entries $to/members | grep -vxF -e "$(entries members)" -e "$permitted") || return 0
+    refuse "this folder would remove" $removed "from the cluster. If your directory is an old copy, use the newest one. If that is lost," \
+        "copy $to of each such member into a folder with its name, add it to admin/members, and run: stanchion init renew." \
+        "Only if you want this removal, run deploy with:$(printf ' --remove %s' $removed)"
 }
 decoded() { sed '/^-----BEGIN/,/^-----END/!d; /^-----/d' "$1" | base64 -di; }
-authority_in() { decoded "$1" | LC_ALL=C grep -aoE 'Stanchion [a-z]+ CA [0-9a-f]{8}' | head -n 1; }
-# is_changed_here FILE: this machine's file is for another key, from another authority, or has further certificates.
-is_changed_here() {
-    key=${1%.pem}-key.pem
-    { [ -e "$key" ] && ! cmp -s "$key" "$to/$key"; } || [ "$(authority_in "$1")" != "$(authority_in "$to/$1")" ] ||
-        [ "$(grep -c '^-----BEGIN' "$to/$1")" -gt "$(grep -c '^-----BEGIN' "$1")" ]
+# content FILE: prints for each certificate the bytes between its period and its signature, which a renewal keeps:
+# subject, key, host names and the id of the authority.
+content() {
+    awk '/^-----BEGIN/ { text = ""; next } /^-----END/ { print text } { text = text $0 }' "$1" | while read -r text; do
+        echo $(echo "$text" | base64 -di | od -An -v -tx1)
+    done | sed -E 's/.* (17 0d|18 0f)( 3[0-9]){12,14} 5a//; s/ 06 08 2a 86 48 ce 3d 04 03 02 03 .*//' | sort -u
 }
+is_renewal() { cmp -s "$1" "$to/$1" || [ "$(content "$1")" = "$(content "$to/$1")" ]; }
 # check_period FILE: the first two times in a certificate are its beginning and its end. The machine may lack openssl.
 check_period() {
     set -- "$1" $(decoded "$1" | LC_ALL=C grep -aoE '[0-9]{12,14}Z' | sed -E 's/Z//; s/^[5-9].{11}$/19&/; s/^.{12}$/20&/')
@@ -50,22 +59,20 @@ check_period() {
     [ "$now" -le "$3" ] || refuse "$1 of $name has expired. Check the clocks of this machine and of yours, and run: stanchion init renew"
 }
 
-name=$(setting NAME)
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
 if [ "${1:-}" = --leave ]; then
-    cmp -s peer-key.pem $to/peer-key.pem || exit 0
+    [ -e $to/peer-ca.pem ] && is_renewal peer-ca.pem || refuse "this machine does not have the peer-ca.pem of this cluster."
+    check_removals
     copy root 644 members
-    echo "$name has the list of members, and leaves."
+    echo "$(cd $to && setting NAME) has the list of members."
     exit
 fi
+name=$(setting NAME)
 { systemctl cat stanchion && id etcd; } >/dev/null 2>&1 || refuse "install the package stanchion first"
 if [ -e $to/peer-key.pem ]; then
     cmp -s peer-key.pem $to/peer-key.pem ||
         refuse "this machine has the key of another member or cluster than $name: $to/peer-key.pem. Use the folder of that member."
-    [ -z "$(unknown_members)" ] ||
-        refuse "the folder of $name is outdated, and would remove" $(unknown_members) "from the cluster. Use the newest copy of your" \
-            "directory. If that is lost, copy $to of each such member and the script install into a folder with its name, add it to" \
-            "admin/members, and run: stanchion init renew"
+    check_removals
 elif [ -n "$(former_settings)" ]; then
     refuse "this machine has other settings, and would stop serving their data. If it may, add those that the cluster needs, such as" \
         "the quota, to stanchion.conf in the folder of each member. Then move these files away:" $(former_settings)
@@ -89,11 +96,8 @@ if [ "${backup#/}" != "$backup" ]; then
         refuse "the user etcd cannot write $backup. It needs this right, and the same id on all machines; here it has $(id -u etcd)."
 fi
 
-changed=
-for file in ca.pem peer-ca.pem server.pem peer.pem; do
-    # A damaged file has no certificate, and is replaced.
-    if [ -e $to/peer-key.pem ] && grep -qs '^-----END' $to/$file && is_changed_here $file; then changed="$changed $file"; fi
-done
+# Until the settings are installed, no member uses the certificates of this machine.
+is_in_use() { has_settings $to/stanchion.conf && grep -qs '^-----END' "$to/$1"; }
 [ -d $to ] || mkdir -m 755 $to
 for file in peer-key.pem server-key.pem root-password backup.*; do
     [ ! -e "$file" ] || [ -e "$to/$file" ] || copy etcd 600 "$file"
@@ -102,12 +106,18 @@ for file in backup.*; do
     [ ! -e "$file" ] || cmp -s "$file" "$to/$file" ||
         echo "$to/$file differs from the folder of $name, and stays. Copy it to all folders, or new machines get another secret."
 done
-for file in ca.pem peer-ca.pem server.pem peer.pem members; do
-    case "$changed " in
-        *" $file "*) echo "$to/$file has another key or authority than the folder of $name, and stays. Renew it on the machine." ;;
-        *) copy root 644 $file ;;
-    esac
+for file in ca.pem peer-ca.pem server.pem peer.pem; do
+    key=${file%.pem}-key.pem
+    if [ -e $key ] && ! cmp -s $key $to/$key; then
+        echo "$to/$file of $name is NOT renewed: it has another key than the folder. Renew it on the machine."
+    elif is_in_use $file && ! is_renewal $file && ! echo "$permitted" | grep -qxF $file; then
+        echo "$to/$file of $name is NOT renewed: it has other names or authorities than the folder." \
+            "If those of the folder are right, run deploy with: --replace $file"
+    else
+        copy root 644 $file
+    fi
 done
+copy root 644 members
 
 if has_settings $to/stanchion.conf && [ -n "$backup" ]; then
     { echo && grep -E '^ETCD_BACKUP_(TO|KEY_FILE|CREDENTIALS_FILE)=' stanchion.conf; } >>$to/stanchion.conf
@@ -115,6 +125,9 @@ if has_settings $to/stanchion.conf && [ -n "$backup" ]; then
 elif has_settings $to/stanchion.conf; then
     cmp -s stanchion.conf $to/stanchion.conf || echo "$to/stanchion.conf stays as it is; change settings there."
     echo "$name has its certificates and the list of members."
+    case $(systemctl is-active stanchion) in
+        inactive | failed) echo "$name is stopped, and this script does not start it." ;;
+    esac
 else
     data=$(setting DATA_DIR)
     [ ! -d "$data/member" ] || echo "$name continues with the keys, users and passwords in $data. For a new cluster, stop it and move that away."

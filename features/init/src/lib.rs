@@ -53,6 +53,9 @@ pub struct Init {
     /// File with the credentials for the bucket; each member gets a copy
     #[arg(long, value_name = "FILE", requires = "backup_to")]
     backup_credentials_file: Option<PathBuf>,
+    /// Further address or host name at which clients reach the members; repeat it for several
+    #[arg(long, value_name = "HOST", value_parser = member::host)]
+    load_balancer: Vec<String>,
     /// Directory with the folders of the cluster
     #[arg(long, value_name = "DIR", default_value = DIR, global = true)]
     dir: PathBuf,
@@ -89,7 +92,11 @@ enum Later {
     },
     /// Renew all certificates with their present keys, and give each member the list in admin/members
     #[command(after_help = "Example: stanchion init renew")]
-    Renew,
+    Renew {
+        /// Add an address or host name at which clients reach the members; repeat it for several
+        #[arg(long, value_name = "HOST", value_parser = member::host)]
+        load_balancer: Vec<String>,
+    },
 }
 
 /// Parses the arguments after `init`.
@@ -108,12 +115,16 @@ pub fn run(init: &Init) -> Result<String> {
     let Some(later) = &init.later else {
         let credentials = init.backup_credentials_file.as_deref();
         let backup = init.backup_to.as_deref().map(|to| Backup::new(to, credentials)).transpose()?;
-        Cluster::create(&init.dir, &init.members, backup.as_ref())?;
+        Cluster::create(&init.dir, &init.members, backup.as_ref(), &init.load_balancer)?;
         return Ok(steps::created(&init.dir, &init.members, backup.as_ref()));
     };
     ensure!(
         init.members.is_empty() && init.backup_to.is_none(),
         "a list of members and --backup-to are only for a new cluster; omit them, or use: stanchion init backup URL"
+    );
+    ensure!(
+        init.load_balancer.is_empty(),
+        "to add a load balancer, use: stanchion init renew --load-balancer HOST"
     );
     let mut cluster = Cluster::open(&init.dir)?;
     Ok(match later {
@@ -127,6 +138,8 @@ pub fn run(init: &Init) -> Result<String> {
             cluster.add_backup(&backup)?;
             steps::backup(&init.dir, &cluster.members, &backup)
         }
-        Later::Renew => steps::renewed(&init.dir, &cluster.renew()?, &cluster.members),
+        Later::Renew { load_balancer } => {
+            steps::renewed(&init.dir, &cluster.renew(load_balancer)?, &cluster.members, load_balancer)
+        }
     })
 }

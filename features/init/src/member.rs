@@ -1,6 +1,5 @@
 //! Names and hosts of members. Both appear in paths, certificates and shell commands, so few characters are allowed.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -34,7 +33,8 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn host(text: &str) -> Result<String, String> {
+/// Checks an IP address or host name, and returns it in the form of [`Member::host`].
+pub(crate) fn host(text: &str) -> Result<String, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(address) = bare.parse::<IpAddr>().map(|address| address.to_canonical()) {
         if address.is_unspecified() || address.is_multicast() {
@@ -50,7 +50,7 @@ fn host(text: &str) -> Result<String, String> {
         ));
     }
     if text.contains(',') {
-        return Err("write blanks between the members, not commas".to_owned());
+        return Err("write one argument for each host, not commas".to_owned());
     }
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -142,18 +142,6 @@ fn kind(host: &str) -> Option<&'static str> {
 /// Returns the content of `--initial-cluster-file`.
 pub(crate) fn list(members: &[Member]) -> String {
     members.iter().map(|member| format!("{}={}\n", member.name, member.peer_url())).collect()
-}
-
-/// Returns [`list`] with a comment for each other member of the `former` lists. With these, the script `install` tells a removal from an
-/// outdated copy of the directory.
-pub(crate) fn list_after(members: &[Member], former: &[String]) -> String {
-    const REMOVED: &str = "# removed: ";
-    let present = list(members);
-    let removed: BTreeSet<&str> = (former.iter().flat_map(|text| text.lines()))
-        .map(|line| line.strip_prefix(REMOVED).unwrap_or(line).trim())
-        .filter(|line| !line.is_empty() && !line.starts_with('#') && !present.lines().any(|own| own == *line))
-        .collect();
-    removed.into_iter().fold(present, |text, line| text + REMOVED + line + "\n")
 }
 
 /// Parses the result of [`list`], which the administrator may have edited.

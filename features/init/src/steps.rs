@@ -114,14 +114,15 @@ pub(crate) fn backup(dir: &Path, members: &[Member], backup: &Backup) -> String 
     )
 }
 
-pub(crate) fn renewed(dir: &Path, programs: &[PathBuf], members: &[Member]) -> String {
+pub(crate) fn renewed(dir: &Path, programs: &[PathBuf], members: &[Member], balancers: &[String]) -> String {
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let mut text = format!(
         "Renewed the certificates for {DAYS} days. The members are {}.\n\
-         They load the new files without a restart:\n  {}\n\
+         They load the new files without a restart:\n  {}{}\n\
          Import {} into your browser again.\n",
         names.join(", "),
         path(dir, DEPLOY),
+        if balancers.is_empty() { "" } else { " --replace server.pem" },
         path(&dir.join(ADMIN), "browser.p12"),
     );
     for folder in programs {

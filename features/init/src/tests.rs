@@ -196,52 +196,16 @@ fn deploy_refuses_a_former_list() {
     }
 }
 
-#[test]
-fn deploy_gives_the_list_first_to_a_member_that_leaves() {
-    let (parent, dir) = created();
-    fs::write(dir.join("admin/members"), "a=https://10.0.0.1:2380\n").unwrap();
-    init(&parent, "renew").unwrap();
-    // This ssh reaches no machine. It finds no settings, records each other call, and fails for c.
-    let ssh = "#!/bin/sh\n[ $1 != -n ] || exit 0\necho \"$*\" >>calls\ncat >/dev/null\n[ \"$1\" != 10.0.0.3 ] && echo copy\n";
-    crate::folder::write(&dir.join("ssh"), ssh, crate::folder::EXECUTABLE).unwrap();
-    let deploy = || {
-        fs::write(dir.join("calls"), "").unwrap();
-        let path = format!("{}:/usr/bin:/bin", dir.display());
-        let output = std::process::Command::new("sh").arg(dir.join("deploy")).env("PATH", path).output();
-        (output.unwrap().status.success(), fs::read_to_string(dir.join("calls")).unwrap())
-    };
-    let (is_done, calls) = deploy();
-    assert!(!is_done && calls.contains("b.example") && calls.contains("install --leave"), "{calls}");
-    assert!(!calls.contains("10.0.0.1"), "{calls}");
-    fs::remove_dir_all(dir.join("admin/machines/10.0.0.3")).unwrap();
-    let (is_done, calls) = deploy();
-    assert!(is_done && calls.lines().all(|call| call.contains("10.0.0.1")), "{calls}");
-
-    // a keeps its name at another address, and its former folder is gone. Of the members that leave, only a still serves.
-    let ctl = "#!/bin/sh\n[ $ETCDCTL_ENDPOINTS = https://10.0.0.1:2379 ]\n";
-    crate::folder::write(&dir.join("stanchion"), ctl, crate::folder::EXECUTABLE).unwrap();
-    fs::remove_dir_all(dir.join("a")).unwrap();
-    fs::write(dir.join("admin/members"), "c=https://10.0.0.3:2380\n").unwrap();
-    init(&parent, "member a=10.0.0.4").unwrap();
-    fs::remove_dir_all(dir.join("c")).unwrap();
-    fs::write(dir.join("admin/members"), "a=https://10.0.0.4:2380\n").unwrap();
-    for change in ["renew", "member d=10.0.0.5"] {
-        init(&parent, change).unwrap();
-        let (is_done, calls) = deploy();
-        assert!(is_done && calls.starts_with("10.0.0.1 ") && !calls.contains("b.example"), "{calls}");
-    }
-    assert!(!deploy().1.contains("10.0.0.1"));
-}
-
 /// Functions that stand for the programs that need root or a network. Each machine is a folder below `machines`, and one without a folder
 /// does not answer. `ssh` runs its command and the script `install` with the paths of that folder.
 const MACHINES: &str = r#"
     id() { echo 0; }
     chown() { :; }
+    sync() { :; }
     runuser() { :; }
     date() { cat "$root/clock" 2>/dev/null || command date "$@"; }
     install() { shift 4 && cp "$@"; }
-    systemctl() { [ "$1" != show ] || cat "$root/environment"; }
+    systemctl() { [ "$1" != is-active ] || cat "$root/state"; }
     sh() (script=$1 && shift && cd "${script%/*}" && eval "$(sed -e '/^cd /d' -e "$paths" install)")
     ssh() (
         while [ $# -gt 2 ]; do shift; done
@@ -280,7 +244,7 @@ impl Site {
     fn renew(&self, machine: u8) {
         _ = fs::remove_dir_all(self.machine(machine));
         append(&self.settings(machine), "#ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380\n");
-        append(&self.machine(machine).join("environment"), "ETCD_NAME=host DAEMON_ARGS=\n");
+        append(&self.machine(machine).join("state"), "active\n");
     }
 
     /// Runs `deploy`, and returns its output or its complaints.
@@ -333,24 +297,34 @@ fn a_new_machine_begins_only_with_the_settings_of_a_member() {
 fn removed_settings_and_those_of_the_unit_count_for_a_new_machine() {
     let site = Site::new();
     site.deploy(&["a"]).unwrap();
-    append(&site.machine(1).join("environment"), &format!("ETCD_FORCE_NEW_CLUSTER=true {QUOTA}"));
+    append(
+        &site.machine(1).join("etc/systemd/system/stanchion.service.d/own.conf"),
+        &format!("Environment=\"ETCD_FORCE_NEW_CLUSTER=true\" {QUOTA}"),
+    );
     append(&site.settings(1), "ETCD_AUTO_COMPACTION_RETENTION=\n");
     let expected =
         format!("has:\n    {QUOTA}  Only d has:\n    ETCD_AUTO_COMPACTION_RETENTION=1h\n  Correct");
     // The only member is one that leaves.
+    let remove = ["--remove", "a=10.0.0.1"];
     init(&site.0, "member d=10.0.0.4").unwrap();
     fs::write(site.folder("admin/members"), "d=https://10.0.0.4:2380\n").unwrap();
     init(&site.0, "renew").unwrap();
-    let refusal = site.deploy(&[]).unwrap_err();
+    let refusal = site.deploy(&remove).unwrap_err();
     assert!(refusal.contains(&expected), "{refusal}");
 
     fs::remove_dir_all(site.machine(1)).unwrap();
-    assert!(site.deploy(&[]).unwrap().contains("settings of the other members are unknown"));
+    assert!(site.deploy(&remove).unwrap().contains("settings of the other members are unknown"));
 }
 
 #[test]
 fn an_outdated_copy_of_the_directory_removes_no_member() {
     let site = Site::new();
+    // The copy is from the time between a removal of d and its return.
+    let three = fs::read(site.folder("admin/members")).unwrap();
+    init(&site.0, "member d=10.0.0.4").unwrap();
+    fs::write(site.folder("admin/members"), three).unwrap();
+    fs::remove_dir_all(site.folder("d")).unwrap();
+    init(&site.0, "renew").unwrap();
     let copy = files(&site.folder(""));
     site.deploy(&[]).unwrap();
     init(&site.0, "member d=10.0.0.4").unwrap();
@@ -363,7 +337,7 @@ fn an_outdated_copy_of_the_directory_removes_no_member() {
     init(&site.0, "renew").unwrap();
     let before = files(&site.0.path().join("machines"));
     let refusal = site.deploy(&[]).unwrap_err();
-    assert_eq!(refusal.matches("would remove d=https://10.0.0.4:2380 from").count(), 3, "{refusal}");
+    assert_eq!(refusal.matches("would remove d=10.0.0.4 from").count(), 3, "{refusal}");
     assert!(files(&site.0.path().join("machines")) == before);
 
     // The remedy of the message.
@@ -371,18 +345,97 @@ fn an_outdated_copy_of_the_directory_removes_no_member() {
     for (file, content) in files(&site.machine(4).join("etc/stanchion")) {
         fs::write(site.folder("d").join(file.file_name().unwrap()), content).unwrap();
     }
-    fs::copy(site.folder("a/install"), site.folder("d/install")).unwrap();
     append(&site.folder("admin/members"), "d=https://10.0.0.4:2380\n");
     init(&site.0, "renew").unwrap();
     site.deploy(&[]).unwrap();
+}
 
-    // The machines miss the first of two removals.
-    for list in ["a=https://10.0.0.1:2380\nd=https://10.0.0.4:2380\n", "a=https://10.0.0.1:2380\n"] {
-        fs::write(site.folder("admin/members"), list).unwrap();
-        init(&site.0, "renew").unwrap();
+#[test]
+fn deploy_names_a_stopped_member() {
+    let site = Site::new();
+    site.deploy(&["a"]).unwrap();
+    assert!(!site.deploy(&["a"]).unwrap().contains("stopped"));
+    fs::write(site.machine(1).join("state"), "inactive\n").unwrap();
+    assert!(site.deploy(&["a"]).unwrap().contains("a is stopped"));
+}
+
+#[test]
+fn only_the_named_members_are_removed() {
+    let site = Site::new();
+    site.deploy(&[]).unwrap();
+    let remove = ["--remove", "b=10.0.0.2", "--remove", "c=10.0.0.3"];
+    assert!(site.deploy(&remove).unwrap_err().contains("first delete the line of b"));
+    fs::write(site.folder("admin/members"), "a=https://10.0.0.1:2380\n").unwrap();
+    init(&site.0, "renew").unwrap();
+    let before = files(&site.0.path().join("machines"));
+    for (arguments, words) in [
+        (&remove[..0], "with: --remove b=10.0.0.2 --remove c=10.0.0.3\n"),
+        (&remove[..2], "with: --remove c=10.0.0.3\n"),
+        (&["--remove", "b"], "needs a name and a host"),
+        (&["--remove", "b=10.0.0.4"], "does not have the peer-ca.pem of this cluster"),
+    ] {
+        let refusal = site.deploy(arguments).unwrap_err();
+        assert!(refusal.contains(words), "{refusal}");
+        assert!(files(&site.0.path().join("machines")) == before);
+    }
+    // The majority includes b, and c is lost.
+    fs::remove_dir_all(site.machine(3)).unwrap();
+    assert!(site.deploy(&remove).unwrap().contains("c=10.0.0.3 has not got the new list"));
+    for machine in [1, 2] {
+        let list = fs::read_to_string(site.machine(machine).join("etc/stanchion/members")).unwrap();
+        assert_eq!(list, "a=https://10.0.0.1:2380\n");
     }
     site.deploy(&[]).unwrap();
-    assert_eq!(config(&site.machine(1).join("etc/stanchion")).initial_cluster, "a=https://10.0.0.1:2380");
+}
+
+#[tokio::test]
+async fn only_the_client_port_names_load_balancers() {
+    let parent = TempDir::new().unwrap();
+    for line in
+        ["a=10.0.0.1 --load-balancer lb.example", "renew --load-balancer 10.0.0.50", "member b=10.0.0.2"]
+    {
+        init(&parent, line).unwrap();
+    }
+    let dir = parent.path().join("cluster");
+    for config in ["a", "b"].map(|name| config(&dir.join(name))) {
+        for host in ["lb.example", "10.0.0.50", "localhost"] {
+            assert!(connect(&config.client_tls, host, &dir, "admin/root").await.is_ok(), "{host}");
+            assert!(connect(&config.peer_tls, host, &dir, "a/peer").await.is_err(), "{host}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_second_authority_reaches_all_folders() {
+    let ((parent, dir), (_other, other)) = (created(), created());
+    let both = [&other, &dir].map(|dir| fs::read_to_string(dir.join("admin/ca.pem")).unwrap());
+    fs::write(dir.join("admin/ca.pem"), both.join("# ours\n")).unwrap();
+    for line in ["renew", "renew", "member d=10.0.0.4", "client app"] {
+        init(&parent, line).unwrap();
+    }
+    check_ports(&dir).await;
+    for (name, host) in [("a", "10.0.0.1"), ("d", "10.0.0.4")] {
+        assert!(connect(&config(&dir.join(name)).client_tls, host, &other, "admin/root").await.is_ok());
+    }
+}
+
+#[test]
+fn the_names_of_a_certificate_change_only_on_request() {
+    let site = Site::new();
+    site.deploy(&["a"]).unwrap();
+    let own = site.folder("a/server.pem");
+    let installed = || fs::read(site.machine(1).join("etc/stanchion/server.pem")).unwrap();
+    let former = installed();
+    assert!(
+        init(&site.0, "renew --load-balancer lb.example").unwrap().contains("deploy --replace server.pem\n")
+    );
+    site.deploy(&["--replace", "server.pem", "a"]).unwrap();
+    let with_balancer = fs::read(&own).unwrap();
+    assert_eq!(installed(), with_balancer);
+    // An old copy of the directory lacks the load balancer.
+    fs::write(&own, former).unwrap();
+    assert!(site.deploy(&["a"]).unwrap().contains("with: --replace server.pem\n"));
+    assert_eq!(installed(), with_balancer);
 }
 
 #[test]
@@ -416,8 +469,9 @@ fn certificates_that_were_changed_on_a_machine_stay() {
     let contents = || changed.map(|(machine, file)| fs::read(installed(machine, file)).unwrap());
     let before = contents();
     init(&site.0, "renew").unwrap();
-    let said = site.deploy(&[]).unwrap();
-    assert_eq!(said.matches("has another key or authority").count(), 3, "{said}");
+    // No request installs a certificate for another key.
+    let said = site.deploy(&["--replace", "server.pem"]).unwrap();
+    assert_eq!(said.matches("is NOT renewed").count(), 3, "{said}");
     assert!(contents() == before);
     for (machine, name) in [(1, "a"), (2, "b"), (3, "c")] {
         for file in ["ca.pem", "peer-ca.pem", "server.pem", "peer.pem"] {

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr as _;
 use std::time::{Duration, SystemTime};
 
-use der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
-use der::{DecodePem as _, Encode as _};
+use der::oid::db::rfc5280::{ID_CE_SUBJECT_ALT_NAME, ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
+use der::{Decode as _, DecodePem as _, Encode as _};
 use p256::SecretKey;
 use p256::ecdsa::signature::Verifier as _;
 use p256::ecdsa::{Signature, SigningKey};
@@ -14,13 +14,13 @@ use x509_cert::Certificate;
 use x509_cert::builder;
 use x509_cert::builder::profile::BuilderProfile;
 use x509_cert::certificate::TbsCertificate;
-use x509_cert::ext::Extension;
-use x509_cert::ext::pkix::KeyUsages;
+use x509_cert::ext::pkix::{KeyUsages, SubjectAltName};
+use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 use x509_cert::time::Validity;
 
-use super::{IssueError, Profile, pem_of, public_key, sign};
+use super::{IssueError, Profile, alternative_name, pem_of, public_key, sign};
 
 /// Certificates begin this long before their issue, so that machines with a slower clock accept them.
 const BACKDATED: Duration = Duration::from_secs(3600);
@@ -131,18 +131,28 @@ impl Issuer {
     }
 
     /// Signs a certificate again, with a new serial number and period. Key, names and purposes stay. The certificate may
-    /// have expired, and may be that of the authority.
+    /// have expired, and may be that of the authority. One that names hosts also gets those `further_hosts` that it lacks.
     ///
     /// # Errors
-    /// [`IssueError::Content`] if the certificate is malformed, or this authority has not signed it.
-    pub fn renew(&self, certificate: &str, valid_for: Duration) -> Result<String, IssueError> {
+    /// [`IssueError::Content`] if the certificate or a host is malformed, or this authority has not signed it.
+    pub fn renew(
+        &self,
+        certificate: &str,
+        further_hosts: &[String],
+        valid_for: Duration,
+    ) -> Result<String, IssueError> {
         let certificate = parse(certificate)?;
         let body = certificate.tbs_certificate();
         let signed = body.to_der()?;
         Signature::from_der(certificate.signature().raw_bytes())
             .and_then(|signature| self.key.verifying_key().verify(&signed, &signature))
             .map_err(|_| IssueError::Content(format!("{} has not signed the present one", self.name)))?;
-        sign(Renewal(body), body.subject_public_key_info().clone(), &self.key, validity(valid_for)?)
+        sign(
+            Renewal(body, further_hosts),
+            body.subject_public_key_info().clone(),
+            &self.key,
+            validity(valid_for)?,
+        )
     }
 }
 
@@ -157,8 +167,8 @@ fn validity(valid_for: Duration) -> Result<Validity, IssueError> {
     Ok(Validity::new((now - BACKDATED).try_into()?, end.try_into()?))
 }
 
-/// The content of an existing certificate.
-struct Renewal<'a>(&'a TbsCertificate);
+/// The content of an existing certificate, and further hosts.
+struct Renewal<'a>(&'a TbsCertificate, &'a [String]);
 
 impl BuilderProfile for Renewal<'_> {
     fn get_issuer(&self, _: &Name) -> Name {
@@ -175,7 +185,19 @@ impl BuilderProfile for Renewal<'_> {
         _: SubjectPublicKeyInfoRef<'_>,
         _: &TbsCertificate,
     ) -> builder::Result<Vec<Extension>> {
-        Ok(self.0.extensions().cloned().unwrap_or_default())
+        let mut extensions = self.0.extensions().cloned().unwrap_or_default();
+        for extension in extensions.iter_mut().filter(|extension| extension.extn_id == ID_CE_SUBJECT_ALT_NAME)
+        {
+            let mut names = SubjectAltName::from_der(extension.extn_value.as_bytes())?;
+            for host in self.1 {
+                let name = alternative_name(host)?;
+                if !names.0.contains(&name) {
+                    names.0.push(name);
+                }
+            }
+            *extension = (extension.critical, &names).to_extension(self.0.subject(), &[])?;
+        }
+        Ok(extensions)
     }
 }
 
@@ -190,7 +212,8 @@ mod tests {
         let issuer = Issuer::open(&Issuer::generate("CN=ca", DAY).unwrap()).unwrap();
         let expired =
             issuer.issue("CN=a", Purpose::Server(&["a.example".to_owned()]), Duration::ZERO).unwrap();
-        let renewed = parse(&issuer.renew(&expired.certificate, 9 * DAY).unwrap()).unwrap();
+        let renewed =
+            parse(&issuer.renew(&expired.certificate, &["a.example".to_owned()], 9 * DAY).unwrap()).unwrap();
         let expired = parse(&expired.certificate).unwrap();
         let (old, new) = (expired.tbs_certificate(), renewed.tbs_certificate());
         assert_eq!((old.subject(), old.issuer()), (new.subject(), new.issuer()));
@@ -205,7 +228,7 @@ mod tests {
     fn files_of_an_authority_with_the_same_name_are_refused() {
         let [own, other] = [(); 2].map(|()| Issuer::generate("CN=ca", DAY).unwrap());
         let foreign = Issuer::open(&other).unwrap().issue("CN=root", Purpose::Client, DAY).unwrap();
-        let refusal = Issuer::open(&own).unwrap().renew(&foreign.certificate, DAY).unwrap_err();
+        let refusal = Issuer::open(&own).unwrap().renew(&foreign.certificate, &[], DAY).unwrap_err();
         assert!(refusal.to_string().contains("CN=ca has not signed"), "{refusal}");
         let refusal = Issuer::open(&Credential { key: other.key, ..own }).unwrap_err();
         assert!(refusal.to_string().contains("another certificate"), "{refusal}");
