@@ -11,6 +11,7 @@ use stanchion_condition::{Condition, Damage};
 use super::donor::{WaitLog, choose_donor};
 use super::duty::{Context, Next, Task};
 use super::peers::{Absence, PeerReport};
+use super::returns::Returns;
 use super::{Exit, Job, Outcome, Plan, laggards};
 use crate::is_mutant;
 use crate::repair::{Part, peers_can_repair};
@@ -140,12 +141,14 @@ pub(super) struct Repair {
     is_pending: bool,
     /// Time and target of the last transfer of the leadership.
     transferred: Option<(Duration, u64)>,
+    returns: Returns,
     waits: WaitLog,
 }
 
 impl Task for Repair {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         laggards::update(cx);
+        self.returns.update(cx);
         if let Some(finding) = cx.state.findings.unrecorded.pop_front() {
             // A start repairs a log without peers.
             let is_pending = finding.damage == Damage::Log;
@@ -171,7 +174,7 @@ impl Task for Repair {
         let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         // A new id gives up the database too.
         let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);
-        match (Repair::may_begin(cx, absence, needs_donor), database) {
+        match (self.may_begin(cx, absence, needs_donor), database) {
             // The record may take long, so the member asks again after it.
             (Ok(()), Some(finding)) if !self.is_pending => {
                 self.is_pending = true;
@@ -197,7 +200,7 @@ impl Task for Repair {
 
 impl Repair {
     /// Whether the member may leave, and then finds what its repair needs. The error is the reason to wait.
-    fn may_begin(cx: &Context<'_>, absence: Absence, needs_donor: bool) -> Result<(), String> {
+    fn may_begin(&self, cx: &Context<'_>, absence: Absence, needs_donor: bool) -> Result<(), String> {
         if is_mutant!(LeavesWithoutSpareVoter) && peers_can_repair(&cx.local.cluster, cx.id()) {
             return Ok(());
         }
@@ -208,7 +211,7 @@ impl Repair {
                 Err("the other voters run etcd, which cannot send its database; replace this member"
                     .to_owned())
             }
-            _ => Ok(()),
+            _ => self.returns.check(cx),
         }
     }
 

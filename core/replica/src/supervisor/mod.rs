@@ -12,6 +12,7 @@ mod leader_checks;
 mod membership;
 mod peers;
 mod quorum;
+mod returns;
 mod space;
 mod survey;
 #[cfg(test)]

@@ -106,6 +106,8 @@ impl Driver {
 
     fn serving(voters: u64) -> Driver {
         let mut driver = Driver::published(voters, true, Memory::default());
+        driver.wait(Duration::ZERO);
+        driver.wait(5 * SECOND);
         assert_eq!((driver.condition(), driver.take()), (Condition::default(), vec![]));
         driver
     }
@@ -167,6 +169,17 @@ impl Driver {
         self.wait(Duration::ZERO);
     }
 
+    /// Gives the same answers for 5 s. The member must stay until the last ones.
+    fn answer_steadily(&mut self, peers: &[Peer]) {
+        for _ in 0..4 {
+            self.answer(peers);
+            self.wait(SECOND);
+            assert_eq!(self.take(), []);
+        }
+        self.answer(peers);
+        self.wait(SECOND);
+    }
+
     fn assert_leaves_for_its_database(&mut self) {
         assert!(matches!(self.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
         assert_eq!(self.take(), [Action::Exit(Exit::Repair(Part::Database))]);
@@ -214,8 +227,30 @@ fn a_damaged_member_stays_until_a_sound_majority_can_serve_without_it() {
         assert_eq!((driver.take(), driver.condition().phase), (vec![], Phase::Serving), "{third:?}");
         driver.wait(SECOND);
     }
-    driver.answer(&[Peer::Leads, Peer::Etcd]);
+    driver.answer_steadily(&[Peer::Leads, Peer::Etcd]);
     driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn a_damaged_member_that_serves_does_not_leave_just_after_a_restart() {
+    let after_restart_of_peer = |voters| {
+        let mut driver = Driver::serving(voters);
+        driver.local.connected.pop();
+        driver.wait(SECOND);
+        driver.local.connected.push(voters);
+        driver
+    };
+    for mut driver in [Driver::published(3, true, Memory::default()), after_restart_of_peer(3)] {
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
+        driver.assert_leaves_for_its_database();
+    }
+    for (voters, damage) in [(3, Damage::Stalled), (5, Damage::Rows)] {
+        let mut driver = after_restart_of_peer(voters);
+        driver.find(damage);
+        driver.answer(&vec![Peer::Follows; voters as usize - 1]);
+        driver.assert_leaves_for_its_database();
+    }
 }
 
 #[test]
@@ -348,7 +383,7 @@ fn a_member_that_stops_says_so_and_is_not_counted_on() {
     driver.answer(&[Peer::Leads, Peer::Stops]);
     assert_eq!(driver.take(), []);
     driver.wait(SECOND);
-    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
     driver.assert_leaves_for_its_database();
 }
 

@@ -1,0 +1,62 @@
+//! The times at which the peers have returned.
+//!
+//! A rolling restart stops the next member as soon as the last one serves again. A damaged member that still serves must not
+//! leave at this moment.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use stanchion_condition::{Damage, Phase};
+
+use super::duty::{Context, Stage};
+use super::peers::PeerReport;
+use crate::membership::Member;
+use crate::membership::replacement::called;
+
+/// Number of election timeouts after its return from which a voter counts. By default, this is etcd's time for changes of members.
+const STEADY: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct Returns {
+    /// The connections at the last tick. All are new when this member begins to serve.
+    connected: Vec<u64>,
+    /// For each peer, the last time at which it has connected, or has failed a probe.
+    times: BTreeMap<u64, Duration>,
+}
+
+impl Returns {
+    /// Call it at each tick.
+    pub(super) fn update(&mut self, cx: &Context<'_>) {
+        if cx.state.stage != Stage::Serving {
+            return;
+        }
+        let (peers, connected) = (&cx.state.peers, &cx.local.connected);
+        let is_back = |report: &PeerReport| {
+            report.is_current && !report.says(|it| it.phase != Phase::Serving)
+                || report.says(|it| it.damage == Some(Damage::Stalled))
+        };
+        self.times.retain(|_, time| cx.now < *time + STEADY * cx.config.election_timeout);
+        for peer in peers.others(&cx.local.cluster) {
+            let is_new = connected.contains(&peer.id) && !self.connected.contains(&peer.id);
+            if is_new || peers.has_probed(peer) && !peers.report(peer).is_some_and(is_back) {
+                self.times.insert(peer.id, cx.now);
+            }
+        }
+        self.connected.clone_from(connected);
+    }
+
+    /// Fails with the reason to wait if the majority needs a voter that has just returned. A stalled member serves nothing, and a
+    /// covered one ends at its next log segment, so these do not wait.
+    pub(super) fn check(&self, cx: &Context<'_>) -> Result<(), String> {
+        let (peers, cluster) = (&cx.state.peers, &cx.local.cluster);
+        let voters = peers.others(cluster).filter(|peer| !peer.is_learner && peers.report(peer).is_some());
+        let (recent, steady): (Vec<&Member>, Vec<&Member>) =
+            voters.partition(|voter| self.times.contains_key(&voter.id));
+        let is_urgent = cx.state.is_covered || cx.state.findings.worst() == Some(Damage::Stalled);
+        if is_urgent || recent.is_empty() || cluster.is_majority(steady.len()) {
+            return Ok(());
+        }
+        let names: Vec<String> = recent.into_iter().map(called).collect();
+        Err(format!("members may be restarting in turn; not steady yet: {}", names.join(", ")))
+    }
+}
