@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use stanchion_client::proto::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Code, Error, Reason};
-use stanchion_member::condition::Damage;
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
-use crate::survey::Cluster;
+use crate::survey::{Answer, Cluster};
 
 /// Number of rounds. Another one is needed if a member is behind, or if a write or compaction has interfered.
 const ROUNDS: usize = 3;
 /// Time between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
+/// The metric that is 1 if a member has valid checksums. etcd lacks it.
+const VERIFIED: &str = "stanchion_database_verified";
 
 /// Result of a comparison.
 #[derive(Clone, Debug)]
@@ -46,11 +47,12 @@ impl Data {
             self.compared = compare(&cluster.membership(), &revisions);
         }
         let of_majority = revisions.iter().find(|(id, _)| !self.damaged().contains(id)).map(|(_, it)| it);
-        let may_be_right = cluster.answers().any(|(seen, answer)| {
-            let is_ahead = revisions.get(&seen.member.id) > of_majority;
-            self.damaged().contains(&seen.member.id)
-                && (is_ahead || answer.condition().damage == Some(Damage::Disputed))
-        });
+        let is_ahead = self.damaged().iter().any(|id| revisions.get(id) > of_majority);
+        let is_compared = |id| {
+            if revisions.is_empty() { self.hashes.contains_key(&id) } else { revisions.contains_key(&id) }
+        };
+        let may_be_right = !self.damaged().is_empty()
+            && (is_ahead || !checksums_allow(cluster, self.damaged(), is_compared));
         Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }
     }
 
@@ -109,6 +111,24 @@ impl Data {
     pub fn damaged(&self) -> &[u64] {
         if let Compared::Minority(ids) = &self.compared { ids } else { &[] }
     }
+}
+
+/// Whether the `minority` may be called wrong: it has no valid checksums, and a majority has some. A member without them may be the
+/// source or a copy of damage. If all members run etcd, there is no other evidence than their number.
+fn checksums_allow(cluster: &Cluster, minority: &[u64], is_compared: impl Fn(u64) -> bool) -> bool {
+    let runs_etcd = |answer: &Answer| {
+        answer.condition().damage.is_none()
+            && answer.metrics.as_ref().is_ok_and(|it| it.value(VERIFIED).is_none())
+    };
+    let is_verified = |answer: &Answer| Some(answer.metrics.as_ref().ok()?.value(VERIFIED)? > 0.0);
+    let (blamed, others): (Vec<_>, Vec<_>) =
+        cluster.answers().partition(|(seen, _)| minority.contains(&seen.member.id));
+    let witnesses = others.iter().filter(|(seen, answer)| {
+        !seen.member.is_learner && is_compared(seen.member.id) && is_verified(answer) == Some(true)
+    });
+    cluster.answers().all(|(_, answer)| runs_etcd(answer))
+        || cluster.membership().is_majority(witnesses.count())
+            && blamed.iter().all(|(_, answer)| runs_etcd(answer) || is_verified(answer) == Some(false))
 }
 
 /// Returns the revisions of the members at the newest index, if they differ.

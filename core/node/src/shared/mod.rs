@@ -323,6 +323,7 @@ impl Shared {
     pub(crate) fn set_store_gauges(&self) {
         let (store, metrics) = (self.store.now(), &self.metrics);
         metrics.server.scrub_age.set(self.scrubbed.lock().elapsed().as_secs().cast_signed());
+        metrics.server.database_verified.set(store.is_verified().into());
         metrics.mvcc.db_size.set(store.size().cast_signed());
         metrics.mvcc.db_size_in_use.set(store.size_in_use().cast_signed());
         metrics.debugging.auth_revision.set(self.access.auth().revision().cast_signed());

@@ -123,7 +123,7 @@ pub enum ReplacementError {
     #[error("the data of {0} differs from that of the majority; replace this member first")]
     OtherIsDamaged(String),
     /// The old member could have the only correct data.
-    #[error("the data of the members differs, and no majority agrees; see 'doctor'")]
+    #[error("the data of the members differs, and no majority can decide; see 'doctor'")]
     NoMajority,
 }
 

@@ -4,7 +4,7 @@ use stanchion_member::condition::Damage::{Disputed, Log};
 
 use super::finding::{Finding, Severity};
 use crate::damage::Damage;
-use crate::survey::Cluster;
+use crate::survey::{Cluster, Silence};
 
 const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
@@ -20,6 +20,12 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
 pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
     // While members differ, a damaged one may have the last right copy.
     let members_differ = damage.iter().any(Damage::is_difference);
+    // A new member would need a sound database too.
+    let may_have_donor =
+        cluster.members.iter().filter(|seen| !seen.member.is_learner).any(|seen| match &seen.answer {
+            Ok(answer) => !answer.condition().has_damaged_database(),
+            Err(silence) => !matches!(silence, Silence::OnlyVotes),
+        });
     let finding = |damage: Damage| {
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
@@ -27,11 +33,11 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             (Severity::Error, UNMOUNT)
         } else if members_differ {
             (Severity::Error, DIFFERENT_DATA)
-        } else if cluster.membership().voters().count() > 2 {
+        } else if cluster.membership().voters().count() > 2 && may_have_donor {
             (
                 Severity::Error,
-                "start the missing members; it repairs itself when the others can serve without it. If none is missing, or \
-                 if its log is deleted, replace the member",
+                "start the missing members; it repairs itself when the others can serve without it. If it still waits a \
+                 minute after all run, or if its log is deleted, replace the member",
             )
         } else if damage.effect == Some(Log) {
             (

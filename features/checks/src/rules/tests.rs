@@ -108,6 +108,23 @@ fn a_member_with_more_writes_or_with_checksums_is_not_outvoted() {
     assert!(remedy(&cluster, [7; 3], &[2, 6, 6]).contains("member remove 1 "));
     assert!(remedy(&cluster, [8, 7, 7], &[]).contains("member remove 1 "));
 
+    let (etcd, copy, checked) = ("", "stanchion_database_verified 0", "stanchion_database_verified 1");
+    for (members, is_named) in [
+        ([etcd, checked, checked], true),
+        ([copy, checked, checked], true),
+        ([checked, checked, checked], false),
+        ([checked, etcd, etcd], false),
+        ([etcd, etcd, copy], false),
+        ([etcd, etcd, checked], false),
+        ([copy, copy, copy], false),
+    ] {
+        let mut cluster = cluster.clone();
+        members.iter().enumerate().for_each(|(index, text)| measure(&mut cluster, index, text));
+        assert_eq!(remedy(&cluster, [8, 7, 7], &[]).contains("member remove"), is_named, "{members:?}");
+        cluster.members[0].answer.as_mut().unwrap().metrics = Err("refused".to_owned());
+        assert!(remedy(&cluster, [8, 7, 7], &[]).starts_with("remove no member"), "{members:?}");
+    }
+
     let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
     cluster.members[0].answer.as_mut().unwrap().status.errors = condition::to_errors(&disputed);
     assert!(remedy(&cluster, [8, 7, 7], &[]).starts_with("remove no member"));
@@ -150,6 +167,18 @@ fn a_bad_disk_or_link_is_named_with_its_member() {
     expect(Severity::Warning, "slow-peer", "m1: the member is 600 ms away", |cluster| {
         links(cluster, |from, to| if from.min(to) == 1 { 0.6 } else { 0.002 });
     });
+}
+
+#[test]
+fn a_damaged_member_is_not_replaced_if_no_voter_has_a_sound_database() {
+    use stanchion_member::condition::{self, Condition, Damage};
+    let (mut cluster, damaged) =
+        (cluster(3), Condition { damage: Some(Damage::Rows), ..Condition::default() });
+    for (index, words) in ["replace the member", "replace the member", "util rebuild"].into_iter().enumerate()
+    {
+        status(&mut cluster, index).errors = condition::to_errors(&damaged);
+        assert!(super::damage::check(&cluster)[0].remedy.contains(words), "{index}");
+    }
 }
 
 #[test]
