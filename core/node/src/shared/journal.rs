@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::repair::{Event, Journal, PENDING, Part, Remedy};
-use stanchion_sync::Mutex;
 
 use crate::unix_ms;
 
