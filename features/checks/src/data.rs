@@ -35,7 +35,8 @@ pub struct Data {
 type Answers = Vec<(u64, Result<HashKvResponse, Error>)>;
 
 impl Data {
-    /// Requests the hashes. Each member reads its whole database for this, so there is no time limit.
+    /// Requests the hashes. Each member reads its whole database for this, so there is no time limit. A member that
+    /// is stuck is not asked, and has its own finding.
     pub async fn compare(client: &Client, cluster: &Cluster) -> Data {
         let revisions = different_revisions(client, cluster).await;
         Data::compare_hashes(client, cluster).await.weigh(cluster, revisions)
@@ -165,7 +166,7 @@ fn common_revision(mut revisions: Vec<i64>) -> i64 {
 
 async fn ask(client: &Client, cluster: &Cluster, revision: i64) -> Answers {
     let mut asked = JoinSet::new();
-    for (seen, answer) in cluster.answers() {
+    for (seen, answer) in cluster.answers().filter(|(seen, _)| !seen.is_stuck()) {
         let (id, client) = (seen.member.id, client.at(&answer.endpoint));
         let hash = async move { client?.awaiting_answers().call(&HashKvRequest { revision }).await };
         asked.spawn(async move { (id, hash.await) });

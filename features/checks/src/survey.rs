@@ -255,6 +255,11 @@ impl Seen {
         }
     }
 
+    /// Tells whether the member's disk hangs or it is cut off, so that a request may wait without end.
+    pub fn is_stuck(&self) -> bool {
+        self.sickness().is_some_and(|sickness| sickness != Sickness::SlowLog)
+    }
+
     /// Returns the metrics, if they could be read.
     pub fn metrics(&self) -> Option<&Metrics> {
         self.answer.as_ref().ok()?.metrics.as_ref().ok()

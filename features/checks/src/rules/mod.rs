@@ -28,7 +28,7 @@ pub use self::standpoint::Standpoint;
 use crate::damage::Damage;
 use crate::data::Data;
 use crate::standby::Standby;
-use crate::survey::{Silence, Survey};
+use crate::survey::{Seen, Silence, Survey};
 use crate::waits;
 
 /// Runs all checks of a cluster. With `skips_data`, the members do not hash their data.
@@ -66,8 +66,10 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     findings.extend(backup::check(&cluster));
     findings.extend(damage::check(&cluster));
     findings.extend(damage::findings(&cluster, Damage::of_silent(client, &cluster).await));
-    // Without a leader, or in a cluster that yields, these requests would time out.
-    if cluster.answers().any(|(_, answer)| answer.status.leader != 0 && !answer.condition().yields) {
+    // Without a leader, in a cluster that yields, or at a stuck member, these requests would time out.
+    if !cluster.members.iter().any(Seen::is_stuck)
+        && cluster.answers().any(|(_, answer)| answer.status.leader != 0 && !answer.condition().yields)
+    {
         findings.extend(access::check(client, &cluster).await);
     }
     access::demote_explained(&mut findings);
