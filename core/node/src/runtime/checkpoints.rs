@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use stanchion_mvcc::{CheckpointExtent, Error, Store};
+use stanchion_replica::boot::identity_of_log;
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::repair::{Part, deleted_files};
 use stanchion_replica::supervisor::{Damage, Finding, Supervisor};
@@ -65,7 +66,10 @@ impl Checkpoints {
         let (covers_database, covers_log) = self.directories.covered(layout);
         let is_covered = covers_database || covers_log;
         if is_covered {
-            if supervision.with(|supervisor| supervisor.handle_covering(!covers_log && deleted.is_empty())) {
+            let has_log = covers_log && !matches!(stanchion_wal::exists(&**disk, &layout.wal), Ok(false));
+            let log = has_log.then(|| identity_of_log(disk.clone(), layout).map_or(0, |it| it.member_id));
+            let keeps_data = !covers_log && deleted.is_empty();
+            if supervision.with(|supervisor| supervisor.handle_covering(keeps_data, log)) {
                 tracing::error!(
                     data_dir = %layout.data_dir.display(),
                     log = %layout.wal.display(),

@@ -92,6 +92,10 @@ fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
 
 /// The damage of the log, unless the next start would end the member. Only `--auto-join` starts from a covering volume.
 fn log_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
+    // The running cluster may have started from outdated directories. Raft would mix its history with that of the volumes.
+    if cx.state.covering_log.is_some_and(|id| !cx.local.cluster.is_removed(id)) {
+        return None;
+    }
     cx.state.findings.log.as_ref().filter(|finding| match finding.needs_new_id {
         true => may_take_new_id(cx),
         false => finding.damage != Damage::Covered || cx.local.list.is_some(),

@@ -70,6 +70,8 @@ pub(super) struct State {
     pub(super) is_disputed: bool,
     /// A volume covers the member's files now.
     pub(super) is_covered: bool,
+    /// The member id of a log on that volume.
+    pub(super) covering_log: Option<u64>,
     /// Number of complete passes of the scrubber.
     pub(super) scrubs: u64,
     /// The decision to stop. No duty runs after it.
@@ -90,6 +92,7 @@ impl State {
             laggards: Laggards::default(),
             is_disputed: false,
             is_covered: false,
+            covering_log: None,
             scrubs: 0,
             exit: None,
         }

@@ -166,8 +166,10 @@ impl Supervisor {
     /// Same as [`handle_damage`](Self::handle_damage), for a volume that was mounted over the member's files. With `--auto-join`,
     /// the member restarts from it when the others can serve without it. `keeps_data` means that the paths still lead to its own
     /// log, and to a database. Nothing is recorded, because the journal would concern the volume's files.
-    pub fn handle_covering(&mut self, keeps_data: bool) -> bool {
-        self.state.is_covered = true;
+    ///
+    /// `log` is the member id of a log on the volume, or 0 if it is unreadable. The member stays unless the cluster has removed that id.
+    pub fn handle_covering(&mut self, keeps_data: bool, log: Option<u64>) -> bool {
+        (self.state.is_covered, self.state.covering_log) = (true, log);
         let finding = Finding::new(Damage::Covered, "a volume covers the files of this member");
         let is_new = self.state.add_finding(Finding { needs_new_id: !keeps_data, ..finding });
         if is_new {
@@ -178,7 +180,7 @@ impl Supervisor {
 
     /// Notes that the volume is gone. The finding stays, because the member may have written files to the volume.
     pub fn handle_uncovering(&mut self) {
-        self.state.is_covered = false;
+        (self.state.is_covered, self.state.covering_log) = (false, None);
     }
 
     /// Takes raft's request to send a snapshot to the member `to`.

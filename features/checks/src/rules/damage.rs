@@ -9,8 +9,8 @@ use crate::survey::{Cluster, Silence};
 const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
 const UNMOUNT: &str = "to keep the data that it serves, unmount the volume from its data directory or --wal-dir, and only then \
-                       restart it. If the volume has the right data, just restart it. With --auto-join and three or more \
-                       voters, wait instead: it moves to the volume when the others can serve without it";
+                       restart it. If the volume has the right data, stop all covered members, and only then start \
+                       them. With --auto-join and three or more voters, it moves to an empty volume by itself";
 const DIFFERENT_DATA: &str = "see \"Members with different data\" in docs/emergencies.md";
 
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
