@@ -15,6 +15,7 @@ use stanchion_replica::version::Version;
 
 use crate::runtime::checkpoints;
 use crate::runtime::config::{RuntimeConfig, millis};
+use crate::runtime::directories::GuardedDisk;
 use crate::runtime::disk_space;
 use crate::runtime::start::error::StartError;
 use crate::runtime::start::repair;
@@ -35,6 +36,8 @@ pub(crate) async fn open(
     metrics: &Arc<Metrics>,
 ) -> Result<Opened, StartError> {
     let layout = Layout::new(&config.data_dir, config.wal_dir.as_deref());
+    let disk: Arc<dyn Disk> =
+        Arc::new(GuardedDisk { disk, directories: config.directories.clone(), layout: layout.clone() });
     layout.move_outer_files(&*disk)?;
     let supervision =
         Supervision::new(SharedJournal::new(Journal::open(disk.clone(), &layout), metrics.clone()));
