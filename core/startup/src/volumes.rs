@@ -44,6 +44,12 @@ impl Volumes {
         )
     }
 
+    /// Whether the paths lead to another log than the one that the member has opened.
+    #[must_use]
+    pub fn have_other_log(&self) -> bool {
+        self.look().1
+    }
+
     /// Runs the opening of the files, which may wait for a repair. Returns `None` if a volume covers them meanwhile.
     pub async fn unless_mounted<T>(&self, opening: impl Future<Output = T>) -> Option<T> {
         let mounted = async {
@@ -69,7 +75,7 @@ impl Volumes {
     /// Waits until a running member must start again from a volume at once: it only votes and gets a database, or the volumes have
     /// both files of another cluster.
     ///
-    /// Other volumes are empty, or have an earlier state of this cluster or half of another one. `mount -a` may bring them to all members at
+    /// Other volumes are empty, or have another state of this cluster or half of another one. `mount -a` may bring them to all members at
     /// the same time, so the supervisor decides when this one leaves.
     pub async fn until_mounted(&self, runtime: &Runtime) {
         let member = runtime.member();

@@ -162,6 +162,8 @@ impl<'a> Parts<'a> {
     /// Selects the reaction to the member's removal from its cluster.
     pub(super) fn after_removal(&self) -> Result<Ending, Error> {
         match self.auto_join.as_ref().is_some_and(AutoJoin::is_listed) {
+            // The removal concerns the covered log. That of the volume may belong to a voter.
+            true if self.volumes.have_other_log() => Ok(Ending::Mounted),
             true => Ok(Ending::Rejoin),
             false => Err(Error::Removed),
         }

@@ -378,6 +378,30 @@ async fn earlier_volumes_over_all_running_members_lose_no_write() {
     assert_eq!(get(&members[0], "k").await.as_deref(), Some("v"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_removal_of_a_covered_id_keeps_the_voter_on_the_volume() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, data) = (machines(3, 3, dir.path(), "http"), dir.path().join("m2"));
+    mount(&data, "mount-point");
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    members[2].stop().await;
+    mount(&data, "volume");
+    members[2].start();
+    let ids = whole(&members).await;
+    members.iter_mut().for_each(Member::kill);
+
+    mount(&data, "mount-point");
+    let starts = |member: &Member| member.lines(&["starting etcd server"]);
+    let before = starts(&members[2]);
+    members[2].start();
+    eventually("the start from the mount point", async || (starts(&members[2]) > before).then_some(())).await;
+    mount(&data, "volume");
+    members[..2].iter_mut().for_each(Member::start);
+    assert_eq!(whole(&members).await, ids);
+    assert!(!data.join("member.former").exists());
+}
+
 /// Starts the members, writes a key, and mounts an empty volume over the directory of each.
 async fn cover_with_empty_volumes(members: &mut [Member]) -> Vec<u64> {
     let mount_all = |members: &[Member], name: &str| {
@@ -438,6 +462,33 @@ async fn without_auto_join_covered_members_say_so_and_go_on() {
     }
     members.iter_mut().for_each(Member::start);
     assert_eq!(get(&members[0], "k").await.as_deref(), Some("59"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_covered_member_adds_no_segment_to_the_log_of_the_volume() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = alone(dir.path());
+    let data = flag(&member, "data-dir");
+    let mount = |name: &str| mount(Path::new(&data), name);
+    mount("volume");
+    member.start();
+    put(&member, "k", "v").await;
+    member.stop().await;
+    mount("mount-point");
+    member.start();
+    put(&member, "k", "covered").await;
+    mount("volume");
+    member.until_said("a volume covers files of this member").await;
+    // A deletion fills the log, but not the database.
+    let request = pb::DeleteRangeRequest { key: vec![b'x'; 1_000_000].into(), ..Default::default() };
+    for _ in 0..80 {
+        // The member ends at 64 MB.
+        let _ = member.kv().delete_range(request.clone()).await;
+    }
+    member.until_said("unmount it before the next start").await;
+    assert!(!member.ended().await.success());
+    member.start();
+    assert_eq!(get(&member, "k").await.as_deref(), Some("v"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
