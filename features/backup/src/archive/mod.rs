@@ -190,6 +190,16 @@ impl Archive {
         ends.find(|(history, end)| is_later(end) && self.is_related(*history, head))
     }
 
+    /// If the head's timeline began as a fork: the history before it, with its end. It may have writes that the head lacks.
+    #[must_use]
+    pub fn before_fork(&self) -> Option<(History, Position)> {
+        let fork = self.descent(self.head()?).timeline;
+        self.origin(fork).filter(|(cause, _)| *cause == Cause::Fork)?;
+        let before =
+            self.ranked().into_iter().find(|other| *other < fork && self.is_related(fork, *other))?;
+        Some((before, self.end(before)?))
+    }
+
     /// The highest revision in any history.
     #[must_use]
     pub fn highest_revision(&self) -> i64 {

@@ -146,3 +146,18 @@ fn the_term_of_a_writer_fences_entries_of_earlier_terms_in_any_order() {
         names.reverse();
     }
 }
+
+#[test]
+fn a_fork_names_the_history_that_it_has_replaced() {
+    for (cause, before) in [(Cause::Fork, Some((FIRST, at(19)))), (Cause::Restore, None)] {
+        let third = History { began_ms: 9000, ..SECOND };
+        let mut archive = archive(&[base(FIRST, 4)], &[segment(FIRST, 5, 19)]);
+        assert_eq!(archive.before_fork(), None);
+        for (history, cause) in [(SECOND, cause), (third, Cause::Gap)] {
+            let kind = Kind::Origin(cause, Descent { root: FIRST, timeline: SECOND });
+            archive.add(Name::Note(Note { history, at: at(6), kind }));
+            archive.add(Name::Complete(base(history, 6)));
+            assert_eq!(archive.before_fork(), before);
+        }
+    }
+}

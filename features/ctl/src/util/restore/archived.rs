@@ -138,6 +138,18 @@ pub(in crate::util) fn run(context: &Context, restore: &Restore) -> Result<(), F
         let fields = [("history", history.to_string().into()), ("revision", end.revision.into())];
         log::warn("later writes cannot be restored, because their history has no complete base", &fields);
     }
+    if let Some((history, end)) =
+        archive.before_fork().filter(|_| point == Point::Newest && restore.history.is_none())
+    {
+        log::warn(
+            "the newest state comes from a fork, such as a start from an earlier disk; --history selects the data before it",
+            &[
+                ("history", history.to_string().into()),
+                ("revision", end.revision.into()),
+                ("until", time_text(end.time_ms).into()),
+            ],
+        );
+    }
     let archived = Archived {
         from: from.clone(),
         objects,
