@@ -130,7 +130,7 @@ impl<'a> Changes<'a> {
             }
             (Some(_), Some(_)) => Err("it is a learner, and votes when it has caught up".to_owned()),
             (Some(_), None) => Err(format!("it is a learner, and {}", answers.absence(&listed.peer_urls))),
-            (None, Some(_)) => Err("it runs with an id that is no member".to_owned()),
+            (None, Some(_)) => Err("its id belongs to no member at this URL; if its directory is a copy, start it with an empty one".to_owned()),
             (None, None) => Err(format!("it is no member yet, and {}", answers.absence(&listed.peer_urls))),
         }
     }
