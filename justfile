@@ -38,7 +38,7 @@ fuzz *arguments:
 bench *filter:
     bench/all "$@"
 
-# Compare with etcd, and write docs/performance.md and its chart. It takes six minutes on an idle machine.
+# Compare with etcd, and write docs/performance.md and its chart. It takes 15 minutes on an idle machine.
 report *arguments:
     bench/report "$@"
 
