@@ -14,6 +14,7 @@
 //! The table in memory may contain rows that a compaction has removed. A scan therefore accepts gaps up to the compact revision.
 //! There, the index and the sum over the file reveal missing rows.
 
+mod copy;
 mod table;
 mod verify;
 

@@ -349,6 +349,42 @@ fn a_file_of_another_program_gets_a_commit_checksum_only_after_its_verification(
 }
 
 #[test]
+fn only_sound_rows_of_the_same_history_correct_a_copy_without_checksums() {
+    let corrected = |theirs: &[&str], has_checksums: bool, is_own_damaged: bool, main: i64| {
+        let (disk, other) = (SimDisk::new(1), SimDisk::new(2));
+        let (own, copy) = (open(&disk).unwrap(), open(&other).unwrap());
+        for value in theirs {
+            // The last row stays in the write buffer.
+            own.commit().unwrap();
+            put(&own, "k", "right");
+            put(&copy, "k", value);
+        }
+        put(&copy, "k", "later");
+        copy.commit().unwrap();
+        drop(copy);
+        if !has_checksums {
+            RecordEditor::open(Arc::new(other.clone()), DB.as_ref(), None).unwrap().commit().unwrap();
+        }
+        if is_own_damaged {
+            damage(&disk, b"right");
+        }
+        let rows = own.read().correct_copy(Arc::new(other.clone()), DB.as_ref(), main).unwrap();
+        let copy = open(&other).unwrap();
+        assert_eq!((copy.is_verified(), copy.revision()), (has_checksums, own.revision() + 1));
+        let hash = |store: &Store| store.hash_kv(own.revision()).ok();
+        (rows.iter().map(|row| row.main).collect::<Vec<_>>(), hash(&own) == hash(&copy))
+    };
+    let two = ["wrong", "right", "wrong"];
+    assert_eq!(corrected(&two, false, false, 99), (vec![2, 4], true));
+    assert_eq!(corrected(&["right"; 3], false, false, 99), (vec![], true));
+    assert_eq!(corrected(&two, false, false, 3), (vec![2], false));
+    assert_eq!(corrected(&two, false, true, 99), (vec![4], false));
+    assert_eq!(corrected(&two, true, false, 99), (vec![], false));
+    assert_eq!(corrected(&["wrong", "longer"], false, false, 99), (vec![], false));
+    assert_eq!(corrected(&["wrong"; 17], false, false, 99), (vec![], false));
+}
+
+#[test]
 fn a_checkpoint_of_the_other_format_is_rebuilt() {
     let disk = SimDisk::new(1);
     let second = options(&Arc::default());
