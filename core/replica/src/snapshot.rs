@@ -2,8 +2,10 @@
 //!
 //! The database file contains the state. A snapshot only names its position in the log and its members.
 
+use std::path::Path;
 use std::sync::Arc;
 
+use stanchion_disk::Disk;
 use stanchion_mvcc::{Error, ReadTxn, schema};
 use stanchion_raft::{ConfState, Snapshot, SnapshotMetadata};
 use stanchion_snap::{Receiver, Snapshotter};
@@ -55,6 +57,29 @@ pub fn mark_damaged(snapshot: &mut Snapshot) {
 #[must_use]
 pub fn is_damaged(snapshot: &Snapshot) -> bool {
     snapshot.data.starts_with(DAMAGED)
+}
+
+/// Keeps the own rows up to the revision `checked` in a received database without checksums. A leader that runs etcd sends its
+/// damage along, and the next comparison shows it.
+pub(crate) fn keep_checked_rows(
+    own: &ReadTxn,
+    checked: i64,
+    disk: &Arc<dyn Disk>,
+    received: &Path,
+) -> Result<(), Error> {
+    match own.correct_copy(disk.clone(), received, checked) {
+        Ok(rows) if rows.is_empty() => {}
+        Ok(rows) => tracing::error!(
+            revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),
+            "rows of the leader's database do not match this member's checksums; it keeps its own"
+        ),
+        // The own file is about to be replaced, and the opening reports damage of the other one.
+        Err(error) if error.is_damage() => {
+            tracing::warn!(%error, "the leader's database could not be compared with the own one");
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 /// Receives the database of a leader's snapshot. A damaged one becomes `db.broken`, and never replaces the own one.

@@ -24,7 +24,7 @@ use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
 use crate::older;
 use crate::repair::read_log_end;
-use crate::snapshot::{conf_state, of_image};
+use crate::snapshot::{conf_state, keep_checked_rows, of_image};
 
 mod base;
 mod error;
@@ -389,6 +389,14 @@ impl Boot<'_> {
             if !received {
                 let too_old = BootError::DatabaseTooOld { applied, snapshot: newest.index };
                 return Ok((store, recovered, base(applied)?.ok_or(too_old)?));
+            }
+            if store.is_verified() {
+                keep_checked_rows(
+                    &store.read(),
+                    store.revision(),
+                    &self.disk,
+                    &snapshots.database(newest.index)?,
+                )?;
             }
             // The old database is closed here, before it is replaced.
         } else if !received {

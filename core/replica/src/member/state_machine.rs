@@ -20,6 +20,7 @@ use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
 use crate::membership::Change;
 use crate::older::{OlderError, members_of_snapshot};
+use crate::snapshot::keep_checked_rows;
 use crate::supervisor::{Damage, Finding};
 
 /// Result of an applied batch.
@@ -62,6 +63,8 @@ pub struct StateMachine {
     opened_term: u64,
     /// Number of checkpoints of each lease that this leader has proposed and not applied.
     pending_checkpoints: BTreeMap<i64, u32>,
+    /// Revision of the last verified store that a snapshot has replaced. Its rows are in the present one.
+    checked_revision: Option<i64>,
 }
 
 impl StateMachine {
@@ -77,6 +80,7 @@ impl StateMachine {
             leads: None,
             opened_term: 0,
             pending_checkpoints,
+            checked_revision: None,
         }
     }
 
@@ -174,6 +178,13 @@ impl StateMachine {
         files: &DatabaseFiles,
         index: u64,
     ) -> Result<Arc<Store>, BootError> {
+        let own = self.applier.store();
+        if own.is_verified() {
+            self.checked_revision = Some(own.revision());
+        }
+        if let Some(checked) = self.checked_revision {
+            keep_checked_rows(&own.read(), checked, &files.disk, &files.snapshots.database(index)?)?;
+        }
         install_database(&files.snapshots, &files.layout, index)?;
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;
         let store = Arc::new(store);

@@ -164,6 +164,30 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
+    let mut members = with_balance(three_with(dir.path(), &flags)).await;
+    for member in &mut members {
+        member.stop().await;
+    }
+    // Either of the two may lead. They differ, so neither gets checksums.
+    for member in &members[1..] {
+        super::corruption::void_checksums(&file(member, "member/snap/db"));
+        flip(&file(member, "member/snap/db"), BALANCE).await;
+    }
+    flip(&file(&members[2], "member/snap/db"), "sound").await;
+    members[1..].iter_mut().for_each(Member::start);
+    for n in 0..40 {
+        put(&members[1], &format!("k{n}"), "v").await;
+    }
+    members[0].start();
+    has_balance(&members[0]).await;
+    members[0].until_said("do not match this member's checksums").await;
+    members[0].until_said("the members have different data").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_another_role_or_revision_refuses_keys() {
     use stanchion_mvcc::{RecordEditor, schema};
     type Change = fn(&mut RecordEditor);
