@@ -80,20 +80,26 @@ func (p *play) compareHashes(ctx context.Context) error {
 	if len(p.machines) == 1 {
 		return nil
 	}
+	byHash, err := p.membersByHash(ctx)
+	if len(byHash) > 1 {
+		return fmt.Errorf("these groups of members have different hashes: %v", slices.Sorted(maps.Values(byHash)))
+	}
+	return err
+}
+
+// membersByHash groups the members by their hashes at one revision.
+func (p *play) membersByHash(ctx context.Context) (map[uint32]string, error) {
 	got, err := p.machines[0].admin.Get(ctx, canaryKey, clientv3.WithCountOnly())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	byHash := map[uint32]string{}
 	for _, m := range p.machines {
 		answer, err := m.admin.HashKV(ctx, m.Client, got.Header.Revision)
 		if err != nil {
-			return fmt.Errorf("the hash of %s: %w", m.Name, err)
+			return nil, fmt.Errorf("the hash of %s: %w", m.Name, err)
 		}
 		byHash[answer.Hash] += m.Name
 	}
-	if len(byHash) > 1 {
-		return fmt.Errorf("these groups of members have different hashes: %v", slices.Sorted(maps.Values(byHash)))
-	}
-	return nil
+	return byHash, nil
 }

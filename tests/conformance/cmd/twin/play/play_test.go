@@ -34,6 +34,7 @@ func TestTheCommandsOfARemedyAreFound(t *testing.T) {
 		"stop it, and run: " + rebuild:                                          {script: rebuild, stopsMember: true},
 		"stop it, and run: " + rebuild + " # or see Damage without a majority":  {script: rebuild, stopsMember: true, salvages: true},
 		"start the missing members. If none is missing, replace the member":     {replacesMember: true},
+		"remove no member, because it may have the right data":                  {comparesSides: true},
 		"see what takes the space (stanchion ctl du), or raise the quota":       {},
 		"stanchion ctl member add NAME --peer-urls=http://HOST:2380":            {},
 		"check the load, and watch: stanchion ctl endpoint status":              {},

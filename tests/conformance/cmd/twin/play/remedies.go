@@ -39,12 +39,14 @@ type remedy struct {
 	salvages bool
 	// replacesMember: the text has no commands, and asks for the runbook that replaces a member.
 	replacesMember bool
+	// comparesSides: the text leaves it to the operator to find the members with wrong data.
+	comparesSides bool
 }
 
 func readRemedy(text string) remedy {
 	found := commands.FindStringSubmatchIndex(text)
 	if found == nil || blanks.MatchString(text[found[2]:]) {
-		return remedy{replacesMember: strings.HasSuffix(text, "replace the member")}
+		return remedy{replacesMember: strings.HasSuffix(text, "replace the member"), comparesSides: strings.HasPrefix(text, "remove no member, because")}
 	}
 	before := text[:found[2]]
 	if strings.HasSuffix(before, "watch: ") {
@@ -90,7 +92,7 @@ func (p *play) applies(a record.Advice) bool {
 	r := readRemedy(a.Remedy)
 	isLost := len(a.Subject) == 1 && strings.Contains(p.day.Destroyed(), a.Subject)
 	// A note is about something that may be intended. No day intends a learner.
-	return (r.script != "" || r.replacesMember) && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
+	return (r.script != "" || r.replacesMember || r.comparesSides) && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
 }
 
 // apply follows a remedy, and waits until all members serve.
@@ -101,6 +103,8 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 	switch r := readRemedy(a.Remedy); {
 	case r.replacesMember:
 		removed, err = a.Subject, p.replace(ctx, p.machine(a.Subject))
+	case r.comparesSides:
+		err = p.replaceWrongSide(ctx)
 	case r.salvages && !p.day.Has(day.Backup):
 		err = p.salvage(ctx, p.machine(a.Subject))
 	default:
@@ -110,6 +114,40 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 		output += "; " + err.Error()
 	}
 	return output, removed
+}
+
+// replaceWrongSide follows "Members with different data" in docs/emergencies.md. The wrong side has the data of a damaged member of
+// etcd. Any other difference remains, and fails the day.
+func (p *play) replaceWrongSide(ctx context.Context) error {
+	var sides map[uint32]string
+	if err := insist(ctx, func(ctx context.Context) (err error) {
+		sides, err = p.membersByHash(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	isSource := func(name rune) bool {
+		return strings.ContainsRune(p.day.Etcd, name) && strings.ContainsRune(p.day.Destroyed(), name)
+	}
+	var right, wrong string
+	for _, side := range sides {
+		if strings.ContainsFunc(side, isSource) {
+			wrong += side
+		} else {
+			right += side
+		}
+	}
+	if right == "" || wrong == "" {
+		return fmt.Errorf("damage at etcd does not explain the sides %v", sides)
+	}
+	// A new member copies the leader's database.
+	p.lead(p.machine(right[:1]))
+	for _, name := range day.Each(wrong) {
+		if err := p.replace(ctx, p.machine(name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // salvage follows "Damage without a majority" in docs/emergencies.md for a single member without a backup.

@@ -27,20 +27,6 @@ var known = []knownFault{
 			})
 		},
 	},
-	{
-		"a member that gets the damaged database of a leader that runs etcd serves it, and outvotes a sound one in doctor",
-		func(t Twins, f Finding) bool {
-			rotten := t.Ours.During(record.Span{To: f.To}, day.Rot, day.OldRot)
-			hasCopy := func(member string) bool {
-				return !isIn(member, rotten) && slices.ContainsFunc(t.Ours.Faults, func(away record.Fault) bool {
-					needsDatabase := away.Kind.Destroys() || t.Day.Has(day.ShortLog)
-					return away.Kind.Silences() && needsDatabase && isIn(member, away.At) && away.From < f.To
-				})
-			}
-			isOutvoted := f.Rule == remedySpares && f.Subject == "data" && slices.ContainsFunc(day.Each(t.Day.Members()), hasCopy)
-			return strings.ContainsAny(rotten, t.Day.Etcd) && (f.Rule == keeps(record.RightValues) && hasCopy(f.Member) || isOutvoted)
-		},
-	},
 }
 
 // during returns the members that have one of these faults at the time of a finding, or had it shortly before.

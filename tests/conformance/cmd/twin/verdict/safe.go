@@ -28,7 +28,7 @@ func (t Twins) safe() (findings []Finding) {
 	// Whether a member of etcd returns is compared with the other twin. The others may need it for their quorum or their repair.
 	lacksEtcd := slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool { return isLost(c) && isIn(c.At, t.Day.Etcd) })
 	for _, b := range t.Ours.Breaches {
-		isEtcds := b.Promise == record.Whole && t.lacksEtcdAtTheEnd()
+		isEtcds := b.Promise == record.Whole && t.lacksEtcdAtTheEnd() || b.Promise == record.RightValues && t.hasOnlyEtcdsCopy(b)
 		if !isEtcds && !(t.Day.MayLoseWrites() && slices.Contains(aboutHistory, b.Promise)) {
 			findings = append(findings, Finding{Rule: keeps(b.Promise), Member: b.Member, Span: moment(b.Time), Detail: b.Detail})
 		}
@@ -55,6 +55,22 @@ func (t Twins) safe() (findings []Finding) {
 		}
 	}
 	return findings
+}
+
+// hasOnlyEtcdsCopy returns whether a member may have copied a damaged value from etcd while it had no checksum for that value: it
+// has lost its database, or has restarted with an earlier copy. docs/reliability.md states this limit.
+func (t Twins) hasOnlyEtcdsCopy(b record.Breach) bool {
+	before := record.Span{To: b.Time}
+	if rotten := t.Ours.During(before, day.Rot); !strings.ContainsAny(rotten, t.Day.Etcd) || isIn(b.Member, rotten) {
+		return false
+	}
+	absences := slices.DeleteFunc(slices.Clone(t.Ours.Faults), func(f record.Fault) bool {
+		return !f.Kind.Silences() || !isIn(b.Member, f.At) || !f.Overlaps(before)
+	})
+	return slices.ContainsFunc(absences, func(f record.Fault) bool {
+		hadCopy := t.Day.Has(day.ShortLog) && slices.ContainsFunc(absences, func(earlier record.Fault) bool { return earlier.To < f.From })
+		return f.Kind.Destroys() || f.Kind == day.Restore || hadCopy && slices.Contains(restarts, f.Kind)
+	})
 }
 
 // isLost returns whether the call has waited in vain for a member at the end of the day.

@@ -213,17 +213,21 @@ func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
 	}
 }
 
-func TestAWrongValueIsKnownOnlyInACopyFromEtcd(t *testing.T) {
-	for items, isKnown := range map[string]bool{
-		"etcd=a short-log rot@a:8s kill@b:5s-15s": true,
-		"etcd=a short-log rot@a:8s kill@c:5s-15s": false,
-		"etcd=a rot@a:8s kill@b:5s-15s":           false,
-		"etcd=c short-log rot@a:8s kill@b:5s-15s": false,
-		"short-log rot@a:8s kill@b:5s-15s":        false,
+func TestAWrongValueIsExcusedOnlyInACopyFromEtcdWithoutChecksums(t *testing.T) {
+	for items, isExcused := range map[string]bool{
+		"members=5 etcd=a rot@a:8s wipe@b:10s":                  true,
+		"etcd=a short-log rot@a:4s kill@b:3s-6s stop@b:10s-15s": true,
+		"members=5 etcd=a old-rot@a:8s wipe@b:10s":              false,
+		"members=5 rot@a:8s wipe@b:10s":                         false,
+		"etcd=a short-log rot@a:8s kill@b:5s-15s":               false,
+		"etcd=a short-log rot@a:8s kill@c:5s-15s":               false,
+		"etcd=a rot@a:8s kill@b:5s-15s":                         false,
+		"etcd=c short-log rot@a:8s kill@b:5s-15s":               false,
+		"short-log rot@a:8s kill@b:5s-15s":                      false,
 	} {
 		both := twins(t, items)
 		both.Ours.Breaches = []record.Breach{{Promise: record.RightValues, Member: "b", Time: 20 * time.Second}}
-		require.Equal(t, isKnown, both.broken(false) == nil, items)
+		require.Equal(t, isExcused, both.broken(false) == nil, items)
 	}
 }
 
