@@ -34,6 +34,8 @@ const MAINTENANCE_US: u64 = 8_000_000;
 const PATTERN: usize = 10;
 /// Size of a page in bytes.
 const PAGE: usize = 4096;
+/// Maximum number of bytes that one damage changes bit by bit.
+const FLIPPED_MAX: usize = 1024;
 
 /// The first damage that the store of one process has reported.
 pub(super) type Reports = Arc<OnceLock<String>>;
@@ -144,8 +146,9 @@ impl World {
             return;
         }
         // Single bits are slow, but need no working disk.
-        if matches!(kind, "a flipped bit" | "flipped bits") || place.disk_failing {
-            flip_differences(&place.disk, &path, &before, &after);
+        let end = changed_bytes(&before, &after).nth(FLIPPED_MAX).map(|(offset, _)| offset as usize);
+        if matches!(kind, "a flipped bit" | "flipped bits") && end.is_none() || place.disk_failing {
+            flip_differences(&place.disk, &path, &before[..end.unwrap_or(before.len())], &after);
         } else if overwrite(&place.disk, &path, &before, &after).is_err() {
             assert!(place.disk.is_crashed(), "a sound disk refuses a write");
         }
@@ -464,11 +467,16 @@ fn changed_pages<'a>(before: &'a [u8], after: &'a [u8]) -> impl Iterator<Item = 
     (0..).step_by(PAGE).zip(before.chunks(PAGE).zip(after.chunks(PAGE))).filter(|(_, (old, new))| old != new)
 }
 
-/// Changes a file from `before` to `after`, in memory and on the medium.
-pub(super) fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) {
+/// The same for each byte.
+fn changed_bytes<'a>(before: &'a [u8], after: &'a [u8]) -> impl Iterator<Item = (u64, (&'a u8, &'a u8))> {
     let changed = changed_pages(before, after);
     let bytes = changed.flat_map(|(start, (old, new))| (start..).zip(old.iter().zip(new)));
-    for (offset, (old, new)) in bytes.filter(|(_, (old, new))| old != new) {
+    bytes.filter(|(_, (old, new))| old != new)
+}
+
+/// Changes a file from `before` to `after`, in memory and on the medium.
+pub(super) fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after: &[u8]) {
+    for (offset, (old, new)) in changed_bytes(before, after) {
         for bit in (0..8).filter(|bit| (old ^ new) >> bit & 1 == 1) {
             disk.flip_bit(path, offset, bit).expect("the file has just been read");
         }
