@@ -4,6 +4,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
+use stanchion_checks::rules::sickness_fact;
 use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Silence, Survey};
 use stanchion_checks::waits;
@@ -240,7 +241,7 @@ impl Report {
         }
         details.extend(self.disks());
         let sick = self.members.iter().filter_map(|line| Some((&line.name, line.sickness?)));
-        details.extend(sick.map(|(name, sickness)| format!("{name} {}", rules::sickness_fact(sickness))));
+        details.extend(sick.map(|(name, sickness)| format!("{name} {}", sickness_fact(sickness))));
         details.join("; ")
     }
 
