@@ -106,7 +106,7 @@ fn successor(cx: &Context<'_>, witnesses: &[Witness], has_bad_disk: bool) -> Opt
     let mut known = witnesses.iter().filter_map(|witness| witness.latencies.as_ref());
     let has_cut_follower =
         known.any(|its| its.reach(cluster, election) < cx.local.latencies.reach(cluster, election));
-    let ranked = witnesses.iter().filter_map(|witness| {
+    let ranked = witnesses.iter().filter(|witness| !witness.is_damaged).filter_map(|witness| {
         let Some(its) = &witness.latencies else {
             return (has_bad_disk && !has_cut_follower).then_some((None, witness.id, Cause::Disk));
         };

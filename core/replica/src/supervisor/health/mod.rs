@@ -50,11 +50,13 @@ pub(super) fn hung_disk(local: &Local, config: &Config) -> Option<Sickness> {
     disks.into_iter().find(|(disk, _)| disk.pending >= config.request_timeout / 2).map(|(_, it)| it)
 }
 
-/// A sound voter that has passed a read barrier.
+/// A voter that serves, and has passed a read barrier.
 #[derive(Debug)]
 struct Witness {
     id: u64,
     leads: bool,
+    /// It gets neither clients nor the leadership. Its evidence counts, because its repair waits for a sick member.
+    is_damaged: bool,
     /// `None` if it runs etcd, or takes no part.
     latencies: Option<Latencies>,
     /// The own state since an election timeout before the probe.
@@ -130,14 +132,13 @@ impl Health {
     }
 
     fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {
-        let is_unfit = |it: &Condition| {
-            !it.serves_keys() || it.damage.is_some() || it.has_full_disk() || it.sickness.is_some()
-        };
+        let is_unfit = |it: &Condition| !it.serves_keys() || it.has_full_disk() || it.sickness.is_some();
         let witness = |id: u64, url: &str, report: &PeerReport| {
             let (asked, status) = (cx.state.peers.asked(url)?, report.status.as_ref());
             Some(Witness {
                 id,
                 leads: status.is_some_and(|status| status.leads),
+                is_damaged: report.says(|condition| condition.damage.is_some()),
                 latencies: status.and_then(|status| status.latencies.clone()),
                 own: self.history.best(asked, cx.config.election_timeout)?,
                 is_alone: !self.history.best(asked, Duration::ZERO)?.had_leader,
@@ -220,7 +221,7 @@ fn substitute(
         _ => cx.config.election_timeout,
     };
     let is_near = |id: &u64| own.links.get(id).is_some_and(|trip| *trip < limit);
-    let able = witnesses.iter().filter(|it| it.latencies.is_some() && is_near(&it.id));
+    let able = witnesses.iter().filter(|it| it.latencies.is_some() && !it.is_damaged && is_near(&it.id));
     let best = able.max_by_key(|it| (it.leads, Some(it.id) == present));
     // No barrier passes during an election.
     best.map(|it| it.id).or(present.filter(is_near))

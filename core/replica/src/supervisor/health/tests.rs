@@ -8,7 +8,7 @@ use super::*;
 use crate::boot::Identity;
 use crate::consensus::Leadership;
 use crate::membership::{Cluster, Member};
-use crate::supervisor::{Action, Database, Memory, PeerStatus, Supervisor};
+use crate::supervisor::{Action, Damage, Database, Finding, Memory, PeerStatus, Phase, Supervisor};
 use crate::version::Version;
 
 const NEVER: Duration = Duration::from_secs(1 << 20);
@@ -203,7 +203,7 @@ impl Model {
         while let Some(action) = self.machine(id).supervisor.poll_action() {
             match action {
                 Action::Probe(url) => self.probe(id, url),
-                Action::Run(duty, Job::Barrier(_)) => {
+                Action::Run(duty, Job::Barrier(_) | Job::Record { .. }) => {
                     self.machine(id).supervisor.handle_outcome(now, &local, duty, Outcome::Done)
                 }
                 Action::TransferLeader(to) => {
@@ -301,6 +301,20 @@ fn a_sick_leader_stays_if_each_successor_would_cut_off_a_voter() {
     model.machine(1).database.takes = NEVER;
     model.run(10_000);
     assert_eq!((model.leader, model.verdict(1)), (1, Some((Sickness::HungDatabase, Some(3), false))));
+}
+
+#[test]
+fn a_damaged_member_gets_no_clients_and_stays_while_another_one_is_slow() {
+    let mut model = Model::new(3);
+    model.machine(1).log.takes = ms(300);
+    model.run(10_000);
+    assert_eq!(model.leader, 3);
+    model.machine(2).supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    model.run(20_000);
+    assert_eq!(
+        (model.verdict(1), model.condition(2).phase),
+        (Some((Sickness::SlowLog, Some(3), false)), Phase::Serving)
+    );
 }
 
 #[test]
