@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
-	"stanchion.invalid/conformance/cmd/twin/record"
 )
 
 // knownFault is a fault of Stanchion that is not corrected yet. The change that corrects it removes its entry.
