@@ -122,7 +122,7 @@ fn parts_use_only_lower_ones(folder: &str, rows: &[&[&str]]) {
 
 #[test]
 fn no_part_of_front_uses_a_higher_one() {
-    let rows: [&[&str]; 9] = [
+    let rows: [&[&str]; 10] = [
         &["serve", "waiting"],
         &["http"],
         &["methods"],
