@@ -356,7 +356,11 @@ fn answer(
             Offer::Metrics => plain::serve_metrics(front, request).await,
             _ => plain::not_found(),
         };
-        if http2 && is_head { without_body(answer) } else { answer.map(Answer::Any) }
+        match (http2, is_head) {
+            (true, true) => without_body(answer),
+            (true, false) => answer.map(Answer::Any),
+            (false, _) => answer.map(Answer::Chunks),
+        }
     };
     match (http2, is_call) {
         // Producing much JSON would block the other connections of the event loop.

@@ -240,8 +240,10 @@ pub(crate) enum Answer {
     Messages(Messages),
     /// The trailers are sent.
     Ended,
-    /// A message in pieces, or plain HTTP.
+    /// A message in pieces, or plain HTTP/2.
     Any(Body),
+    /// Plain HTTP/1.1. Its frames are not divided, because clients such as etcd3gw parse each chunk as one message.
+    Chunks(Body),
     /// The rest of a large frame, and the body that follows it.
     Divided(Box<(Prefixed, Answer)>),
 }
@@ -274,7 +276,7 @@ impl Answer {
                 Poll::Ready(Some(Ok(frame)))
             }
             Answer::Ended => Poll::Ready(None),
-            Answer::Any(body) => {
+            Answer::Any(body) | Answer::Chunks(body) => {
                 Pin::new(body).poll_frame(context).map_ok(|frame| frame.map_data(Prefixed::bare))
             }
         }
@@ -289,6 +291,9 @@ impl HttpBody for Answer {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Prefixed>, Status>>> {
+        if matches!(*self, Answer::Chunks(_)) {
+            return self.poll_next(context);
+        }
         self.poll_next(context).map_ok(|frame| {
             frame.map_data(|mut data| {
                 let Some(front) = data.split_front(TURN_BYTES) else { return data };
@@ -303,7 +308,7 @@ impl HttpBody for Answer {
         match self {
             Answer::Message(_) | Answer::Messages(_) | Answer::Divided(_) => false,
             Answer::Ended => true,
-            Answer::Any(body) => body.is_end_stream(),
+            Answer::Any(body) | Answer::Chunks(body) => body.is_end_stream(),
         }
     }
 
@@ -312,7 +317,7 @@ impl HttpBody for Answer {
             // gRPC responses have no `content-length`.
             Answer::Message(_) | Answer::Messages(_) | Answer::Divided(_) => SizeHint::default(),
             Answer::Ended => SizeHint::with_exact(0),
-            Answer::Any(body) => body.size_hint(),
+            Answer::Any(body) | Answer::Chunks(body) => body.size_hint(),
         }
     }
 }

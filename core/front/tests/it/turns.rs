@@ -7,7 +7,7 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_front::{EventLoops, Front, Limits, Listener, Offer, Security, Servers};
 use stanchion_observe::metrics::Metrics;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -95,6 +95,25 @@ fn joined(mut chunks: &str) -> String {
         chunks = &rest[2..];
     }
     body
+}
+
+#[tokio::test]
+async fn a_large_json_event_is_one_chunk() {
+    let server = start().await;
+    let mut connection = TcpStream::connect(&server.address).await.unwrap();
+    let body = r#"{"create_request":{"key":"aw=="}}"#;
+    let request =
+        format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    connection.write_all(request.as_bytes()).await.unwrap();
+    let mut lines = BufReader::new(connection).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("created") {}
+    server.kv().put(put("k", &"v".repeat(200 << 10))).await.unwrap();
+    // The end of a chunk also ends a line.
+    let mut line = String::new();
+    while !line.contains("events") {
+        line = lines.next_line().await.unwrap().unwrap();
+    }
+    assert!(line.len() > 200 << 10 && line.ends_with('}'), "{}", line.len());
 }
 
 #[tokio::test]
