@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::stream;
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http_body::{Body as _, Frame};
@@ -124,7 +125,7 @@ fn endless(front: Arc<Front>, body: Incoming, route: Route, encoding: Encoding) 
         let (front, mut body) = open?;
         let next = tokio::select! {
             biased;
-            frame = body.frame() => frame?.ok(),
+            frame = next_frame(&mut body, encoding) => frame?.ok(),
             () = front.stream_stops(route) => None,
         };
         let (frame, open) = match (next, encoding) {
@@ -141,6 +142,25 @@ fn endless(front: Arc<Front>, body: Incoming, route: Route, encoding: Encoding) 
     Body::new(StreamBody::new(frames))
 }
 
+/// Returns the next frame of a stream. With JSON, it joins the frames of a line, because clients parse each chunk alone.
+async fn next_frame<B>(body: &mut B, encoding: Encoding) -> Option<Result<Frame<Bytes>, B::Error>>
+where
+    B: http_body::Body<Data = Bytes> + Unpin,
+{
+    if encoding == Encoding::Grpc {
+        return body.frame().await;
+    }
+    let mut line: Vec<u8> = Vec::new();
+    while !line.ends_with(b"\n") {
+        match body.frame().await {
+            Some(Ok(frame)) => line.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            None if !line.is_empty() => break,
+            ended => return ended,
+        }
+    }
+    Some(Ok(Frame::data(line.into())))
+}
+
 impl Front {
     /// Resolves when the member stops, if the method has no end of its own.
     async fn stream_stops(&self, route: Route) {
@@ -148,5 +168,22 @@ impl Front {
             return std::future::pending().await;
         }
         let _ = self.stream_ends.subscribe().wait_for(|ends| ends.is_stopping).await.map(|_| ());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_json_stream_has_only_whole_lines() {
+        let parts = [Ok("a"), Ok("b\n"), Ok("c\n"), Ok("d"), Err("lost")];
+        let frames = parts.map(|part| part.map(|text| Frame::data(Bytes::from(text))));
+        let mut body = StreamBody::new(stream::iter(frames));
+        for expected in [Ok("ab\n"), Ok("c\n"), Err("lost")] {
+            let frame = next_frame(&mut body, Encoding::Json).await.unwrap();
+            assert_eq!(frame.map(|frame| frame.into_data().unwrap()), expected.map(Bytes::from));
+        }
+        assert!(next_frame(&mut body, Encoding::Json).await.is_none());
     }
 }
