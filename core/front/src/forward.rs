@@ -2,7 +2,7 @@
 //!
 //! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
-//! A stream stays in its tunnel after the member has recovered.
+//! A stream stays in its tunnel after the member has recovered, unless it renews leases.
 
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
+use crate::calls::admission::token_caller;
+use crate::calls::diversion::has_simple_token;
 use crate::calls::route::Route;
 use crate::connection::Offer;
 use crate::connection::origin::{Origin, Outlet};
@@ -39,8 +41,17 @@ pub(crate) enum Encoding {
 }
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
-pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin) -> Option<u64> {
-    front.diverted.substitute(route).filter(|_| !origin.is_tunnel())
+pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
+    let substitute = front.diverted.substitute(route).filter(|_| !origin.is_tunnel())?;
+    let caller = token_caller(headers);
+    if front.diverted.keeps(route, &caller) {
+        return None;
+    }
+    if has_simple_token(&caller) {
+        // The lookup extends the life of the token here, where its client returns.
+        drop(front.backend.user(&caller));
+    }
+    Some(substitute)
 }
 
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
@@ -127,6 +138,8 @@ fn endless(front: Arc<Front>, body: Incoming, route: Route, encoding: Encoding) 
             biased;
             frame = next_frame(&mut body, encoding) => frame?.ok(),
             () = front.stream_stops(route) => None,
+            // A short lease would expire before the tunnel notices that a former substitute is gone.
+            () = front.diverted.end(), if encoding == Encoding::Grpc && route.renews_leases() => None,
         };
         let (frame, open) = match (next, encoding) {
             (Some(frame), _) => (frame, Some((front, body))),

@@ -140,7 +140,8 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
         unread::discard(request.into_body());
         return Box::pin(async { unknown });
     };
-    let Some(substitute) = forward::substitute(&front, method.route, &client.origin) else {
+    let Some(substitute) = forward::substitute(&front, method.route, &client.origin, request.headers())
+    else {
         return execute_grpc(front, method, request, client);
     };
     Box::pin(async move {
@@ -193,7 +194,7 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
         return gateway::error(&Status::unimplemented("Method Not Allowed"));
     }
     let origin = Origin::of(request.extensions());
-    if let Some(substitute) = forward::substitute(&front, *route, &origin)
+    if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
         && let Some(tunnel) = Box::pin(forward::tunnel(&front, &origin, substitute)).await
     {
         let response = Box::pin(forward::call(front, tunnel, request, *route, Encoding::Json)).await;

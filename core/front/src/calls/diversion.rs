@@ -6,6 +6,7 @@ use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use stanchion_api::etcdserverpb::RangeRequest;
+use stanchion_member::Caller;
 use stanchion_member::condition::Diversion;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
 use tokio::sync::Notify;
@@ -19,6 +20,7 @@ pub(crate) struct Diverted {
     substitute: AtomicU64,
     is_blocked: AtomicBool,
     blocking: Notify,
+    changed: Notify,
 }
 
 impl Diverted {
@@ -27,10 +29,33 @@ impl Diverted {
         Some(self.substitute.load(Ordering::Relaxed)).filter(|id| *id != 0 && route.concerns_cluster())
     }
 
+    /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
+    /// client could lose its login or its lease: a simple token expires at each member that does not see it in use.
+    pub(crate) fn keeps(&self, route: Route, caller: &Caller) -> bool {
+        !self.is_blocked.load(Ordering::Relaxed)
+            && (has_simple_token(caller) || route.renews_leases() || route.path.ends_with("/Authenticate"))
+    }
+
+    /// Resolves when the member has no substitute.
+    pub(crate) async fn end(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.substitute.load(Ordering::Relaxed) == 0 {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    fn set_substitute(&self, substitute: Option<u64>) {
+        self.substitute.store(substitute.unwrap_or(0), Ordering::Relaxed);
+        self.changed.notify_waiters();
+    }
+
     /// Refuses a call that would wait without end. etcd's client repeats it, also if it is a write.
     pub(crate) fn admit(&self, route: Route, request: &dyn Any) -> Result<(), RpcError> {
         let needs_no_progress = || {
-            route.path.ends_with("/LeaseKeepAlive")
+            route.renews_leases()
                 || route.path.ends_with("/MemberList")
                 || request.downcast_ref().is_some_and(|range: &RangeRequest| range.serializable)
         };
@@ -50,6 +75,11 @@ impl Diverted {
     }
 }
 
+/// A simple token has two parts, and a JSON Web Token has three.
+pub(crate) fn has_simple_token(caller: &Caller) -> bool {
+    matches!(caller, Caller::Token(token) if token.split('.').count() == 2)
+}
+
 impl Front {
     /// Applies each change of the member's diversion.
     pub(crate) async fn follow_diversion(&self) -> Infallible {
@@ -57,7 +87,7 @@ impl Front {
         loop {
             let Diversion { substitute, is_blocked } =
                 conditions.borrow_and_update().diversion.unwrap_or_default();
-            self.diverted.substitute.store(substitute.unwrap_or(0), Ordering::Relaxed);
+            self.diverted.set_substitute(substitute);
             if !self.diverted.is_blocked.swap(is_blocked, Ordering::Relaxed) && is_blocked {
                 self.diverted.blocking.notify_waiters();
                 self.stream_ends.send_modify(|ends| ends.interruptions += 1);
@@ -65,6 +95,51 @@ impl Front {
             if conditions.changed().await.is_err() {
                 return pending().await;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+    use stanchion_observe::audit::Effect;
+
+    use super::*;
+    use crate::calls::permissions::Need;
+    use crate::calls::route::ServedBy;
+
+    #[test]
+    fn simple_tokens_and_renewals_stay_until_the_member_is_blocked() {
+        for (path, caller, stays) in [
+            ("/etcdserverpb.KV/Put", Caller::Anonymous, false),
+            ("/etcdserverpb.KV/Put", Caller::from_token("head.claims.signature"), false),
+            ("/etcdserverpb.KV/Put", Caller::from_token("letters.7"), true),
+            ("/etcdserverpb.Auth/Authenticate", Caller::Anonymous, true),
+            ("/etcdserverpb.Lease/LeaseKeepAlive", Caller::Anonymous, true),
+        ] {
+            let route = Route {
+                path,
+                served_by: ServedBy::Voter,
+                need: Need::Nothing,
+                effect: Effect::Nothing,
+                is_endless: false,
+            };
+            let diverted = Diverted::default();
+            assert_eq!(diverted.keeps(route, &caller), stays, "{path}");
+            diverted.is_blocked.store(true, Ordering::Relaxed);
+            assert!(!diverted.keeps(route, &caller), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_diversion_ends_with_its_last_substitute() {
+        let diverted = Diverted::default();
+        let mut end = pin!(diverted.end());
+        for substitute in [Some(1), Some(2), None] {
+            diverted.set_substitute(substitute);
+            assert_eq!(end.as_mut().now_or_never().is_some(), substitute.is_none());
         }
     }
 }

@@ -18,6 +18,10 @@ pub(crate) struct Route {
 }
 
 impl Route {
+    pub(crate) fn renews_leases(self) -> bool {
+        self.path.ends_with("/LeaseKeepAlive")
+    }
+
     /// Whether any member can answer. The other methods describe or maintain the member that gets the call.
     pub(crate) fn concerns_cluster(self) -> bool {
         !self.path.starts_with("/etcdserverpb.Maintenance/") && !self.path.starts_with("/grpc.health.")
