@@ -23,7 +23,6 @@ use tonic::body::Body;
 use crate::calls::admission::token_caller;
 use crate::calls::diversion::has_simple_token;
 use crate::calls::route::Route;
-use crate::connection::Offer;
 use crate::connection::origin::{Origin, Outlet};
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
@@ -80,8 +79,8 @@ async fn open(
     mut client: TunnelClient,
     substitute: u64,
 ) -> Result<SendRequest<Body>, RpcError> {
-    let permit = front.permits.of(Offer::Everything).clone().try_acquire_owned();
-    let permit = permit.map_err(|_| RpcError::unknown("too many client connections"))?;
+    let permit =
+        front.permits.for_tunnel().ok_or_else(|| RpcError::unknown("too many client connections"))?;
     client.common_name.take_if(|_| !front.limits.client_cert_auth);
     let stream = front.backend.member()?.open_tunnel(substitute, client).await?;
     let share = front.limits.client_memory / UNREAD_STREAMS;

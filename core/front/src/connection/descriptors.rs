@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::connection::Offer;
 
@@ -61,6 +61,8 @@ fn client_connections(limit: Option<u64>) -> Option<usize> {
 pub(crate) struct Permits {
     clients: Arc<Semaphore>,
     metrics: Arc<Semaphore>,
+    /// Number of the clients' permits that no outgoing tunnel takes.
+    reserved: usize,
 }
 
 impl Permits {
@@ -69,7 +71,14 @@ impl Permits {
         Permits {
             clients: Arc::new(Semaphore::new(clients)),
             metrics: Arc::new(Semaphore::new(METRICS_CONNECTIONS)),
+            reserved: clients / 2,
         }
+    }
+
+    /// Returns a permit for a tunnel to a substitute, if enough remain for new clients.
+    pub(crate) fn for_tunnel(&self) -> Option<OwnedSemaphorePermit> {
+        let permit = self.clients.clone().try_acquire_owned().ok()?;
+        (self.clients.available_permits() >= self.reserved).then_some(permit)
     }
 
     /// Returns the permits for a listener that serves `offer`.
@@ -80,7 +89,15 @@ impl Permits {
 
 #[cfg(test)]
 mod tests {
-    use super::client_connections;
+    use super::{Permits, client_connections};
+
+    #[test]
+    fn tunnels_leave_permits_for_new_clients() {
+        let permits = Permits::new(10);
+        let _clients = permits.clients.try_acquire_many(3).unwrap();
+        let tunnels: Vec<_> = std::iter::from_fn(|| permits.for_tunnel()).collect();
+        assert_eq!((tunnels.len(), permits.clients.available_permits()), (2, 5));
+    }
 
     #[test]
     fn clients_get_what_the_member_does_not_need() {
