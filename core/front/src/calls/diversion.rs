@@ -26,7 +26,9 @@ pub(crate) struct Diverted {
 impl Diverted {
     /// The member that executes the calls of this method now.
     pub(crate) fn substitute(&self, route: Route) -> Option<u64> {
-        Some(self.substitute.load(Ordering::Relaxed)).filter(|id| *id != 0 && route.concerns_cluster())
+        // A repeated call for a lock must not overtake the deletion of its key, which may still wait here.
+        Some(self.substitute.load(Ordering::Relaxed))
+            .filter(|id| *id != 0 && route.concerns_cluster() && !route.queues())
     }
 
     /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
@@ -69,7 +71,7 @@ impl Diverted {
     pub(crate) async fn interruption(&self, route: Route) {
         self.blocking.notified().await;
         // A waiter that leaves deletes its key. Here, that could happen after its client has got the lock elsewhere.
-        if !route.concerns_cluster() || route.path.ends_with("/Lock") || route.path.ends_with("/Campaign") {
+        if !route.concerns_cluster() || route.queues() {
             pending().await
         }
     }
@@ -110,6 +112,24 @@ mod tests {
     use crate::calls::permissions::Need;
     use crate::calls::route::ServedBy;
 
+    fn route_of(path: &'static str) -> Route {
+        Route {
+            path,
+            served_by: ServedBy::Voter,
+            need: Need::Nothing,
+            effect: Effect::Nothing,
+            is_endless: false,
+        }
+    }
+
+    #[test]
+    fn calls_that_wait_for_a_lock_have_no_substitute() {
+        let diverted = Diverted::default();
+        diverted.set_substitute(Some(1));
+        let paths = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3lockpb.Lock/Unlock"];
+        assert_eq!(paths.map(|path| diverted.substitute(route_of(path))), [None, None, Some(1)]);
+    }
+
     #[test]
     fn simple_tokens_and_renewals_stay_until_the_member_is_blocked() {
         for (path, caller, stays) in [
@@ -119,13 +139,7 @@ mod tests {
             ("/etcdserverpb.Auth/Authenticate", Caller::Anonymous, true),
             ("/etcdserverpb.Lease/LeaseKeepAlive", Caller::Anonymous, true),
         ] {
-            let route = Route {
-                path,
-                served_by: ServedBy::Voter,
-                need: Need::Nothing,
-                effect: Effect::Nothing,
-                is_endless: false,
-            };
+            let route = route_of(path);
             let diverted = Diverted::default();
             assert_eq!(diverted.keeps(route, &caller), stays, "{path}");
             diverted.is_blocked.store(true, Ordering::Relaxed);

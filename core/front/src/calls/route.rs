@@ -18,6 +18,11 @@ pub(crate) struct Route {
 }
 
 impl Route {
+    /// Whether a call waits with a key, which the member deletes if the call ends early.
+    pub(crate) fn queues(self) -> bool {
+        self.path.ends_with("/Lock") || self.path.ends_with("/Campaign")
+    }
+
     pub(crate) fn renews_leases(self) -> bool {
         self.path.ends_with("/LeaseKeepAlive")
     }
