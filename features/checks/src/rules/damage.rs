@@ -24,7 +24,8 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
     let may_have_donor =
         cluster.members.iter().filter(|seen| !seen.member.is_learner).any(|seen| match &seen.answer {
             Ok(answer) => !answer.condition().has_damaged_database(),
-            Err(silence) => !matches!(silence, Silence::OnlyVotes),
+            Err(Silence::OnlyVotes) => false,
+            Err(_) => damage.iter().all(|it| it.member != seen.name()),
         });
     let finding = |damage: Damage| {
         let (severity, remedy) = if damage.is_repaired {

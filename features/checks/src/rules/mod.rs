@@ -64,8 +64,8 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     findings.extend(measurements::check(&cluster, now));
     findings.extend(clients::check(&flows));
     findings.extend(backup::check(&cluster));
-    findings.extend(damage::check(&cluster));
-    findings.extend(damage::findings(&cluster, Damage::of_silent(client, &cluster).await));
+    let of_silent = Damage::of_silent(client, &cluster).await;
+    findings.extend(damage::findings(&cluster, [Damage::of(&cluster), of_silent].concat()));
     // Without a leader, in a cluster that yields, or at a stuck member, these requests would time out.
     if !cluster.members.iter().any(Seen::is_stuck)
         && cluster.answers().any(|(_, answer)| answer.status.leader != 0 && !answer.condition().yields)

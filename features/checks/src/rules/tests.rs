@@ -179,6 +179,10 @@ fn a_damaged_member_is_not_replaced_if_no_voter_has_a_sound_database() {
         status(&mut cluster, index).errors = condition::to_errors(&damaged);
         assert!(super::damage::check(&cluster)[0].remedy.contains(words), "{index}");
     }
+    // The first member has left for its repair, and waits for a donor.
+    let damage = crate::damage::Damage::of(&cluster);
+    cluster.members[0].answer = Err(Silence::Starts);
+    assert!(super::damage::findings(&cluster, damage)[0].remedy.contains("util rebuild"));
 }
 
 #[test]
