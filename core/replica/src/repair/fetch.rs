@@ -6,7 +6,7 @@
 use stanchion_mvcc::Store;
 use stanchion_raft::{ConfState, Snapshot};
 use stanchion_snap::{Receiver, Snapshotter};
-use stanchion_wal::{Entry, SnapshotMark, Wal, newest_snapshot};
+use stanchion_wal::{Entry, SEGMENT_SIZE, SnapshotMark, Wal, newest_snapshot};
 
 use super::{
     Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, peers_can_repair, read_log_end,
@@ -30,6 +30,8 @@ pub struct Recipient {
     /// The members according to the log; empty if it does not name them.
     cluster: Cluster,
     peer_urls: Vec<String>,
+    /// Whether the damaged database becomes `db.broken`. `None` if it has made room for the new one.
+    keep: Option<bool>,
 }
 
 impl Recipient {
@@ -46,7 +48,7 @@ impl Recipient {
         let cluster = members_of_log(&snapshots, &mark, &entries, recovery.hard_state.commit);
         let others = cluster.members().filter(|member| member.id != identity.member_id);
         let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
-        Ok(Recipient { start: start.clone(), identity, wal, snapshots, base: mark.index, cluster, peer_urls })
+        Ok(Recipient { start: start.clone(), identity, wal, snapshots, base: mark.index, cluster, peer_urls, keep: None })
     }
 
     /// Whether the cluster can repair this member. A new member may not know its cluster yet.
@@ -67,14 +69,18 @@ impl Recipient {
         &self.peer_urls
     }
 
-    /// Begins to receive a database of `size` bytes. Removes the damaged one if the disk lacks space for both, so call this only
-    /// after a donor has confirmed its majority.
+    /// Begins to receive a database of `size` bytes. The damaged one stays until the new one is checked, because the donor
+    /// may be damaged too. It is removed now if the disk lacks space for both, so call this only after a donor has confirmed
+    /// its majority.
     ///
     /// # Errors
     /// Those of the file system.
-    pub fn receive(&self, size: u64, now: Now) -> Result<Receiver, BootError> {
+    pub fn receive(&mut self, size: u64, now: Now) -> Result<Receiver, BootError> {
         let keep = now.free >= size.saturating_mul(2).saturating_add(SPACE_LEFT);
-        set_database_aside(&*self.start.disk, &self.start.layout, keep)?;
+        self.keep = (now.free >= size.saturating_add(SEGMENT_SIZE)).then_some(keep);
+        if self.keep.is_none() {
+            set_database_aside(&*self.start.disk, &self.start.layout, false)?;
+        }
         Ok(self.snapshots.receive_database(UNLISTED)?)
     }
 
@@ -84,6 +90,9 @@ impl Recipient {
     /// After [`RepairError::Unfit`], receive another database.
     pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
         let snapshot = self.check()?;
+        if let Some(keep) = self.keep {
+            set_database_aside(&*self.start.disk, &self.start.layout, keep)?;
+        }
         #[cfg(feature = "mutants")]
         let snapshot = match crate::mutant::active(crate::mutant::Mutant::FetchedWithoutRecord) {
             true => Snapshot::default(),

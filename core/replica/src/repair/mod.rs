@@ -235,6 +235,20 @@ impl Start {
         }
     }
 
+    /// Gives up the pending repair of the database if that still opens. After the next [`open`](Self::open), the member refuses
+    /// only the requests that need damaged rows. Drop the [`Recipient`] first.
+    ///
+    /// # Errors
+    /// Those of [`boot`] and of the journal.
+    pub fn resume(&self, journal: &mut Journal) -> Result<(), BootError> {
+        let db = &self.layout.db;
+        if self.disk.exists(db).map_err(|source| BootError::Io { path: db.clone(), source })? {
+            drop(self.boot()?);
+            journal.close(Part::Database, Remedy::None)?;
+        }
+        Ok(())
+    }
+
     /// Settings with which the store is opened for a check.
     fn read_only(&self) -> StoreSettings {
         let mut settings = self.options.clone();

@@ -86,6 +86,17 @@ impl DonorSearch {
         now >= self.grace && self.peers.may_leave(now, Absence::Ongoing).is_err()
     }
 
+    /// Whether the member [returns to its own database](crate::repair::Start::resume), because a majority runs, and each voter
+    /// that answers has a damaged one too.
+    #[must_use]
+    pub fn should_resume(&self, now: Duration) -> bool {
+        let peers = &self.peers;
+        let Some(cluster) = peers.members() else { return false };
+        let mut reports = peers.others(cluster).filter(|it| !it.is_learner).filter_map(|it| peers.report(it));
+        peers.may_leave(now, Absence::Ongoing).is_ok()
+            && reports.all(|report| report.says(Condition::has_damaged_database))
+    }
+
     /// Returns the URLs to probe. `hints` are those at which members have been; the members that answer know better.
     pub fn begin_round(&mut self, hints: &BTreeSet<String>) -> BTreeSet<String> {
         let urls = self.peers.members().map_or_else(|| hints.clone(), |cluster| self.peers.urls(cluster));

@@ -668,6 +668,7 @@ fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
         (3, 0, &[Follows, Etcd], fetch(2)),
         (3, 0, &[Damaged, Follows], fetch(3)),
         (3, 0, &[Stalled, Follows], fetch(3)),
+        (3, 0, &[Damaged, Damaged], wait("no member can send its database; missing: m2, m3")),
         (3, 0, &[Etcd, Etcd], Plan::NewId),
         (3, 0, &[Silent, Leads], wait("no majority is sound; missing: m2")),
         (3, 1, &[Silent, Leads, Follows], wait("no majority is sound; missing: m2")),
@@ -684,6 +685,7 @@ fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
             expected,
             "{voters} voters, {peers:?}"
         );
+        assert_eq!(search.should_resume(Duration::ZERO), matches!(peers, [Damaged, Damaged]), "{peers:?}");
         assert!(!search.should_vote(SECOND));
         let lacks_majority = matches!(&expected, Plan::Wait(reason) if reason.contains("majority"));
         assert_eq!(search.should_vote(2 * SECOND), lacks_majority, "{voters} voters, {peers:?}");

@@ -353,6 +353,35 @@ async fn a_member_without_repairs_votes_while_the_others_need_it() {
     assert!(members[0].said("repairs are off"));
 }
 
+/// The donors find their damage only while they send their databases.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_returns_to_its_database_if_all_donors_are_damaged() {
+    const DEBT: &str = "debt=2000";
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    put(&members[0], "loan", DEBT).await;
+    // A stop writes the checkpoint, without which a damaged database does not open.
+    members[0].stop().await;
+    members[0].start();
+    for member in &members {
+        get(member, "loan").await;
+    }
+    for (member, text) in members.iter().zip([DEBT, BALANCE, BALANCE]).rev() {
+        flip(&file(member, "member/snap/db"), text).await;
+    }
+    let read = pb::RangeRequest { key: "loan".into(), ..Default::default() };
+    eventually("the finding", async || {
+        members[0].kv().range(read.clone()).await.unwrap_err();
+        members[0].said("found damage").then_some(())
+    })
+    .await;
+    for member in &members[1..] {
+        member.until_said("found damage").await;
+    }
+    has_balance(&members[0]).await;
+    put(&members[0], "other", "with three damaged members").await;
+}
+
 /// The member used to leave as soon as it found the damage, which ended the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {

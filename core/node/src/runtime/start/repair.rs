@@ -28,7 +28,7 @@ pub(crate) async fn open_repaired(
     config: &RuntimeConfig,
     supervision: &Arc<Supervision>,
 ) -> Result<(Booted, Option<Finding>), StartError> {
-    let mut may_vote = true;
+    let (mut may_vote, mut may_resume) = (true, true);
     loop {
         let opened = supervision.journal.change(|journal| start.open(journal, now(&start.layout)));
         let recipient = match opened {
@@ -53,7 +53,13 @@ pub(crate) async fn open_repaired(
             supervision,
             recipient: Arc::new(Mutex::new(recipient)),
         };
-        if repair.run(&hints, config.peers.election, may_vote).await? == Ended::VoteNeeded {
+        let ended = repair.run(&hints, config.peers.election, may_vote, may_resume).await?;
+        if ended == Ended::AllDamaged {
+            may_resume = false;
+            if let Err(error) = supervision.journal.change(|journal| start.resume(journal)) {
+                tracing::warn!(reason = %error, "the repair of the database waits");
+            }
+        } else if ended == Ended::VoteNeeded {
             let pending = supervision.journal.change(|journal| journal.pending().cloned());
             let what = pending.expect("the repair has not ended").what;
             match open_to_vote(start, &what) {
@@ -122,6 +128,7 @@ struct Repair<'a> {
 enum Ended {
     Repaired,
     VoteNeeded,
+    AllDamaged,
 }
 
 /// Reason why a fetch has failed.
@@ -143,6 +150,7 @@ impl Repair<'_> {
         hints: &BTreeSet<String>,
         election_timeout: Duration,
         may_vote: bool,
+        may_resume: bool,
     ) -> Result<Ended, StartError> {
         let (mut search, clock) = (DonorSearch::new(Some(self.identity), election_timeout), Instant::now());
         loop {
@@ -155,6 +163,9 @@ impl Repair<'_> {
             match plan {
                 Plan::Wait(_) if may_vote && search.should_vote(clock.elapsed()) => {
                     return Ok(Ended::VoteNeeded);
+                }
+                Plan::Wait(_) if may_resume && search.should_resume(clock.elapsed()) => {
+                    return Ok(Ended::AllDamaged);
                 }
                 Plan::Wait(_) => {}
                 Plan::NewId => return Err(RepairError::NoDonor.into()),
