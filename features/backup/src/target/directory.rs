@@ -65,8 +65,13 @@ impl Directory {
         let file = self.disk.open(&draft, OpenOptions::create_new())?;
         file.write_all_at(object, 0)?;
         file.sync_all()?;
-        self.disk.rename(&draft, &path)?;
-        self.disk.sync_dir(dir)
+        self.disk.rename(&draft, &path)
+    }
+
+    /// Syncs each directory from that of the object up to the root. A failed attempt, also of another member, may have left
+    /// the object or one of these directories without a sync.
+    fn sync_folders(&self, name: &str) -> io::Result<()> {
+        Path::new(name).ancestors().skip(1).try_for_each(|folder| self.disk.sync_dir(&self.root.join(folder)))
     }
 
     /// Adds the names below `folder`, without its trailing slash, that come after `after`.
@@ -102,7 +107,10 @@ fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 impl Target for Directory {
     fn put(&self, name: &str, object: Bytes) -> Result<()> {
-        self.check_root().and_then(|()| self.write(name, &object)).map_err(self.error("write", name))
+        self.check_root()
+            .and_then(|()| self.write(name, &object))
+            .and_then(|()| self.sync_folders(name))
+            .map_err(self.error("write", name))
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
@@ -139,7 +147,7 @@ impl Target for Directory {
 
 #[cfg(test)]
 mod tests {
-    use stanchion_disk::SimDisk;
+    use stanchion_disk::{Faults, SimDisk};
 
     use super::*;
 
@@ -208,6 +216,22 @@ mod tests {
                 assert!(written.is_err());
                 run(&after).unwrap();
             }
+        }
+    }
+
+    #[test]
+    fn a_put_that_succeeds_after_failed_syncs_is_durable() {
+        let (object, name) = (Bytes::from_static(b"first"), "b/1/x");
+        let target = |disk: SimDisk| Directory::new(Arc::new(disk), Path::new("."), "a");
+        for seed in 0..200 {
+            let disk = SimDisk::new(seed);
+            disk.set_faults(Faults { sync_error: 0.3, ..Faults::default() });
+            assert!((0..1000).any(|_| target(disk.clone()).put(name, object.clone()).is_ok()), "seed {seed}");
+            assert_eq!(
+                target(disk.after_power_cut(seed)).get(name).ok().as_ref(),
+                Some(&object),
+                "seed {seed}"
+            );
         }
     }
 }
