@@ -125,6 +125,6 @@ for name in "$@"; do
     fits "$name" "$host" && send "$host" "install$leaving$replaced" -C "$name" . || failed="$failed $name"
 done
 [ -z "$failed" ] || {
-    echo "deploy: not installed:$failed. Correct the cause above, and run: $0$options$failed" >&2
+    echo "deploy: not complete:$failed. Correct the cause above, and run: $0$options$failed" >&2
     exit 1
 }

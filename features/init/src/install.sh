@@ -106,13 +106,16 @@ for file in backup.*; do
     [ ! -e "$file" ] || cmp -s "$file" "$to/$file" ||
         echo "$to/$file differs from the folder of $name, and stays. Copy it to all folders, or new machines get another secret."
 done
+kept=
 for file in ca.pem peer-ca.pem server.pem peer.pem; do
     key=${file%.pem}-key.pem
     if [ -e $key ] && ! cmp -s $key $to/$key; then
         echo "$to/$file of $name is NOT renewed: it has another key than the folder. Renew it on the machine."
+        kept="$kept $file"
     elif is_in_use $file && ! is_renewal $file && ! echo "$permitted" | grep -qxF $file; then
         echo "$to/$file of $name is NOT renewed: it has other names or authorities than the folder." \
             "If those of the folder are right, run deploy with: --replace $file"
+        kept="$kept $file"
     else
         copy root 644 $file
     fi
@@ -137,3 +140,4 @@ else
     systemctl --no-block restart stanchion
     echo "$name is starting. Its log: journalctl -u stanchion"
 fi
+[ -z "$kept" ] || refuse "$name has all files except:$kept"

@@ -434,7 +434,7 @@ fn the_names_of_a_certificate_change_only_on_request() {
     assert_eq!(installed(), with_balancer);
     // An old copy of the directory lacks the load balancer.
     fs::write(&own, former).unwrap();
-    assert!(site.deploy(&["a"]).unwrap().contains("with: --replace server.pem\n"));
+    assert!(site.deploy(&["a"]).unwrap_err().contains("with: --replace server.pem\n"));
     assert_eq!(installed(), with_balancer);
 }
 
@@ -470,7 +470,7 @@ fn certificates_that_were_changed_on_a_machine_stay() {
     let before = contents();
     init(&site.0, "renew").unwrap();
     // No request installs a certificate for another key.
-    let said = site.deploy(&["--replace", "server.pem"]).unwrap();
+    let said = site.deploy(&["--replace", "server.pem"]).unwrap_err();
     assert_eq!(said.matches("is NOT renewed").count(), 3, "{said}");
     assert!(contents() == before);
     for (machine, name) in [(1, "a"), (2, "b"), (3, "c")] {
