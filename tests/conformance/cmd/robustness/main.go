@@ -36,10 +36,6 @@ func main() {
 			return fmt.Errorf("no scenario is named %s", strings.Join(os.Args[1:], " or "))
 		}
 		runner, err := gotest.NewRunner(j)
-		if errors.Is(err, gotest.ErrNoNetwork) {
-			j.Say("omitted: %v", err)
-			return nil
-		}
 		if err != nil {
 			return err
 		}

@@ -23,9 +23,6 @@ const limit = 10 * time.Minute
 // ErrSkipped means that a test has decided that it does not apply.
 var ErrSkipped = errors.New("skipped")
 
-// ErrNoNetwork means that this process may not create a network.
-var ErrNoNetwork = errors.New("no right to create a network")
-
 // Runner starts tests with Stanchion's programs.
 type Runner struct {
 	judge *harness.Judge
@@ -35,11 +32,11 @@ type Runner struct {
 	namespaces []string
 }
 
-// NewRunner prepares the programs. It returns ErrNoNetwork if the tests cannot run here.
+// NewRunner prepares the programs. It fails if the tests cannot run here.
 func NewRunner(j *harness.Judge) (*Runner, error) {
 	spaces, err := namespaces()
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoNetwork, err)
+		return nil, fmt.Errorf("cannot create a network namespace: %w; run this judge as root, and in a container with --privileged", err)
 	}
 	bin, err := programs(j)
 	return &Runner{judge: j, bin: bin, namespaces: spaces}, err
@@ -111,10 +108,6 @@ func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) erro
 		return fmt.Errorf("no test is named %s", strings.Join(only, " or "))
 	}
 	runner, err := NewRunner(j)
-	if errors.Is(err, ErrNoNetwork) {
-		j.Say("omitted: %v", err)
-		return nil
-	}
 	if err != nil {
 		return err
 	}
