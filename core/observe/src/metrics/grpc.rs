@@ -1,12 +1,10 @@
 //! Metrics of gRPC calls by method, status code and kind of stream.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, Result};
 use stanchion_api::grpc_methods;
-use stanchion_sync::RwLock;
 
 use super::buckets;
 use super::registrar::Registrar;
@@ -84,9 +82,8 @@ pub struct Grpc {
     received: IntCounterVec,
     sent: IntCounterVec,
     seconds: Option<HistogramVec>,
-    /// Handles by request path. They are cached because looking up the label values for each call would hash
-    /// them four times.
-    methods: RwLock<HashMap<String, Arc<Method>>>,
+    /// Handles in the order of `KNOWN`. Looking up the label values for each call would hash them four times.
+    methods: Vec<OnceLock<Arc<Method>>>,
 }
 
 /// Metric handles of one method.
@@ -103,7 +100,7 @@ pub struct Method {
 
 impl fmt::Debug for Grpc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Grpc").field("methods", &self.methods.read().len()).finish_non_exhaustive()
+        f.debug_struct("Grpc").field("methods", &self.methods.len()).finish_non_exhaustive()
     }
 }
 
@@ -154,7 +151,7 @@ impl Grpc {
                 &labels,
             )?,
             seconds: seconds.transpose()?,
-            methods: RwLock::default(),
+            methods: KNOWN.iter().map(|_| OnceLock::new()).collect(),
         };
         for (path, _) in KNOWN.iter().filter(|(path, _)| is_exported_at_start(path)) {
             let _ = families.method(path);
@@ -167,11 +164,11 @@ impl Grpc {
     /// The path must belong to an existing method, because handles are never freed.
     #[must_use]
     pub fn method(&self, path: &str) -> Arc<Method> {
-        if let Some(method) = self.methods.read().get(path) {
-            return method.clone();
+        // The most frequent methods come first.
+        match KNOWN.iter().position(|(known, _)| *known == path) {
+            Some(index) => self.methods[index].get_or_init(|| Arc::new(self.make(path))).clone(),
+            None => Arc::new(self.make(path)),
         }
-        let made = Arc::new(self.make(path));
-        self.methods.write().entry(path.to_owned()).or_insert(made).clone()
     }
 
     fn make(&self, path: &str) -> Method {
