@@ -189,6 +189,7 @@ pub struct Front {
     tracer: OnceLock<Tracer>,
     services: Vec<Arc<dyn HttpService>>,
     reserved: calls::reserved::Reserved,
+    request_counters: calls::admission::RequestCounters,
     diverted: calls::diversion::Diverted,
     stream_ends: tokio::sync::watch::Sender<StreamEnds>,
 }
@@ -243,6 +244,7 @@ impl Front {
                     .collect(),
             ),
             services,
+            request_counters: calls::admission::RequestCounters::default(),
             diverted: calls::diversion::Diverted::default(),
             stream_ends: tokio::sync::watch::Sender::default(),
         })

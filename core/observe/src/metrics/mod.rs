@@ -28,6 +28,7 @@ pub use grpc::{Grpc, Method, code_name};
 pub use mvcc::Mvcc;
 pub use network::Network;
 pub use process::check_descriptors;
+pub use prometheus::IntCounter;
 pub use proxy::Proxy;
 pub use registrar::Family;
 pub use server::{Health, Server};
