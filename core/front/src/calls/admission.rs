@@ -59,6 +59,8 @@ impl CallInfo<'_> {
 pub(crate) struct Call {
     pub(crate) caller: Caller,
     pub(crate) needs_leader: bool,
+    /// Whether the member was a learner at the admission.
+    pub(crate) is_at_learner: bool,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
 }
@@ -156,7 +158,7 @@ impl Front {
             return Err(NO_LEADER);
         }
         self.permit(route.need, &caller).await?;
-        Ok(Call { caller, needs_leader, requester, seen: seen.cloned() })
+        Ok(Call { caller, needs_leader, is_at_learner: standing.is_learner, requester, seen: seen.cloned() })
     }
 
     /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves

@@ -35,7 +35,8 @@ impl Front {
         };
         let (caller, origin) = (call_info.caller.clone(), call_info.requester.origin.clone());
         let admitted = self.admit(call_info, route, kind).await;
-        *line = self.begin_line(audit, facts(route.path, request), &caller, &origin).await?;
+        // Boxed, so that the futures of calls without a record stay small.
+        *line = Box::pin(self.begin_line(audit, facts(route.path, request), &caller, &origin)).await?;
         admitted
     }
 

@@ -72,7 +72,8 @@ where
     }
     let flag = whole[0];
     whole.advance(PREFIX_LEN);
-    let message = match (flag, headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes)) {
+    let compression = if flag == 0 { None } else { headers.get(GRPC_ENCODING) };
+    let message = match (flag, compression.map(HeaderValue::as_bytes)) {
         (0, _) => whole,
         (1, Some(b"gzip")) => unpack(&whole, limit)?,
         (1, None | Some(b"identity")) => {

@@ -31,7 +31,7 @@ pub(crate) async fn range(
     call: Call,
     request: Raw<pb::RangeRequest>,
 ) -> Result<Encoded<pb::RangeResponse>, RpcError> {
-    if !request.message.serializable && front.backend.standing().is_learner {
+    if !request.message.serializable && call.is_at_learner {
         return Err(LEARNER);
     }
     check::range(&request.message)?;
