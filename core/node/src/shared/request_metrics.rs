@@ -176,8 +176,7 @@ impl RequestMetrics {
     }
 
     /// Records a range request. `rows` is `None` if it failed.
-    pub(crate) fn range(&self, request: &pb::RangeRequest, began: Instant, rows: Option<usize>) {
-        let took = began.elapsed();
+    pub(crate) fn range(&self, request: &pb::RangeRequest, took: Duration, rows: Option<usize>) {
         let success = usize::from(rows.is_some());
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.metrics.mvcc.ranges.inc();
@@ -221,11 +220,13 @@ impl Trace {
         Trace { operation, began, steps: [None; 3] }
     }
 
-    /// Records the end of a step. There are at most three.
-    pub(crate) fn step(&mut self, name: &'static str) {
+    /// Records the end of a step, and returns its time. There are at most three.
+    pub(crate) fn step(&mut self, name: &'static str) -> Instant {
+        let now = Instant::now();
         if let Some(free) = self.steps.iter_mut().find(|step| step.is_none()) {
-            *free = Some((name, Instant::now()));
+            *free = Some((name, now));
         }
+        now
     }
 
     /// Logs the steps if the request took longer than 100 ms. `detail` describes it, as pairs of names and

@@ -52,8 +52,8 @@ pub(crate) fn range(
             .as_ref()
             .ok()
             .map(|(result, deferred)| deferred.as_ref().map_or(result.rows.len(), DeferredRows::len));
-        shared.request_metrics.range(&request, began, rows);
-        trace.step("range keys from the store");
+        let ended = trace.step("range keys from the store");
+        shared.request_metrics.range(&request, ended - began, rows);
         let (result, deferred) = read.map_err(|error| read_failed(&shared, error.into()))?;
         shared.access.confirm(identity.as_ref())?;
         let revision = snapshot.revision();
@@ -200,18 +200,19 @@ async fn begin_read(
     if shared.supervision.yields() {
         return Err(refusal::SECOND_CLUSTER);
     }
-    if let Some(barrier) = barrier {
+    let began = if let Some(barrier) = barrier {
         barrier.await?;
         // etcd's name of the step.
-        trace.step("agreement among raft nodes before linearized reading");
-    }
+        trace.step("agreement among raft nodes before linearized reading")
+    } else {
+        Instant::now()
+    };
     if shared.supervision.yields() {
         return Err(refusal::SECOND_CLUSTER);
     }
     if shared.supervision.refuses_keys() {
         return Err(UNTRUSTED);
     }
-    let began = Instant::now();
     // The server may read everything, so a change of users must not fail its reads.
     let identity = if *caller == Caller::Server { None } else { shared.access.identify(caller)? };
     identity.as_ref().map_or(Ok(()), may_read)?;
