@@ -72,8 +72,9 @@ pub(crate) struct RequestCounters([OnceLock<(&'static str, String, IntCounter)>;
 impl RequestCounters {
     fn count(&self, metrics: &Metrics, kind: &'static str, version: &str) {
         // Only valid versions become metric labels, so that clients cannot create arbitrary ones.
+        let version = if version.len() <= 8 { version } else { "unknown" };
         let look_up = || {
-            let known = version.is_empty() || (version.len() <= 8 && Version::parse(version).is_some());
+            let known = version.is_empty() || Version::parse(version).is_some();
             metrics.server.client_requests.with_label_values(&[kind, if known { version } else { "unknown" }])
         };
         for slot in &self.0 {
