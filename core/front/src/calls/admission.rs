@@ -42,6 +42,11 @@ impl CallInfo<'_> {
         self.metadata.get(HAS_LEADER).is_some_and(|value| value == "true")
     }
 
+    /// Whether the client is known to open a stream again after its end. Only etcd's Go client names its version.
+    pub(crate) fn reopens_streams(&self) -> bool {
+        self.metadata.contains_key(CLIENT_API_VERSION)
+    }
+
     /// Prepares the call for another server, which decides on its admission.
     pub(crate) fn forwarded(&self, path: &'static str, request: &Bytes) -> ForwardedCall {
         ForwardedCall {

@@ -55,6 +55,8 @@ struct Counted {
     /// Traffic that the table of flows lacks.
     usage: Usage,
     is_unary: bool,
+    /// A stream that ends when the member is blocked, because its client then continues elsewhere.
+    can_move: bool,
     code: Code,
     /// Whether it lacked a permission. Locks and elections report this to the client with the code `Unknown`.
     is_denied: bool,
@@ -80,6 +82,7 @@ impl Counted {
             subject,
             usage: Usage { requests: 1, ..Usage::default() },
             is_unary: false,
+            can_move: false,
             code: Code::Cancelled,
             is_denied: false,
             line: None,
@@ -309,6 +312,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
+    counted.can_move = call_info.reopens_streams();
     let received = Received {
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },
@@ -335,9 +339,9 @@ fn answers(
         Ok(answers) => {
             let mut ends = counted.front.stream_ends.subscribe();
             let running = StreamEnds { is_stopping: false, ..*ends.borrow() };
-            let has_ended = move |now: &StreamEnds| {
-                route.is_endless && (now.is_stopping || *now != running && route.concerns_cluster())
-            };
+            let can_move = counted.can_move;
+            let has_ended =
+                move |now: &StreamEnds| route.is_endless && (now.is_stopping || *now != running && can_move);
             // Without this adapter, a poll may return before it has stored the waker.
             let stopped = unconstrained(async move {
                 // The sender exists as long as the call.

@@ -48,7 +48,16 @@ impl Recipient {
         let cluster = members_of_log(&snapshots, &mark, &entries, recovery.hard_state.commit);
         let others = cluster.members().filter(|member| member.id != identity.member_id);
         let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
-        Ok(Recipient { start: start.clone(), identity, wal, snapshots, base: mark.index, cluster, peer_urls, keep: None })
+        Ok(Recipient {
+            start: start.clone(),
+            identity,
+            wal,
+            snapshots,
+            base: mark.index,
+            cluster,
+            peer_urls,
+            keep: None,
+        })
     }
 
     /// Whether the cluster can repair this member. A new member may not know its cluster yet.
