@@ -15,6 +15,8 @@ type Reaction struct {
 	Cause string
 	// BlamesLinks is false if the member blames its disk.
 	BlamesLinks bool
+	// Transferee is the hexadecimal id of the member that a handover has chosen.
+	Transferee string
 }
 
 // handovers has these reasons for a handover, and whether they are about links.
@@ -25,18 +27,24 @@ func (m *Member) Reactions() (all []Reaction, err error) {
 	log, err := os.ReadFile(m.Dir + ".log")
 	for text := range bytes.Lines(log) {
 		var line struct {
-			TS                 time.Time
-			Msg, Cause, Reason string
+			TS                             time.Time
+			Msg, Cause, Reason, Transferee string
 		}
 		// A panic is no JSON, and a kill can cut a line short.
 		if json.Unmarshal(text, &line) != nil {
 			continue
 		}
 		if line.Msg == "this member is sick, and the others serve" {
-			all = append(all, Reaction{line.TS, line.Cause, line.Cause == "cut-off"})
+			all = append(all, Reaction{line.TS, line.Cause, line.Cause == "cut-off", ""})
 		} else if blamesLinks, isListed := handovers[line.Reason]; isListed {
-			all = append(all, Reaction{line.TS, line.Reason, blamesLinks})
+			all = append(all, Reaction{line.TS, line.Reason, blamesLinks, line.Transferee})
 		}
 	}
 	return all, err
+}
+
+// HasLedAs returns whether the member has won an election with this hexadecimal id. etcd logs the same words.
+func (m *Member) HasLedAs(id string) (bool, error) {
+	log, err := os.ReadFile(m.Dir + ".log")
+	return bytes.Contains(log, []byte("raft.node: "+id+" elected leader "+id)), err
 }

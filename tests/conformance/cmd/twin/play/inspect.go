@@ -46,6 +46,12 @@ func (p *play) noteReactions() {
 			// Clocks jump by whole hours.
 			since := line.Time.Sub(*p.began.Load())
 			reaction := record.Reaction{Member: m.Name, Cause: line.Cause, Time: since - since.Round(time.Hour), BlamesLinks: line.BlamesLinks}
+			for _, other := range p.machines {
+				hasLed, err := other.HasLedAs(line.Transferee)
+				if must("the log of "+other.Name, err); hasLed {
+					reaction.Successor = other.Name
+				}
+			}
 			p.note(func(r *record.Record) { r.Reactions = append(r.Reactions, reaction) })
 		}
 	}

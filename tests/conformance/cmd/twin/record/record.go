@@ -123,6 +123,8 @@ type Reaction struct {
 	Time          time.Duration
 	// BlamesLinks is false if the member blames its disk.
 	BlamesLinks bool
+	// Successor is the member that has got the leadership, if any.
+	Successor string
 }
 
 // Inspection is what Stanchion has said about itself at one time.

@@ -71,6 +71,25 @@ var Intended = []Difference{
 			return anyMoment(f.Widen(notice, 0), t.dependsOnLateStop)
 		},
 	},
+	{
+		"Calls wait if a sick leader's successor fails.",
+		"In etcd, that member still follows.",
+		func(t Twins, f Finding) bool {
+			return f.Call.Outcome != record.Refused && slices.ContainsFunc(t.Ours.Faults, func(fault record.Fault) bool {
+				return t.hitsSuccessor(fault) && moment(fault.From).Widen(nearby, failover).Covers(f.Span) && f.To > fault.From
+			})
+		},
+	},
+}
+
+// failover is the time in which all members serve again after a fault of the leader, with the calls that have waited.
+const failover = 8 * time.Second
+
+// hitsSuccessor returns whether a fault begins at a member that a sick leader has chosen before it could know of that fault.
+func (t Twins) hitsSuccessor(f record.Fault) bool {
+	return f.Kind.Silences() && slices.ContainsFunc(t.Ours.Reactions, func(r record.Reaction) bool {
+		return isIn(r.Successor, f.At) && r.Time < f.From+2*time.Second
+	})
 }
 
 // dependsOnLateStop returns whether a member that has stopped still runs in etcd's twin, while no majority is undisturbed.

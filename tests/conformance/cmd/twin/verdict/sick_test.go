@@ -107,3 +107,27 @@ func TestAReactionNeedsAnEarlierFaultOfItsKindAtItsMember(t *testing.T) {
 		require.Equal(t, c.hasCause, both.broken(false) == nil, c)
 	}
 }
+
+func TestOnlyTheFailoverOfASuccessorIsIntended(t *testing.T) {
+	for _, c := range []struct {
+		event      string
+		from, to   float64
+		outcome    record.Outcome
+		isIntended bool
+	}{
+		{"pause@c:8s-19s", 8, 10, record.Succeeded, true},
+		{"cut@bc:8s-19s", 8, 13, record.TimedOut, true},
+		{"cut@bc:8s-19s", 13, 18, record.TimedOut, false},
+		{"cut@bc:2s-19s", 4, 9, record.TimedOut, false},
+		{"pause@c:8s-19s", 5, 7, record.Succeeded, false},
+		{"pause@c:8s-19s", 8, 9, record.Refused, false},
+		{"pause@b:8s-19s", 8, 10, record.Succeeded, false},
+		{"clock-ahead@c:8s-19s", 8, 10, record.Succeeded, false},
+	} {
+		both := twins(t, "slow-disk@a:2s-19s "+c.event)
+		both.Ours.Reactions = []record.Reaction{{Member: "a", Time: 4 * time.Second, Successor: "c"}}
+		both.Ours.Calls = []record.Call{call(record.Write, "b", c.from, c.to, c.outcome)}
+		both.Etcd.Calls = calls(record.Write, "b", record.Succeeded)
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
+}
