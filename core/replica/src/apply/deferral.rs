@@ -11,6 +11,8 @@ use super::kv::{decode, header};
 pub struct Deferral {
     /// Size of the pairs that further ranges may copy, in bytes.
     pub(super) bytes_left: usize,
+    /// No client gets the response from this member, so the ranges of a write read no rows.
+    pub(super) only_counts: bool,
     /// The rows of the ranges that were too large, in the order of the response. In it, each of these ranges has one empty
     /// pair. A stored pair always has a key.
     pub rows: Vec<DeferredRows>,
@@ -20,7 +22,7 @@ impl Deferral {
     /// Creates a limit of `bytes` for all ranges together.
     #[must_use]
     pub fn beyond(bytes: usize) -> Deferral {
-        Deferral { bytes_left: bytes, rows: Vec::new() }
+        Deferral { bytes_left: bytes, only_counts: false, rows: Vec::new() }
     }
 
     /// Decodes the result of a range into a response.

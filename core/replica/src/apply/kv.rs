@@ -71,7 +71,9 @@ pub(super) fn range(
     deferral: &mut Deferral,
 ) -> Result<pb::RangeResponse, Failure> {
     let range = KeyRange::from_request(&request.key, &request.range_end);
-    let read = txn.range_within(range, &range_options(request)?, deferral.bytes_left)?;
+    let mut options = range_options(request)?;
+    options.count_only |= deferral.only_counts;
+    let read = txn.range_within(range, &options, deferral.bytes_left)?;
     deferral.response(txn.revision(), read)
 }
 

@@ -37,7 +37,7 @@ pub use kv::range_options;
 pub use txn::{ReadFailure, fails, read_txn};
 
 use crate::member::lease_hash;
-use crate::membership::{Change, Cluster};
+use crate::membership::{Change, Cluster, RequestIds};
 use auth::AuthRequest;
 use error::Failure;
 pub(crate) use error::Undecodable;
@@ -75,6 +75,8 @@ pub struct Applier {
     /// See [`Digest::leases`](crate::member::Digest::leases).
     lease_sum: u64,
     deferral: Deferral,
+    /// See [`skip_foreign_ranges`](Self::skip_foreign_ranges).
+    responder: Option<u64>,
 }
 
 /// Alarm for a database above its quota.
@@ -351,6 +353,8 @@ impl Applier {
             Request::Txn(request) => {
                 // A failed transaction may have left rows.
                 self.deferral.rows.clear();
+                self.deferral.only_counts =
+                    self.responder.is_some_and(|own| RequestIds::is_foreign(effect.id, own));
                 Reply::Txn(txn::txn(&mut txn, &self.lessor, request, &mut self.deferral)?)
             }
             Request::Compaction(request) => {
@@ -402,6 +406,11 @@ impl Applier {
     /// are deferred. At first there is no limit.
     pub fn limit_ranges(&mut self, bytes: usize) {
         self.deferral.bytes_left = bytes;
+    }
+
+    /// From now on, the ranges in a transaction return no pairs if a member other than `member_id` has proposed it.
+    pub fn skip_foreign_ranges(&mut self, member_id: u64) {
+        self.responder = Some(member_id);
     }
 
     /// Attaches new keys to their leases and detaches deleted ones.

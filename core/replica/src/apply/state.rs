@@ -49,6 +49,7 @@ impl Applier {
             settings_changed: 0,
             lease_sum,
             deferral: super::Deferral::beyond(usize::MAX),
+            responder: None,
             config,
             store,
         })

@@ -108,6 +108,28 @@ fn an_entry_takes_effect_once() {
 }
 
 #[test]
+fn only_the_proposer_reads_the_ranges_of_a_transaction() {
+    let txn = |value: &str, revision: i64| {
+        let get = pb::RangeRequest { key: "a".into(), revision, ..Default::default() };
+        let success = vec![op(Op::RequestPut(put("a", value))), op(Op::RequestRange(get))];
+        pb::TxnRequest { success, ..Default::default() }
+    };
+    // The ids of these requests begin with 16 zeros, which are the last bits of their member's id.
+    for (member_id, pairs) in [(0x7_0000, 1), (0x7_0001, 0)] {
+        let mut world = World::new();
+        world.applier.skip_foreign_ranges(member_id);
+        let result = world.apply(RequestKind::Txn, &txn("1", 0)).result;
+        let Ok(Reply::Txn(response)) = &result else { panic!("{result:?}") };
+        let Some(pb::response_op::Response::ResponseRange(range)) = &response.responses[1].response else {
+            panic!("{response:?}")
+        };
+        assert_eq!(range.kvs.len(), pairs);
+        assert!(world.apply(RequestKind::Txn, &txn("2", 99)).result.is_err(), "a future revision");
+        assert_eq!(world.get("a").as_deref(), Some("1"));
+    }
+}
+
+#[test]
 fn refused_entries_still_count() {
     let mut world = World::new();
     let refused = world.apply(RequestKind::LeaseRevoke, &pb::LeaseRevokeRequest { id: 4 });

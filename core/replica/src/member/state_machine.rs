@@ -136,6 +136,11 @@ impl StateMachine {
         self.applier.limit_ranges(bytes);
     }
 
+    /// See [`Applier::skip_foreign_ranges`]. Call this before each batch, because a snapshot replaces the applier.
+    pub fn skip_foreign_ranges(&mut self) {
+        self.applier.skip_foreign_ranges(self.member_id);
+    }
+
     /// Applies a membership change. A refused change becomes a change of node 0 for raft. An unreadable one
     /// is fatal, as in etcd.
     fn apply_conf_entry(&mut self, entry: &Entry) -> Result<(ConfChange, Option<Effect>), Fatal> {

@@ -59,6 +59,11 @@ impl RequestIds {
         Self { prefix: member_id << 48, suffix: unix_millis << 8 & Self::SUFFIX_MASK }
     }
 
+    /// Whether no generator of this member can have returned `id`.
+    pub(crate) fn is_foreign(id: u64, member_id: u64) -> bool {
+        (id & !Self::SUFFIX_MASK) != (member_id << 48)
+    }
+
     /// Next id, never 0.
     pub fn next_id(&mut self) -> u64 {
         loop {
