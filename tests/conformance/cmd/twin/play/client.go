@@ -89,6 +89,12 @@ func (c *client) doWithin(limit time.Duration, name string, request func(context
 	})
 }
 
+// awaitEvent records the wait for the event of a write that has just succeeded. `sent` is the start of that write.
+func (c *client) awaitEvent(limit time.Duration, name string, sent time.Time, await func(context.Context) error) {
+	call := record.Call{Client: c.name, Name: name, At: c.at, WriteTime: time.Since(sent)}
+	_ = c.play.measure(c.play.working, call, limit, await)
+}
+
 // mustLast records a state that must last all day. Call `end` if it ends.
 func (c *client) mustLast(name string) (end func(error)) {
 	var once sync.Once

@@ -62,6 +62,7 @@ func kubernetes(c *client) {
 	for range 3 {
 		p.every(400*time.Millisecond, func() {
 			key, value, revision := fmt.Sprint(prefix, "new/", rand.IntN(objects)), filler(2*kB), int64(0)
+			sent := time.Now()
 			c.do("update", func(ctx context.Context) error {
 				got, err := c.Get(ctx, key)
 				if err != nil {
@@ -76,7 +77,7 @@ func kubernetes(c *client) {
 				return err
 			})
 			if revision > 0 {
-				c.do("event", func(ctx context.Context) error { return events.await(ctx, revision) })
+				c.awaitEvent(timeout, "event", sent, func(ctx context.Context) error { return events.await(ctx, revision) })
 			}
 		})
 	}
@@ -186,9 +187,10 @@ func large(c *client) {
 	}
 	writer := c.play.newClient("large-writer", c.at, day.Fast)
 	c.play.everyFrom(rush-time.Second, 6*time.Second, func() {
+		sent := time.Now()
 		if revision := writer.put("put", key, filler(MB)); revision > 0 {
 			c.play.tasks.Go(func() {
-				c.doWithin(listTimeout, "events", func(ctx context.Context) (err error) {
+				c.awaitEvent(listTimeout, "events", sent, func(ctx context.Context) (err error) {
 					for _, w := range watchers {
 						err = errors.Join(err, w.await(ctx, revision))
 					}

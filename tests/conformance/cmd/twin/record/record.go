@@ -57,6 +57,8 @@ type Call struct {
 	// Lasting: the call stands for a state that must last all day, such as an open connection. Its span is the moment
 	// at which that state has ended.
 	Lasting bool
+	// WriteTime is the duration of the write whose event the call awaits.
+	WriteTime time.Duration
 }
 
 // Names of clients and calls that the verdicts refer to.

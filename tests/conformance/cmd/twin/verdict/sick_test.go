@@ -131,3 +131,18 @@ func TestOnlyTheFailoverOfASuccessorIsIntended(t *testing.T) {
 		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
 	}
 }
+
+func TestAnEventIsNotLateBecauseItsWriteWasForwarded(t *testing.T) {
+	const quick, slow = 10 * time.Millisecond, 600 * time.Millisecond
+	for _, c := range []struct {
+		ourWrite, etcdsWrite time.Duration
+		wait                 float64
+		isLate               bool
+	}{{quick, slow, 0.6, false}, {quick, slow, 2, true}, {slow, slow, 0.6, true}, {slow, quick, 0.4, false}} {
+		ours, etcds := call("event", "a", 10, 10+c.wait, record.Succeeded), call("event", "a", 10, 10, record.Succeeded)
+		ours.WriteTime, etcds.WriteTime = c.ourWrite, c.etcdsWrite
+		both := twins(t, "slow-disk@a:2s-19s")
+		both.Ours.Calls, both.Etcd.Calls = []record.Call{ours}, []record.Call{etcds}
+		require.Equal(t, c.isLate, both.broken(true) != nil, c)
+	}
+}

@@ -30,7 +30,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		series[call.Series()] = append(series[call.Series()], call)
 	}
 	for _, call := range t.Ours.Calls {
-		slowest, isServed := slowestOf(series[call.Series()], t.surroundings(call))
+		slowest, isServed := slowestOf(series[call.Series()], t.surroundings(call), call.WriteTime)
 		if !isServed {
 			continue
 		}
@@ -80,7 +80,9 @@ func (t Twins) surroundings(call record.Call) record.Span {
 }
 
 // slowestOf returns the longest time of the calls in a period. It returns false if there are none, or if one has failed.
-func slowestOf(calls []record.Call, period record.Span) (slowest time.Duration, isServed bool) {
+//
+// An event is not late because its write was acknowledged early. So the time by which a write has exceeded `writeTime` counts too.
+func slowestOf(calls []record.Call, period record.Span, writeTime time.Duration) (slowest time.Duration, isServed bool) {
 	for _, call := range calls {
 		// The end of the day has cut this call short before it could be called slow.
 		if !call.Overlaps(period) || call.Outcome == record.Unfinished && call.From > day.Length-grace {
@@ -89,7 +91,7 @@ func slowestOf(calls []record.Call, period record.Span) (slowest time.Duration, 
 		if call.Outcome != record.Succeeded {
 			return 0, false
 		}
-		slowest, isServed = max(slowest, call.Length()), true
+		slowest, isServed = max(slowest, call.Length()+max(0, call.WriteTime-writeTime)), true
 	}
 	return slowest, isServed
 }
