@@ -479,7 +479,8 @@ fn admission(answers: &Answers, own: &Descriptor) -> Vec<Wait> {
         let missing = members.filter(|member| !member.is_learner && !runs(member));
         let missing: Vec<String> = missing.map(called).collect();
         let reason = format!(
-            "only a majority of the cluster can add it, and these voters do not run: {}. If they are lost, restore a backup",
+            "only a majority of the cluster can add it, and these voters do not run: {}. If they are lost, see \
+             'No quorum' in docs/troubleshooting.md",
             missing.join(", ")
         );
         return vec![Wait::new(&own.name, reason)];

@@ -161,7 +161,8 @@ fn a_newcomer_says_why_it_is_not_added() {
         decide(3, &moved, vec![cluster.descriptor(1)]).contains("the member at http://h3:2380 has this name")
     );
     cluster.lagging = vec![1];
-    assert!(decide(3, &long, vec![cluster.descriptor(1)]).contains("these voters do not run: m2, m3"));
+    let reason = decide(3, &long, vec![cluster.descriptor(1)]);
+    assert!(reason.contains("these voters do not run: m2, m3") && reason.contains("No quorum"), "{reason}");
 }
 
 fn member(id: u64, n: u64, is_learner: bool) -> Member {
