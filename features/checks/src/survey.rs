@@ -162,6 +162,23 @@ impl Cluster {
             || self.members.iter().filter_map(Seen::metrics).filter_map(connections).any(|count| count > 0.0)
     }
 
+    /// Returns the ids of two voters that serve and have no connection to each other, as after a swap of their volumes.
+    pub fn unconnected_voters(&self) -> Option<[u64; 2]> {
+        let serving = self.answers().filter(|(seen, answer)| {
+            !seen.member.is_learner && answer.status.leader != 0 && seen.sickness().is_none()
+        });
+        let voters: Vec<&Seen> = serving.map(|(seen, _)| seen).collect();
+        let lacks = |from: &Seen, to: &Seen| {
+            let id = format!("{:x}", to.member.id);
+            let count = from.metrics().and_then(|it| it.sum("etcd_network_active_peers", ("Remote", &id)));
+            count.is_some_and(|count| count < 1.0)
+        };
+        voters.iter().find_map(|&a| {
+            let b = voters.iter().find(|&&b| a.member.id < b.member.id && lacks(a, b) && lacks(b, a))?;
+            Some([a.member.id, b.member.id])
+        })
+    }
+
     /// Returns the members and endpoints at which a second cluster runs.
     pub fn second_cluster(&self) -> Vec<String> {
         let is_other = |reason: &Silence| matches!(reason, Silence::Forked | Silence::OtherCluster(_));

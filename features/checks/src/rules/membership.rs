@@ -58,6 +58,12 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             connection::SECOND_CLUSTER,
         ));
     }
+    findings.extend(cluster.unconnected_voters().map(|ids| {
+        let fact = format!("{} have no connection to each other", cluster.names(&ids));
+        let remedy =
+            "check that each has its own data directory, and answers at its peer URL in `member list`";
+        Finding::new(Severity::Warning, "cut-link", cluster.name(ids[0]), fact, remedy)
+    }));
     findings.extend(voters(cluster));
     findings.extend(versions(cluster));
     findings.extend(ignored_members(cluster));

@@ -147,6 +147,14 @@ fn a_damaged_member_is_not_replaced_while_members_differ() {
 }
 
 #[test]
+fn voters_with_swapped_volumes_are_named() {
+    expect(Severity::Warning, "cut-link", "m2 and m3 have no connection", |cluster| {
+        measure(cluster, 1, "etcd_network_active_peers{Remote=\"1\"} 1\n");
+        measure(cluster, 2, "etcd_network_active_peers{Remote=\"1\"} 1\n");
+    });
+}
+
+#[test]
 fn a_bad_disk_or_link_is_named_with_its_member() {
     use stanchion_member::condition::{Sickness, sickness_text};
     expect(Severity::Warning, "sick", "m2: the member syncs its log much more slowly", |cluster| {

@@ -92,6 +92,9 @@ struct Report {
     not_reached: Vec<String>,
     /// Voting members with a full disk.
     full_disks: Vec<String>,
+    /// Two voting members without a connection to each other. They count as one.
+    #[serde(skip)]
+    unconnected: Option<String>,
     #[serde(skip)]
     has_quorum: bool,
     /// The cluster refuses all keys in favour of a second one.
@@ -194,6 +197,8 @@ impl Report {
                 && damage.iter().all(|it| it.is_repaired || it.member != line.name)
         };
         let sound = names(&|line| !fails(line) && line.space != FreeSpace::Full && is_sound(line)).len();
+        let unconnected = cluster.unconnected_voters().map(|ids| cluster.names(&ids));
+        let sound = sound.saturating_sub(usize::from(unconnected.is_some()));
         let alarms = cluster.alarms();
         let yields = cluster.answers().any(|(_, answer)| answer.condition().yields);
         let not_reached =
@@ -213,6 +218,7 @@ impl Report {
             failed: names(&fails),
             not_reached,
             full_disks: names(&|line| line.space == FreeSpace::Full),
+            unconnected,
             has_quorum,
             yields,
             second_cluster: cluster.second_cluster(),
@@ -240,6 +246,8 @@ impl Report {
             details.push(format!("all {} voting members answer", self.voters));
         }
         details.extend(self.disks());
+        details
+            .extend(self.unconnected.iter().map(|names| format!("{names} have no connection to each other")));
         let sick = self.members.iter().filter_map(|line| Some((&line.name, line.sickness?)));
         details.extend(sick.map(|(name, sickness)| format!("{name} {}", sickness_fact(sickness))));
         details.join("; ")
@@ -429,6 +437,17 @@ mod tests {
             let report = Report::new(&cluster, has_quorum);
             assert!(report.verdict().starts_with(words), "{}", report.verdict());
             assert_eq!(report.accepts_writes, has_quorum);
+        }
+    }
+
+    #[test]
+    fn voters_with_swapped_volumes_are_not_safe() {
+        let mut cluster = cluster(&[Some(1); 3], "");
+        for (at, words) in [(1, "SAFE: "), (2, "AT RISK: ")] {
+            cluster.members[at].answer.as_mut().unwrap().metrics =
+                Ok(Metrics::parse("etcd_network_active_peers{Remote=\"1\"} 1\n"));
+            let verdict = Report::new(&cluster, true).verdict();
+            assert!(verdict.starts_with(words), "{verdict}");
         }
     }
 
