@@ -276,11 +276,14 @@ pub(crate) struct Spare {
     branches: Vec<Vec<Inode>>,
     /// Total capacity of the kept lists, in elements.
     room: usize,
+    /// Number of the lists of branches and of leaves that were taken and not given back.
+    lent: [usize; 2],
 }
 
 impl Spare {
     /// Returns an empty list with capacity for `len` elements.
     pub(crate) fn take(&mut self, is_leaf: bool, len: usize) -> Vec<Inode> {
+        self.lent[usize::from(is_leaf)] += 1;
         let Some(mut list) = self.lists(is_leaf).pop() else { return Vec::with_capacity(len) };
         self.room -= list.capacity();
         list.reserve(len);
@@ -289,6 +292,9 @@ impl Spare {
 
     /// Keeps a list for reuse, unless it is long, as after a bulk load, or many lists are already kept.
     pub(crate) fn give(&mut self, is_leaf: bool, mut list: Vec<Inode>) {
+        // Some nodes allocate their list themselves. Each small commit would otherwise add one.
+        let Some(lent) = self.lent[usize::from(is_leaf)].checked_sub(1) else { return };
+        self.lent[usize::from(is_leaf)] = lent;
         let room = self.room + list.capacity();
         if list.capacity() <= KEPT_ROOM && room * size_of::<Inode>() <= KEPT {
             list.clear();
@@ -337,9 +343,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn small_commits_do_not_pile_up_spare_lists() {
+        let mut spare = Spare::default();
+        for _ in 0..100 {
+            let taken = spare.take(true, 9);
+            spare.give(true, Vec::with_capacity(9));
+            spare.give(true, taken);
+        }
+        assert_eq!(spare.leaves.len(), 1);
+    }
+
+    #[test]
     fn spare_lists_come_back_empty_and_are_bounded() {
         let inode = Inode::branch(Span::default(), 7);
-        let mut spare = Spare::default();
+        let mut spare = Spare { lent: [usize::MAX / 2; 2], ..Spare::default() };
         spare.give(true, vec![inode; 5]);
         spare.give(false, vec![inode; KEPT_ROOM + 1]);
         assert_eq!((spare.leaves.len(), spare.branches.len(), spare.room), (1, 0, 5));
