@@ -19,6 +19,8 @@ pub(crate) struct Diverted {
     /// 0 = none.
     substitute: AtomicU64,
     is_blocked: AtomicBool,
+    /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
+    is_enabled: AtomicBool,
     blocking: Notify,
     changed: Notify,
 }
@@ -69,6 +71,9 @@ impl Diverted {
 
     /// Resolves when a unary call of this method must stop waiting.
     pub(crate) async fn interruption(&self, route: Route) {
+        if !self.is_enabled.load(Ordering::Relaxed) {
+            return pending().await;
+        }
         self.blocking.notified().await;
         // A waiter that leaves deletes its key. Here, that could happen after its client has got the lock elsewhere.
         if !route.concerns_cluster() || route.queues() {
@@ -86,6 +91,7 @@ impl Front {
     /// Applies each change of the member's diversion.
     pub(crate) async fn follow_diversion(&self) -> Infallible {
         let Some(mut conditions) = self.backend.conditions() else { return pending().await };
+        self.diverted.is_enabled.store(true, Ordering::Relaxed);
         loop {
             let Diversion { substitute, is_blocked } =
                 conditions.borrow_and_update().diversion.unwrap_or_default();
