@@ -72,14 +72,26 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"Calls wait if a sick leader's successor fails.",
-		"In etcd, that member still follows.",
+		"Calls wait while a sick leader hands over, or if its successor fails.",
+		"etcd keeps that leader.",
 		func(t Twins, f Finding) bool {
+			if t.awaitsHandover(f.Call) {
+				return true
+			}
 			return f.Call.Outcome != record.Refused && slices.ContainsFunc(t.Ours.Faults, func(fault record.Fault) bool {
 				return t.hitsSuccessor(fault) && moment(fault.From).Widen(nearby, failover).Covers(f.Span) && f.To > fault.From
 			})
 		},
 	},
+}
+
+// awaitsHandover returns whether a call has succeeded, and has only waited for the handover of a sick leader.
+func (t Twins) awaitsHandover(c record.Call) bool {
+	// The successor catches up, gets the order, wins the votes and commits its first entry. The call needs two more rounds.
+	limit := 6*(t.Day.RoundTrip+t.Day.Sync) + grace
+	return c.Outcome == record.Succeeded && c.Length() <= limit && slices.ContainsFunc(t.Ours.Reactions, func(r record.Reaction) bool {
+		return r.Successor != "" && moment(r.Time).Widen(0, limit).Overlaps(c.Span)
+	})
 }
 
 // failover is the time in which all members serve again after a fault of the leader, with the calls that have waited.

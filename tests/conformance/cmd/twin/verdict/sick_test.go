@@ -108,13 +108,17 @@ func TestAReactionNeedsAnEarlierFaultOfItsKindAtItsMember(t *testing.T) {
 	}
 }
 
-func TestOnlyTheFailoverOfASuccessorIsIntended(t *testing.T) {
+func TestOnlyAHandoverAndTheFailoverOfItsSuccessorAreIntended(t *testing.T) {
 	for _, c := range []struct {
 		event      string
 		from, to   float64
 		outcome    record.Outcome
 		isIntended bool
 	}{
+		{"rtt=200ms", 4, 5.5, record.Succeeded, true},
+		{"rtt=200ms", 4, 6, record.Succeeded, false},
+		{"rtt=200ms", 6, 7.5, record.Succeeded, false},
+		{"rtt=2ms", 4, 5.5, record.Succeeded, false},
 		{"pause@c:8s-19s", 8, 10, record.Succeeded, true},
 		{"cut@bc:8s-19s", 8, 13, record.TimedOut, true},
 		{"cut@bc:8s-19s", 13, 18, record.TimedOut, false},
