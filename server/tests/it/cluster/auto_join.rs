@@ -470,10 +470,9 @@ async fn a_covered_member_adds_no_segment_to_the_log_of_the_volume() {
     let mut member = alone(dir.path());
     let data = flag(&member, "data-dir");
     let mount = |name: &str| mount(Path::new(&data), name);
-    mount("volume");
-    member.start();
     put(&member, "k", "v").await;
     member.stop().await;
+    fs::rename(&data, dir.path().join("volume")).unwrap();
     mount("mount-point");
     member.start();
     put(&member, "k", "covered").await;
