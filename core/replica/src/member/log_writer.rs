@@ -178,8 +178,11 @@ impl LogWriter {
         self.save_snapshot(&truncation.snapshot)?;
         self.wal.release_to(truncation.keep_from)?;
         if self.retention.segments > 0 {
-            let segments = stanchion_wal::purge(&*self.disk, self.wal.dir(), self.retention.segments)?;
-            removed.extend(segments.iter().map(ToString::to_string));
+            match stanchion_wal::purge(&*self.disk, self.wal.dir(), self.retention.segments) {
+                // Somebody has deleted the segments. That is reported as damage, and the majority may need this member.
+                Err(stanchion_wal::Error::NotALog { .. }) => {}
+                segments => removed.extend(segments?.iter().map(ToString::to_string)),
+            }
         }
         if self.retention.snapshots > 0 {
             removed.extend(self.snapshots.purge(self.retention.snapshots)?);

@@ -232,6 +232,21 @@ async fn deleted_files_are_damage_except_for_the_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_log_is_deleted_keeps_the_quorum_through_its_snapshots() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("snapshot-count", "5")])).await;
+    members[0].stop().await;
+    std::fs::remove_file(first_segment(&members[2])).unwrap();
+    let snapshots = || members[2].lines(&["saved snapshot to disk"]);
+    let before = snapshots();
+    eventually("two more snapshots", async || {
+        put(&members[1], "other", "without a log").await;
+        (snapshots() >= before + 2).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forced_start_rebuilds_a_damaged_database_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three(dir.path())).await;
