@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use stanchion_api::raft_request::RequestKind;
 use stanchion_mvcc::{Applied, CheckpointExtent};
-use stanchion_raft::{ConfChangeType, Entry, Role, Snapshot};
+use stanchion_raft::{ConfChangeType, Entry, Message, MessageType, Role, Snapshot};
 use stanchion_replica::apply::{Effect, Reply};
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Leadership, Truncation};
 use stanchion_replica::snapshot::is_damaged;
@@ -120,6 +120,7 @@ impl World {
         node.commit_index = committed;
         self.note_running(slot, node);
         for message in outputs.messages {
+            check_vote(node, &message)?;
             self.send(slot, node, message);
         }
         for message in outputs.snapshots {
@@ -503,4 +504,15 @@ fn published(events: &Arc<[stanchion_watch::Event]>) -> Arc<[stanchion_watch::Ev
         return events.iter().filter(|event| event.kind == EventKind::Put).cloned().collect();
     }
     events.clone()
+}
+
+/// Checks that the hard state has a vote that the member grants. Its loss leads to two leaders only in rare runs.
+fn check_vote(node: &Node, message: &Message) -> Result<(), Trouble> {
+    if message.msg_type == MessageType::VoteResp && !message.reject {
+        let state = node.consensus.status().hard_state;
+        if state.term == message.term && state.vote != message.to {
+            return Err(Trouble::Broken(format!("member {:x} grants a vote that {state:?} lacks", node.id)));
+        }
+    }
+    Ok(())
 }
