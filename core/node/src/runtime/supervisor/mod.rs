@@ -77,7 +77,7 @@ pub(crate) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>) -> JoinSet<()>
 /// The end of a job or of a probe.
 enum Ended {
     Job(Duty, Outcome),
-    Probe(String, Option<PeerReport>),
+    Probe(String, Box<Option<PeerReport>>),
 }
 
 struct Driver {
@@ -150,7 +150,7 @@ impl Driver {
                 let asker = member.peers.asker().within(member.config.request_timeout);
                 self.running.spawn(async move {
                     let report = probe(&asker, &url).await;
-                    Ended::Probe(url, report)
+                    Ended::Probe(url, Box::new(report))
                 });
             }
             Action::TransferLeader(to) => member.proposer.send(ToRaft::TransferLeader(to)),
@@ -183,6 +183,6 @@ fn observe(supervisor: &mut Supervisor, now: Duration, local: &Local, ended: Opt
     match ended {
         None => supervisor.handle_tick(now, local),
         Some(Ended::Job(duty, outcome)) => supervisor.handle_outcome(now, local, duty, outcome),
-        Some(Ended::Probe(url, report)) => supervisor.handle_report(now, local, &url, report),
+        Some(Ended::Probe(url, report)) => supervisor.handle_report(now, local, &url, *report),
     }
 }
