@@ -202,7 +202,7 @@ impl<'a> Changes<'a> {
         let plan = plan.map_err(|error| match error {
             ReplacementError::NameTaken { id, .. } => format!(
                 "it is refused: the running member {id:x} has this name. Give the new process another name, or stop one such \
-                 member at a time until its successor votes"
+                 member at a time until its successor votes, and only while `stanchion ctl status` at that member says SAFE"
             ),
             error => format!("it is refused: {error}"),
         });
