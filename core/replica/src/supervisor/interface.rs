@@ -41,6 +41,8 @@ pub struct Local {
     pub has_full_buffer: bool,
     /// Bytes that the member has sent to its peers since its start.
     pub sent_bytes: u64,
+    /// Longest TTL of a lease, if the member leads.
+    pub longest_lease: Duration,
     /// The applied cluster version.
     pub cluster_version: Option<Version>,
     /// The target of a downgrade that is in progress.
