@@ -21,8 +21,8 @@ use crate::connection::accept::{Client, ClientInfo, CommonName, Listener, Securi
 use crate::connection::coalescing::CoalescingWriter;
 use crate::connection::executor::CallExecutor;
 use crate::connection::half_closed::{HalfClosed, PendingResponse};
+use crate::connection::inspected::Inspected;
 use crate::connection::origin::Origin;
-use crate::connection::pings::PingLimited;
 use crate::connection::progress::Progress;
 use crate::connection::unread::ReadToEnd;
 use crate::connection::{Offer, connection_limits};
@@ -282,7 +282,7 @@ async fn connection(
     // As in etcd, where a generic HTTP/2 server answers on TLS ports that serve more than gRPC.
     let ping_interval_min = (!client_info.is_secure || offer == Offer::Grpc).then_some(limits.keepalive_min);
     let writer = CoalescingWriter::new(Progress(stream, client_info.origin.clone()));
-    let stream = PingLimited::new(writer.clone(), ping_interval_min, permit);
+    let stream = Inspected::new(writer.clone(), ping_interval_min, permit);
     let pending_response = PendingResponse::default();
     let stream = HalfClosed::new(stream, pending_response.clone());
     let (serving, origin, client_info) = (front.clone(), client_info.origin.clone(), Arc::new(client_info));

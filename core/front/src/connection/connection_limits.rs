@@ -26,7 +26,8 @@ use crate::connection::executor::CallExecutor;
 const ABANDONED_CALLS: usize = 65_536;
 
 /// Flow-control window of a connection for unread request bytes, without those that wait for their turn. The library allows
-/// half of the window for the overhead of small DATA frames, of which each counts as 256 bytes.
+/// half of the window for the overhead of small DATA frames, of which each counts as 256 bytes. `link_window` limits the bytes
+/// on their way.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// Smallest flow-control window of a stream for unread request bytes.

@@ -1,0 +1,206 @@
+//! A socket that follows the HTTP/2 frames in both directions, for the ping policy and the window of the link. The library
+//! has no interface for either.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::connection::frames::{ACK, DATA, Frames, SETTINGS};
+use crate::connection::link_window::LinkWindow;
+use crate::connection::pings::{PingPolicy, TOO_MANY_PINGS};
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Header of a `WINDOW_UPDATE` frame for the connection.
+const UPDATE: [u8; 9] = [0, 0, 4, 8, 0, 0, 0, 0, 0];
+
+/// A connection. Other protocols than HTTP/2 pass unchanged.
+pub(crate) struct Inspected<S> {
+    stream: S,
+    /// Number of bytes of the HTTP/2 preface received. `None` for another protocol.
+    preface: Option<usize>,
+    inbound: Frames,
+    outbound: Frames,
+    policy: Option<PingPolicy>,
+    window: LinkWindow,
+    /// The part of a window update that is still to be sent.
+    update: Vec<u8>,
+    /// Set after too many pings: the part of the `GOAWAY` frame that is still to be sent. Nothing more is
+    /// read from the client.
+    goaway: Option<&'static [u8]>,
+    /// Connection permit, released when the socket is closed. A websocket keeps the socket open after the end
+    /// of its HTTP connection.
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<S> Inspected<S> {
+    /// Without `min`, the minimum interval between pings, clients may ping as often as they like.
+    pub(crate) fn new(stream: S, min: Option<Duration>, permit: OwnedSemaphorePermit) -> Inspected<S> {
+        Inspected {
+            stream,
+            _permit: permit,
+            preface: Some(0),
+            inbound: Frames::default(),
+            outbound: Frames::default(),
+            policy: min.map(PingPolicy::new),
+            window: LinkWindow::new(Instant::now()),
+            update: Vec::new(),
+            goaway: None,
+        }
+    }
+
+    fn inspect(&mut self, mut bytes: &[u8]) {
+        let Some(seen) = self.preface else { return };
+        if seen < PREFACE.len() {
+            let part = bytes.len().min(PREFACE.len() - seen);
+            if bytes[..part] != PREFACE[seen..seen + part] {
+                self.preface = None;
+                return;
+            }
+            self.preface = Some(seen + part);
+            bytes = &bytes[part..];
+        }
+        let now = Instant::now();
+        let mut too_many = false;
+        self.inbound.feed(bytes, |frame| match frame.kind {
+            DATA => self.window.received(frame.len, now),
+            SETTINGS if frame.flags & ACK != 0 => self.window.acknowledged(now),
+            _ => too_many |= self.policy.as_mut().is_some_and(|policy| policy.received(frame, now)),
+        });
+        if too_many {
+            self.goaway = Some(TOO_MANY_PINGS);
+        }
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Inspected<S> {
+    /// Sends a window update if one is due and may follow. The library flushes after its reads, so none is left behind.
+    fn send_update(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.goaway.is_none()
+            && self.outbound.is_between()
+            && let Some(increment) = self.window.update()
+        {
+            self.update.extend(UPDATE.into_iter().chain(increment.to_be_bytes()));
+        }
+        while !self.update.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.update))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => _ = self.update.drain(..written),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Sends the `GOAWAY` frame at the next frame boundary. Nothing more is read from the client.
+    fn send_goaway(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.send_update(context))?;
+        while let Some(rest) = self.goaway.filter(|rest| !rest.is_empty() && self.outbound.is_between()) {
+            match Pin::new(&mut self.stream).poll_write(context, rest) {
+                Poll::Ready(Ok(written)) => self.goaway = Some(&rest[written..]),
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Inspected<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.goaway.is_some() {
+            return self.send_goaway(context);
+        }
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(context, buf);
+        if let Poll::Ready(Ok(())) = &read {
+            self.inspect(&buf.filled()[before..]);
+            if self.goaway.is_some() {
+                buf.set_filled(before);
+                return self.send_goaway(context);
+            }
+        }
+        read
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.preface.is_none() {
+            return Pin::new(&mut self.stream).poll_write(context, buf);
+        }
+        ready!(self.send_update(context))?;
+        let Inspected { stream, outbound, policy, window, .. } = &mut *self;
+        // A write ends before an update of the library, so that the next one begins with all of it.
+        let end = match (outbound.find(buf, &UPDATE), buf.get(UPDATE.len()..)) {
+            (Some(0), Some(&[a, b, c, d, ..])) => {
+                window.hold(u32::from_be_bytes([a, b, c, d]));
+                return Poll::Ready(Ok(UPDATE.len() + size_of::<u32>()));
+            }
+            (Some(end @ 1..), _) => end,
+            _ => buf.len(),
+        };
+        let written = ready!(Pin::new(stream).poll_write(context, &buf[..end]))?;
+        outbound.feed(&buf[..written], |frame| {
+            if let Some(policy) = policy {
+                policy.sent(frame);
+            }
+        });
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.send_update(context))?;
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::sync::Semaphore;
+
+    use super::*;
+    use crate::connection::frames::{CONTINUATION, END_HEADERS, HEADERS};
+
+    #[tokio::test]
+    async fn an_update_is_held_back_until_data_arrives_and_splits_no_frame_or_header_block() {
+        let update = [&UPDATE[..], &[0, 0, 0, 77]].concat();
+        // Their payloads look like updates.
+        let [data, headers, rest] = [(DATA, 0), (HEADERS, 0), (CONTINUATION, END_HEADERS)]
+            .map(|(kind, flags)| [&[0, 0, 13, kind, flags, 0, 0, 0, 1], &update[..]].concat());
+        for capacity in 1..60 {
+            let (near, mut far) = duplex(capacity);
+            let mut near =
+                Inspected::new(near, None, Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
+            near.inspect(PREFACE);
+            let writing = async {
+                near.write_all(&[&data[..], &update[..], &headers[..11]].concat()).await.unwrap();
+                near.inspect(&[0, 64, 0, DATA, 0, 0, 0, 0, 1]);
+                near.write_all(&headers[11..]).await.unwrap();
+                near.write_all(&rest).await.unwrap();
+                near.flush().await.unwrap();
+                near.shutdown().await.unwrap();
+            };
+            let mut seen = Vec::new();
+            tokio::join!(writing, far.read_to_end(&mut seen)).1.unwrap();
+            assert_eq!(seen, [&data[..], &headers[..], &rest[..], &update[..]].concat());
+        }
+    }
+}
