@@ -24,7 +24,8 @@ use crate::flows::{
 impl Front {
     /// Returns the sender of a request for `key`.
     pub(crate) fn requester(&self, origin: Origin, caller: &Caller, key: &[u8]) -> Requester {
-        let flow = Flow { client: origin.client(caller, &*self.backend), prefix: Prefix::of(key) };
+        let flow =
+            Flow { client: origin.client(caller, &*self.backend), prefix: Prefix::of(key), is_replay: false };
         Arc::new(RequesterParts { flow, origin, is_admitted: false })
     }
 
@@ -92,6 +93,9 @@ impl Front {
     fn end_write(self: &Arc<Self>, turn: WriteTurn, is_applied: bool) {
         let place = self.flows.end_write(turn, is_applied);
         let Some(caught_up) = self.backend.member().ok().and_then(|member| member.await_backlog()) else {
+            if is_applied {
+                place.overtake();
+            }
             return;
         };
         let mut behind = self.behind.lock();

@@ -13,6 +13,8 @@ const PREFIX_MAX: usize = 63;
 pub(crate) struct Flow {
     pub(crate) client: Client,
     pub(crate) prefix: Prefix,
+    /// Whether it consists of events from before the creation of their watcher. New events do not wait behind them.
+    pub(crate) is_replay: bool,
 }
 
 /// The first two directories of a key, such as `/registry/pods/`. It does not share the memory of the request.
@@ -60,7 +62,7 @@ impl fmt::Debug for Prefix {
 #[cfg(test)]
 impl Flow {
     pub(crate) fn new(client: &str, key: &str) -> Flow {
-        Flow { client: client.into(), prefix: Prefix::of(key.as_bytes()) }
+        Flow { client: client.into(), prefix: Prefix::of(key.as_bytes()), is_replay: false }
     }
 }
 

@@ -79,6 +79,13 @@ impl Permit {
         self.grant.is_first
     }
 
+    /// Reports that a write was applied. See [`Scheduler::overtake`].
+    pub(crate) fn overtake(&self) {
+        if self.grant.of_reserve.is_some() {
+            self.gate.change(|scheduler| scheduler.overtake(&self.grant));
+        }
+    }
+
     /// Changes the amount to one that is already in use.
     pub(crate) fn resize(&mut self, amount: usize) {
         self.gate.change(|scheduler| scheduler.resize(&mut self.grant, amount));
@@ -113,6 +120,31 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn requests_that_are_overtaken_twice_in_sequence_lose_their_amounts() {
+        let (gate, flow) = (Gate::new(Sizes { main: 9, reserve: 8 }), Flow::new("a", ""));
+        let take = |amount| gate.try_take(&flow, amount).unwrap();
+        let (lost, waiting) = (take(9), gate.enqueue(&flow, 7));
+        [take(1), take(1)].iter().for_each(Permit::overtake);
+        assert_eq!(gate.state(), (9, 1));
+        take(1).overtake();
+        drop(lost);
+        assert_eq!(gate.state(), (7, 0));
+        drop(waiting);
+        assert_eq!(gate.state(), (0, 0));
+    }
+
+    #[test]
+    fn a_new_event_passes_the_replays_of_its_prefix() {
+        let (gate, live) = (Gate::new(Sizes { main: 2, reserve: 0 }), Flow::new("a", ""));
+        let replay = Flow { is_replay: true, ..live.clone() };
+        let [first, second, _third, event] =
+            [&replay, &replay, &replay, &live].map(|flow| gate.enqueue(flow, 2));
+        drop(first);
+        drop(second);
+        assert!(event.turn().now_or_never().is_some());
+    }
 
     #[test]
     fn dropped_waits_and_permits_return_their_shares() {

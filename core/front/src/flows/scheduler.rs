@@ -31,15 +31,17 @@ pub(crate) struct Grant {
     /// Whether the main part was empty before.
     pub(crate) is_first: bool,
     /// The flow, if the amount is from the reserve.
-    of_reserve: Option<Box<Flow>>,
+    pub(super) of_reserve: Option<Box<Flow>>,
+    /// The scheduler's `step` after this grant.
+    step: u64,
 }
 
 /// Virtual time at which a request is due, and its number.
 type Place = (u128, u64);
 
-/// Requests that keep their order: a prefix, and whether they are as large as the reserve. In one class, each page of a list
-/// would wait for all whole lists of its prefix.
-type Class = (Prefix, bool);
+/// Requests that keep their order: a prefix, whether they replay events, and whether they are as large as the reserve. In one
+/// class, each page of a list would wait for all whole lists of its prefix.
+type Class = (Prefix, bool, bool);
 
 /// Identifies a waiting request.
 #[derive(Debug)]
@@ -54,6 +56,12 @@ pub(crate) struct Scheduler<W> {
     pub(crate) sizes: Sizes,
     /// Amount of the main part in use.
     used: usize,
+    /// Counts the grants of the main part, and the times that all of them were overtaken.
+    step: u64,
+    /// The last step of the second kind.
+    overtaken: u64,
+    /// Grants of the main part before this step no longer count.
+    lost: u64,
     reserve: Shares,
     /// The clients that have waiting requests.
     queues: HashMap<Client, Queue<W>>,
@@ -96,6 +104,9 @@ impl<W> Scheduler<W> {
         Scheduler {
             sizes,
             used: 0,
+            step: 0,
+            overtaken: 0,
+            lost: 0,
             reserve: Shares::default(),
             queues: HashMap::new(),
             order: BTreeMap::new(),
@@ -113,13 +124,18 @@ impl<W> Scheduler<W> {
         }
         let most = self.sizes.reserve;
         let fits = self.reserve.try_add(flow, amount, [most, most / 2, most / 4]);
-        fits.then(|| Grant { amount, is_first: false, of_reserve: Some(Box::new(flow.clone())) })
+        fits.then(|| Grant {
+            amount,
+            is_first: false,
+            of_reserve: Some(Box::new(flow.clone())),
+            step: self.step,
+        })
     }
 
     /// Adds a request to the queue.
     pub(crate) fn enqueue(&mut self, flow: &Flow, amount: usize, waker: W) -> Position {
         self.last_number += 1;
-        let (number, class) = (self.last_number, (flow.prefix, amount >= self.sizes.reserve));
+        let (number, class) = (self.last_number, (flow.prefix, flow.is_replay, amount >= self.sizes.reserve));
         let place = self.edit(&flow.client, |queue| {
             let (last, count) = queue.classes.entry(class).or_default();
             (*last, *count) = (queue.now.max(*last) + amount as u128, *count + 1);
@@ -156,10 +172,23 @@ impl<W> Scheduler<W> {
         self.resize(&mut grant, 0);
     }
 
+    /// Takes the success of a grant of the reserve, for a resource that serves requests in order. If two in sequence overtake
+    /// all requests of the main part, those are lost, and their amounts are free. A single one may just have started faster.
+    pub(crate) fn overtake(&mut self, grant: &Grant) {
+        if grant.step == self.step {
+            if self.overtaken == self.step {
+                (self.used, self.lost) = (0, self.step);
+            }
+            self.step += 1;
+            self.overtaken = self.step;
+        }
+    }
+
     /// Changes the amount of a grant to one that is already in use. Later requests wait until an excess has returned.
     pub(crate) fn resize(&mut self, grant: &mut Grant, amount: usize) {
         match &grant.of_reserve {
             Some(flow) => self.reserve.change(flow, grant.amount, amount),
+            None if grant.step < self.lost => {}
             None => self.used = self.used - grant.amount + amount,
         }
         grant.amount = amount;
@@ -173,7 +202,8 @@ impl<W> Scheduler<W> {
     fn take_main(&mut self, amount: usize) -> Option<Grant> {
         let is_first = self.used == 0;
         self.used = self.used.checked_add(amount).filter(|used| is_first || *used <= self.sizes.main)?;
-        Some(Grant { amount, is_first, of_reserve: None })
+        self.step += 1;
+        Some(Grant { amount, is_first, of_reserve: None, step: self.step })
     }
 
     /// Removes a request. `settle` sets the virtual times of its client.

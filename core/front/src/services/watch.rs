@@ -15,6 +15,7 @@ use prost::Message;
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint, key_len};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
+use stanchion_api::mvccpb::Event;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
@@ -87,6 +88,8 @@ struct Session {
     cancelled: Vec<i64>,
     /// The ranges of the watchers of several keys.
     ranges: HashMap<i64, Keys>,
+    /// Revision at the last creation of a watcher that begins in the past.
+    replayed_until: i64,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
@@ -170,6 +173,7 @@ impl Session {
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
+            replayed_until: 0,
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
@@ -207,10 +211,13 @@ impl Session {
         }
         let (flows, requester, (mut sender, cut)) =
             (flows.clone(), self.requester.clone(), oneshot::channel());
+        let mut queued = requester.clone();
+        Arc::make_mut(&mut queued).flow.is_replay =
+            events.first().and_then(revision_of).is_some_and(|revision| revision <= self.replayed_until);
         self.building = Some(cut);
         tokio::spawn(async move {
             let _processor = tokio::select! {
-                processor = flows.take_to_respond(Resource::Events, &requester, bytes * EVENT_WORK) => processor,
+                processor = flows.take_to_respond(Resource::Events, &queued, bytes * EVENT_WORK) => processor,
                 () = sender.closed() => return,
             };
             let cut = parts.cut_counted(&flows, &requester);
@@ -369,6 +376,9 @@ impl Session {
         match created {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
+                if (1..=created.revision).contains(&create.start_revision) {
+                    self.replayed_until = created.revision;
+                }
                 self.ranges.extend(range.map(|range| (created.id, range)));
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
@@ -550,6 +560,11 @@ impl Parts {
     }
 }
 
+/// Returns the revision of an encoded event.
+fn revision_of(event: &Bytes) -> Option<i64> {
+    Some(Event::decode(event.clone()).ok()?.kv?.mod_revision)
+}
+
 /// Returns the key of an encoded event. Its pair follows an optional type, and begins with the key.
 fn key_of(event: &[u8]) -> Option<&[u8]> {
     let field = |tag: u8, bytes| {
@@ -590,7 +605,7 @@ fn assemble(head: &pb::WatchResponse, events: &[Bytes]) -> Encoded<pb::WatchResp
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stanchion_api::mvccpb::{Event, KeyValue};
+    use stanchion_api::mvccpb::KeyValue;
 
     fn events(sizes: &[usize]) -> Vec<Bytes> {
         let event = |&size: &usize| {
