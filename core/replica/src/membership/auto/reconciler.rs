@@ -13,6 +13,7 @@ use super::rivals::Rivals;
 use super::{Answers, Descriptor, List, STEADY, STEADY_ROUNDS, Settings, Wait};
 use crate::boot::Identity;
 use crate::consensus::{Leadership, LogState};
+use crate::membership::replacement::overlap;
 use crate::membership::{Change, Cluster, Member};
 
 /// The own state of a member.
@@ -143,7 +144,11 @@ impl Reconciler {
         let others = view.cluster.members().filter(|member| member.id != view.identity.member_id);
         let all = others.flat_map(|member| &member.peer_urls).chain(list.into_iter().flat_map(List::urls));
         let own = self.settings.urls_in(list);
-        all.filter(|url| !own.contains(url)).cloned().collect()
+        // If the list moves the only member, no other one calls the new machine, which would then found a cluster.
+        let has_moved = !overlap(&own, &self.settings.peer_urls)
+            && view.cluster.members().count() == 1
+            && view.cluster.members().all(|member| !overlap(&member.peer_urls, &own));
+        all.filter(|url| has_moved || !own.contains(url)).cloned().collect()
     }
 
     /// The waits of the last round.

@@ -106,6 +106,24 @@ fn a_call_of_a_cluster_forbids_a_founding_and_its_list_decides_about_a_move() {
 }
 
 #[test]
+fn an_only_member_calls_the_new_machine_that_has_its_name() {
+    let (mut cluster, moved) = (Running::new(&[1]), List::parse("m1=http://h4:2380").unwrap());
+    assert!(cluster.reconciler.urls(&cluster.view(1), cluster.list(1)).is_empty());
+    cluster.give(&[1], &moved);
+    assert!(cluster.reconciler.urls(&cluster.view(1), cluster.list(1)).contains(&url(4)));
+    cluster.others = vec![answer(4, cluster.descriptor(1))];
+    assert_eq!(cluster.waits(), "", "the list has another host name for the same machine");
+
+    let mut process = newcomer(1, &SimDisk::new(1), 1);
+    cluster.others = vec![answer(4, process.descriptor(&moved))];
+    assert!(cluster.waits().contains("another name"));
+    process.handle_call(vec![url(1)]);
+    let shown = cluster.reconciler.descriptor(&cluster.view(1), cluster.list(1));
+    let answers: Answers = [answer(1, shown), answer(4, process.descriptor(&moved))].into_iter().collect();
+    assert!(reasons(process.decide(&moved, &answers, None).unwrap()).contains("another name"));
+}
+
+#[test]
 fn next_to_etcd_a_process_takes_the_unstarted_id_at_its_url() {
     let taken = |third: Member, answering: &[(u64, bool)]| {
         let members = Cluster::new([member(1, 1, false), member(2, 2, false), third], []);
