@@ -85,6 +85,8 @@ pub struct Reconciler {
     rivals: Rivals,
     /// See [`LogState::Forked`].
     is_forked: bool,
+    /// Whether it runs on a copy of the only voter's directory. Silence of the original does not end this.
+    is_copy: bool,
     waits: Vec<Wait>,
 }
 
@@ -103,6 +105,7 @@ impl Reconciler {
             placement,
             rivals,
             is_forked,
+            is_copy: false,
             waits,
         }
     }
@@ -160,7 +163,7 @@ impl Reconciler {
     /// Whether this member must refuse all keys, because a second cluster serves the same clients.
     #[must_use]
     pub fn yields(&self) -> bool {
-        self.is_forked || self.rivals.yields()
+        self.is_forked || self.is_copy || self.rivals.yields()
     }
 
     /// Whether a start must wait for more rounds. Any listed process may have a cluster of its own.
@@ -204,6 +207,7 @@ impl Reconciler {
                           current list of members";
             self.waits.push(Wait::new(&self.settings.name, reason));
         }
+        self.find_copies(view, &own, answers);
         if std::mem::replace(&mut self.term, view.leadership.term) != view.leadership.term || !view.is_current
         {
             self.current_since.clear();
@@ -232,6 +236,32 @@ impl Reconciler {
         let step = changes.as_ref().and_then(|changes| changes.next(&mut self.waits));
         let stays = |member: &Member| changes.as_ref().is_none_or(|changes| changes.is_listed(member));
         step.or_else(|| self.placement.next(&round, stays, &mut self.waits))
+    }
+
+    /// Reports other processes with the id of the only voter, because each is a cluster of its own. This one yields to the
+    /// process at the stored URL, unless it has later writes.
+    fn find_copies(&mut self, view: &View, own: &Descriptor, answers: &Answers) {
+        let Identity { member_id, cluster_id } = view.identity;
+        let is_alone = view.cluster.voters().map(|voter| voter.id).eq([member_id]);
+        let Some(stored) = view.cluster.member(member_id).filter(|_| is_alone) else { return };
+        let has_same_id = |other: &Descriptor| {
+            other.name != own.name
+                && other.running().is_some_and(|it| it.member_id == member_id && it.cluster_id == cluster_id)
+        };
+        if let Some(original) = answers.descriptor_at(&stored.peer_urls) {
+            let has_all = original.running().is_some_and(|it| it.revision >= view.revision);
+            self.is_copy = has_same_id(original) && (self.is_copy || has_all);
+        }
+        let others = answers.running().map(|(other, _)| other).filter(|other| has_same_id(other));
+        let mut names: BTreeSet<&str> = others.map(|other| other.name.as_str()).collect();
+        if self.is_copy {
+            names.insert(own.name.as_str());
+        }
+        for name in names {
+            let reason = "several processes run on copies of one directory, each as a cluster of its own. Keep the one \
+                          with the right keys; move the other directories away, and restart their processes";
+            self.waits.push(Wait { is_for_second_cluster: true, ..Wait::new(name, reason) });
+        }
     }
 }
 

@@ -284,3 +284,25 @@ fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_a_majority_of_the_o
     unaware.leadership.log = LogState::Forked;
     assert!(unaware.waits().contains("its disk has gone back") && unaware.reconciler.yields());
 }
+
+#[test]
+fn a_copy_of_the_only_member_yields_unless_it_has_later_writes() {
+    for (revision, yields) in [(10, true), (11, false)] {
+        let (mut original, both) = (Running::new(&[1]), list(&[1, 2]));
+        original.give(&[1], &both);
+        let (mut copy, view) = (Reconciler::new(settings(2)), View { revision, ..original.view(1) });
+        copy.decide(Duration::ZERO, &view, Some(&both), &answers([original.descriptor(1)]));
+        assert_eq!(copy.yields(), yields);
+        assert!(copy.waits().iter().any(|wait| wait.is_for_second_cluster));
+        copy.decide(Duration::ZERO, &view, Some(&both), &Answers::default());
+        assert_eq!(copy.yields(), yields, "silence");
+
+        original.others = vec![answer(2, copy.descriptor(&view, Some(&both)))];
+        assert!(original.waits().starts_with("m2: several processes run on copies"));
+        assert!(!original.reconciler.yields());
+
+        let emptied = newcomer(1, &SimDisk::new(1), 1).descriptor(&both);
+        copy.decide(Duration::ZERO, &view, Some(&both), &answers([emptied]));
+        assert!(!copy.yields());
+    }
+}
