@@ -415,8 +415,7 @@ async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     );
 
     // The member cannot apply this entry. It still stores it and the later ones.
-    let same =
-        pb::PutRequest { key: "account".into(), value: BALANCE.into(), prev_kv: true, ..Default::default() };
+    let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
     answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
     members[0].until_said("a committed entry cannot be applied").await;
     put(&members[2], "other", "with a stalled voter").await;
