@@ -29,6 +29,8 @@ pub struct Local {
     pub alarms: Vec<AlarmMember>,
     /// The state of the disk.
     pub disk: Disk,
+    /// Free bytes on the disk of the database, if they are known.
+    pub free: Option<u64>,
     /// The state of the database.
     pub database: Database,
     /// The latencies of the disks and the links.

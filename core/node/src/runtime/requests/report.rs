@@ -52,6 +52,7 @@ impl Reports {
                 () if self.disk.is_full() => Disk::Full,
                 () => Disk::Usable,
             },
+            free: self.disk.free_for_database(),
             database: Database::of(&store, generation),
             latencies: self.latencies(&view.cluster),
             committed: self.shared.committed.load(Ordering::Relaxed),

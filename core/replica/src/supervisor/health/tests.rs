@@ -172,6 +172,7 @@ impl Model {
             status: (!peer.runs_etcd).then_some(PeerStatus {
                 member_id: to,
                 leads: to == self.leader,
+                size: 0,
                 condition,
                 latencies,
             }),
