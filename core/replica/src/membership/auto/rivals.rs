@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::descriptor::Running;
 use super::{Answers, Descriptor, List, Wait};
-use crate::membership::replacement::called;
+use crate::membership::replacement::{called, overlap};
 
 /// Maximum number of rounds for which a start waits to know its rivals.
 const START_ROUNDS: u32 = 3;
@@ -48,7 +48,10 @@ impl Rivals {
         let ours = own.running().expect("a member has a log");
         let is_stranger = |it: &Running| it.cluster_id != ours.cluster_id || !ours.knows(it.member_id);
         let is_mutual = |other: &Descriptor| {
-            list.covers(&other.peer_urls) && other.list.as_ref().is_some_and(|it| it.covers(&own.peer_urls))
+            // A process at the own listed URL never asks this member.
+            !overlap(&other.peer_urls, &own.peer_urls)
+                && list.covers(&other.peer_urls)
+                && other.list.as_ref().is_some_and(|it| it.covers(&own.peer_urls))
         };
         let neighbours = || answers.running().filter(|(other, _)| is_mutual(other));
         let (mut before, suspects) = (std::mem::take(&mut self.known), std::mem::take(&mut self.suspects));

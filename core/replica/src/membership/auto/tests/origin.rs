@@ -113,6 +113,11 @@ fn an_only_member_calls_the_new_machine_that_has_its_name() {
     assert!(cluster.reconciler.urls(&cluster.view(1), cluster.list(1)).contains(&url(4)));
     cluster.others = vec![answer(4, cluster.descriptor(1))];
     assert_eq!(cluster.waits(), "", "the list has another host name for the same machine");
+    let mut foreign = Running::new(&[1]);
+    foreign.give(&[1], &moved);
+    (foreign.cluster_id, foreign.revision) = (8, 99);
+    cluster.others = vec![answer(4, foreign.descriptor(1))];
+    assert!(cluster.run(0).is_none() && !cluster.reconciler.yields(), "the list of another cluster");
 
     let mut process = newcomer(1, &SimDisk::new(1), 1);
     cluster.others = vec![answer(4, process.descriptor(&moved))];
