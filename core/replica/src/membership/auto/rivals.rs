@@ -38,7 +38,7 @@ struct Rival {
     /// It has been current, so its side has had a quorum.
     has_served: bool,
     /// The text for the operator, with the side and the decision that it describes. It does not follow each write.
-    shown: Option<((u64, bool, bool), Wait)>,
+    shown: Option<((u64, [bool; 3]), Wait)>,
     name: String,
 }
 
@@ -85,8 +85,11 @@ impl Rivals {
         }
         self.rounds = self.rounds.saturating_add(1);
         self.yields = self.known.values().any(|rival| rival.prevails(ours, list));
+        // A restored member publishes its client URL only after the first rounds.
+        let has_endpoint =
+            ours.members.iter().any(|it| it.id == ours.member_id && !it.client_urls.is_empty());
         for rival in self.known.values_mut() {
-            let state = (rival.running.side(), rival.has_served, self.yields);
+            let state = (rival.running.side(), [rival.has_served, self.yields, has_endpoint]);
             if rival.shown.as_ref().is_none_or(|(shown, _)| *shown != state) {
                 let reason = describe(ours, rival, self.yields);
                 let wait = Wait { is_for_second_cluster: true, ..Wait::new(&rival.name, reason) };

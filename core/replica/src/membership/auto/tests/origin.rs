@@ -238,6 +238,16 @@ fn two_clusters_with_the_same_names_are_told_apart() {
 }
 
 #[test]
+fn the_printed_command_gets_a_client_url_that_is_published_later() {
+    let (mut restored, mut other) = (Running::new(&[1, 2, 3]), Running::new(&[1, 2, 3]));
+    (other.cluster_id, other.lagging) = (8, vec![3]);
+    meet(&mut restored, &other, &[3]);
+    assert!(restored.waits().contains("--endpoints=URL "));
+    restored.members[0].client_urls = vec!["http://h1:2379".to_owned()];
+    assert!(restored.waits().contains("--endpoints=http://h1:2379 "));
+}
+
+#[test]
 fn the_printed_command_makes_the_other_cluster_join() {
     let (mut kept, mut other) = (Running::new(&[1]), Running::new(&[2]));
     kept.give(&[1], &list(&[1, 2]));
