@@ -38,7 +38,7 @@ pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
              only vote, see \"Damage on all members\" in docs/emergencies.md",
         ),
         Silence::Starts => Some(MEMBER_STARTS),
-        Silence::StartsWithoutLeader => Some(
+        Silence::WaitsForLeader => Some(
             "keep it running, start the missing members, and check port 2380 between the machines; if a majority is lost, see \
              \"No quorum\" in docs/troubleshooting.md",
         ),
