@@ -245,7 +245,8 @@ func reloader(c *client) {
 			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(bundle)}}})
 		}
 		for err == nil {
-			if _, err = stream.Recv(); err == nil && pause(ctx, time.Second) {
+			var response *pb.WatchResponse
+			if response, err = stream.Recv(); len(response.GetEvents()) > 0 && pause(ctx, time.Second) {
 				c.doWithin(listTimeout, "list", c.list(prefix+"items/"))
 			}
 		}
