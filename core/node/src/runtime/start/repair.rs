@@ -153,7 +153,8 @@ enum Failure {
 
 impl From<BootError> for Failure {
     fn from(error: BootError) -> Failure {
-        Failure::Stop(error.into())
+        // Another program has filled the disk during the download. The next attempt measures the space again.
+        if disk_space::is_full(&error) { failed(&error) } else { Failure::Stop(error.into()) }
     }
 }
 
@@ -267,5 +268,20 @@ impl Repair<'_> {
             supervision.journal.change(|journal| recipient.lock().install(journal))
         });
         Ok(installed.await.map_err(|error| Failure::Stop(StartError::Thread(error.into())))??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn a_full_disk_ends_the_download_but_not_the_member() {
+        let failure =
+            |kind: ErrorKind| Failure::from(BootError::Io { path: "db".into(), source: kind.into() });
+        assert!(matches!(failure(ErrorKind::StorageFull), Failure::Retry(..)));
+        assert!(matches!(failure(ErrorKind::PermissionDenied), Failure::Stop(_)));
     }
 }
