@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stanchion_net::{connect_any, resolve};
 use stanchion_tls::Connector;
-use tokio::net::UnixStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::client::timed_out;
@@ -15,6 +15,10 @@ use crate::url::{PeerUrl, PeerUrlError, Target};
 
 /// Time limit for a TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Bytes that a socket holds before it can send them. By default, a write waits until a third of several megabytes is sent. On a
+/// narrow link, each transfer of a database would then exceed the time limit for a blocked write.
+#[cfg(target_os = "linux")]
+const SOCKET_UNSENT_BYTES: u32 = 128 << 10;
 
 /// Settings for outgoing connections. By default there is no TLS, and the system chooses the local address.
 #[derive(Clone, Debug, Default)]
@@ -37,11 +41,17 @@ impl Dialler {
     /// Opens a connection, without sending a request.
     pub(crate) async fn dial(&self, url: &PeerUrl) -> io::Result<Box<dyn Stream>> {
         Ok(match url.target() {
-            Target::Tcp { host, port } => {
-                Box::new(connect_any(resolve(host, *port).await?, self.local_address).await?)
-            }
+            Target::Tcp { host, port } => Box::new(self.dial_tcp(host, *port).await?),
             Target::Unix(path) => Box::new(UnixStream::connect(path).await?),
         })
+    }
+
+    async fn dial_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        let stream = connect_any(resolve(host, port).await?, self.local_address).await?;
+        // Some sandboxes lack this option. The connection works without it.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES);
+        Ok(stream)
     }
 
     /// Performs the TLS handshake if the URL requires it.
@@ -87,6 +97,15 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_connection_holds_few_unsent_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let stream = Dialler::default().dial_tcp("127.0.0.1", port).await.unwrap();
+        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), SOCKET_UNSENT_BYTES);
+    }
 
     #[tokio::test]
     async fn connections_come_from_the_given_address() {
