@@ -10,15 +10,11 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::client::timed_out;
-use crate::io::Stream;
+use crate::io::{Stream, limit_unsent};
 use crate::url::{PeerUrl, PeerUrlError, Target};
 
 /// Time limit for a TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// Bytes that a socket holds before it can send them. By default, a write waits until a third of several megabytes is sent. On a
-/// narrow link, each transfer of a database would then exceed the time limit for a blocked write.
-#[cfg(target_os = "linux")]
-const SOCKET_UNSENT_BYTES: u32 = 128 << 10;
 
 /// Settings for outgoing connections. By default there is no TLS, and the system chooses the local address.
 #[derive(Clone, Debug, Default)]
@@ -48,9 +44,7 @@ impl Dialler {
 
     async fn dial_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = connect_any(resolve(host, port).await?, self.local_address).await?;
-        // Some sandboxes lack this option. The connection works without it.
-        #[cfg(target_os = "linux")]
-        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES);
+        limit_unsent(&stream);
         Ok(stream)
     }
 
@@ -104,7 +98,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let stream = Dialler::default().dial_tcp("127.0.0.1", port).await.unwrap();
-        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), SOCKET_UNSENT_BYTES);
+        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 128 << 10);
     }
 
     #[tokio::test]
