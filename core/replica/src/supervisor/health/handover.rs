@@ -29,7 +29,7 @@ struct Attempt {
     time: Duration,
     term: u64,
     round_trip: Duration,
-    /// Until this time, only a cause that lasts for a whole [`PAUSE`] moves the leadership again.
+    /// Until this time, only a disk that hangs for a whole [`PAUSE`] moves the leadership again.
     pause_end: Duration,
 }
 
@@ -77,9 +77,10 @@ impl Handover {
                 // The members notice the return of a peer at different times.
                 Cause::Reach => (election, "it reaches more voters"),
             };
+            let hangs = own.latencies.log.pending.max(own.latencies.database.pending) >= PAUSE;
             // A leader cannot pause its appends, so its memory would grow during the pause.
             let rests = !cx.state.health.pauses_appends
-                && now < since + PAUSE
+                && !hangs
                 && (failed.is_none() && self.is_recent(now) || peer_has_handed_over(cx));
             if now >= since + wait && !rests && failed.is_none_or(|it| now >= it.time + election * RETRY) {
                 let round_trip = own.latencies.links.get(&to).copied().unwrap_or_default().min(election * 2);

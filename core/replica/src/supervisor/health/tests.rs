@@ -380,7 +380,7 @@ fn a_cause_that_follows_the_leader_moves_it_once_a_minute() {
 }
 
 #[test]
-fn short_spells_leave_a_long_lease_the_time_to_expire() {
+fn slow_spells_leave_a_long_lease_the_time_to_expire() {
     let mut model = Model::new(3);
     model.longest_lease = ms(90_000);
     let mut spell = |slow, sound| {
@@ -393,7 +393,23 @@ fn short_spells_leave_a_long_lease_the_time_to_expire() {
         model.transfers.len()
     };
     assert_eq!([0; 4].map(|_| spell(5_000, 65_000)), [1, 1, 1, 2]);
-    assert_eq!(spell(65_000, 0), 3, "a lasting cause does not wait for the lease");
+    assert_eq!(spell(65_000, 0), 2, "long spells may recur too");
+}
+
+#[test]
+fn a_disk_that_hangs_for_a_minute_does_not_wait_for_a_lease() {
+    let mut model = Model::new(3);
+    model.longest_lease = ms(3_600_000);
+    model.machine(1).log.takes = ms(300);
+    model.run(5_000);
+    model.machine(1).log.takes = STEP;
+    model.run(5_000);
+    let leader = model.leader;
+    model.machine(leader).database.takes = ms(3_600_000);
+    model.run(55_000);
+    assert_eq!(model.transfers.len(), 1);
+    model.run(10_000);
+    assert_eq!(model.transfers.len(), 2);
 }
 
 #[test]
