@@ -207,13 +207,14 @@ impl Reconciler {
                           current list of members";
             self.waits.push(Wait::new(&self.settings.name, reason));
         }
-        self.find_copies(view, &own, answers);
+        let has_copies = self.find_copies(view, &own, answers);
         if std::mem::replace(&mut self.term, view.leadership.term) != view.leadership.term || !view.is_current
         {
             self.current_since.clear();
             self.absent_since.clear();
         }
-        if self.yields() {
+        // Each copy would add the same empty process, which would then follow several leaders.
+        if self.yields() || has_copies {
             return None;
         }
         if !view.is_current {
@@ -239,11 +240,11 @@ impl Reconciler {
     }
 
     /// Reports other processes with the id of the only voter, because each is a cluster of its own. This one yields to the
-    /// process at the stored URL, unless it has later writes.
-    fn find_copies(&mut self, view: &View, own: &Descriptor, answers: &Answers) {
+    /// process at the stored URL, unless it has later writes. Returns whether there are copies.
+    fn find_copies(&mut self, view: &View, own: &Descriptor, answers: &Answers) -> bool {
         let Identity { member_id, cluster_id } = view.identity;
         let is_alone = view.cluster.voters().map(|voter| voter.id).eq([member_id]);
-        let Some(stored) = view.cluster.member(member_id).filter(|_| is_alone) else { return };
+        let Some(stored) = view.cluster.member(member_id).filter(|_| is_alone) else { return false };
         let has_same_id = |other: &Descriptor| {
             other.name != own.name
                 && other.running().is_some_and(|it| it.member_id == member_id && it.cluster_id == cluster_id)
@@ -257,11 +258,12 @@ impl Reconciler {
         if self.is_copy {
             names.insert(own.name.as_str());
         }
-        for name in names {
+        for &name in &names {
             let reason = "several processes run on copies of one directory, each as a cluster of its own. Keep the one \
-                          with the right keys; move the other directories away, and restart their processes";
+                          with the right keys; move all other directories away, and restart their processes";
             self.waits.push(Wait { is_for_second_cluster: true, ..Wait::new(name, reason) });
         }
+        !names.is_empty()
     }
 }
 

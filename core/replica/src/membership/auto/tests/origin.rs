@@ -321,3 +321,15 @@ fn a_copy_of_the_only_member_yields_unless_it_has_later_writes() {
         assert!(!copy.yields());
     }
 }
+
+#[test]
+fn the_only_member_adds_nobody_while_a_copy_answers() {
+    let (mut original, all) = (Running::new(&[1]), list(&[1, 2, 3]));
+    original.give(&[1], &all);
+    let id = original.start_empty(3);
+    let copy = Reconciler::new(settings(2)).descriptor(&original.view(1), Some(&all));
+    original.others.push(answer(2, copy));
+    assert!(original.waits().starts_with("m2: several processes run on copies"));
+    original.others.pop();
+    assert_eq!(original.change(), Change::Add(unstarted(id, 3, true)));
+}
