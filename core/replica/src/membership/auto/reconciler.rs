@@ -151,7 +151,16 @@ impl Reconciler {
         let has_moved = !overlap(&own, &self.settings.peer_urls)
             && view.cluster.members().count() == 1
             && view.cluster.members().all(|member| !overlap(&member.peer_urls, &own));
-        all.filter(|url| has_moved || !own.contains(url)).cloned().collect()
+        let former = self.former_urls(view, list).into_iter().flatten();
+        all.filter(|url| has_moved || !own.contains(url)).chain(former).cloned().collect()
+    }
+
+    /// The stored URLs of an only member that has other ones now, and whose list names further members. These will call it there.
+    fn former_urls<'a>(&self, view: &'a View, list: Option<&List>) -> Option<&'a [String]> {
+        let stored = view.cluster.member(view.identity.member_id)?.peer_urls.as_slice();
+        let grows =
+            view.cluster.members().count() == 1 && list?.members().any(|it| it.name != self.settings.name);
+        (grows && !overlap(stored, &self.settings.urls_in(list))).then_some(stored)
     }
 
     /// The waits of the last round.
@@ -188,6 +197,13 @@ impl Reconciler {
     ) -> Option<Step> {
         self.current_rounds = if view.is_current { self.current_rounds.saturating_add(1) } else { 0 };
         let own = self.descriptor(view, list);
+        let former = self.former_urls(view, list);
+        let taken = former.filter(|urls| {
+            answers.is_plain(urls) || answers.descriptor_at(urls).and_then(Descriptor::running).is_some()
+        });
+        // The original of a clone has its ids, but must neither remove it nor make it yield.
+        let listed = former.and(list).map(|list| answers.concerning(&list.urls().cloned().collect(), list));
+        let answers = listed.as_ref().unwrap_or(answers);
         let of_cluster = answers.running().filter(|(_, it)| it.cluster_id == view.identity.cluster_id);
         let descriptors = of_cluster.chain(own.running().map(|running| (&own, running)));
         let descriptors: BTreeMap<_, _> =
@@ -215,6 +231,18 @@ impl Reconciler {
         }
         // Each copy would add the same empty process, which would then follow several leaders.
         if self.yields() || has_copies {
+            return None;
+        }
+        // A new member that leads would replace the data of that process.
+        if let Some(stored) = taken {
+            let reason = format!(
+                "another process answers at its stored URL {}, so no member joins; at this member, run 'stanchion ctl member \
+                 update {:x} --peer-urls={}'",
+                stored.join(","),
+                view.identity.member_id,
+                own.peer_urls.join(",")
+            );
+            self.waits.push(Wait::new(&self.settings.name, reason));
             return None;
         }
         if !view.is_current {

@@ -333,3 +333,28 @@ fn the_only_member_adds_nobody_while_a_copy_answers() {
     original.others.pop();
     assert_eq!(original.change(), Change::Add(unstarted(id, 3, true)));
 }
+
+#[test]
+fn a_clone_adds_nobody_while_its_stored_url_leads_to_the_original() {
+    let mut clone = Running::new(&[1]);
+    clone.members[0].peer_urls = vec![url(9)];
+    assert!(clone.reconciler.urls(&clone.view(1), clone.list(1)).is_empty());
+    clone.give(&[1], &list(&[1, 2]));
+    assert!(clone.reconciler.urls(&clone.view(1), clone.list(1)).contains(&url(9)));
+    let id = clone.start_empty(2);
+
+    let original = Reconciler::new(settings(9)).descriptor(&clone.view(1), Some(&list(&[9])));
+    let successor = Running { removed: vec![1], ..Running::new(&[9]) }.descriptor(9);
+    for other in [answer(9, original), answer(9, successor), (url(9), Answer::Plain)] {
+        clone.others.push(other);
+        assert!(clone.waits().ends_with("member update 1 --peer-urls=http://h1:2380'"));
+        assert!(!clone.reconciler.yields());
+        clone.others.pop();
+    }
+    let itself = answer(9, clone.descriptor(1));
+    for other in [itself, (url(9), Answer::Silent("refused".to_owned()))] {
+        clone.others.push(other);
+        assert_eq!(clone.change(), Change::Add(unstarted(id, 2, true)));
+        clone.others.pop();
+    }
+}
