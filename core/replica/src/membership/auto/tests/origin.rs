@@ -358,3 +358,17 @@ fn a_clone_adds_nobody_while_its_stored_url_leads_to_the_original() {
         clone.others.pop();
     }
 }
+
+#[test]
+fn a_process_says_how_to_start_a_voter_whose_addition_has_ended_the_quorum() {
+    let advises = |added: Member| {
+        let mut cluster = Running { lagging: vec![1], ..Running::new(&[1]) };
+        cluster.members.push(added);
+        let answers = answers([cluster.descriptor(1)]);
+        let next = newcomer(2, &SimDisk::new(1), 1).decide(&list(&[1, 2]), &answers, None).unwrap();
+        reasons(next).contains("--auto-join=false")
+    };
+    assert!(advises(unstarted(9, 2, false)));
+    assert!(!advises(member(9, 2, false)));
+    assert!(!advises(unstarted(9, 3, false)));
+}
