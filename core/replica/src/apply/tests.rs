@@ -15,7 +15,6 @@ use super::*;
 use crate::membership::Member;
 
 mod auth;
-mod damaged;
 
 struct World {
     dir: tempfile::TempDir,

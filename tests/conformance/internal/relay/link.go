@@ -2,7 +2,6 @@ package relay
 
 import (
 	"bytes"
-	"log"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -74,12 +73,8 @@ func (l *Link) carry(from, to net.Conn) {
 			}
 		}
 	}()
-	var clock timer
-	defer clock.close()
 	for p := range packets {
-		if err := clock.sleep(time.Until(p.due)); err != nil {
-			log.Panicf("the relay cannot delay its data: %v", err)
-		}
+		time.Sleep(time.Until(p.due))
 		l.awaitMended()
 		if _, err := to.Write(p.data); err != nil || len(p.data) == 0 {
 			from.Close()
