@@ -24,9 +24,9 @@ const BULK_FRAME: i64 = 8 << 10;
 #[derive(Debug)]
 pub(super) struct LinkWindow {
     size: i64,
-    /// What the client may still send. It is negative if the client ignores the window.
+    /// The credit of the client. It is negative if the client ignores the window.
     open: i64,
-    /// What the library allows beyond `open`.
+    /// The credit that the library allows beyond `open`.
     held: i64,
     /// Received data with exponential decay, and the time of the last frame.
     recent: (f64, Instant),
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a window whose round trip takes `millis`.
+    /// Returns a window with a round trip of `millis`.
     fn connected(millis: u64) -> LinkWindow {
         let mut window = LinkWindow::new(Instant::now());
         window.acknowledged(window.began + Duration::from_millis(millis));
