@@ -2,6 +2,8 @@
 //!
 //! Module `schedule` implements the periodic tasks of the primary: promotion, expiry and checkpoints.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -118,6 +120,8 @@ pub struct Lessor {
     /// Used only for lookups, because its iteration order is random.
     by_id: HashMap<LeaseId, u32>,
     attachments: Attachments,
+    /// Number of leases with each granted TTL.
+    ttl_counts: BTreeMap<i64, u32>,
     pub(crate) primary: bool,
     /// Times at which leases are returned for revocation. Invariant: empty if this is not the primary.
     pub(crate) expiries: Deadlines,
@@ -137,6 +141,7 @@ impl Lessor {
             free: Vec::new(),
             by_id: HashMap::new(),
             attachments: Attachments::default(),
+            ttl_counts: BTreeMap::new(),
             primary: false,
             expiries: Deadlines::default(),
             checkpoints: Deadlines::default(),
@@ -184,6 +189,12 @@ impl Lessor {
         self.expiries.remove(slot);
         self.checkpoints.remove(slot);
         self.free.push(slot);
+        if let Entry::Occupied(mut count) = self.ttl_counts.entry(self.lease(slot).ttl_seconds) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         self.slots[slot as usize] = None;
         let keys: Vec<_> = self.attachments.keys(slot).into_iter().cloned().collect();
         for key in &keys {
@@ -300,6 +311,12 @@ impl Lessor {
         all
     }
 
+    /// The longest granted TTL in seconds; 0 without leases. Without checkpoints, such a lease cannot expire while
+    /// promotions are more frequent.
+    pub fn longest_ttl_seconds(&self) -> i64 {
+        self.ttl_counts.last_key_value().map_or(0, |(ttl_seconds, _)| *ttl_seconds)
+    }
+
     /// The number of leases.
     pub fn len(&self) -> usize {
         self.by_id.len()
@@ -354,6 +371,7 @@ impl Lessor {
             }
         };
         self.by_id.insert(id, slot);
+        *self.ttl_counts.entry(ttl_seconds).or_default() += 1;
         Ok((slot, stored))
     }
 

@@ -313,6 +313,18 @@ impl<'s> WriteTxn<'s> {
         meta.map(|meta| self.stored(key, meta.revision)).transpose()
     }
 
+    /// Tells from the [checksum](crate::StoreSettings::checksums) of its row whether `key` has this value and lease. It does not read
+    /// the row, so it also works after [`Error::DamagedKey`]. Another pair matches with a probability of 2^-25.
+    ///
+    /// Returns `None` if the file has no such row with a checksum, or if a row up to the compact revision does not match.
+    pub fn matches_checksum(&mut self, key: &[u8], value: &[u8], lease: i64) -> Option<bool> {
+        let KeyMeta { create_revision, revision, version } = self.meta(key)?;
+        let pair = KeyValueRef { key, create_revision, mod_revision: revision.main, version, value, lease };
+        let rows = &self.view().rows;
+        let checksums = rows.image.checksums().filter(|_| revision.main < rows.buffered_from())?;
+        checksums.matches(RowKey::put(revision), &pair.encode())
+    }
+
     /// Sets the raft entry that this transaction applies. Its index and term are written to the file in the same
     /// commit as the changes.
     pub fn set_applied(&mut self, applied: Applied) {

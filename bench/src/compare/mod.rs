@@ -84,7 +84,7 @@ struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Length of the measured window in seconds
-    #[arg(long, default_value_t = 5.0)]
+    #[arg(long, default_value_t = 5.0, value_parser = window)]
     seconds: f64,
     /// Length of the warm-up in seconds
     #[arg(long, default_value_t = 1.0)]
@@ -548,6 +548,9 @@ fn delay(args: &Args) -> Result<Option<Delay>, Failure> {
     if args.setting.at == At::Follower && args.members.contains(&1) {
         return Err(Failure::Settings("--at=follower needs --members of at least 2".to_owned()));
     }
+    if args.setting.round_trip_ms > 0 && args.members.iter().all(|&members| members == 1) {
+        return Err(Failure::Settings("--round-trip needs --members of at least 2".to_owned()));
+    }
     if !args.setting.has_delays() {
         return Ok(None);
     }
@@ -578,6 +581,13 @@ fn members(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(members @ 1..=9) => Ok(members),
         _ => Err("it wants 1 to 9".to_owned()),
+    }
+}
+
+fn window(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(seconds) if seconds > 0.0 => Ok(seconds),
+        _ => Err("it wants a number above 0".to_owned()),
     }
 }
 

@@ -147,6 +147,8 @@ fn wrong_flags_are_named() {
         (&["--server=a=/bin/sh", "--scenarios=flying"], "no scenario \"flying\""),
         (&["--server=a=/bin/sh", "--scenarios=get-beyond-memory"], "needs --cgroup"),
         (&["--server=a=/bin/sh", "--at=follower"], "needs --members"),
+        (&["--server=a=/bin/sh", "--round-trip=2"], "needs --members"),
+        (&["--server=a=/bin/sh", "--seconds=0"], "above 0"),
         (&["--server=a=/bin/sh", "--at=leader", "--scenarios=replacement"], "does not run with --at"),
         (&["--server=a=/bin/sh", "--sync=2", "--delay-program=/no/such/program"], "setup delay"),
         (&["--server=a=/bin/sh", "--place=x=/no/such/directory"], "is not a directory"),

@@ -270,7 +270,7 @@ flags! {
         /// Run raft's extra election phase.
         flag("pre-vote", Bool, "true");
         /// With a much worse disk or link than the others: give up the leadership, and forward clients.
-        flag("avoid-sick-members", Bool, "false");
+        flag("avoid-sick-members", Bool, "true");
         /// Retention of automatic compaction (0: off).
         flag("auto-compaction-retention", Text, "0");
         /// "periodic" or "revision".

@@ -2,9 +2,11 @@
 //!
 //! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
-//! A stream stays in its tunnel after the member has recovered, unless it renews leases.
+//! After the member has recovered, a tunnel closes with its last call. Only streams of renewals are ended for this.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -12,25 +14,28 @@ use http::header::{CONTENT_TYPE, HeaderMap};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Incoming;
-use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use stanchion_member::TunnelClient;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, STOPPED, TIMEOUT};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::token_caller;
+use crate::calls::admission::{is_go_client, token_caller};
 use crate::calls::diversion::has_simple_token;
 use crate::calls::route::Route;
-use crate::connection::origin::{Origin, Outlet};
+use crate::connection::origin::{OpenTunnel, Origin, Outlet};
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
 
-/// Smallest and largest flow-control window of a forwarded response, in bytes.
+/// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
 const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
 /// Number of unread responses that a tunnel holds before they delay the others.
 const UNREAD_STREAMS: usize = 1024;
+/// Rate for which the window grows on a long link, in bytes per second.
+const RATE: f64 = 50e6;
+/// Largest factor of that growth.
+const GROWTH: usize = 16;
 
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +48,9 @@ pub(crate) enum Encoding {
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
     let substitute = front.diverted.substitute(route).filter(|_| !origin.is_tunnel())?;
     let caller = token_caller(headers);
-    if front.diverted.keeps(route, &caller) {
+    // A simple token expires at each member that does not see it in use. The Go client then logs in again.
+    let may_lose_login = has_simple_token(&caller) && (route.is_endless || !is_go_client(headers));
+    if front.diverted.keeps(route, may_lose_login) {
         return None;
     }
     if has_simple_token(&caller) {
@@ -54,18 +61,17 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
 }
 
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
-pub(crate) async fn tunnel(front: &Front, origin: &Origin, substitute: u64) -> Option<SendRequest<Body>> {
+pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64) -> Option<OpenTunnel> {
     let mut outlet = origin.outlet().lock().await;
     match &*outlet {
-        Outlet::Open(id, sender) if *id == substitute && !sender.is_closed() => return Some(sender.clone()),
+        Outlet::Open(id, open) if *id == substitute && !open.sender.is_closed() => return Some(open.clone()),
         Outlet::Failed(id, retry) if *id == substitute && Instant::now() < *retry => return None,
         _ => {}
     }
     let election = front.limits.election_timeout;
-    let opened =
-        timeout(2 * election, open(front, origin.tunnel_client(), substitute)).await.unwrap_or(Err(TIMEOUT));
+    let opened = timeout(2 * election, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
     *outlet = match &opened {
-        Ok(sender) => Outlet::Open(substitute, sender.clone()),
+        Ok(open) => Outlet::Open(substitute, open.clone()),
         Err(error) => {
             tracing::warn!(%error, remote = origin.address(), "failed to forward a client to another member");
             Outlet::Failed(substitute, Instant::now() + election)
@@ -74,21 +80,18 @@ pub(crate) async fn tunnel(front: &Front, origin: &Origin, substitute: u64) -> O
     opened.ok()
 }
 
-async fn open(
-    front: &Front,
-    mut client: TunnelClient,
-    substitute: u64,
-) -> Result<SendRequest<Body>, RpcError> {
+async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<OpenTunnel, RpcError> {
     let permit =
         front.permits.for_tunnel().ok_or_else(|| RpcError::unknown("too many client connections"))?;
+    let (mut client, began) = (origin.tunnel_client(), Instant::now());
     client.common_name.take_if(|_| !front.limits.client_cert_auth);
     let stream = front.backend.member()?.open_tunnel(substitute, client).await?;
-    let share = front.limits.client_memory / UNREAD_STREAMS;
-    let window = share.clamp(STREAM_WINDOW.0, STREAM_WINDOW.1);
+    // The connection and its upgrade take one round trip each.
+    let window = stream_window(front.limits.client_memory, began.elapsed() / 2);
     let (sender, connection) = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(window as u32)
-        .initial_connection_window_size((window * UNREAD_STREAMS) as u32)
+        .initial_connection_window_size((STREAM_WINDOW.1 * UNREAD_STREAMS) as u32)
         .max_send_buf_size(STREAM_WINDOW.0)
         .max_local_error_reset_streams(None)
         // The client's own pings end here, so they do not notice a substitute that is gone.
@@ -98,15 +101,32 @@ async fn open(
         .handshake(TokioIo::new(stream))
         .await
         .map_err(RpcError::unknown)?;
-    // The task ends with the last sender.
-    tokio::spawn(async move { (connection.await, permit).0 });
-    Ok(sender)
+    let outlet = Arc::downgrade(origin.outlet());
+    tokio::spawn(async move {
+        // This future ends with the last sender.
+        let mut connection = pin!(connection);
+        tokio::select! {
+            _ = &mut connection => return,
+            () = front.diverted.end() => {}
+        }
+        if let Some(outlet) = outlet.upgrade() {
+            *outlet.lock().await = Outlet::Unused;
+        }
+        drop(connection.await);
+    });
+    Ok(OpenTunnel { sender, _permit: Arc::new(permit) })
+}
+
+/// The bytes of a response that may be under way in a tunnel, or wait here for their client.
+fn stream_window(client_memory: usize, round_trip: Duration) -> usize {
+    let least = (client_memory / UNREAD_STREAMS).clamp(STREAM_WINDOW.0, STREAM_WINDOW.1);
+    ((round_trip.as_secs_f64() * RATE) as usize).clamp(least, least * GROWTH)
 }
 
 /// Sends a call through a tunnel.
 pub(crate) async fn call(
     front: Arc<Front>,
-    mut tunnel: SendRequest<Body>,
+    mut tunnel: OpenTunnel,
     mut request: HttpRequest,
     route: Route,
     encoding: Encoding,
@@ -119,20 +139,21 @@ pub(crate) async fn call(
     request.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
     front.metrics.server.forwarded_calls.inc();
     let response = tokio::select! {
-        response = tunnel.try_send_request(request) => response,
+        response = tunnel.sender.try_send_request(request) => response,
         () = front.stream_stops(route) => return Err(STOPPED.into()),
     };
     let mut response =
         response.map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { TIMEOUT })?;
     *response.version_mut() = http::Version::default();
     let is_plain = response.body().is_end_stream() || !route.is_endless;
-    Ok(response.map(|body| if is_plain { Body::new(body) } else { endless(front, body, route, encoding) }))
+    Ok(response
+        .map(|body| if is_plain { Body::new(body) } else { endless(front, tunnel, body, route, encoding) }))
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
-fn endless(front: Arc<Front>, body: Incoming, route: Route, encoding: Encoding) -> Body {
-    let frames = stream::unfold(Some((front, body)), move |open| async move {
-        let (front, mut body) = open?;
+fn endless(front: Arc<Front>, tunnel: OpenTunnel, body: Incoming, route: Route, encoding: Encoding) -> Body {
+    let frames = stream::unfold(Some((front, tunnel, body)), move |open| async move {
+        let (front, tunnel, mut body) = open?;
         let next = tokio::select! {
             biased;
             frame = next_frame(&mut body, encoding) => frame?.ok(),
@@ -141,7 +162,7 @@ fn endless(front: Arc<Front>, body: Incoming, route: Route, encoding: Encoding) 
             () = front.diverted.end(), if encoding == Encoding::Grpc && route.renews_leases() => None,
         };
         let (frame, open) = match (next, encoding) {
-            (Some(frame), _) => (frame, Some((front, body))),
+            (Some(frame), _) => (frame, Some((front, tunnel, body))),
             (None, Encoding::Json) => (Frame::data(gateway::error_line(&STOPPED.into())), None),
             (None, Encoding::Grpc) => {
                 let mut trailers = HeaderMap::new();
@@ -186,6 +207,12 @@ impl Front {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
+        let window = |millis| stream_window(64 << 20, Duration::from_millis(millis));
+        assert_eq!([0, 10, 500].map(window), [64 << 10, 500_000, 1 << 20]);
+    }
 
     #[tokio::test]
     async fn a_json_stream_has_only_whole_lines() {

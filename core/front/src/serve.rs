@@ -33,8 +33,6 @@ use crate::{Front, grpc, http as plain, methods};
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 /// Time without progress after which a stop no longer waits for the transfers of a connection.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(400);
-/// Number of tunnels that may wait to be served, like the backlog of a listener.
-const TUNNEL_BACKLOG: usize = 1024;
 
 /// Listeners that are served together and stop together. Dropping them ends their connections.
 pub struct Servers {
@@ -57,9 +55,15 @@ impl Servers {
 
     /// Forwards the clients while the member is sick, and serves those that other members forward.
     pub fn add_tunnels(&mut self) {
-        let (sender, tunnels) = mpsc::channel(TUNNEL_BACKLOG);
+        // The permits limit the length of this queue.
+        let (sender, tunnels) = mpsc::unbounded_channel();
         if let Ok(member) = self.front.backend.member() {
-            member.accept_tunnels(sender);
+            let permits = self.front.permits.clone();
+            member.accept_tunnels(Box::new(move || {
+                let (permit, sender) =
+                    (permits.for_tunnel().filter(|_| !sender.is_closed())?, sender.clone());
+                Some(Box::new(move |tunnel| drop(sender.send((tunnel, permit)))))
+            }));
             self.tasks.spawn(serve_tunnels(self.front.clone(), tunnels, self.stop.subscribe()));
         }
     }
@@ -152,18 +156,17 @@ pub async fn serve_with(
 /// Serves tunnels like the connections of a listener, and follows the member's own diversion.
 async fn serve_tunnels(
     front: Arc<Front>,
-    mut tunnels: mpsc::Receiver<Tunnel>,
+    mut tunnels: mpsc::UnboundedReceiver<(Tunnel, OwnedSemaphorePermit)>,
     mut stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let (mut connections, mut following) = (JoinSet::new(), pin!(front.follow_diversion()));
     loop {
-        let Tunnel { client, stream } = tokio::select! {
+        let (Tunnel { client, stream }, permit) = tokio::select! {
             () = stopping(&mut stop) => break,
             never = &mut following => match never {},
             Some(_) = connections.join_next() => continue,
             Some(tunnel) = tunnels.recv() => tunnel,
         };
-        let Ok(permit) = front.permits.of(Offer::Everything).clone().try_acquire_owned() else { continue };
         let (common_name, origin) =
             (client.common_name.clone().map(CommonName), Origin::of_client(client, true));
         // As with TLS, the content type tells gRPC from JSON, and pings have no limit.

@@ -47,7 +47,7 @@ use refusal::RpcError;
 pub use services::{
     Administration, Inspection, Leases, Member, MemberHandle, Reader, Reads, State, Users, Writes,
 };
-pub use tunnel::{Duplex, Tunnel, TunnelClient};
+pub use tunnel::{Duplex, Tunnel, TunnelAdmission, TunnelClient};
 pub use upstream::{ForwardedCall, Responses, SeenRevision, Upstream};
 
 /// The etcd release that the server is compatible with and reports.

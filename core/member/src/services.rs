@@ -9,14 +9,14 @@ use stanchion_api::report::MemberReport;
 use stanchion_auth::AuthStore;
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::condition::Condition;
 use crate::flows::{FlowReport, FlowSource};
 use crate::refusal::RpcError;
 use crate::{
-    Answer, Caller, Duplex, Encoded, Identity, Image, RaftStatus, ResponseLimit, Space, Standing, Tunnel,
-    TunnelClient, Versions, WatchStream,
+    Answer, Caller, Duplex, Encoded, Identity, Image, RaftStatus, ResponseLimit, Space, Standing,
+    TunnelAdmission, TunnelClient, Versions, WatchStream,
 };
 
 /// A server with a store that it can read.
@@ -183,8 +183,8 @@ pub trait Administration {
     fn flows(&self, _id: u64) -> Answer<Option<FlowReport>> {
         Box::pin(std::future::ready(Ok(None)))
     }
-    /// Gives the member the receiver of the tunnels that sick members open. Only the first one counts.
-    fn accept_tunnels(&self, _tunnels: mpsc::Sender<Tunnel>) {}
+    /// Gives the member the admission of the tunnels that sick members open. Only the first one counts.
+    fn accept_tunnels(&self, _admission: TunnelAdmission) {}
     /// Opens a tunnel to the member `id`, for the calls of one connection.
     fn open_tunnel(&self, _id: u64, _client: TunnelClient) -> Answer<Box<dyn Duplex>> {
         crate::refused(crate::refusal::MEMBER_NOT_FOUND)

@@ -28,6 +28,9 @@ pub struct Tunnel {
     pub stream: Box<dyn Duplex>,
 }
 
+/// Reserves a connection for a tunnel, and returns the function that serves it. `None` if connections are scarce.
+pub type TunnelAdmission = Box<dyn Fn() -> Option<Box<dyn FnOnce(Tunnel) + Send>> + Send + Sync>;
+
 impl fmt::Debug for Tunnel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tunnel").field("client", &self.client).finish_non_exhaustive()

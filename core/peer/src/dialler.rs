@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use stanchion_net::{connect_any, resolve};
 use stanchion_tls::Connector;
-use tokio::net::UnixStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::client::timed_out;
-use crate::io::Stream;
+use crate::io::{Stream, limit_unsent};
 use crate::url::{PeerUrl, PeerUrlError, Target};
 
 /// Time limit for a TLS handshake.
@@ -37,11 +37,15 @@ impl Dialler {
     /// Opens a connection, without sending a request.
     pub(crate) async fn dial(&self, url: &PeerUrl) -> io::Result<Box<dyn Stream>> {
         Ok(match url.target() {
-            Target::Tcp { host, port } => {
-                Box::new(connect_any(resolve(host, *port).await?, self.local_address).await?)
-            }
+            Target::Tcp { host, port } => Box::new(self.dial_tcp(host, *port).await?),
             Target::Unix(path) => Box::new(UnixStream::connect(path).await?),
         })
+    }
+
+    async fn dial_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        let stream = connect_any(resolve(host, port).await?, self.local_address).await?;
+        limit_unsent(&stream);
+        Ok(stream)
     }
 
     /// Performs the TLS handshake if the URL requires it.
@@ -87,6 +91,15 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_connection_holds_few_unsent_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let stream = Dialler::default().dial_tcp("127.0.0.1", port).await.unwrap();
+        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 128 << 10);
+    }
 
     #[tokio::test]
     async fn connections_come_from_the_given_address() {

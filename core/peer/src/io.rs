@@ -8,11 +8,22 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
 /// A connection of any kind.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Lets a socket hold only 128 KiB that it cannot send yet. By default, a write waits until a third of several megabytes is
+/// sent. On a narrow link, each large transfer would then exceed the [`WriteTimeout`].
+pub(crate) fn limit_unsent(stream: &TcpStream) {
+    // Some sandboxes lack this option. The connection works without it.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
+    #[cfg(not(target_os = "linux"))]
+    let _ = stream;
+}
 
 /// Limits the time of a blocked write. Reads have limits of their own.
 #[derive(Debug)]

@@ -88,6 +88,7 @@ impl<'a> AutoJoin<'a> {
             list: self.list.clone(),
             port: port.clone(),
             asker: tls.asker(round_limit(config.election_timeout)),
+            election_timeout: config.election_timeout,
             metrics: metrics.clone(),
         };
         let serving = join_all(peer_listeners.iter().map(|it| it.serve_waiting(tls.peer_acceptor(), &port)));

@@ -14,14 +14,19 @@ use tokio::task::JoinSet;
 use crate::flows::{self, Flows};
 use crate::metrics::Metrics;
 use crate::rules::sickness_fact;
+use crate::waits::has_condition;
 
 /// Time limit for the response of one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for the search of a sound member.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries a cluster repeatedly. Connections stay open between the rounds.
 #[derive(Debug)]
 pub struct Survey {
     client: Client,
+    /// Makes the calls that concern no particular member.
+    preferred: Client,
     clients: HashMap<String, Client>,
 }
 
@@ -62,8 +67,8 @@ pub enum Silence {
     OnlyVotes,
     /// The process runs, and serves no clients yet.
     Starts,
-    /// The member has started, and has not found a leader since.
-    StartsWithoutLeader,
+    /// The member has no leader, which it needs to finish its start or to learn of a login.
+    WaitsForLeader,
     /// The process is no member yet. The text names what it waits for.
     Waits(String),
     /// The member's metrics show this sickness. It may not know the token of a recent login.
@@ -82,7 +87,7 @@ impl fmt::Display for Silence {
             Silence::Proxy => f.write_str("the endpoint is a gRPC proxy, which does not list the members"),
             Silence::OnlyVotes => f.write_str("the member has found its database damaged, and only votes"),
             Silence::Starts => f.write_str("the process runs, and serves no clients yet"),
-            Silence::StartsWithoutLeader => f.write_str("the member runs, and waits for a leader"),
+            Silence::WaitsForLeader => f.write_str("the member runs, and waits for a leader"),
             Silence::Waits(awaited) => write!(f, "the process runs, and waits for {awaited}"),
             Silence::Sick(sickness) => write!(f, "the member {}", sickness_fact(*sickness)),
             Silence::Other(reason) => f.write_str(reason),
@@ -286,15 +291,31 @@ impl Seen {
 impl Survey {
     /// Creates a survey with the endpoints and credentials of `client`.
     pub fn new(client: &Client) -> Survey {
-        Survey { client: client.with_timeout(REQUEST_TIMEOUT), clients: HashMap::new() }
+        let preferred = client.clone();
+        Survey { client: client.with_timeout(REQUEST_TIMEOUT), preferred, clients: HashMap::new() }
+    }
+
+    /// Creates a survey for one round. It logs in and lists the members at a sound member, if the metrics show one.
+    /// All calls wait for the same login, so one member without a leader could otherwise hide the others.
+    pub async fn at_sound_member(client: &Client) -> Survey {
+        let Some(preferred) = sound_member(client).await else { return Survey::new(client) };
+        // After a failure, `ask` repeats the login and reports the error.
+        drop(preferred.with_timeout(REQUEST_TIMEOUT).sign_in().await);
+        Survey { preferred, ..Survey::new(client) }
+    }
+
+    /// Returns the client for calls that concern no particular member.
+    pub(crate) fn preferred(&self) -> &Client {
+        &self.preferred
     }
 
     /// Queries all members concurrently. Each is reached at a configured endpoint, or else at its advertised
     /// client URLs.
     pub async fn ask(&mut self) -> Result<Cluster, Silence> {
+        let lister = self.preferred.with_timeout(REQUEST_TIMEOUT);
         // A serializable request works even if the cluster has no leader.
         let listed =
-            self.client.call(&MemberListRequest { linearizable: false }).await.map_err(Silence::Failed)?;
+            lister.call(&MemberListRequest { linearizable: false }).await.map_err(Silence::Failed)?;
         // No member has the id 0.
         if listed.members.first().is_some_and(|member| member.id == 0) {
             return Err(Silence::Proxy);
@@ -305,8 +326,15 @@ impl Survey {
         let has_answered = |id| asked.iter().any(|(_, it)| it.as_ref().is_ok_and(|it| it.member_id() == id));
         let missing = listed.members.iter().filter(|member| !has_answered(member.id));
         let urls = missing.flat_map(|member| &member.client_ur_ls).filter(|url| !endpoints.contains(url));
-        let urls = urls.cloned().collect();
-        asked.extend(self.ask_at(urls, cluster_id).await);
+        let urls: Vec<String> = urls.cloned().collect();
+        let mut untried = Vec::new();
+        for url in urls {
+            match known_silence(&asked, &url) {
+                Some(reason) => asked.push((url, Err(reason))),
+                None => untried.push(url),
+            }
+        }
+        asked.extend(self.ask_at(untried, cluster_id).await);
         let ids: Ids = listed.members.iter().map(|member| member.id).collect();
         let of_cluster: Vec<&Answer> = asked.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
         let lists = self.lists_in_doubt(&ids, &of_cluster).await;
@@ -442,16 +470,59 @@ impl Lists {
     }
 }
 
+/// Returns a client of the first endpoint whose metrics show a sound voter. The metrics need no login.
+async fn sound_member(client: &Client) -> Option<Client> {
+    let endpoints = client.endpoints();
+    if endpoints.len() < 2 {
+        return None;
+    }
+    let mut asked = JoinSet::new();
+    for endpoint in endpoints {
+        let client = client.at(&endpoint).ok()?;
+        asked.spawn(async move {
+            let metrics = Metrics::fetch(&client, &endpoint, SEARCH_TIMEOUT).await.ok()?;
+            is_sound(&metrics).then_some(client)
+        });
+    }
+    while let Some(answer) = asked.join_next().await {
+        if let Ok(Some(client)) = answer {
+            return Some(client);
+        }
+    }
+    None
+}
+
+fn is_sound(metrics: &Metrics) -> bool {
+    let is_set = |name: &str| metrics.value(name).is_some_and(|value| value > 0.0);
+    is_set("etcd_server_has_leader")
+        && !is_set("etcd_server_is_learner")
+        && metrics.by_label("stanchion_member_condition", "cause").all(|(cause, _)| cause == "alarm")
+}
+
+/// Returns why the address of `url` has not answered as an endpoint without a scheme, unless the scheme may help.
+fn known_silence(asked: &[(String, Result<Answer, Silence>)], url: &str) -> Option<Silence> {
+    let (_, address) = url.split_once("://")?;
+    let (_, answer) = asked.iter().find(|(endpoint, _)| endpoint == address)?;
+    match answer.as_ref().err()? {
+        Silence::Failed(error) if error.diagnosis().is_some() => None,
+        reason => Some(reason.clone()),
+    }
+}
+
+/// Returns the cause of a failed status call, as far as the member's metrics show it.
+fn explained(error: Error, metrics: Option<&Metrics>) -> Silence {
+    let shows = |name: &str| metrics.is_some_and(|it| has_condition(it, name));
+    match Sickness::ALL.into_iter().find(|sickness| shows(sickness.name())) {
+        Some(sickness) => Silence::Sick(sickness),
+        None if matches!(error, Error::TimedOut { .. }) && shows("no-leader") => Silence::WaitsForLeader,
+        None => Silence::Failed(error),
+    }
+}
+
 async fn ask_one(endpoint: &str, client: &Client) -> Result<Answer, Silence> {
     let (status, metrics) =
         tokio::join!(client.call(&StatusRequest {}), Metrics::fetch(client, endpoint, REQUEST_TIMEOUT));
-    let shows = |sickness: &Sickness| {
-        let mut causes = metrics.iter().flat_map(|it| it.by_label("stanchion_member_condition", "cause"));
-        causes.any(|(cause, _)| cause == sickness.name())
-    };
-    let status = status.map_err(|error| {
-        Sickness::ALL.into_iter().find(shows).map_or(Silence::Failed(error), Silence::Sick)
-    })?;
+    let status = status.map_err(|error| explained(error, metrics.as_ref().ok()))?;
     Ok(Answer { endpoint: endpoint.to_owned(), status, metrics })
 }
 
@@ -479,6 +550,42 @@ mod tests {
             Some(Silence::Forked) => 'f',
             Some(_) => 'u',
         })
+    }
+
+    #[test]
+    fn only_a_voter_that_serves_gets_the_login() {
+        for (leader, other, expected) in [
+            (1, "etcd_server_is_learner 0", true),
+            (1, "stanchion_member_condition{cause=\"alarm\"} 1", true),
+            (0, "etcd_server_is_learner 0", false),
+            (1, "etcd_server_is_learner 1", false),
+            (1, "stanchion_member_condition{cause=\"hung-log\"} 1", false),
+        ] {
+            let text = format!("etcd_server_has_leader {leader}\n{other}\n");
+            assert_eq!(is_sound(&Metrics::parse(&text)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_metrics_explain_a_status_that_times_out() {
+        let reason = |cause: &str| {
+            let metrics = Metrics::parse(&format!("stanchion_member_condition{{cause=\"{cause}\"}} 1\n"));
+            explained(Error::TimedOut { limit: REQUEST_TIMEOUT, cause: None }, Some(&metrics))
+        };
+        assert!(matches!(reason("no-leader"), Silence::WaitsForLeader));
+        assert!(matches!(reason("hung-log"), Silence::Sick(Sickness::HungLog)));
+        assert!(matches!(reason("alarm"), Silence::Failed(_)));
+    }
+
+    #[test]
+    fn a_silent_address_is_asked_again_only_if_its_scheme_may_help() {
+        let is_known = |reason: &str, url: &str| {
+            let error = Error::Unreachable { reason: reason.to_owned() };
+            known_silence(&[("a:1".to_owned(), Err(Silence::Failed(error)))], url).is_some()
+        };
+        assert!(is_known("a:1: no answer within 2s", "http://a:1"));
+        assert!(!is_known("a:1: no answer within 2s", "http://a:2"));
+        assert!(!is_known("a:1: Connection reset by peer (os error 104)", "https://a:1"));
     }
 
     #[test]

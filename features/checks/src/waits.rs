@@ -19,7 +19,7 @@ fn only_votes(metrics: &Metrics) -> bool {
     has_condition(metrics, Damage::Stalled.name())
 }
 
-fn has_condition(metrics: &Metrics, name: &str) -> bool {
+pub(crate) fn has_condition(metrics: &Metrics, name: &str) -> bool {
     metrics.by_label("stanchion_member_condition", "cause").any(|(cause, _)| cause == name)
 }
 
@@ -82,7 +82,7 @@ fn explanation(all: &[&Metrics]) -> Option<Silence> {
     }
     let starting = all.iter().filter(|it| has_condition(it, "starting"));
     let lacks_leader = starting.map(|it| has_condition(it, "no-leader")).max();
-    let starts = lacks_leader.map(|lacks| if lacks { Silence::StartsWithoutLeader } else { Silence::Starts });
+    let starts = lacks_leader.map(|lacks| if lacks { Silence::WaitsForLeader } else { Silence::Starts });
     cause(all.iter().copied()).or(starts)
 }
 

@@ -18,6 +18,19 @@ fn expired_at(lessor: &mut Lessor, now_ms: u64) -> Vec<i64> {
 }
 
 #[test]
+fn the_longest_ttl_falls_with_its_last_lease() {
+    let stored = Stored { id: 1, ttl_seconds: 90, remaining_seconds: 5 };
+    let mut lessor = Lessor::recover(Config::default(), [stored]).unwrap();
+    lessor.grant(0, 2, 90).unwrap();
+    lessor.grant(0, 3, 1).unwrap();
+    lessor.grant(0, 3, 500).unwrap_err();
+    for (revoked, longest) in [(2, 90), (1, 2), (3, 0)] {
+        lessor.revoke(revoked).unwrap();
+        assert_eq!(lessor.longest_ttl_seconds(), longest);
+    }
+}
+
+#[test]
 fn fresh_ids_are_positive_and_unused_and_given_ones_may_be_negative() {
     let mut lessor = Lessor::new(Config::default());
     lessor.grant(0, -7, 5).unwrap();

@@ -182,6 +182,13 @@ impl Checksums {
         if self.rows.contains(key.revision, row_sum(key, value)) { Ok(()) } else { Err(wrong_row(key)) }
     }
 
+    /// Whether the row was written with these bytes, if its checksum is known.
+    pub(crate) fn matches(&self, key: RowKey, value: &[u8]) -> Option<bool> {
+        let is_found = self.rows.contains(key.revision, row_sum(key, value));
+        // A compaction may have dropped the checksum of a damaged row.
+        (is_found || key.revision.main > self.compacted).then_some(is_found)
+    }
+
     pub(crate) fn check_records(&self, table: Table, sum: u32) -> Result<()> {
         #[cfg(feature = "mutants")]
         if crate::mutant::active(crate::mutant::Mutant::RecordsNotChecked) {

@@ -26,6 +26,8 @@ use crate::{peers, refusal};
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
+/// Interval at which a member that starts checks whether it only votes.
+const STALL_CHECK: Duration = Duration::from_millis(200);
 
 /// Whether a member that starts cannot become ready before its repair.
 fn only_votes(member: &MemberHandle) -> bool {
@@ -92,10 +94,13 @@ impl Running {
             anyhow::Ok(())
         };
         let probes = async {
+            // The member may stall while it applies its log.
+            while !config.auto_join && !only_votes(member) {
+                tokio::time::sleep(STALL_CHECK).await;
+            }
             let awaited = match only_votes(member) {
                 true => Awaited::Repair(Arc::downgrade(member)),
-                false if config.auto_join => Awaited::Start(Arc::downgrade(member)),
-                false => return std::future::pending().await,
+                false => Awaited::Start(Arc::downgrade(member)),
             };
             turn_clients_away(&parts.listeners, &parts.tls, &parts.metrics, awaited).await
         };

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{Extensions, HeaderMap, HeaderName};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -42,9 +42,9 @@ impl CallInfo<'_> {
         self.metadata.get(HAS_LEADER).is_some_and(|value| value == "true")
     }
 
-    /// Whether the client is known to open a stream again after its end. Only etcd's Go client names its version.
+    /// Whether the client is known to open a stream again after its end.
     pub(crate) fn reopens_streams(&self) -> bool {
-        self.metadata.contains_key(CLIENT_API_VERSION)
+        is_go_client(self.metadata) || is_patroni(self.metadata)
     }
 
     /// Prepares the call for another server, which decides on its admission.
@@ -91,6 +91,16 @@ impl RequestCounters {
         }
         look_up().inc();
     }
+}
+
+/// Only etcd's Go client names its version.
+pub(crate) fn is_go_client(metadata: &HeaderMap) -> bool {
+    metadata.contains_key(CLIENT_API_VERSION)
+}
+
+/// Patroni reads only from its watch, and leaves a member only after a failed call. Forwarded calls do not fail.
+pub(crate) fn is_patroni(metadata: &HeaderMap) -> bool {
+    metadata.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Patroni/"))
 }
 
 /// Returns the caller identified by the token in the metadata. The certificate is ignored, because requests

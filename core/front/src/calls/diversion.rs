@@ -34,10 +34,10 @@ impl Diverted {
     }
 
     /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
-    /// client could lose its login or its lease: a simple token expires at each member that does not see it in use.
-    pub(crate) fn keeps(&self, route: Route, caller: &Caller) -> bool {
+    /// client could lose its login or its lease.
+    pub(crate) fn keeps(&self, route: Route, may_lose_login: bool) -> bool {
         !self.is_blocked.load(Ordering::Relaxed)
-            && (has_simple_token(caller) || route.renews_leases() || route.path.ends_with("/Authenticate"))
+            && (may_lose_login || route.renews_leases() || route.path.ends_with("/Authenticate"))
     }
 
     /// Resolves when the member has no substitute.
@@ -147,9 +147,9 @@ mod tests {
         ] {
             let route = route_of(path);
             let diverted = Diverted::default();
-            assert_eq!(diverted.keeps(route, &caller), stays, "{path}");
+            assert_eq!(diverted.keeps(route, has_simple_token(&caller)), stays, "{path}");
             diverted.is_blocked.store(true, Ordering::Relaxed);
-            assert!(!diverted.keeps(route, &caller), "{path}");
+            assert!(!diverted.keeps(route, has_simple_token(&caller)), "{path}");
         }
     }
 

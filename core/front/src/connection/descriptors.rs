@@ -58,10 +58,11 @@ fn client_connections(limit: Option<u64>) -> Option<usize> {
 }
 
 /// Connection permits, shared by all listeners of a kind.
+#[derive(Clone)]
 pub(crate) struct Permits {
     clients: Arc<Semaphore>,
     metrics: Arc<Semaphore>,
-    /// Number of the clients' permits that no outgoing tunnel takes.
+    /// Number of the clients' permits that no tunnel takes.
     reserved: usize,
 }
 
@@ -75,7 +76,7 @@ impl Permits {
         }
     }
 
-    /// Returns a permit for a tunnel to a substitute, if enough remain for new clients.
+    /// Returns a permit for either end of a tunnel, if enough remain for new clients.
     pub(crate) fn for_tunnel(&self) -> Option<OwnedSemaphorePermit> {
         let permit = self.clients.clone().try_acquire_owned().ok()?;
         (self.clients.available_permits() >= self.reserved).then_some(permit)

@@ -7,6 +7,7 @@ use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
 use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::connection::transfers::Account;
 
@@ -29,7 +30,7 @@ struct Connection {
     verified: TunnelClient,
     /// The connection is the tunnel of a sick member.
     is_tunnel: bool,
-    outlet: tokio::sync::Mutex<Outlet>,
+    outlet: Arc<tokio::sync::Mutex<Outlet>>,
 }
 
 /// The tunnel in which this member forwards the calls of a connection.
@@ -38,9 +39,16 @@ pub(crate) enum Outlet {
     #[default]
     Unused,
     /// It leads to this member.
-    Open(u64, SendRequest<tonic::body::Body>),
+    Open(u64, OpenTunnel),
     /// This member has not taken it. The next attempt waits until this time.
     Failed(u64, tokio::time::Instant),
+}
+
+/// A handle of a tunnel, which closes after its last handle and call.
+#[derive(Clone, Debug)]
+pub(crate) struct OpenTunnel {
+    pub(crate) sender: SendRequest<tonic::body::Body>,
+    pub(crate) _permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl Origin {
@@ -60,7 +68,7 @@ impl Origin {
             account: Account::default(),
             verified,
             is_tunnel,
-            outlet: tokio::sync::Mutex::default(),
+            outlet: Arc::default(),
         }))
     }
 
@@ -101,7 +109,7 @@ impl Origin {
         self.0.verified.clone()
     }
 
-    pub(crate) fn outlet(&self) -> &tokio::sync::Mutex<Outlet> {
+    pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Outlet>> {
         &self.0.outlet
     }
 

@@ -122,6 +122,11 @@ pub(crate) async fn snapshot(
     _: Call,
     _: Raw<pb::SnapshotRequest>,
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
+    // The substitute may have acknowledged writes of this member's clients that it has not applied yet.
+    let is_diverted = front.backend.condition().diversion.is_some_and(|it| it.substitute.is_some());
+    if is_diverted {
+        front.backend.reader()?.read_barrier().await?;
+    }
     let image = front.backend.reader()?.image().await?;
     let (chunks, out) = mpsc::channel(CHUNKS_AHEAD);
     // A worker runs it, because computing the checksum takes CPU time.

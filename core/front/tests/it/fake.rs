@@ -11,7 +11,8 @@ use stanchion_api::etcdserverpb::response_op::Response;
 use stanchion_api::mvccpb::{Event, KeyValue, event::EventType};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_auth::AuthStore;
-use stanchion_member::refusal::{LEASE_NOT_FOUND, RpcError};
+use stanchion_member::condition::{Condition, Diversion};
+use stanchion_member::refusal::{LEASE_NOT_FOUND, RpcError, TIMEOUT};
 use stanchion_member::*;
 use stanchion_observe::metrics::Metrics;
 use tokio::sync::mpsc;
@@ -43,6 +44,8 @@ pub(crate) struct State {
     pub(crate) backlog: Option<tokio::sync::watch::Receiver<bool>>,
     /// If set, it limits the ranges of several keys.
     pub(crate) response_limit: Option<ResponseLimit>,
+    /// If set, the member is sick, and passes no read barrier.
+    pub(crate) diversion: Option<Diversion>,
     watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
     ids: u64,
 }
@@ -251,6 +254,16 @@ impl stanchion_member::State for Fake {
     fn alarms(&self) -> Vec<pb::AlarmMember> {
         vec![]
     }
+    fn condition(&self) -> Condition {
+        let state = self.0.lock().unwrap();
+        let Standing { leader, is_learner, .. } = state.standing;
+        Condition {
+            lacks_leader: leader == 0,
+            is_learner,
+            diversion: state.diversion,
+            ..Condition::default()
+        }
+    }
     fn raft_status(&self) -> RaftStatus {
         RaftStatus { role: "StateLeader", ..Default::default() }
     }
@@ -314,7 +327,7 @@ impl RowSource for Pairs {
 
 impl Reads for Fake {
     fn read_barrier(&self) -> Answer<()> {
-        done(Ok(()))
+        done(if self.0.lock().unwrap().diversion.is_some() { Err(TIMEOUT) } else { Ok(()) })
     }
     fn range(&self, _: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
         let mut state = self.0.lock().unwrap();

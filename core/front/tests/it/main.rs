@@ -20,6 +20,7 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
 use stanchion_front::{EventLoops, Front, HttpService, Limits, Listener, Offer, serve};
+use stanchion_member::condition::Diversion;
 use stanchion_member::{Space, WatchDelivery};
 use stanchion_observe::metrics::Metrics;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -256,6 +257,20 @@ async fn a_snapshot_counts_down_and_ends_with_its_checksum() {
     }
     assert_eq!(seen, [(32_768, 7_232), (7_232, 0), (32, 0)]);
     assert_eq!(last, Sha256::digest(vec![5; 40_000]).to_vec());
+}
+
+#[tokio::test]
+async fn a_snapshot_needs_a_read_barrier_only_while_writes_are_forwarded() {
+    let server = start().await;
+    let mut client = pb::maintenance_client::MaintenanceClient::new(server.channel.clone());
+    for (substitute, expected) in [(Some(3), Some(Code::Unavailable)), (None, None)] {
+        server.fake.0.lock().unwrap().diversion = Some(Diversion { substitute, is_blocked: false });
+        let first = match client.snapshot(pb::SnapshotRequest {}).await {
+            Ok(chunks) => chunks.into_inner().message().await,
+            Err(refusal) => Err(refusal),
+        };
+        assert_eq!(first.err().map(|refusal| refusal.code()), expected);
+    }
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use stanchion_peer::{AskError, Asker, MemberInfo, WaitingPort};
 use stanchion_replica::boot::{BootError, Bootstrap};
 use stanchion_replica::membership::Member;
 use stanchion_replica::membership::auto::{
-    Answer, Answers, List, Membership, NEWCOMER_PAUSE, Newcomer, Next, Wait,
+    Answer, Answers, List, Membership, NEWCOMER_PAUSE, Newcomer, Next, Wait, round_limit,
 };
 use tokio::sync::watch;
 
@@ -22,9 +22,8 @@ use super::probe;
 
 /// Time after which the log repeats a wait as a warning.
 const REMINDER: Duration = Duration::from_secs(30);
-/// Time for which a process listens for the calls of a cluster before it agrees to a new one. It covers a round of a member that
-/// waits for a silent peer.
-const QUIET: Duration = Duration::from_secs(2);
+/// Upper bound for the pause between two rounds of a member, with the way of its call.
+const ROUND_MARGIN: Duration = Duration::from_secs(1);
 /// Pause between two listings of the archive. Buckets charge for them.
 const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
 
@@ -119,8 +118,10 @@ pub struct Admission {
     pub list: MemberList,
     /// Its peer port.
     pub port: WaitingPort,
-    /// Client for the other processes, with the [`round_limit`](super::round_limit).
+    /// Client for the other processes, with the [`round_limit`].
     pub asker: Asker,
+    /// Value of `--election-timeout`, on which the time between the calls of a member depends.
+    pub election_timeout: Duration,
     /// Shows the waits.
     pub metrics: Arc<Metrics>,
 }
@@ -136,7 +137,8 @@ impl Admission {
         archived: impl Fn() -> F,
     ) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>), AdmissionError> {
         let mut waits = Waits::new(self.metrics.clone());
-        let mut traces = Traces { began: Instant::now(), archived, archive: None };
+        let mut traces = Traces { election_timeout: self.election_timeout, archived, archive: None };
+        let began = Instant::now();
         loop {
             let list = self.list.borrow().clone();
             let next = match list {
@@ -147,7 +149,7 @@ impl Admission {
                         self.add_memberships(&mut answers).await;
                     }
                     let found = if self.newcomer.finds_all_empty(&list, &answers) {
-                        traces.find().await
+                        traces.find(began.elapsed()).await
                     } else {
                         None
                     };
@@ -219,15 +221,17 @@ impl Admission {
 
 /// Evidence of a cluster that no listed process belongs to.
 struct Traces<A> {
-    began: Instant,
+    election_timeout: Duration,
     archived: A,
     /// The last result of `archived`, with its time.
     archive: Option<(Instant, Option<String>)>,
 }
 
 impl<A: Fn() -> F, F: Future<Output = Option<String>>> Traces<A> {
-    async fn find(&mut self) -> Option<String> {
-        if self.began.elapsed() < QUIET {
+    /// `listened` is the time for which the process has taken calls.
+    async fn find(&mut self, listened: Duration) -> Option<String> {
+        // Between two calls, a member can wait for a silent peer and then for a lost quorum.
+        if listened < 2 * round_limit(self.election_timeout) + ROUND_MARGIN {
             return Some("it listens for calls of an existing cluster".to_owned());
         }
         if self.archive.as_ref().is_none_or(|(time, _)| time.elapsed() >= ARCHIVE_PAUSE) {
@@ -235,5 +239,21 @@ impl<A: Fn() -> F, F: Future<Output = Option<String>>> Traces<A> {
             self.archive = Some((Instant::now(), found));
         }
         self.archive.as_ref()?.1.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_founding_waits_for_the_call_of_a_member_without_a_quorum() {
+        for (election_ms, round_ms) in [(200, 2500), (1000, 2500), (5000, 10_500)] {
+            let archived = || std::future::ready(None::<String>);
+            let election_timeout = Duration::from_millis(election_ms);
+            let mut traces = Traces { election_timeout, archived, archive: None };
+            assert!(traces.find(Duration::from_millis(round_ms)).await.is_some(), "{election_ms}");
+            assert_eq!(traces.find(Duration::from_millis(round_ms + 500)).await, None, "{election_ms}");
+        }
     }
 }

@@ -8,6 +8,7 @@ use http::StatusCode;
 use stanchion_api::etcdserverpb::StatusResponse;
 use stanchion_member::condition;
 use stanchion_peer::{AskError, Asker, MemberInfo};
+use stanchion_replica::boot::Identity;
 use stanchion_replica::membership::{Cluster, Member};
 use stanchion_replica::supervisor::{DonorSearch, Latencies, PeerReport, PeerStatus, Plan};
 
@@ -56,11 +57,23 @@ pub(crate) async fn search_round(
     search.end_round(clock.elapsed(), answers)
 }
 
+/// Returns when the members at `urls` [need the vote](DonorSearch::is_missed) of `own`. A probe would wait for their quorum.
+pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>) {
+    let ask = async |url: String| {
+        let answer = asker.members(&url).await.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id);
+        (url, answer.map(|(_, members)| Cluster::new(members.into_iter().map(member), [])))
+    };
+    while !DonorSearch::is_missed(own.member_id, &join_all(urls.clone().into_iter().map(ask)).await) {
+        tokio::time::sleep(DonorSearch::PAUSE).await;
+    }
+}
+
 fn peer_status(status: &StatusResponse, latencies: Option<Latencies>) -> Option<PeerStatus> {
     let member_id = status.header?.member_id;
     Some(PeerStatus {
         member_id,
         leads: status.leader == member_id,
+        size: u64::try_from(status.db_size).unwrap_or(0),
         condition: condition::of_status(status),
         latencies,
     })

@@ -33,9 +33,9 @@ impl Peers {
 
     /// Admits the tunnel of another member if this one serves clients and has room for it.
     pub(super) fn admit_tunnel(&self, query: &str) -> Option<TunnelSink> {
-        let place = self.shared.tunnels.get()?.clone().try_reserve_owned().ok()?;
+        let serve = self.shared.tunnels.get()?.0()?;
         let client = of_query(query);
-        Some(Box::new(move |stream| drop(place.send(Tunnel { client, stream: Box::new(stream) }))))
+        Some(Box::new(move |stream| serve(Tunnel { client, stream: Box::new(stream) })))
     }
 }
 

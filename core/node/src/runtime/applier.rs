@@ -295,6 +295,9 @@ impl ApplierLoop {
         self.shared.metrics.debugging.leases_expired.inc_by(expired as u64);
         self.propose(&requests);
         self.leases_are_scheduled = self.leases_can_expire();
+        let longest =
+            if self.leases_are_scheduled { self.machine.applier().lessor().longest_ttl_seconds() } else { 0 };
+        self.shared.timers.longest_lease.store(longest.unsigned_abs(), Ordering::Relaxed);
         self.leases_are_scheduled.then(|| Instant::now() + Duration::from_millis(stanchion_lease::ROUND_MS))
     }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use stanchion_disk::{Disk, File, OpenOptions, RealDisk};
 use stanchion_observe::metrics::Metrics;
@@ -24,6 +24,8 @@ pub(crate) struct DiskSpace {
     metrics: Arc<Metrics>,
     state: Mutex<State>,
     is_full: AtomicBool,
+    /// `u64::MAX` if it is unknown.
+    free_for_database: AtomicU64,
     supervision: Arc<Supervision>,
 }
 
@@ -37,7 +39,13 @@ struct State {
 impl DiskSpace {
     pub(crate) fn new(layout: &Layout, metrics: Arc<Metrics>, supervision: Arc<Supervision>) -> DiskSpace {
         let (state, is_full) = Default::default();
-        DiskSpace { layout: layout.clone(), metrics, state, is_full, supervision }
+        let free_for_database = AtomicU64::new(free(&layout.snap).unwrap_or(u64::MAX));
+        DiskSpace { layout: layout.clone(), metrics, state, is_full, free_for_database, supervision }
+    }
+
+    /// Free bytes on the disk of the database at the last measurement.
+    pub(crate) fn free_for_database(&self) -> Option<u64> {
+        Some(self.free_for_database.load(Ordering::Relaxed)).filter(|free| *free != u64::MAX)
     }
 
     /// Whether the last measurement has found a full disk.
@@ -48,10 +56,9 @@ impl DiskSpace {
     /// Measures the free space, and allocates or releases the reserve. `database` is the size of the database in bytes.
     pub(crate) fn measure(&self, database: u64) {
         let mut state = self.state.lock();
-        let dirs = [&self.layout.wal, &self.layout.snap].into_iter();
-        let Some((free, dir)) =
-            dirs.filter_map(|dir| Some((free(dir)?, dir.display()))).min_by_key(|one| one.0)
-        else {
+        let [log, snap] = [&self.layout.wal, &self.layout.snap].map(|dir| Some((free(dir)?, dir.display())));
+        self.free_for_database.store(snap.as_ref().map_or(u64::MAX, |one| one.0), Ordering::Relaxed);
+        let Some((free, dir)) = log.into_iter().chain(snap).min_by_key(|one| one.0) else {
             return;
         };
         self.metrics.server.disk_free.set(i64::try_from(free).unwrap_or(i64::MAX));

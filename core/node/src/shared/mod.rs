@@ -23,7 +23,7 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_member::flows::FlowSource;
 use stanchion_member::refusal::{self, RpcError};
-use stanchion_member::{ETCD_VERSION, RaftStatus, ResponseLimit, Standing, Tunnel, Versions, audit};
+use stanchion_member::{ETCD_VERSION, RaftStatus, ResponseLimit, Standing, TunnelAdmission, Versions, audit};
 use stanchion_mvcc::{Store, schema};
 use stanchion_observe::audit::AuditLog;
 use stanchion_observe::metrics::Metrics;
@@ -132,7 +132,7 @@ pub(crate) struct Shared {
     pub(crate) timers: timers::Timers,
     /// Empty until the member serves clients.
     pub(crate) flows: OnceLock<Callback<FlowSource>>,
-    pub(crate) tunnels: OnceLock<tokio::sync::mpsc::Sender<Tunnel>>,
+    pub(crate) tunnels: OnceLock<Callback<TunnelAdmission>>,
     pub(crate) response_limit: OnceLock<Callback<ResponseLimit>>,
     pub(crate) traced_writes: Arc<TracedWrites>,
     /// Time at which the last transfer of a snapshot to this member began.

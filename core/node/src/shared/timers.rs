@@ -13,4 +13,6 @@ pub(crate) struct Timers {
     pub(crate) links: Mutex<LinkTimers>,
     /// Traffic to all peers since the start.
     pub(crate) sent_bytes: AtomicU64,
+    /// Longest TTL of a lease at the last round of the leases, in seconds. 0 if none can expire here.
+    pub(crate) longest_lease: AtomicU64,
 }

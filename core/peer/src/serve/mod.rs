@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 
 use crate::client::Body;
 use crate::handler::Endpoints;
-use crate::io::{Stream, WriteTimeout};
+use crate::io::{Stream, WriteTimeout, limit_unsent};
 use crate::probe;
 use crate::transport::Transport;
 
@@ -261,6 +261,7 @@ impl PeerListener {
             Self::Tcp(listener) => {
                 let (stream, remote) = listener.accept().await?;
                 stream.set_nodelay(true)?;
+                limit_unsent(&stream);
                 Ok((Box::new(stream), Some(remote)))
             }
             Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),

@@ -1,7 +1,7 @@
 //! Refused requests, and errors after which a member must stop. All members reach the same verdict.
 
 /// A committed request that was refused. The entry counts as applied, the store is unchanged (except for
-/// [`NoSpace`](ApplyError::NoSpace)), and the proposer gets this error.
+/// [`NoSpace`](ApplyError::NoSpace) and [`Unanswered`](ApplyError::Unanswered)), and the proposer gets this error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// A put keeps the value or lease of a key that does not exist.
@@ -38,6 +38,9 @@ pub enum ApplyError {
         /// The key and the damage.
         what: String,
     },
+    /// The request took effect as on all other members, but this one cannot respond.
+    #[error("the request is applied, but its response needs a damaged row")]
+    Unanswered,
     /// An invalid membership change.
     #[error(transparent)]
     Membership(#[from] crate::membership::ChangeError),
@@ -92,6 +95,12 @@ pub(crate) struct Undecodable(pub(crate) String);
 pub(crate) enum Failure {
     Refused(ApplyError),
     Store(stanchion_mvcc::Error),
+}
+
+impl Failure {
+    pub(super) fn is_damaged_key(&self) -> bool {
+        matches!(self, Failure::Store(stanchion_mvcc::Error::DamagedKey { .. }))
+    }
 }
 
 impl From<ApplyError> for Failure {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 use stanchion_api::{etcdserverpb as pb, mvccpb};
-use stanchion_lease::Lessor;
 use stanchion_mvcc::{KeyRange, Put, RangeOptions, RevisionFilter, SortOrder, SortTarget, WriteTxn};
 
+use super::damaged::Leases;
 use super::error::Failure;
 use super::{ApplyError, Deferral};
 
@@ -16,16 +16,23 @@ pub(super) fn header(revision: i64) -> Option<pb::ResponseHeader> {
 
 pub(super) fn put(
     txn: &mut WriteTxn<'_>,
-    lessor: &Lessor,
+    leases: Leases<'_>,
     request: &pb::PutRequest,
 ) -> Result<pb::PutResponse, Failure> {
-    check_put(txn, lessor, request)?;
-    let prev = txn.put(Put {
+    check_put(txn, leases, request)?;
+    let put = Put {
         key: &request.key,
         value: (!request.ignore_value).then_some(&request.value[..]),
         lease: (!request.ignore_lease).then_some(request.lease),
         prev_kv: request.prev_kv,
-    })?;
+    };
+    let prev = match txn.put(put) {
+        // The row is older than the transaction, and so is the state of the lessor.
+        Err(stanchion_mvcc::Error::DamagedKey { .. }) if request.ignore_lease => {
+            txn.put(Put { lease: leases.of(put.key), ..put })
+        }
+        prev => prev,
+    }?;
     let prev_kv = prev.map(decode).transpose()?;
     Ok(pb::PutResponse { header: header(txn.revision()), prev_kv })
 }
@@ -33,13 +40,13 @@ pub(super) fn put(
 /// Checks a put against the current state of the transaction.
 pub(super) fn check_put(
     txn: &WriteTxn<'_>,
-    lessor: &Lessor,
+    leases: Leases<'_>,
     request: &pb::PutRequest,
 ) -> Result<(), ApplyError> {
     if request.key.is_empty() {
         return Err(ApplyError::EmptyKey);
     }
-    if request.lease != 0 && !lessor.contains(request.lease) {
+    if request.lease != 0 && !leases.lessor.contains(request.lease) {
         return Err(ApplyError::LeaseNotFound);
     }
     if (request.ignore_value || request.ignore_lease) && txn.meta(&request.key).is_none() {

@@ -3,10 +3,11 @@
 //! Every request takes effect here, exactly once and in log order, with the same verdict on every member. The
 //! module does not know raft, proposals or waiting clients.
 //!
-//! `kv` and `txn` work within a write transaction. `auth` checks permissions and changes users and roles.
+//! `kv` and `txn` work within a write transaction, and `damaged` without a row. `auth` checks permissions and changes users and roles.
 //! `effect` has the results, `error` the refusals and fatal errors, and `state` loads everything at start.
 
 mod auth;
+mod damaged;
 mod deferral;
 mod effect;
 mod error;
@@ -39,6 +40,7 @@ pub use txn::{ReadFailure, fails, read_txn};
 use crate::member::lease_hash;
 use crate::membership::{Change, Cluster, RequestIds};
 use auth::AuthRequest;
+use damaged::Leases;
 use error::Failure;
 pub(crate) use error::Undecodable;
 use state::conf_state_record;
@@ -65,6 +67,8 @@ pub struct Applier {
     config: Config,
     store: Arc<Store>,
     lessor: Lessor,
+    /// See [`Leases::has_orphans`].
+    has_orphans: bool,
     cluster: Cluster,
     cluster_version: Option<String>,
     downgrade: DowngradeRecord,
@@ -219,9 +223,9 @@ impl Applier {
         let Some((kind, bytes)) = parsed.request else {
             return Err(fatal(Undecodable("it holds no request that this version knows".to_owned())));
         };
-        let request = Request::decode(kind, bytes).map_err(fatal)?;
+        let mut request = Request::decode(kind, bytes).map_err(fatal)?;
         let mut effect = Effect { kind: Some(kind), id, ..Effect::silent() };
-        match self.run(now_ms, applied, info, &request, &mut effect) {
+        match self.run(now_ms, applied, info, &mut request, &mut effect) {
             Ok(reply) => effect.result = Ok(reply),
             Err(failure) => effect.result = Err(self.refused(applied, failure)?),
         }
@@ -244,12 +248,16 @@ impl Applier {
         Ok(())
     }
 
+    /// Whether this member may refuse a request for its own damage, because no other one applies it.
+    fn is_alone(&self) -> bool {
+        self.cluster.members().count() == 1 && self.store.is_verified()
+    }
+
     /// Marks a refused entry as applied, if every member refuses it.
     fn refused(&self, applied: Applied, failure: Failure) -> Result<ApplyError, Fatal> {
         let index = applied.index;
-        let is_alone = self.cluster.members().count() == 1 && self.store.is_verified();
         match failure {
-            Failure::Store(error @ stanchion_mvcc::Error::DamagedKey { .. }) if is_alone => {
+            Failure::Store(error @ stanchion_mvcc::Error::DamagedKey { .. }) if self.is_alone() => {
                 self.store.set_applied(applied);
                 Ok(ApplyError::Damaged { what: error.to_string() })
             }
@@ -317,7 +325,7 @@ impl Applier {
         now_ms: u64,
         applied: Applied,
         info: AuthInfo<'_>,
-        request: &Request,
+        request: &mut Request,
         effect: &mut Effect,
     ) -> Result<Reply, Failure> {
         auth::check_role(&self.auth, info, request)?;
@@ -329,9 +337,15 @@ impl Applier {
         }
         auth::check_access(&self.auth, &self.lessor, info, request)?;
         let fits = self.fits(request.cost());
-        let reply = self.execute(now_ms, applied, request, effect)?;
+        let reply = match self.execute(now_ms, applied, request, effect) {
+            Err(failure) if failure.is_damaged_key() && !self.is_alone() && request.omit_pairs() => {
+                self.execute(now_ms, applied, request, effect)?;
+                Err(ApplyError::Unanswered.into())
+            }
+            reply => Ok(reply?),
+        };
         effect.raise_no_space = !fits;
-        Ok(reply)
+        reply
     }
 
     fn execute(
@@ -344,8 +358,9 @@ impl Applier {
         let store = self.store.clone();
         let mut txn = store.write();
         txn.set_applied(applied);
+        let leases = Leases { lessor: &self.lessor, has_orphans: self.has_orphans };
         let reply = match request {
-            Request::Put(request) => Reply::Put(kv::put(&mut txn, &self.lessor, request)?),
+            Request::Put(request) => Reply::Put(kv::put(&mut txn, leases, request)?),
             Request::DeleteRange(request) => Reply::DeleteRange(kv::delete_range(&mut txn, request)?),
             Request::Range(request) => {
                 Reply::Range(kv::range(&mut txn, request, &mut Deferral::beyond(usize::MAX))?)
@@ -355,7 +370,7 @@ impl Applier {
                 self.deferral.rows.clear();
                 self.deferral.only_counts =
                     self.responder.is_some_and(|own| RequestIds::is_foreign(effect.id, own));
-                Reply::Txn(txn::txn(&mut txn, &self.lessor, request, &mut self.deferral)?)
+                Reply::Txn(txn::txn(&mut txn, leases, request, &mut self.deferral)?)
             }
             Request::Compaction(request) => {
                 txn.compact(request.revision)?;

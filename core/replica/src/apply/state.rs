@@ -25,9 +25,12 @@ impl Applier {
         let lease_sum = leases.iter().map(|lease| lease_hash(lease.id, lease.ttl)).fold(0, u64::wrapping_add);
         let mut lessor =
             Lessor::recover(config.lease.clone(), leases.into_iter().map(stored_lease)).map_err(load)?;
+        let mut has_orphans = false;
         for attached in &recovered.lease_keys {
             if lessor.contains(attached.lease) {
                 lessor.attach(attached.lease, &attached.key).map_err(load)?;
+            } else {
+                has_orphans = true;
             }
         }
         let cluster = stored_cluster(&from).map_err(load)?;
@@ -40,6 +43,7 @@ impl Applier {
         }
         Ok(Applier {
             lessor,
+            has_orphans,
             cluster,
             cluster_version: schema::cluster_version(&from).map_err(load)?,
             downgrade: schema::downgrade(&from).map_err(load)?.unwrap_or_default(),

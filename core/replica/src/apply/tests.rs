@@ -15,6 +15,7 @@ use super::*;
 use crate::membership::Member;
 
 mod auth;
+mod damaged;
 
 struct World {
     dir: tempfile::TempDir,

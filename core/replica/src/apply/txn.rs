@@ -9,9 +9,9 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use stanchion_api::txn::{MAX_MESSAGE_LEVELS, Operation, Txn};
 use stanchion_api::{etcdserverpb as pb, mvccpb, quota};
-use stanchion_lease::Lessor;
 use stanchion_mvcc::{KeyMeta, KeyRange, RangeOptions, RangeResult, ReadTxn, WriteTxn};
 
+use super::damaged::{self, Leases};
 use super::error::Failure;
 use super::{ApplyError, Deferral, kv};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -56,7 +56,7 @@ pub fn read_txn(
     request: &pb::TxnRequest,
     deferral: &mut Deferral,
 ) -> Result<pb::TxnResponse, ReadFailure> {
-    let succeeded = all_hold(image, &request.compare)?;
+    let succeeded = all_hold(image, &request.compare, |_, _| None)?;
     let operations = if succeeded { &request.success } else { &request.failure };
     let revision = image.revision();
     let mut responses = Vec::with_capacity(operations.len());
@@ -112,13 +112,13 @@ impl From<stanchion_mvcc::Error> for ReadFailure {
 /// The response ends at the message depth that `front` accepts ([`MAX_MESSAGE_LEVELS`]).
 pub(super) fn txn(
     txn: &mut WriteTxn<'_>,
-    lessor: &Lessor,
+    leases: Leases<'_>,
     row: &[Txn],
     deferral: &mut Deferral,
 ) -> Result<pb::TxnResponse, Failure> {
-    let path = Path::decide(txn, row)?;
+    let path = Path::decide(txn, leases, row)?;
     path.walk(|step| match step {
-        Step::Run(operation) => check(txn, lessor, operation),
+        Step::Run(operation) => check(txn, leases, operation),
         Step::Enter { .. } | Step::Leave { .. } => Ok(()),
     })?;
     // One list of responses per open transaction. At the end, the only element is the response.
@@ -129,7 +129,7 @@ pub(super) fn txn(
                 open.push(Vec::with_capacity(operations));
                 return Ok(());
             }
-            Step::Run(operation) => execute(txn, lessor, operation, deferral)?,
+            Step::Run(operation) => execute(txn, leases, operation, deferral)?,
             Step::Leave { succeeded } => {
                 let mut responses = open.pop().unwrap_or_default();
                 if open.len() > MAX_MESSAGE_LEVELS {
@@ -171,7 +171,7 @@ enum Step<'r> {
 }
 
 impl<'r> Path<'r> {
-    fn decide(view: &mut impl View, row: &'r [Txn]) -> Result<Path<'r>, Failure> {
+    fn decide(view: &mut WriteTxn<'_>, leases: Leases<'_>, row: &'r [Txn]) -> Result<Path<'r>, Failure> {
         let mut path = Path { row, succeeded: vec![None; row.len()] };
         path.succeeded[0] = Some(true);
         // Nested transactions follow their parent, so one pass reaches all.
@@ -179,7 +179,8 @@ impl<'r> Path<'r> {
             if path.succeeded[at].is_none() {
                 continue;
             }
-            path.succeeded[at] = Some(all_hold(view, &txn.compare)?);
+            path.succeeded[at] =
+                Some(all_hold(view, &txn.compare, |view, compare| damaged::holds(view, leases, compare))?);
             for operation in path.operations(at) {
                 if let Operation::Nested(inner) = operation {
                     path.succeeded[*inner] = Some(true);
@@ -218,7 +219,7 @@ impl<'r> Path<'r> {
 }
 
 /// Checks an operation.
-fn check(txn: &mut WriteTxn<'_>, lessor: &Lessor, operation: &Request) -> Result<(), Failure> {
+fn check(txn: &mut WriteTxn<'_>, leases: Leases<'_>, operation: &Request) -> Result<(), Failure> {
     match operation {
         Request::RequestRange(request) => {
             // Checks only the revision; `count_only` reads no rows.
@@ -226,7 +227,7 @@ fn check(txn: &mut WriteTxn<'_>, lessor: &Lessor, operation: &Request) -> Result
             txn.range(KeyRange::single(&[0]), &options)?;
             Ok(())
         }
-        Request::RequestPut(request) => Ok(kv::check_put(txn, lessor, request)?),
+        Request::RequestPut(request) => Ok(kv::check_put(txn, leases, request)?),
         Request::RequestDeleteRange(request) if request.key.is_empty() => Err(ApplyError::EmptyKey.into()),
         Request::RequestDeleteRange(_) => Ok(()),
         Request::RequestTxn(_) => Err(nested_whole()),
@@ -235,13 +236,13 @@ fn check(txn: &mut WriteTxn<'_>, lessor: &Lessor, operation: &Request) -> Result
 
 fn execute(
     txn: &mut WriteTxn<'_>,
-    lessor: &Lessor,
+    leases: Leases<'_>,
     operation: &Request,
     deferral: &mut Deferral,
 ) -> Result<Response, Failure> {
     Ok(match operation {
         Request::RequestRange(request) => Response::ResponseRange(kv::range(txn, request, deferral)?),
-        Request::RequestPut(request) => Response::ResponsePut(kv::put(txn, lessor, request)?),
+        Request::RequestPut(request) => Response::ResponsePut(kv::put(txn, leases, request)?),
         Request::RequestDeleteRange(request) => {
             Response::ResponseDeleteRange(kv::delete_range(txn, request)?)
         }
@@ -254,13 +255,26 @@ fn nested_whole() -> Failure {
     ApplyError::Unknown { what: "a nested transaction among single operations".to_owned() }.into()
 }
 
-fn all_hold(view: &mut impl View, compares: &[pb::Compare]) -> Result<bool, Failure> {
+/// Whether all compares hold. `despite_damage` tries to decide those that need a damaged row.
+fn all_hold<V: View>(
+    view: &mut V,
+    compares: &[pb::Compare],
+    despite_damage: impl Fn(&mut V, &pb::Compare) -> Option<bool>,
+) -> Result<bool, Failure> {
+    let mut all = Ok(true);
     for compare in compares {
-        if !holds(view, compare)? {
-            return Ok(false);
+        let decided = match holds(view, compare) {
+            Err(failure) if failure.is_damaged_key() => despite_damage(view, compare).ok_or(failure),
+            decided => Ok(decided?),
+        };
+        match decided {
+            Ok(true) => {}
+            Ok(false) => return Ok(false),
+            // A later compare may fail.
+            Err(failure) => all = Err(failure),
         }
     }
-    Ok(true)
+    all
 }
 
 /// Whether a compare holds for every key of its range. An empty range is compared like a missing key.
@@ -292,7 +306,7 @@ fn holds(txn: &mut impl View, compare: &pb::Compare) -> Result<bool, Failure> {
     Ok(true)
 }
 
-fn holds_for(pair: &mvccpb::KeyValue, compare: &pb::Compare) -> bool {
+pub(super) fn holds_for(pair: &mvccpb::KeyValue, compare: &pb::Compare) -> bool {
     let operand = compare.target_union.as_ref();
     let number =
         |stored: i64, pick: fn(&TargetUnion) -> Option<i64>| stored.cmp(&operand.and_then(pick).unwrap_or(0));

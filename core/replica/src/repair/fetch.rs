@@ -3,10 +3,12 @@
 //! The log takes the database like a leader's snapshot: it keeps its later entries if it contains the database's last one, and
 //! otherwise continues from there. The repair stays pending until its end, so a crash repeats it.
 
+use std::path::Path;
+
 use stanchion_mvcc::Store;
 use stanchion_raft::{ConfState, Snapshot};
 use stanchion_snap::{Receiver, Snapshotter};
-use stanchion_wal::{Entry, SEGMENT_SIZE, SnapshotMark, Wal, newest_snapshot};
+use stanchion_wal::{Entry, SnapshotMark, Wal, newest_snapshot};
 
 use super::{
     Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, peers_can_repair, read_log_end,
@@ -17,6 +19,18 @@ use crate::boot::{BootError, Identity, identity, install_database, record_snapsh
 use crate::membership::{Cluster, Member};
 use crate::older;
 use crate::snapshot::{UNLISTED, of_image};
+
+/// Free bytes that a fetch needs next to the database, for the snapshot file and the journal.
+const MARGIN: u64 = 1_000_000;
+
+/// Checks that a disk with `free` bytes can take a peer's database of `size` bytes next to the own one.
+///
+/// # Errors
+/// [`RepairError::NoSpace`].
+pub fn check_space(size: u64, free: u64) -> Result<(), RepairError> {
+    let needed = size.saturating_add(MARGIN);
+    if free < needed { Err(RepairError::NoSpace { needed }) } else { Ok(()) }
+}
 
 /// A member with a sound log and a damaged database. It holds the lock of the log.
 #[derive(Debug)]
@@ -30,8 +44,8 @@ pub struct Recipient {
     /// The members according to the log; empty if it does not name them.
     cluster: Cluster,
     peer_urls: Vec<String>,
-    /// Whether the damaged database becomes `db.broken`. `None` if it has made room for the new one.
-    keep: Option<bool>,
+    /// Whether the damaged database becomes `db.broken`.
+    keep: bool,
 }
 
 impl Recipient {
@@ -56,7 +70,7 @@ impl Recipient {
             base: mark.index,
             cluster,
             peer_urls,
-            keep: None,
+            keep: true,
         })
     }
 
@@ -79,18 +93,14 @@ impl Recipient {
     }
 
     /// Begins to receive a database of `size` bytes. The damaged one stays until the new one is checked, because the donor
-    /// may be damaged too. It is removed now if the disk lacks space for both, so call this only after a donor has confirmed
-    /// its majority.
+    /// may be damaged too.
     ///
     /// # Errors
-    /// Those of the file system.
-    pub fn receive(&mut self, size: u64, now: Now) -> Result<Receiver, BootError> {
-        let keep = now.free >= size.saturating_mul(2).saturating_add(SPACE_LEFT);
-        self.keep = (now.free >= size.saturating_add(SEGMENT_SIZE)).then_some(keep);
-        if self.keep.is_none() {
-            set_database_aside(&*self.start.disk, &self.start.layout, false)?;
-        }
-        Ok(self.snapshots.receive_database(UNLISTED)?)
+    /// [`RepairError::NoSpace`], and those of the file system.
+    pub fn receive(&mut self, size: u64, now: Now) -> Result<Receiver, RepairError> {
+        check_space(size, now.free)?;
+        self.keep = now.free >= size.saturating_mul(2).saturating_add(SPACE_LEFT);
+        Ok(self.snapshots.receive_database(UNLISTED).map_err(BootError::from)?)
     }
 
     /// Checks and installs the database that the receiver has finished, and ends the repair.
@@ -98,10 +108,10 @@ impl Recipient {
     /// # Errors
     /// After [`RepairError::Unfit`], receive another database.
     pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
-        let snapshot = self.check()?;
-        if let Some(keep) = self.keep {
-            set_database_aside(&*self.start.disk, &self.start.layout, keep)?;
-        }
+        let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
+        // The next attempt needs the space. It replaces a file that remains.
+        let snapshot = self.check(&path).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
+        set_database_aside(&*self.start.disk, &self.start.layout, self.keep)?;
         #[cfg(feature = "mutants")]
         let snapshot = match crate::mutant::active(crate::mutant::Mutant::FetchedWithoutRecord) {
             true => Snapshot::default(),
@@ -115,11 +125,10 @@ impl Recipient {
     }
 
     /// Compares the whole database with its checksums, and returns its description.
-    fn check(&self) -> Result<Snapshot, RepairError> {
-        let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
+    fn check(&self, path: &Path) -> Result<Snapshot, RepairError> {
         let options = self.start.read_only();
         let read = || {
-            let (store, _) = Store::open_with(self.start.disk.clone(), &path, &options)?;
+            let (store, _) = Store::open_with(self.start.disk.clone(), path, &options)?;
             Ok::<_, stanchion_mvcc::Error>((
                 store.is_verified(),
                 stored_cluster(&store.read())?,

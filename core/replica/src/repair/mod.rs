@@ -28,7 +28,7 @@ use stanchion_mvcc::{FileError, Store, StoreSettings};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark, Wal, newest_snapshot};
 
-pub use fetch::Recipient;
+pub use fetch::{Recipient, check_space};
 pub(crate) use journal::OUTVOTED;
 pub use journal::{Event, Journal, PENDING, Part, Remedy};
 pub use log_end::{LogEnd, read_log_end};
@@ -107,6 +107,15 @@ pub enum RepairError {
         what: String,
         /// Path of the database.
         db: PathBuf,
+    },
+    /// The disk cannot take a second database. The repair waits.
+    #[error(
+        "the repair needs {} MB of free disk space, because the damaged database stays until its replacement is checked",
+        needed.div_ceil(1_000_000)
+    )]
+    NoSpace {
+        /// The necessary free bytes.
+        needed: u64,
     },
     /// A received database does not fit. Another attempt may succeed.
     #[error("the new database is refused: {0}")]
@@ -236,17 +245,18 @@ impl Start {
     }
 
     /// Gives up the pending repair of the database if that still opens. After the next [`open`](Self::open), the member refuses
-    /// only the requests that need damaged rows. Drop the [`Recipient`] first.
+    /// only the requests that need damaged rows. Drop the [`Recipient`] first. Returns false if there is no database.
     ///
     /// # Errors
     /// Those of [`boot`] and of the journal.
-    pub fn resume(&self, journal: &mut Journal) -> Result<(), BootError> {
+    pub fn resume(&self, journal: &mut Journal) -> Result<bool, BootError> {
         let db = &self.layout.db;
-        if self.disk.exists(db).map_err(|source| BootError::Io { path: db.clone(), source })? {
+        let exists = self.disk.exists(db).map_err(|source| BootError::Io { path: db.clone(), source })?;
+        if exists {
             drop(self.boot()?);
             journal.close(Part::Database, Remedy::None)?;
         }
-        Ok(())
+        Ok(exists)
     }
 
     /// Settings with which the store is opened for a check.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::Applied;
+use stanchion_mvcc::{Applied, DamageHandler, Store, StoreOptions, StoreSettings};
 use stanchion_raft::Entry;
 use stanchion_wal::{Options, Prepare, Wal, newest_snapshot, read_entry};
 
@@ -87,6 +87,7 @@ impl Rebuild {
                 "the log does not continue its entry {index} of term {term}"
             )));
         }
+        self.add_checksums().map_err(BootError::from)?;
         let mut journal = Journal::open(disk.clone(), layout);
         journal.renew(now.seconds)?;
         journal.record(Event::new(now.seconds, Part::Database, "an operator has ordered a rebuild"))?;
@@ -95,6 +96,13 @@ impl Rebuild {
         renamed.map_err(|source| self.failed(source))?;
         journal.close(Part::Database, Remedy::Restored)?;
         Ok(log[log.len() - 1].index - applied.index)
+    }
+
+    /// Only a database with checksums repairs other members. If all of them are damaged, no comparison could confirm this one.
+    fn add_checksums(&self) -> stanchion_mvcc::Result<()> {
+        let settings =
+            StoreSettings::from(StoreOptions::default()).with_checksums(DamageHandler::new(|_| {}));
+        Store::open_with(self.disk.clone(), &self.path(), &settings)?.0.mark_verified()
     }
 
     fn failed(&self, source: std::io::Error) -> BootError {

@@ -14,7 +14,7 @@ use super::peers::{Absence, PeerReport};
 use super::returns::Returns;
 use super::{Exit, Job, Outcome, Plan, laggards};
 use crate::is_mutant;
-use crate::repair::{Part, peers_can_repair};
+use crate::repair::{Part, check_space, peers_can_repair};
 
 /// Maximum pause after an incomplete pass of the scrubber.
 const SCRUB_RETRY: Duration = Duration::from_secs(60);
@@ -214,6 +214,15 @@ impl Repair {
             Plan::NewId if needs_donor && !may_take_new_id(cx) => {
                 Err("the other voters run etcd, which cannot send its database; replace this member"
                     .to_owned())
+            }
+            Plan::Fetch { donor, .. } if database_to_repair(cx).is_some() => {
+                let mut voters = cx.state.peers.current_voters(cx.now);
+                let status =
+                    voters.find_map(|(voter, _, it)| it.status.as_ref().filter(|_| voter.id == donor));
+                if let Some((status, free)) = status.zip(cx.local.free) {
+                    check_space(status.size, free).map_err(|error| error.to_string())?;
+                }
+                self.returns.check(cx)
             }
             _ => self.returns.check(cx),
         }

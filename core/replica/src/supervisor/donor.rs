@@ -9,6 +9,7 @@ use super::peers::{Absence, PeerReport, Peers};
 use crate::boot::Identity;
 use crate::is_mutant;
 use crate::membership::replacement::called;
+use crate::membership::{Cluster, Member};
 use crate::repair::Part;
 
 /// Interval at which an unchanged reason to wait is logged.
@@ -84,6 +85,20 @@ impl DonorSearch {
     #[must_use]
     pub fn should_vote(&self, now: Duration) -> bool {
         now >= self.grace && self.peers.may_leave(now, Absence::Ongoing).is_err()
+    }
+
+    /// Whether so many voters are silent that the member `own` must end its absence at once. `answers` has the list of members
+    /// that each URL of its cluster has given without a read barrier. Lists may be outdated, so all must agree.
+    #[must_use]
+    pub fn is_missed(own: u64, answers: &[(String, Option<Cluster>)]) -> bool {
+        let is_silent = |url: &String| answers.iter().any(|(asked, list)| asked == url && list.is_none());
+        let may_run = |voter: &&Member| voter.id != own && !voter.peer_urls.iter().all(is_silent);
+        let mut lists = answers.iter().filter_map(|(_, list)| list.as_ref()).peekable();
+        lists.peek().is_some()
+            && lists.all(|list| {
+                list.voters().any(|voter| voter.id == own)
+                    && !list.is_majority(list.voters().filter(may_run).count())
+            })
     }
 
     /// Whether the member [returns to its own database](crate::repair::Start::resume), because a majority runs, and each voter

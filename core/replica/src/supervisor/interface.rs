@@ -29,6 +29,8 @@ pub struct Local {
     pub alarms: Vec<AlarmMember>,
     /// The state of the disk.
     pub disk: Disk,
+    /// Free bytes on the disk of the database, if they are known.
+    pub free: Option<u64>,
     /// The state of the database.
     pub database: Database,
     /// The latencies of the disks and the links.
@@ -41,6 +43,8 @@ pub struct Local {
     pub has_full_buffer: bool,
     /// Bytes that the member has sent to its peers since its start.
     pub sent_bytes: u64,
+    /// Longest TTL of a lease, if the member leads.
+    pub longest_lease: Duration,
     /// The applied cluster version.
     pub cluster_version: Option<Version>,
     /// The target of a downgrade that is in progress.

@@ -67,6 +67,7 @@ impl Peer {
             status: (self != Peer::Etcd).then_some(PeerStatus {
                 member_id,
                 leads: self == Peer::Leads,
+                size: 50_000_000,
                 condition,
                 latencies: None,
             }),
@@ -689,5 +690,36 @@ fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
         assert!(!search.should_vote(SECOND));
         let lacks_majority = matches!(&expected, Plan::Wait(reason) if reason.contains("majority"));
         assert_eq!(search.should_vote(2 * SECOND), lacks_majority, "{voters} voters, {peers:?}");
+    }
+}
+
+#[test]
+fn a_damaged_member_stays_until_its_disk_can_take_a_second_database() {
+    let mut driver = Driver::serving(3);
+    driver.local.free = Some(50_000_000);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    assert_eq!(driver.take(), []);
+    driver.local.free = Some(51_000_000);
+    driver.wait(Duration::ZERO);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn an_absent_voter_is_missed_if_no_list_has_a_majority_without_it() {
+    // The number of voters in the lists of the members from 2 on; 0 if one is silent.
+    for (own, lists, expected) in [
+        (1, &[3, 3][..], false),
+        (1, &[3, 0], true),
+        (1, &[3], false),
+        (1, &[0, 0], false),
+        (9, &[3, 0], false),
+        (1, &[5, 0, 5, 5], false),
+        (1, &[3, 0, 5, 5], false),
+        (1, &[5, 0, 0, 5], true),
+    ] {
+        let answer = |(id, &voters): (u64, &u64)| (url(id), (voters > 0).then(|| cluster(voters, 0)));
+        let answers: Vec<_> = (2..).zip(lists).map(answer).collect();
+        assert_eq!(DonorSearch::is_missed(own, &answers), expected, "{own} {lists:?}");
     }
 }

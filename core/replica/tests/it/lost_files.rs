@@ -193,3 +193,35 @@ fn a_database_that_is_newer_than_the_log_needs_other_members() {
         assert!(refused.to_string().contains(text), "{refused}");
     }
 }
+
+#[test]
+fn a_damaged_database_never_makes_room_for_its_replacement() {
+    use stanchion_replica::repair::{Event, Journal, Now, Opened, Part, RepairError, Start};
+    let dir = tempfile::tempdir().unwrap();
+    member(dir.path(), &["a", "b", "c"], &[]);
+    let start = Start {
+        disk: Arc::new(RealDisk),
+        layout: Layout::new(dir.path(), None),
+        config: Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() },
+        options: StoreSettings::default(),
+        wal_options: Options::default(),
+        bootstrap: Bootstrap::New(NewCluster {
+            token: "token".into(),
+            members: Default::default(),
+            name: "a".into(),
+        }),
+        repairs_per_day: 1,
+        is_forced: false,
+    };
+    let (mut journal, now) = (Journal::default(), Now { seconds: 0, free: 5_000_000 });
+    journal.record(Event::new(0, Part::Database, "a row")).unwrap();
+    let Opened::Damaged(mut recipient) = start.open(&mut journal, now).unwrap() else { panic!("no repair") };
+    assert!(matches!(recipient.receive(now.free, now), Err(RepairError::NoSpace { .. })));
+    let mut receiver = recipient.receive(4, now).unwrap();
+    receiver.write(b"junk").unwrap();
+    let received = receiver.finish(4).unwrap();
+    assert!(matches!(recipient.install(&mut journal), Err(RepairError::Unfit(_))));
+    assert!(!received.exists());
+    drop(recipient);
+    assert!(start.resume(&mut journal).unwrap());
+}

@@ -34,10 +34,11 @@ pub fn remedy(silence: &Silence) -> &'static str {
 pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
     match silence {
         Silence::OnlyVotes => Some(
-            "keep it running and start the missing members; name another member in --endpoints for the details",
+            "keep it running and start the missing members; name another member in --endpoints for the details. If all members \
+             only vote, see \"Damage on all members\" in docs/emergencies.md",
         ),
         Silence::Starts => Some(MEMBER_STARTS),
-        Silence::StartsWithoutLeader => Some(
+        Silence::WaitsForLeader => Some(
             "keep it running, start the missing members, and check port 2380 between the machines; if a majority is lost, see \
              \"No quorum\" in docs/troubleshooting.md",
         ),

@@ -1,6 +1,7 @@
 //! Check of the damage that members have found in their files.
 
 use stanchion_member::condition::Damage::{Disputed, Log};
+use stanchion_replica::repair::check_space;
 
 use super::finding::{Finding, Severity};
 use crate::damage::Damage;
@@ -8,6 +9,9 @@ use crate::survey::{Cluster, Silence};
 
 const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
+const REBUILD_ONE: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
+                           --from ARCHIVE # one rebuilt member repairs the others; without a continuous backup, see Damage \
+                           on all members in docs/emergencies.md";
 const UNMOUNT: &str = "to keep the data that it serves, unmount the volume from its data directory or --wal-dir, and only then \
                        restart it. If the volume has the right data, stop all covered members, and only then start \
                        them. With --auto-join and three or more voters, it moves to an empty volume by itself";
@@ -27,18 +31,21 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             Err(Silence::OnlyVotes) => false,
             Err(_) => damage.iter().all(|it| it.member != seen.name()),
         });
+    let has_peers = cluster.membership().voters().count() > 2;
     let finding = |damage: Damage| {
+        let space = lack_of_space(cluster, &damage);
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
         } else if damage.is_covering() {
             (Severity::Error, UNMOUNT)
         } else if members_differ {
             (Severity::Error, DIFFERENT_DATA)
-        } else if cluster.membership().voters().count() > 2 && may_have_donor {
+        } else if has_peers && may_have_donor {
             (
                 Severity::Error,
-                "start the missing members; it repairs itself when the others can serve without it. If it still waits a \
-                 minute after all run, or if its log is deleted, replace the member",
+                space.as_deref().unwrap_or("start the missing members; it repairs itself when the others can serve without it. If it still waits a \
+                     minute after all run, its log says why. If that cannot be corrected, or its log files are deleted, replace \
+                     the member"),
             )
         } else if damage.effect == Some(Log) {
             (
@@ -46,7 +53,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
                 "save a snapshot while it runs, because its next start may fail; its log has the details",
             )
         } else {
-            (Severity::Error, REBUILD)
+            (Severity::Error, if has_peers { REBUILD_ONE } else { REBUILD })
         };
         Finding::new(severity, "damage", &damage.member, format!("it {}", damage.fact()), remedy)
     };
@@ -59,4 +66,15 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         Finding::new(Severity::Error, "data", "cluster", fact, DIFFERENT_DATA)
     });
     damage.into_iter().map(finding).chain(dispute).collect()
+}
+
+/// The remedy if the member's disk cannot take the largest database of its peers.
+fn lack_of_space(cluster: &Cluster, damage: &Damage) -> Option<String> {
+    let own =
+        cluster.members.iter().find(|seen| seen.name() == damage.member && damage.effect != Some(Log))?;
+    let free = own.metrics()?.value("stanchion_disk_free_bytes")?;
+    let peers = cluster.answers().filter(|(seen, _)| seen.member.id != own.member.id);
+    let size = peers.map(|(_, answer)| answer.status.db_size).max()?;
+    let lack = check_space(size.try_into().ok()?, free as u64).err()?;
+    Some(format!("free some space on its disk, and keep its database: {lack}"))
 }

@@ -33,10 +33,10 @@ use crate::waits;
 
 /// Runs all checks of a cluster. With `skips_data`, the members do not hash their data.
 pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
+    let mut survey = Survey::at_sound_member(client).await;
     if let Some(standbys) = Standby::at(client).await {
         return standbys.iter().map(backup::standby).collect();
     }
-    let mut survey = Survey::new(client);
     let mut cluster = match survey.ask().await {
         Ok(cluster) => cluster,
         Err(Silence::Failed(error)) if access::wants_user(&error) => {
@@ -70,7 +70,7 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     if !cluster.members.iter().any(Seen::is_stuck)
         && cluster.answers().any(|(_, answer)| answer.status.leader != 0 && !answer.condition().yields)
     {
-        findings.extend(access::check(client, &cluster).await);
+        findings.extend(access::check(survey.preferred(), &cluster).await);
     }
     access::demote_explained(&mut findings);
     findings

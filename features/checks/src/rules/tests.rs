@@ -194,6 +194,19 @@ fn a_damaged_member_is_not_replaced_if_no_voter_has_a_sound_database() {
 }
 
 #[test]
+fn a_repair_that_waits_for_space_names_the_amount() {
+    use stanchion_member::condition::{self, Condition, Damage};
+    let mut cluster = cluster(3);
+    status(&mut cluster, 0).errors =
+        condition::to_errors(&Condition { damage: Some(Damage::Rows), ..Condition::default() });
+    status(&mut cluster, 1).db_size = 500_000_000;
+    for (free, words) in [("4e8", "needs 501 MB"), ("6e8", "start the missing")] {
+        measure(&mut cluster, 0, &format!("stanchion_disk_free_bytes {free}"));
+        assert!(super::damage::check(&cluster)[0].remedy.contains(words), "{free}");
+    }
+}
+
+#[test]
 fn a_failed_check_is_an_error_unless_something_explains_it() {
     use Severity::Note;
     use stanchion_client::Code;

@@ -27,10 +27,11 @@ use crate::output::size;
 pub(crate) struct Status {}
 
 pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
+    let mut survey = Survey::at_sound_member(client).await;
     if let Some(standbys) = Standby::at(client).await {
         return report_standbys(&standbys, is_json);
     }
-    let surveyed = Survey::new(client).ask().await;
+    let surveyed = survey.ask().await;
     let waits = waits::ask(client, surveyed.as_ref().ok()).await;
     let cluster = match surveyed {
         Ok(cluster) => cluster,

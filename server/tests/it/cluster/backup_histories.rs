@@ -183,3 +183,20 @@ async fn an_archive_and_a_standby_of_format_1_go_on() {
     }
     assert_eq!(get(&standby, "one").await.as_deref(), Some("1"));
 }
+
+/// `format-2.tar.gz` has an encrypted archive of the commit 0931da8. A member put `one` and `two`, was restored to the revision
+/// of `one`, and put `three`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_histories_of_a_released_archive_of_format_2_are_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, fixture) =
+        (dir.path(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/cluster/format-2.tar.gz"));
+    assert!(Command::new("tar").args(["-xzf", fixture]).current_dir(dir).status().unwrap().success());
+    std::fs::write(dir.join("keys"), "ab".repeat(32)).unwrap();
+    let verified = done(dir, &["backup", "verify", "--from", "archive", "--key-file", "keys", "--restore"]);
+    assert!(verified.contains("has the cluster's hash"), "{verified}");
+    for (data_dir, flags, keys) in [("early", "--at 3", ["one", "two"]), ("newest", "", ["one", "three"])] {
+        restore(dir, data_dir, &format!("--key-file keys {flags}")).unwrap();
+        assert_eq!(keys_of(dir, data_dir).await.into_keys().collect::<Vec<_>>(), keys);
+    }
+}

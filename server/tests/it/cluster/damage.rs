@@ -415,8 +415,7 @@ async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     );
 
     // The member cannot apply this entry. It still stores it and the later ones.
-    let same =
-        pb::PutRequest { key: "account".into(), value: BALANCE.into(), prev_kv: true, ..Default::default() };
+    let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
     answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
     members[0].until_said("a committed entry cannot be applied").await;
     put(&members[2], "other", "with a stalled voter").await;
@@ -583,4 +582,69 @@ async fn a_single_member_names_damaged_keys_and_is_rebuilt_from_its_archive() {
     assert_eq!(get(member, "account").await.as_deref(), Some(BALANCE));
     assert_eq!(get(member, "last").await.as_deref(), Some("write"));
     assert_eq!(put(member, "next", "").await, revision + 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_rebuilt_member_repairs_a_cluster_in_which_all_have_stalled() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let archive = archive.to_str().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("backup-to", archive)])).await;
+    eventually("a backup", async || {
+        ctl(&members[0], "status").1.contains("newest restorable state").then_some(())
+    })
+    .await;
+    for member in &mut members {
+        member.stop().await;
+        flip(&file(member, "member/snap/db"), BALANCE).await;
+    }
+    members.iter_mut().for_each(Member::start);
+    let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
+    eventually("the stall", async || {
+        members[0].kv().put(same.clone()).await.unwrap_err();
+        members.iter().all(|member| member.said("a committed entry cannot be applied")).then_some(())
+    })
+    .await;
+    eventually("the advice", async || {
+        ctl(&members[0], "doctor --command-timeout=5s").1.contains("Damage on all members").then_some(())
+    })
+    .await;
+
+    members[0].kill();
+    members[0].start();
+    eventually("the cause after a start", async || {
+        ctl(&members[0], "doctor --command-timeout=5s").1.contains("Damage on all members").then_some(())
+    })
+    .await;
+
+    members[0].kill();
+    let arguments = ["util", "rebuild", "--data-dir", &flag(&members[0], "data-dir"), "--from", archive];
+    let rebuilt = Command::new(env!("CARGO_BIN_EXE_stanchion")).args(arguments).output().unwrap();
+    assert!(rebuilt.status.success(), "{}", String::from_utf8_lossy(&rebuilt.stderr));
+    members[0].start();
+    for member in &members {
+        has_balance(member).await;
+    }
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_left_for_its_repair_serves_again_if_the_majority_needs_it() {
+    use stanchion_replica::boot::Layout;
+    use stanchion_replica::repair::{Event, Journal, Part};
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    members[0].stop().await;
+    members[1].kill();
+    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    let layout = Layout::new(&file(&members[0], ""), None);
+    let mut journal = Journal::open(std::sync::Arc::new(stanchion_disk::RealDisk), &layout);
+    journal.record(Event::new(0, Part::Database, "a row")).unwrap();
+    members[0].start();
+    // The port closes the connections that it has accepted during the repair.
+    let write = pb::PutRequest { key: "other".into(), ..Default::default() };
+    eventually("a write", async || members[0].kv().put(write.clone()).await.ok()).await;
+    members[1].start();
+    has_balance(&members[0]).await;
 }

@@ -94,7 +94,7 @@ func ptrace(request, tid int) error {
 	return nil
 }
 
-// smallDisk mounts a separate file system at a directory, if the process has the right.
+// smallDisk mounts a separate file system at a directory.
 func smallDisk(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

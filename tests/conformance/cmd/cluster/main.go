@@ -30,6 +30,9 @@ const (
 func main() {
 	noNamespace := enterNamespace()
 	harness.Run("cluster", func(j *harness.Judge) error {
+		if noNamespace != nil {
+			return fmt.Errorf("no network namespace: %w; this judge needs root, iproute2, nftables and util-linux", noNamespace)
+		}
 		seconds, err := number("CLUSTER_SECONDS", 180)
 		if err != nil {
 			return err
@@ -41,10 +44,6 @@ func main() {
 		j.Say("CLUSTER_SEED=%d CLUSTER_SECONDS=%d", seed, seconds)
 		proxied := func(n *nemesis) (wires, error) { return newProxies(seed, n.named), nil }
 		wired := func(*nemesis) (wires, error) { return newNamespaces() }
-		if noNamespace != nil {
-			j.Say("network namespaces are left out: none can be made here (%v)", noNamespace)
-			wired = proxied
-		}
 		// Each cluster size gets half of the time.
 		half := time.Duration(seconds) * time.Second / 2
 		if err := judge(j, 3, half, seed, wired); err != nil {
@@ -88,13 +87,11 @@ func judge(j *harness.Judge, size int, length time.Duration, seed uint64, wire f
 		}
 		c.Append(m)
 	}
-	small := c.Members()[0]
-	if err := smallDisk(small.Dir); err != nil {
-		j.Say("full disks are left out: no file system can be mounted here (%v)", err)
-	} else {
-		n.small = small
-		defer func() { _ = syscall.Unmount(small.Dir, syscall.MNT_DETACH) }()
+	n.small = c.Members()[0]
+	if err := smallDisk(n.small.Dir); err != nil {
+		return fmt.Errorf("no small disk at %s: %w; this judge needs the right to mount a file system", n.small.Dir, err)
 	}
+	defer func() { _ = syscall.Unmount(n.small.Dir, syscall.MNT_DETACH) }()
 	defer func() { c.End() }()
 	if err := c.StartAll(); err != nil {
 		return err

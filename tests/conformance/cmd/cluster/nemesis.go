@@ -30,6 +30,8 @@ type nemesis struct {
 	joined int
 	// small is the member on a separate small disk that can be filled.
 	small *members.Member
+	// wasFull: that disk has been filled at least once.
+	wasFull bool
 }
 
 func (n *nemesis) id(m *members.Member) uint64 {
@@ -311,10 +313,8 @@ func (n *nemesis) jump(rng *rand.Rand) {
 
 // fillDisk fills the small disk for some time. If the member stops, it is started again.
 func (n *nemesis) fillDisk(rng *rand.Rand) {
-	if n.small == nil {
-		return
-	}
 	n.did("full disk")
+	n.wasFull = true
 	giveBack, err := fill(n.small.Dir)
 	if err != nil {
 		n.fail("the disk of %s cannot be filled: %w", n.small, err)
@@ -327,7 +327,10 @@ func (n *nemesis) fillDisk(rng *rand.Rand) {
 
 // raise starts the member with the small disk again if it has stopped, which may take a moment.
 func (n *nemesis) raise() {
-	if n.small != nil && !n.small.Runs() {
+	if !n.small.Runs() {
+		if !n.wasFull {
+			n.fail("%s has ended before its disk was filled: %s", n.small, n.small.LastLines())
+		}
 		n.did("stopped by a full disk")
 		n.restart(n.small)
 	}

@@ -32,10 +32,8 @@ func flags(j *harness.Judge) error {
 	if err != nil {
 		return err
 	}
-	isRoot := os.Getenv(outerUser) == "0"
-	if !isRoot {
-		j.Say("only root may lock memory: --memory-mlock is left out")
-		all = slices.DeleteFunc(all, func(f flag) bool { return strings.HasSuffix(f.name, "memory-mlock") })
+	if os.Getenv(outerUser) != "0" {
+		return errors.New("the part flags needs root, because only root may lock memory for --memory-mlock")
 	}
 	j.Check(each(all, func(f flag) error { return try(j, f, harness.Ours, files) }),
 		"Stanchion starts with each of the %d flags of etcd 3.4 to 3.7 at another value than its default", len(all))
@@ -50,9 +48,7 @@ func flags(j *harness.Judge) error {
 	}
 	j.Check(sameMeaning(j, "3.6", variables), "their variables have the same meaning")
 	j.Check(sameMeaning(j, "3.7", nil, repeated...), "repeated flags have the meaning that they have in etcd 3.7")
-	if isRoot {
-		j.Check(lockedMemory(j), "--memory-mlock locks the database, and is refused with a remedy under a limit")
-	}
+	j.Check(lockedMemory(j), "--memory-mlock locks the database, and is refused with a remedy under a limit")
 	return nil
 }
 

@@ -152,9 +152,6 @@ func (c *cluster) add(s scenario, place int) error {
 		Route: func(accepted net.Conn) *relay.Link { return c.route(accepted, place) },
 	}
 	m.Peer, m.Launch, m.Flags = "http://"+port.Address, filter.Start, []string{"--bcrypt-cost=4"}
-	if release == harness.Ours {
-		m.Flags = append(m.Flags, "--avoid-sick-members")
-	}
 	if place == s.sick && s.flag != "" {
 		m.Flags = append(m.Flags, s.flag)
 	}

@@ -33,7 +33,6 @@ var (
 	repeats  = flag.Int("repeats", 3, "number of repetitions that confirm a finding")
 	shrinks  = flag.Bool("shrink", true, "shrink a day that fails")
 	sick     = flag.Bool("sick", true, "draw bad disks, cut links and pauses too; without them, one reaction to a sickness fails the day")
-	avoids   = flag.Bool("avoid-sick", false, "add this item to each day")
 	keeps    = flag.Bool("keep", false, "keep the logs and records of all plays in the current directory")
 )
 
@@ -85,11 +84,7 @@ func explore(t *trial, first uint64) {
 	for range *lanes {
 		workers.Go(func() {
 			for n := begun.Add(1) - 1; n == 0 || time.Now().Before(end); n = begun.Add(1) - 1 {
-				d := day.Draw(first+n, omitted...)
-				if *avoids || !*sick {
-					d.Options = append(d.Options, day.AvoidSick)
-				}
-				t.try(d)
+				t.try(day.Draw(first+n, omitted...))
 			}
 		})
 	}

@@ -2,6 +2,7 @@ package relay
 
 import (
 	"bytes"
+	"log"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -73,8 +74,12 @@ func (l *Link) carry(from, to net.Conn) {
 			}
 		}
 	}()
+	var clock timer
+	defer clock.close()
 	for p := range packets {
-		time.Sleep(time.Until(p.due))
+		if err := clock.sleep(time.Until(p.due)); err != nil {
+			log.Panicf("the relay cannot delay its data: %v", err)
+		}
 		l.awaitMended()
 		if _, err := to.Write(p.data); err != nil || len(p.data) == 0 {
 			from.Close()

@@ -76,7 +76,7 @@ pub(super) struct Health {
 }
 
 /// Opens a member like a server. `report` receives later damage. If `should_vote` is set, a member that needs a donor runs
-/// without its database, as does one of two voters. The second result says so.
+/// without its database unless that opens, as does one of two voters. The second result says so.
 pub(super) fn open(
     start: &mut Start,
     report: &Reports,
@@ -88,6 +88,9 @@ pub(super) fn open(
         Ok(Opened::Sound(booted)) => Ok((*booted, false)),
         Ok(Opened::Damaged(recipient)) if should_vote => {
             drop(recipient);
+            if matches!(start.resume(&mut Journal::open(start.disk.clone(), &start.layout)), Ok(true)) {
+                return open(start, report, false);
+            }
             match start.open_to_vote() {
                 Ok(Some(booted)) => Ok((booted, true)),
                 _ => open(start, report, false),
@@ -311,7 +314,7 @@ impl World {
         let before = hard_state(&disk);
         let mut install = || -> Result<(), RepairError> {
             let boot_error = stanchion_replica::boot::BootError::from;
-            let mut receiver = recipient.receive(bytes.len() as u64, NOW)?;
+            let mut receiver = recipient.receive(bytes.len() as u64, Now { free: 100 << 20, ..NOW })?;
             receiver.write(&bytes).map_err(boot_error)?;
             receiver.finish(bytes.len() as u64).map_err(boot_error)?;
             recipient.install(&mut journal(&disk))

@@ -421,6 +421,10 @@ impl World {
         if self.ops.get(&effect.id).is_none_or(|op| op.slot != slot || !matches!(op.ask, Ask::Write(..))) {
             return Ok(());
         }
+        if effect.result == Err(ApplyError::Unanswered) {
+            // The client gets a timeout.
+            return Ok(());
+        }
         let op = self.ops.remove(&effect.id).expect("it was just there");
         let revision = effect.result.as_ref().ok().and_then(revision);
         self.clients.wrote(&self.ledger, effect.id, op.floor, revision)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_mvcc::{Applied, CheckpointExtent};
 use stanchion_raft::{ConfChangeType, Entry, Message, MessageType, Role, Snapshot};
-use stanchion_replica::apply::{Effect, Reply};
+use stanchion_replica::apply::{ApplyError, Effect, Reply};
 use stanchion_replica::consensus::{AppendWork, ApplyWork, Leadership, Truncation};
 use stanchion_replica::snapshot::is_damaged;
 use stanchion_replica::supervisor::Damage;
@@ -332,10 +332,12 @@ impl World {
         let now_ms = node.clock.millis(self.now);
         let was_primary = node.applier().lessor().is_primary();
         let is_right = has_ledger && !self.has_other_snapshot(slot);
+        let may_lack_rows = self.slots[slot].health.has_bad_database;
+        let has_answer = |effect: &Effect| !may_lack_rows || effect.result != Err(ApplyError::Unanswered);
         let (ledger, member) = (&mut self.ledger, node.id);
         let mut checked = Ok(());
         let applied = node.machine.apply(now_ms, work, |_, entry, effect| {
-            if let (Ok(()), Some(effect)) = (&checked, effect.filter(|_| is_right)) {
+            if let (Ok(()), Some(effect)) = (&checked, effect.filter(|it| is_right && has_answer(it))) {
                 checked = ledger.applied(member, entry, effect);
             }
         });

@@ -287,8 +287,14 @@ impl World {
                 .applier()
                 .cluster()
                 .clone(),
-            status: Some(PeerStatus { member_id: peer.id, leads: leader == peer.id, condition, latencies })
-                .filter(|_| !self.is_like_etcd(other) || self.scenario.damage_us.is_none()),
+            status: Some(PeerStatus {
+                member_id: peer.id,
+                leads: leader == peer.id,
+                size: local.database.size,
+                condition,
+                latencies,
+            })
+            .filter(|_| !self.is_like_etcd(other) || self.scenario.damage_us.is_none()),
         })
     }
 

@@ -17,12 +17,12 @@ use stanchion_member::flows::{FlowReport, FlowSource};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{
     Administration, Answer, Caller, Duplex, Encoded, Image, Inspection, Leases, RaftStatus, Reads,
-    ResponseLimit, Space, Standing, State, Tunnel, TunnelClient, Users, WatchStream, Writes, has_queue,
-    refused,
+    ResponseLimit, Space, Standing, State, TunnelAdmission, TunnelClient, Users, WatchStream, Writes,
+    has_queue, refused,
 };
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::apply::lacks_space;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::inboxes::{CommitterInbox, ToCommitter, ToRaft};
@@ -483,8 +483,8 @@ impl Administration for Handle {
         Box::pin(std::future::ready(Ok(self.shared.flows.get().map(|Callback(source)| source()))))
     }
 
-    fn accept_tunnels(&self, tunnels: mpsc::Sender<Tunnel>) {
-        self.shared.tunnels.get_or_init(|| tunnels);
+    fn accept_tunnels(&self, admission: TunnelAdmission) {
+        self.shared.tunnels.get_or_init(|| Callback(admission));
     }
 
     fn open_tunnel(&self, id: u64, client: TunnelClient) -> Answer<Box<dyn Duplex>> {

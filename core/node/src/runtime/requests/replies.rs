@@ -63,6 +63,8 @@ pub(crate) fn error_of(refusal: ApplyError) -> RpcError {
         ApplyError::NoSpace => refusal::NO_SPACE,
         ApplyError::Corrupt => refusal::CORRUPT,
         ApplyError::Damaged { what } => crate::shared::damaged(&what),
+        // Clients know that a write with this error may have taken effect.
+        ApplyError::Unanswered => refusal::TIMEOUT,
         ApplyError::Membership(error) => match error {
             ChangeError::IdExists => refusal::MEMBER_EXISTS,
             ChangeError::IdRemoved | ChangeError::IdNotFound => refusal::MEMBER_NOT_FOUND,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use prometheus::core::Collector as _;
 use prometheus::proto::Metric;
@@ -51,11 +52,13 @@ impl Reports {
                 () if self.disk.is_full() => Disk::Full,
                 () => Disk::Usable,
             },
+            free: self.disk.free_for_database(),
             database: Database::of(&store, generation),
             latencies: self.latencies(&view.cluster),
             committed: self.shared.committed.load(Ordering::Relaxed),
             applied: self.shared.applied(),
             has_full_buffer: self.shared.write_buffer.is_full(),
+            longest_lease: Duration::from_secs(self.shared.timers.longest_lease.load(Ordering::Relaxed)),
             sent_bytes: self.shared.timers.sent_bytes.load(Ordering::Relaxed),
             cluster_version: view.cluster_version.as_deref().and_then(Version::parse),
             downgrade: Version::parse(&view.downgrade.target_version).filter(|_| view.downgrade.enabled),

@@ -68,8 +68,8 @@ pub(crate) async fn open(
         repairs_per_day: config.repairs_per_day,
         is_forced: config.force_new_cluster,
     };
-    let (mut booted, stall) = repair::open_repaired(&start, config, &supervision).await?;
-    if stall.is_none()
+    let (mut booted, finding) = repair::open_repaired(&start, config, &supervision).await?;
+    if finding.is_none()
         && !booted.applier.store().is_verified()
         && disk.exists(&layout.log_end).unwrap_or(false)
     {
@@ -120,7 +120,7 @@ pub(crate) async fn open(
         let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
-    supervisor::create(&supervision, &booted, stall, config, &layout);
+    supervisor::create(&supervision, &booted, finding, config, &layout);
     store_options.options.restore_threads = restore_threads();
     let files = DatabaseFiles { disk, layout, options: store_options, snapshots: booted.snapshots.clone() };
     Ok(Opened { booted, files, supervision })

@@ -13,26 +13,32 @@ use stanchion_peer::{AskError, Asker};
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, Identity, Layout};
 use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
 use stanchion_replica::supervisor::{Damage, DonorSearch, FetchFailure, Finding, Plan};
+use stanchion_snap::Receiver;
 
-use crate::peers::search_round;
+use crate::peers::{search_round, until_missed};
 use crate::runtime::config::RuntimeConfig;
 use crate::runtime::disk_space;
 use crate::runtime::start::error::StartError;
 use crate::shared::Supervision;
 use crate::unix_ms;
 
-/// Opens the member, after a repair if it needs one. If its peers need its vote before they can repair it, it is opened without
-/// its database. The finding then says why.
+/// Opens the member, after a repair if it needs one. If its peers need its vote before they can repair it, it keeps its
+/// damaged database, or runs without one. The finding then says why.
 pub(crate) async fn open_repaired(
     start: &Start,
     config: &RuntimeConfig,
     supervision: &Arc<Supervision>,
 ) -> Result<(Booted, Option<Finding>), StartError> {
     let (mut may_vote, mut may_resume) = (true, true);
+    let mut tolerated: Option<Finding> = None;
     loop {
         let opened = supervision.journal.change(|journal| start.open(journal, now(&start.layout)));
         let recipient = match opened {
-            Ok(Opened::Sound(booted)) => return Ok((*booted, None)),
+            Ok(Opened::Sound(booted)) => {
+                // A finding would skip the comparison that a database without checksums needs.
+                let finding = tolerated.filter(|_| booted.applier.store().is_verified());
+                return Ok((*booted, finding));
+            }
             Ok(Opened::Damaged(recipient)) => recipient,
             Err(error @ RepairError::Alone { .. }) => {
                 let Some(booted) = open_to_vote(start, &error) else { return Err(error.into()) };
@@ -41,9 +47,9 @@ pub(crate) async fn open_repaired(
             Err(error) => return Err(error.into()),
         };
         let hints = hints(&recipient, config);
-        let refusal = supervision.journal.change(|journal| {
+        let (refusal, what) = supervision.journal.change(|journal| {
             let what = &journal.pending().expect("the repair has not ended").what;
-            start.allow(journal, what, now(&start.layout)).err()
+            (start.allow(journal, what, now(&start.layout)).err(), what.clone())
         });
         let repair = Repair {
             refusal,
@@ -54,14 +60,18 @@ pub(crate) async fn open_repaired(
             recipient: Arc::new(Mutex::new(recipient)),
         };
         let ended = repair.run(&hints, config.peers.election, may_vote, may_resume).await?;
-        if ended == Ended::AllDamaged {
-            may_resume = false;
-            if let Err(error) = supervision.journal.change(|journal| start.resume(journal)) {
-                tracing::warn!(reason = %error, "the repair of the database waits");
+        if ended != Ended::Repaired && std::mem::take(&mut may_resume) {
+            match supervision.journal.change(|journal| start.resume(journal)) {
+                Ok(true) => {
+                    tracing::warn!("the member returns to its damaged database until it can be repaired");
+                    tolerated = Some(Finding::new(Damage::Rows, what));
+                    continue;
+                }
+                Ok(false) => {}
+                Err(error) => tracing::warn!(reason = %error, "the repair of the database waits"),
             }
-        } else if ended == Ended::VoteNeeded {
-            let pending = supervision.journal.change(|journal| journal.pending().cloned());
-            let what = pending.expect("the repair has not ended").what;
+        }
+        if matches!(ended, Ended::VoteNeeded | Ended::NoSpace) {
             match open_to_vote(start, &what) {
                 Some(booted) => return Ok((booted, Some(Finding::new(Damage::Stalled, what)))),
                 None => may_vote = false,
@@ -129,19 +139,37 @@ enum Ended {
     Repaired,
     VoteNeeded,
     AllDamaged,
+    NoSpace,
 }
 
 /// Reason why a fetch has failed.
 enum Failure {
     /// Another attempt may succeed.
     Retry(FetchFailure, String),
+    NoSpace(RepairError),
+    VoteNeeded,
     Stop(StartError),
 }
 
 impl From<BootError> for Failure {
     fn from(error: BootError) -> Failure {
-        Failure::Stop(error.into())
+        // Another program has filled the disk during the download. The next attempt measures the space again.
+        if disk_space::is_full(&error) { failed(&error) } else { Failure::Stop(error.into()) }
     }
+}
+
+impl From<RepairError> for Failure {
+    fn from(error: RepairError) -> Failure {
+        match error {
+            RepairError::NoSpace { .. } => Failure::NoSpace(error),
+            RepairError::Unfit(_) => failed(&error),
+            error => Failure::Stop(error.into()),
+        }
+    }
+}
+
+fn failed(error: &dyn Display) -> Failure {
+    Failure::Retry(FetchFailure::Other, error.to_string())
 }
 
 impl Repair<'_> {
@@ -154,7 +182,10 @@ impl Repair<'_> {
     ) -> Result<Ended, StartError> {
         let (mut search, clock) = (DonorSearch::new(Some(self.identity), election_timeout), Instant::now());
         loop {
-            let plan = search_round(&mut search, &self.asker, hints, clock).await;
+            let plan = tokio::select! {
+                plan = search_round(&mut search, &self.asker, hints, clock) => plan,
+                () = self.until_missed(hints, may_vote) => return Ok(Ended::VoteNeeded),
+            };
             if matches!(plan, Plan::NewId | Plan::Fetch { .. })
                 && let Some(refusal) = self.refusal.take()
             {
@@ -170,9 +201,23 @@ impl Repair<'_> {
                 Plan::Wait(_) => {}
                 Plan::NewId => return Err(RepairError::NoDonor.into()),
                 Plan::Removed => return Err(StartError::Removed),
-                Plan::Fetch { donor, url } => match self.fetch(donor, &url).await {
+                Plan::Fetch { donor, url } => match self
+                    .fetch(donor, &url, self.until_missed(hints, may_vote))
+                    .await
+                {
                     Ok(()) => return Ok(Ended::Repaired),
                     Err(Failure::Stop(error)) => return Err(error),
+                    Err(Failure::VoteNeeded) => return Ok(Ended::VoteNeeded),
+                    // The supervisor of the running member waits for the space.
+                    Err(Failure::NoSpace(_)) if may_vote => return Ok(Ended::NoSpace),
+                    Err(Failure::NoSpace(error)) => {
+                        search.handle_failure(
+                            clock.elapsed(),
+                            donor,
+                            FetchFailure::Other,
+                            &error.to_string(),
+                        );
+                    }
                     Err(Failure::Retry(failure, reason)) => {
                         search.handle_failure(clock.elapsed(), donor, failure, &format!("{url}: {reason}"));
                     }
@@ -182,9 +227,17 @@ impl Repair<'_> {
         }
     }
 
-    /// Receives and installs the database of `donor`. Its pacer decides the rate.
-    async fn fetch(&self, donor: u64, url: &str) -> Result<(), Failure> {
-        let failed = |error: &dyn Display| Failure::Retry(FetchFailure::Other, error.to_string());
+    /// Returns when the others need the vote of this member, if it can give one.
+    async fn until_missed(&self, hints: &BTreeSet<String>, may_vote: bool) {
+        if may_vote {
+            until_missed(self.identity, &self.asker, hints).await
+        } else {
+            std::future::pending().await
+        }
+    }
+
+    /// Receives the database of `donor`, and returns its announced size. Its pacer decides the rate.
+    async fn download(&self, donor: u64, url: &str) -> Result<(Receiver, u64), Failure> {
         let Identity { cluster_id, member_id } = self.identity;
         let mut download = self.asker.database(url, cluster_id, member_id).await.map_err(|error| {
             let failure = match error {
@@ -195,20 +248,40 @@ impl Repair<'_> {
             Failure::Retry(failure, error.to_string())
         })?;
         let size = download.size();
-        tracing::info!(peer = %format_args!("{donor:x}"), size, "fetching the database of a peer");
         let mut receiver = self.recipient.lock().receive(size, now(self.layout))?;
+        tracing::info!(peer = %format_args!("{donor:x}"), size, "fetching the database of a peer");
         while let Some(piece) = download.next().await.map_err(|error| failed(&error))? {
             receiver.write(&piece).map_err(BootError::from)?;
         }
+        Ok((receiver, size))
+    }
+
+    /// Receives and installs the database of `donor`. `missed` ends the download.
+    async fn fetch(&self, donor: u64, url: &str, missed: impl Future<Output = ()>) -> Result<(), Failure> {
+        let (receiver, size) = tokio::select! {
+            received = self.download(donor, url) => received?,
+            () = missed => return Err(Failure::VoteNeeded),
+        };
         let (recipient, supervision) = (self.recipient.clone(), self.supervision.clone());
         let installed = tokio::task::spawn_blocking(move || {
             receiver.finish(size).map_err(BootError::from)?;
             supervision.journal.change(|journal| recipient.lock().install(journal))
         });
-        match installed.await.map_err(|error| Failure::Stop(StartError::Thread(error.into())))? {
-            Ok(()) => Ok(()),
-            Err(error @ RepairError::Unfit(_)) => Err(failed(&error)),
-            Err(error) => Err(Failure::Stop(error.into())),
-        }
+        Ok(installed.await.map_err(|error| Failure::Stop(StartError::Thread(error.into())))??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn a_full_disk_ends_the_download_but_not_the_member() {
+        let failure =
+            |kind: ErrorKind| Failure::from(BootError::Io { path: "db".into(), source: kind.into() });
+        assert!(matches!(failure(ErrorKind::StorageFull), Failure::Retry(..)));
+        assert!(matches!(failure(ErrorKind::PermissionDenied), Failure::Stop(_)));
     }
 }

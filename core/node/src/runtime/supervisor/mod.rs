@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use stanchion_member::refusal;
 use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::supervisor::{
-    Action, Condition, Config, Duty, Exit, Finding, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
+    Action, Condition, Config, Damage, Duty, Exit, Finding, Local, Memory, Outcome, PeerReport, Phase,
+    Supervisor,
 };
 use tokio::task::JoinSet;
 
@@ -29,17 +30,17 @@ const WAYS_OUT: &str = "with a continuous backup, `stanchion util rebuild` loses
                         all readable keys with `stanchion util snapshot restore DATA_DIR/member/snap/db --skip-hash-check \
                         --accept-damage`";
 
-/// Creates the supervisor of a member that has opened its files. `stall` is the damage of a database that it runs without.
+/// Creates the supervisor of a member that has opened its files. `finding` is the damage that the start has not repaired.
 pub(crate) fn create(
     supervision: &Supervision,
     booted: &Booted,
-    stall: Option<Finding>,
+    finding: Option<Finding>,
     config: &RuntimeConfig,
     layout: &Layout,
 ) {
     let memory = supervision.journal.change(|journal| Memory::of(journal, booted.is_founder()));
     // A database that does not open cannot be the right side of a dispute.
-    let was_disputed = memory.was_disputed && stall.is_none();
+    let was_disputed = memory.was_disputed && finding.as_ref().is_none_or(|it| it.damage != Damage::Stalled);
     let memory = Memory { has_disk_alarm: layout.disk_full.exists(), was_disputed, ..memory };
     let config = Config {
         election_timeout: config.peers.election,
@@ -58,7 +59,7 @@ pub(crate) fn create(
         membership: config.reconciler.as_ref().map(|reconciler| reconciler.settings.clone()),
     };
     supervision.begin(Supervisor::new(supervision.now(), booted.identity, config, memory));
-    if let Some(finding) = stall {
+    if let Some(finding) = finding {
         supervision.report_finding(finding);
     }
 }

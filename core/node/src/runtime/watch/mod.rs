@@ -2,13 +2,14 @@
 
 mod history;
 mod previous;
+mod unreadable;
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 use stanchion_protobuf::varint_len;
@@ -21,6 +22,7 @@ use tokio::task::JoinHandle;
 
 use crate::runtime::watch::history::HistoryMemory;
 use crate::runtime::watch::previous::PreviousPairs;
+use crate::runtime::watch::unreadable::Unreadable;
 use crate::shared::{ColdReads, Plan, StoreCell};
 use stanchion_member::{
     Budget, NewWatcher, WATCH_STREAM_CAPACITY, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
@@ -187,6 +189,12 @@ impl WatchHub {
             ResponseKind::Created => return Ok(None),
             ResponseKind::Canceled => WatchDelivery::Canceled { id },
             ResponseKind::Progress => WatchDelivery::Progress { id, revision },
+            // The history is not compacted, but unreadable.
+            ResponseKind::Compacted { compact_revision }
+                if compact_revision > self.store.now().compact_revision() =>
+            {
+                return Err(DamagedRow);
+            }
             ResponseKind::Compacted { compact_revision } => WatchDelivery::Compacted { id, compact_revision },
             ResponseKind::Events { mut events, prev_kv, fragment } => {
                 let mut encoded: Vec<Bytes> = Vec::with_capacity(events.len());
@@ -197,7 +205,7 @@ impl WatchHub {
                     }
                     last = event.revision;
                     encoded.push(match prev_kv {
-                        true => self.previous.add_to(event, &self.store).ok_or(DamagedPair)?,
+                        true => self.previous.add_to(event, &self.store).ok_or(DamagedRow)?,
                         false => event.encoded.clone(),
                     });
                     previous_bytes += encoded[encoded.len() - 1].len() - event.encoded.len();
@@ -214,10 +222,10 @@ impl WatchHub {
     }
 }
 
-/// A previous pair is damaged. The stream ends, so that its client continues at another member.
-struct DamagedPair;
+/// A previous pair or the history is damaged. The stream ends, so that its client continues at another member.
+struct DamagedRow;
 
-type Prepared = Result<Option<WatchDelivery>, DamagedPair>;
+type Prepared = Result<Option<WatchDelivery>, DamagedRow>;
 
 /// Returns the events of each response, if one response would reach `limit` bytes.
 fn split(events: &[Bytes], limit: usize) -> Vec<Range<usize>> {
@@ -312,6 +320,7 @@ impl tokio_stream::Stream for Stream {
 pub(crate) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
     Box::new(move || {
         let mut memory = HistoryMemory::new(watch.budget);
+        let unreadable = Unreadable::default();
         loop {
             memory.await_memory();
             let job = {
@@ -328,13 +337,9 @@ pub(crate) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
                 }
             };
             // The store is read after the job was created, so that it contains all events published by then.
-            let caught_up = job.run(&memory.counting(watch.store.now().read()));
-            let failed = caught_up.error.clone();
+            let history = memory.counting(watch.store.now().read());
+            let caught_up = job.run(&unreadable.dropping(Instant::now(), history));
             watch.with(|state| state.hub.finish_catch_up(caught_up));
-            if let Some(error) = failed {
-                tracing::warn!(%error, "watchers could not be caught up; trying again");
-                std::thread::sleep(Duration::from_millis(100));
-            }
         }
     })
 }
@@ -392,7 +397,75 @@ fn refused(error: CreateError) -> WatcherRefused {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use stanchion_disk::{Disk as _, SimDisk};
+    use stanchion_mvcc::{DamageHandler, Put, Store, StoreOptions, StoreSettings};
+    use tokio_stream::StreamExt as _;
+
     use super::*;
+
+    /// A store with the revisions 3 to 6 of the key `k`, of which 5 is damaged.
+    fn damaged_store() -> Store {
+        const VALUE: &str = "the damaged value";
+        let (disk, path) = (SimDisk::new(1), Path::new("db"));
+        let settings =
+            StoreSettings::from(StoreOptions::default()).with_checksums(DamageHandler::new(|_| {}));
+        let open = || Store::open_with(Arc::new(disk.clone()), path, &settings).unwrap().0;
+        let store = open();
+        for value in ["2", "3", "4", VALUE, "6"] {
+            let mut txn = store.write();
+            txn.put(Put::new(b"k", value.as_bytes())).unwrap();
+            _ = txn.end();
+        }
+        store.commit().unwrap();
+        drop(store);
+        let store = open();
+        store.compact(3).unwrap();
+        for (at, text) in (0..).zip(disk.read(path).unwrap().windows(VALUE.len())) {
+            if text == VALUE.as_bytes() {
+                disk.flip_bit(path, at, 0).unwrap();
+            }
+        }
+        store
+    }
+
+    #[tokio::test]
+    async fn damaged_history_ends_only_the_streams_that_need_it() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let watch = |start_revision: i64| {
+            let (mut control, deliveries) = hub.open(usize::MAX);
+            let watcher = NewWatcher {
+                id: 0,
+                key: Bytes::from_static(b"k"),
+                range_end: Bytes::new(),
+                start_revision,
+                no_put: false,
+                no_delete: false,
+                prev_kv: false,
+                progress_notify: false,
+                fragment: false,
+            };
+            assert!(control.create(watcher).is_ok());
+            (control, deliveries)
+        };
+        // The first group shares one scan. The second one meets the remembered failure.
+        let mut first = Some([2, 3, 5, 6].map(watch));
+        let reader = std::thread::spawn(catch_up_loop(hub.clone()));
+        for _ in 0..2 {
+            let [mut compacted, mut before, mut at, mut after] =
+                first.take().unwrap_or_else(|| [2, 3, 5, 6].map(watch));
+            assert_eq!(
+                compacted.1.next().await,
+                Some(WatchDelivery::Compacted { id: 0, compact_revision: 3 })
+            );
+            assert_eq!(before.1.next().await, None);
+            assert_eq!(at.1.next().await, None);
+            assert!(matches!(after.1.next().await, Some(WatchDelivery::Events { revision: 6, .. })));
+        }
+        hub.stop();
+        reader.join().unwrap();
+    }
 
     #[test]
     fn responses_stay_below_the_limit_and_contain_an_event_each() {

@@ -158,6 +158,7 @@ impl<'a> Changes<'a> {
         let answers = self.round.answers;
         let (stored, wanted) = (voter.peer_urls.join(","), listed.peer_urls.join(","));
         let has_other_url = !overlap(&voter.peer_urls, &listed.peer_urls);
+        let has_successor = answers.descriptor_at(&listed.peer_urls).and_then(Descriptor::empty).is_some();
         match descriptor.and_then(|descriptor| Some((descriptor, descriptor.running()?.member_id))) {
             Some((_, id)) if id != voter.id => {
                 Err(format!("it runs with the id {id:x} of another member; start it with its own directory"))
@@ -168,6 +169,9 @@ impl<'a> Changes<'a> {
             Some(_) if has_other_url && answers.misses(&voter.peer_urls, voter.id) => Err(format!(
                 "the cluster still calls it at {stored}; run 'stanchion ctl member update {:x} --peer-urls={wanted}'",
                 voter.id
+            )),
+            Some(_) if has_other_url && has_successor => Err(format!(
+                "the only member runs at {stored}; to move it, give the process at {wanted} another name, also in the list"
             )),
             None if has_other_url => Err(format!(
                 "it runs at {stored}, but is listed at {wanted}, where {}",

@@ -472,6 +472,14 @@ fn admits(member: &Descriptor, newcomer: &Descriptor) -> bool {
 fn admission(answers: &Answers, own: &Descriptor) -> Vec<Wait> {
     let current: Vec<_> = answers.running().filter(|(_, running)| running.is_current).collect();
     if current.is_empty() {
+        let is_added = |it: &Member| it.name.is_empty() && overlap(&it.peer_urls, &own.peer_urls);
+        let advice = match answers.running().all(|(_, it)| it.voters().any(is_added)) {
+            true => {
+                ". If 'member add' has added this member and it has never run, start it once with --auto-join=false, \
+                     the settings that this command has printed, and no --initial-cluster-file"
+            }
+            false => "",
+        };
         let members = answers.running().take(1).flat_map(|(_, running)| &running.members);
         let runs = |member: &Member| {
             answers.is_plain(&member.peer_urls) || answers.running().any(|(_, it)| it.member_id == member.id)
@@ -479,8 +487,8 @@ fn admission(answers: &Answers, own: &Descriptor) -> Vec<Wait> {
         let missing = members.filter(|member| !member.is_learner && !runs(member));
         let missing: Vec<String> = missing.map(called).collect();
         let reason = format!(
-            "only a majority of the cluster can add it, and these voters do not run: {}. If they are lost, see \
-             'No quorum' in docs/troubleshooting.md",
+            "only a majority of the cluster can add it, and these voters do not run: {}{advice}. If they are lost, \
+             see 'No quorum' in docs/troubleshooting.md",
             missing.join(", ")
         );
         return vec![Wait::new(&own.name, reason)];

@@ -13,6 +13,7 @@ use super::rivals::Rivals;
 use super::{Answers, Descriptor, List, STEADY, STEADY_ROUNDS, Settings, Wait};
 use crate::boot::Identity;
 use crate::consensus::{Leadership, LogState};
+use crate::membership::replacement::overlap;
 use crate::membership::{Change, Cluster, Member};
 
 /// The own state of a member.
@@ -84,6 +85,8 @@ pub struct Reconciler {
     rivals: Rivals,
     /// See [`LogState::Forked`].
     is_forked: bool,
+    /// Whether it runs on a copy of the only voter's directory. Silence of the original does not end this.
+    is_copy: bool,
     waits: Vec<Wait>,
 }
 
@@ -102,6 +105,7 @@ impl Reconciler {
             placement,
             rivals,
             is_forked,
+            is_copy: false,
             waits,
         }
     }
@@ -143,7 +147,20 @@ impl Reconciler {
         let others = view.cluster.members().filter(|member| member.id != view.identity.member_id);
         let all = others.flat_map(|member| &member.peer_urls).chain(list.into_iter().flat_map(List::urls));
         let own = self.settings.urls_in(list);
-        all.filter(|url| !own.contains(url)).cloned().collect()
+        // If the list moves the only member, no other one calls the new machine, which would then found a cluster.
+        let has_moved = !overlap(&own, &self.settings.peer_urls)
+            && view.cluster.members().count() == 1
+            && view.cluster.members().all(|member| !overlap(&member.peer_urls, &own));
+        let former = self.former_urls(view, list).into_iter().flatten();
+        all.filter(|url| has_moved || !own.contains(url)).chain(former).cloned().collect()
+    }
+
+    /// The stored URLs of an only member that has other ones now, and whose list names further members. These will call it there.
+    fn former_urls<'a>(&self, view: &'a View, list: Option<&List>) -> Option<&'a [String]> {
+        let stored = view.cluster.member(view.identity.member_id)?.peer_urls.as_slice();
+        let grows =
+            view.cluster.members().count() == 1 && list?.members().any(|it| it.name != self.settings.name);
+        (grows && !overlap(stored, &self.settings.urls_in(list))).then_some(stored)
     }
 
     /// The waits of the last round.
@@ -155,7 +172,7 @@ impl Reconciler {
     /// Whether this member must refuse all keys, because a second cluster serves the same clients.
     #[must_use]
     pub fn yields(&self) -> bool {
-        self.is_forked || self.rivals.yields()
+        self.is_forked || self.is_copy || self.rivals.yields()
     }
 
     /// Whether a start must wait for more rounds. Any listed process may have a cluster of its own.
@@ -180,6 +197,13 @@ impl Reconciler {
     ) -> Option<Step> {
         self.current_rounds = if view.is_current { self.current_rounds.saturating_add(1) } else { 0 };
         let own = self.descriptor(view, list);
+        let former = self.former_urls(view, list);
+        let taken = former.filter(|urls| {
+            answers.is_plain(urls) || answers.descriptor_at(urls).and_then(Descriptor::running).is_some()
+        });
+        // The original of a clone has its ids, but must neither remove it nor make it yield.
+        let listed = former.and(list).map(|list| answers.concerning(&list.urls().cloned().collect(), list));
+        let answers = listed.as_ref().unwrap_or(answers);
         let of_cluster = answers.running().filter(|(_, it)| it.cluster_id == view.identity.cluster_id);
         let descriptors = of_cluster.chain(own.running().map(|running| (&own, running)));
         let descriptors: BTreeMap<_, _> =
@@ -199,12 +223,26 @@ impl Reconciler {
                           current list of members";
             self.waits.push(Wait::new(&self.settings.name, reason));
         }
+        let has_copies = self.find_copies(view, &own, answers);
         if std::mem::replace(&mut self.term, view.leadership.term) != view.leadership.term || !view.is_current
         {
             self.current_since.clear();
             self.absent_since.clear();
         }
-        if self.yields() {
+        // Each copy would add the same empty process, which would then follow several leaders.
+        if self.yields() || has_copies {
+            return None;
+        }
+        // A new member that leads would replace the data of that process.
+        if let Some(stored) = taken {
+            let reason = format!(
+                "another process answers at its stored URL {}, so no member joins; at this member, run 'stanchion ctl member \
+                 update {:x} --peer-urls={}'",
+                stored.join(","),
+                view.identity.member_id,
+                own.peer_urls.join(",")
+            );
+            self.waits.push(Wait::new(&self.settings.name, reason));
             return None;
         }
         if !view.is_current {
@@ -227,6 +265,33 @@ impl Reconciler {
         let step = changes.as_ref().and_then(|changes| changes.next(&mut self.waits));
         let stays = |member: &Member| changes.as_ref().is_none_or(|changes| changes.is_listed(member));
         step.or_else(|| self.placement.next(&round, stays, &mut self.waits))
+    }
+
+    /// Reports other processes with the id of the only voter, because each is a cluster of its own. This one yields to the
+    /// process at the stored URL, unless it has later writes. Returns whether there are copies.
+    fn find_copies(&mut self, view: &View, own: &Descriptor, answers: &Answers) -> bool {
+        let Identity { member_id, cluster_id } = view.identity;
+        let is_alone = view.cluster.voters().map(|voter| voter.id).eq([member_id]);
+        let Some(stored) = view.cluster.member(member_id).filter(|_| is_alone) else { return false };
+        let has_same_id = |other: &Descriptor| {
+            other.name != own.name
+                && other.running().is_some_and(|it| it.member_id == member_id && it.cluster_id == cluster_id)
+        };
+        if let Some(original) = answers.descriptor_at(&stored.peer_urls) {
+            let has_all = original.running().is_some_and(|it| it.revision >= view.revision);
+            self.is_copy = has_same_id(original) && (self.is_copy || has_all);
+        }
+        let others = answers.running().map(|(other, _)| other).filter(|other| has_same_id(other));
+        let mut names: BTreeSet<&str> = others.map(|other| other.name.as_str()).collect();
+        if self.is_copy {
+            names.insert(own.name.as_str());
+        }
+        for &name in &names {
+            let reason = "several processes run on copies of one directory, each as a cluster of its own. Keep the one \
+                          with the right keys; move all other directories away, and restart their processes";
+            self.waits.push(Wait { is_for_second_cluster: true, ..Wait::new(name, reason) });
+        }
+        !names.is_empty()
     }
 }
 

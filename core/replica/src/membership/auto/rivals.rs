@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::descriptor::Running;
 use super::{Answers, Descriptor, List, Wait};
-use crate::membership::replacement::called;
+use crate::membership::replacement::{called, overlap};
 
 /// Maximum number of rounds for which a start waits to know its rivals.
 const START_ROUNDS: u32 = 3;
@@ -38,7 +38,7 @@ struct Rival {
     /// It has been current, so its side has had a quorum.
     has_served: bool,
     /// The text for the operator, with the side and the decision that it describes. It does not follow each write.
-    shown: Option<((u64, bool, bool), Wait)>,
+    shown: Option<((u64, [bool; 3]), Wait)>,
     name: String,
 }
 
@@ -48,7 +48,10 @@ impl Rivals {
         let ours = own.running().expect("a member has a log");
         let is_stranger = |it: &Running| it.cluster_id != ours.cluster_id || !ours.knows(it.member_id);
         let is_mutual = |other: &Descriptor| {
-            list.covers(&other.peer_urls) && other.list.as_ref().is_some_and(|it| it.covers(&own.peer_urls))
+            // A process at the own listed URL never asks this member.
+            !overlap(&other.peer_urls, &own.peer_urls)
+                && list.covers(&other.peer_urls)
+                && other.list.as_ref().is_some_and(|it| it.covers(&own.peer_urls))
         };
         let neighbours = || answers.running().filter(|(other, _)| is_mutual(other));
         let (mut before, suspects) = (std::mem::take(&mut self.known), std::mem::take(&mut self.suspects));
@@ -82,8 +85,11 @@ impl Rivals {
         }
         self.rounds = self.rounds.saturating_add(1);
         self.yields = self.known.values().any(|rival| rival.prevails(ours, list));
+        // A restored member publishes its client URL only after the first rounds.
+        let has_endpoint =
+            ours.members.iter().any(|it| it.id == ours.member_id && !it.client_urls.is_empty());
         for rival in self.known.values_mut() {
-            let state = (rival.running.side(), rival.has_served, self.yields);
+            let state = (rival.running.side(), [rival.has_served, self.yields, has_endpoint]);
             if rival.shown.as_ref().is_none_or(|(shown, _)| *shown != state) {
                 let reason = describe(ours, rival, self.yields);
                 let wait = Wait { is_for_second_cluster: true, ..Wait::new(&rival.name, reason) };

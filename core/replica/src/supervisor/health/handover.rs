@@ -29,6 +29,8 @@ struct Attempt {
     time: Duration,
     term: u64,
     round_trip: Duration,
+    /// Until this time, only a disk that hangs for a whole [`PAUSE`] moves the leadership again.
+    pause_end: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ enum Cause {
 
 impl Handover {
     pub(super) fn is_recent(&self, now: Duration) -> bool {
-        self.last.is_some_and(|last| now < last.time + PAUSE)
+        self.last.is_some_and(|last| now < last.pause_end)
     }
 
     /// Starts a transfer if one is due. Returns whether the member leads with links that need a comparison.
@@ -75,12 +77,19 @@ impl Handover {
                 // The members notice the return of a peer at different times.
                 Cause::Reach => (election, "it reaches more voters"),
             };
+            let hangs = own.latencies.log.pending.max(own.latencies.database.pending) >= PAUSE;
             // A leader cannot pause its appends, so its memory would grow during the pause.
             let rests = !cx.state.health.pauses_appends
+                && !hangs
                 && (failed.is_none() && self.is_recent(now) || peer_has_handed_over(cx));
             if now >= since + wait && !rests && failed.is_none_or(|it| now >= it.time + election * RETRY) {
                 let round_trip = own.latencies.links.get(&to).copied().unwrap_or_default().min(election * 2);
-                self.last = Some(Attempt { time: now, term: cx.local.leadership.term, round_trip });
+                // Each new leader restarts all leases, and so does a return for `--leader-priority`. One of the two
+                // periods then lets them expire.
+                let leases = cx.local.longest_lease.saturating_add(election * RETRY).saturating_mul(2);
+                let pause_end = now.saturating_add(leases.max(PAUSE));
+                self.last =
+                    Some(Attempt { time: now, term: cx.local.leadership.term, round_trip, pause_end });
                 cx.state.health.unfit_until = now + PAUSE;
                 cx.transfer_leader(to, reason);
             }

@@ -20,7 +20,7 @@ pub struct Latencies {
     pub database: DiskLatency,
     /// Round trip to each member that has ever answered.
     pub links: BTreeMap<u64, Duration>,
-    /// It has given up the leadership for its latencies within the last minute. Only the supervisor sets this.
+    /// It has given up the leadership for its latencies, and the pause after that has not ended. Only the supervisor sets this.
     pub has_handed_over: bool,
 }
 

@@ -58,6 +58,7 @@ struct Model {
     leader: u64,
     /// Traffic of each member, in bytes per millisecond.
     traffic: u64,
+    longest_lease: Duration,
     transfers: Vec<Duration>,
     probes: usize,
     has_diverted: bool,
@@ -94,6 +95,7 @@ impl Model {
             trips: BTreeMap::new(),
             leader: 1,
             traffic: 0,
+            longest_lease: Duration::ZERO,
             transfers: Vec::new(),
             probes: 0,
             has_diverted: false,
@@ -142,6 +144,7 @@ impl Model {
             committed: logs[logs.len() / 2],
             applied: stored(machine).min(logs[logs.len() / 2]),
             has_full_buffer: machine.has_full_buffer,
+            longest_lease: self.longest_lease,
             sent_bytes: self.traffic * now.as_millis() as u64,
             ..Local::default()
         }
@@ -169,6 +172,7 @@ impl Model {
             status: (!peer.runs_etcd).then_some(PeerStatus {
                 member_id: to,
                 leads: to == self.leader,
+                size: 0,
                 condition,
                 latencies,
             }),
@@ -373,6 +377,39 @@ fn a_cause_that_follows_the_leader_moves_it_once_a_minute() {
     }
     assert_eq!(model.transfers.len(), 3);
     assert!(model.transfers.windows(2).all(|pair| pair[1] - pair[0] >= ms(60_000)));
+}
+
+#[test]
+fn slow_spells_leave_a_long_lease_the_time_to_expire() {
+    let mut model = Model::new(3);
+    model.longest_lease = ms(90_000);
+    let mut spell = |slow, sound| {
+        let leader = model.leader;
+        model.machine(leader).log.takes = ms(300);
+        model.run(slow);
+        assert!(model.verdict(leader).is_some_and(|(_, substitute, _)| substitute.is_some()));
+        model.machine(leader).log.takes = STEP;
+        model.run(sound);
+        model.transfers.len()
+    };
+    assert_eq!([0; 4].map(|_| spell(5_000, 65_000)), [1, 1, 1, 2]);
+    assert_eq!(spell(65_000, 0), 2, "long spells may recur too");
+}
+
+#[test]
+fn a_disk_that_hangs_for_a_minute_does_not_wait_for_a_lease() {
+    let mut model = Model::new(3);
+    model.longest_lease = ms(3_600_000);
+    model.machine(1).log.takes = ms(300);
+    model.run(5_000);
+    model.machine(1).log.takes = STEP;
+    model.run(5_000);
+    let leader = model.leader;
+    model.machine(leader).database.takes = ms(3_600_000);
+    model.run(55_000);
+    assert_eq!(model.transfers.len(), 1);
+    model.run(10_000);
+    assert_eq!(model.transfers.len(), 2);
 }
 
 #[test]

@@ -47,8 +47,6 @@ const (
 	Standby  Option = "standby"
 	Limits   Option = "limits"
 	Scrub    Option = "scrub" // The scrubber runs every 2 s instead of every 12 hours.
-	// AvoidSick is never drawn.
-	AvoidSick Option = "avoid-sick"
 )
 
 // StandbyName is the name of the standby. It is no member.

@@ -53,6 +53,20 @@ func TestTwoHundredSeedsDrawEveryItem(t *testing.T) {
 	}
 }
 
+func TestASettingIsMoreFrequentNextToItsEvents(t *testing.T) {
+	for option, kinds := range reacts {
+		days, withOption := map[bool]float64{}, map[bool]float64{}
+		for seed := range uint64(1000) {
+			d := Draw(seed)
+			matters := d.Hit(kinds...) != ""
+			if days[matters]++; d.Has(option) {
+				withOption[matters]++
+			}
+		}
+		require.Greater(t, withOption[true]/days[true], withOption[false]/days[false]+0.05, option)
+	}
+}
+
 func TestBadItemsAreRefusedWithTheirCause(t *testing.T) {
 	for text, cause := range map[string]string{
 		"flood@a:4s":                   "unknown",

@@ -17,6 +17,14 @@ var options = []struct {
 	{AutoJoin, 50, true}, {Priority, 35, true}, {Backup, 55, true}, {Standby, 45, true}, {Limits, 20, true}, {Scrub, 75, true},
 }
 
+// reacts has the events to which a setting reacts. Independent draws would seldom bring both together.
+var reacts = map[Option][]EventKind{
+	AutoJoin: {Wipe, Rollback, LateMount, Replace, DeleteLog},
+	Priority: Sicknesses,
+	Backup:   {ClockAhead, ClockBehind, Restore},
+	Scrub:    {Rot, OldRot, Spoil, DeleteDB, DeleteLog, DeleteCheckpoint},
+}
+
 // Draw returns the day of a seed. It has no event of the omitted kinds.
 func Draw(seed uint64, omitted ...EventKind) Day {
 	const ms = time.Millisecond
@@ -43,6 +51,14 @@ func Draw(seed uint64, omitted ...EventKind) Day {
 	for count := 2 + rng.IntN(2); len(d.Events) < count; {
 		if e := drawEvent(rng, d); !slices.Contains(omitted, e.Kind) {
 			d.try(func(next *Day) { next.Events = append(next.Events, e) })
+		}
+	}
+	// An option that matters on this day gets a second chance. Responses to a slow or paused client hold memory.
+	holdsMemory := slices.ContainsFunc(d.Clients, func(c Client) bool { return c.Pace != Fast })
+	for _, o := range options {
+		matters := d.Hit(reacts[o.option]...) != "" || o.option == SmallMemory && holdsMemory
+		if matters && !d.Has(o.option) && !(o.isOurs && hasDefaults) && rng.IntN(2) == 0 {
+			d.try(func(next *Day) { next.Options = append(next.Options, o.option) })
 		}
 	}
 	return d

@@ -89,8 +89,8 @@ func (d *Day) add(item string) (err error) {
 // addNamed adds an option, a client or an event.
 func (d *Day) addNamed(item string) error {
 	for _, o := range options {
-		if option := Option(item); option == o.option || option == AvoidSick {
-			d.Options = append(d.Options, option)
+		if o.option == Option(item) {
+			d.Options = append(d.Options, o.option)
 			return nil
 		}
 	}

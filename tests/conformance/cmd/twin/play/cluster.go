@@ -131,7 +131,6 @@ func (p *play) ownFlags(m *machine) (flags []string) {
 	add(day.Priority, m.Name == "a", "--leader-priority=10")
 	add(day.Backup, true, "--backup-to="+p.archive)
 	add(day.Limits, true, "--limits-file="+limitsFile)
-	add(day.AvoidSick, true, "--avoid-sick-members")
 	add(day.Scrub, true, "--scrub-interval=2s")
 	return flags
 }

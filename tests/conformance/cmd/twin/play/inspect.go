@@ -37,9 +37,14 @@ func (p *play) inspect(isFinal bool) {
 	p.note(func(r *record.Record) { r.Inspections = append(r.Inspections, i) })
 }
 
-// noteReactions records the reactions in the members' logs.
+var damageLine = regexp.MustCompile(`"msg":"(found damage|repaired damage|the repair of the)`)
+
+// noteReactions records the reactions to damage and to sickness in the members' logs.
 func (p *play) noteReactions() {
 	for _, m := range p.machines {
+		if damageLine.MatchString(m.log()) {
+			p.note(func(r *record.Record) { r.FoundDamage += m.Name })
+		}
 		logged, err := m.Reactions()
 		must("the log of "+m.Name, err)
 		for _, line := range logged {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -55,6 +56,7 @@ func (m *machine) isOurs() bool { return m.Release == harness.Ours }
 // supervise is the service manager of a machine.
 func (p *play) supervise(m *machine) {
 	for {
+		earlier := len(m.log())
 		shut := p.start(m)
 		started := time.Now()
 		isOutOfMemory := p.awaitExit(m)
@@ -69,7 +71,7 @@ func (p *play) supervise(m *machine) {
 			m.failedStarts.Add(1)
 		}
 		if !isOrdered {
-			exit := record.Exit{Member: m.Name, Time: p.now(), OutOfMemory: isOutOfMemory, Log: causeOfExit(m.LastLines())}
+			exit := record.Exit{Member: m.Name, Time: p.now(), OutOfMemory: isOutOfMemory, Log: causeOfExit(m.log()[earlier:])}
 			p.note(func(r *record.Record) { r.Exits = append(r.Exits, exit) })
 			time.Sleep(restartDelay)
 		}
@@ -123,6 +125,7 @@ var (
 	anonymousLine = regexp.MustCompile(`RssAnon:\s*(\d+)`)
 	panicLines    = regexp.MustCompile(`.*panicked at.*\n?.*`)
 	fatalLine     = regexp.MustCompile(`(?m)^stanchion: .*|"msg":"fatal.*|"level":"(fatal|panic)".*`)
+	removalLine   = regexp.MustCompile(`"signal":"removed from the cluster"`)
 	lastLine      = regexp.MustCompile(`.*$`)
 )
 
@@ -137,8 +140,20 @@ func anonymousMemory(pid int) int {
 	return kibibytes << 10
 }
 
+// log returns the output of all processes of the member.
+func (m *machine) log() string {
+	text, err := os.ReadFile(m.Dir + ".log")
+	if !os.IsNotExist(err) {
+		must("the log of "+m.Name, err)
+	}
+	return string(text)
+}
+
+// causeOfExit returns the line of one process's output that tells why it has ended.
 func causeOfExit(log string) string {
-	return fmt.Sprintf("%.600s", cmp.Or(panicLines.FindString(log), fatalLine.FindString(log), lastLine.FindString(log)))
+	const tail = 32 << 10
+	log = strings.TrimSpace(log[max(0, len(log)-tail):])
+	return fmt.Sprintf("%.1000s", cmp.Or(panicLines.FindString(log), fatalLine.FindString(log), removalLine.FindString(log), lastLine.FindString(log)))
 }
 
 // halt ends the process with a signal, and prevents its start until `release` is called.

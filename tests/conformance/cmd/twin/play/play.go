@@ -69,7 +69,10 @@ func run(d day.Day, release, dir string) record.Record {
 		p.schedule(e)
 	}
 	if release == harness.Ours {
-		p.everyFrom(8*time.Second, 2*time.Second, func() { p.inspect(false) })
+		// Inspections overlap. One that waits for a broken member would otherwise delay the next one until the fault has ended.
+		for moment := 8 * time.Second; moment < day.Length; moment += 2 * time.Second {
+			p.at(moment, func() { p.inspect(false) })
+		}
 	}
 	morning := p.mark()
 	p.firstRevision = morning.revision

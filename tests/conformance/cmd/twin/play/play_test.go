@@ -6,6 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+func TestTheCauseOfAnExitNeedNotBeTheLastLine(t *testing.T) {
+	for _, cause := range []string{`"msg":"fatal: raft"}`, `"signal":"removed from the cluster"`, "thread panicked at log.rs\nno entry"} {
+		require.Equal(t, cause, causeOfExit("started\n"+cause+"\nstopped\n"))
+	}
+	require.Equal(t, "stopped", causeOfExit("started\nstopped\n"))
+}
+
 func TestAWatcherMustSeeEachWriteOnceAndInOrder(t *testing.T) {
 	first, second, third := write{2, "k", 1}, write{3, "k", 2}, write{4, "k", 3}
 	acknowledged := []write{first, third}

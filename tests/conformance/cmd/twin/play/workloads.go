@@ -179,13 +179,21 @@ func leases(c *client) {
 }
 
 // large has 24 watchers of a key that gets values of 1 MB. The pace is that of the watchers, and the writer is fast.
+// It also waits for the event of a second such key, which only it watches.
 func large(c *client) {
-	const key = "/large/value"
+	const key, ownKey = "/large/value", "/large/own"
 	var watchers []*watcher
 	for range 24 {
 		watchers = append(watchers, c.another().watch(key))
 	}
 	writer := c.play.newClient("large-writer", c.at, day.Fast)
+	own := writer.watch(ownKey)
+	c.play.everyFrom(rush+time.Second, 6*time.Second, func() {
+		sent := time.Now()
+		if revision := writer.put("put", ownKey, filler(MB)); revision > 0 {
+			writer.awaitEvent(timeout, "event", sent, func(ctx context.Context) error { return own.await(ctx, revision) })
+		}
+	})
 	c.play.everyFrom(rush-time.Second, 6*time.Second, func() {
 		sent := time.Now()
 		if revision := writer.put("put", key, filler(MB)); revision > 0 {
@@ -237,7 +245,8 @@ func reloader(c *client) {
 			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(bundle)}}})
 		}
 		for err == nil {
-			if _, err = stream.Recv(); err == nil && pause(ctx, time.Second) {
+			var response *pb.WatchResponse
+			if response, err = stream.Recv(); len(response.GetEvents()) > 0 && pause(ctx, time.Second) {
 				c.doWithin(listTimeout, "list", c.list(prefix+"items/"))
 			}
 		}

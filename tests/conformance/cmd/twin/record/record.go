@@ -18,6 +18,8 @@ type Record struct {
 	Treatments  []Treatment
 	Reactions   []Reaction
 	Breaches    []Breach
+	// FoundDamage are the members that have logged damage or its repair.
+	FoundDamage string
 	// Stalls are the periods in which the judge has waited for a processor.
 	Stalls []Span
 }

@@ -134,8 +134,9 @@ func anyMoment(period record.Span, holds func(at record.Span) bool) bool {
 var damages = []day.EventKind{day.Rot, day.OldRot, day.Spoil, day.DeleteDB, day.DeleteLog}
 
 // mayRepair returns whether a period has a moment at which a member has been damaged, and a majority can serve without it.
+// A member that never finds its damage has no repair.
 func (t Twins) mayRepair(member string, period record.Span) bool {
-	return anyMoment(period, func(at record.Span) bool {
+	return isIn(member, t.Ours.FoundDamage) && anyMoment(period, func(at record.Span) bool {
 		return isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member)
 	})
 }

@@ -17,20 +17,6 @@ type knownFault struct {
 
 var known = []knownFault{
 	{
-		"without --avoid-sick-members, gRPC's health service says SERVING at a member that cannot serve",
-		func(t Twins, f Finding) bool {
-			return !t.Day.Has(day.AvoidSick) && f.Rule == probesFail && f.Subject == "gRPC health"
-		},
-	},
-	{
-		"without --avoid-sick-members, the member with the highest priority leads although it cannot reach a follower",
-		func(t Twins, f Finding) bool {
-			cut := t.during(f, day.Cut)
-			return f.Rule.Verdict == NeverWorse && t.Day.Has(day.Priority) && !t.Day.Has(day.AvoidSick) && isIn("a", cut) &&
-				f.Member != "a" && (f.Member == "" || isIn(f.Member, cut))
-		},
-	},
-	{
 		"a damaged member leaves although the majority then needs a member with a slow disk",
 		func(t Twins, f Finding) bool {
 			slow := t.during(f, day.SlowDisk)

@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -83,11 +84,35 @@ func (t Twins) lacksEtcdAtTheEnd() bool {
 
 func moment(at time.Duration) record.Span { return record.Span{From: at, To: at} }
 
-// mayEnd returns whether the member has lost data or could not write.
+// The causes for which docs/emergencies.md lets a member end.
+var (
+	noSpace = regexp.MustCompile(`No space left|the disk is full|the disk has space again`)
+	lostLog = regexp.MustCompile(`already been bootstrapped|has lost its log|the log \S+ is missing|newer than the log|needs a new id`)
+	noDonor = regexp.MustCompile(`no other member can send its own`)
+	// noRepair is the advice to a member whose database cannot be replaced.
+	noRepair = regexp.MustCompile(`stanchion util rebuild`)
+	// inReplacement: the member is removed, or cannot join yet.
+	inReplacement = regexp.MustCompile(`removed from (the|its) cluster|cannot fetch cluster info|error validating peerURLs|no member tells the cluster's version`)
+)
+
+// mayEnd returns whether the manual allows the cause of an exit after what has happened to this member.
 func (t Twins) mayEnd(exit record.Exit) bool {
-	// The end of a process takes some time, most of all on a disk that hangs.
-	wasFull := t.Ours.During(record.Span{To: exit.Time}, day.FullDisk)
-	return isIn(exit.Member, t.Day.Destroyed()) || isIn(exit.Member, wasFull) && strings.Contains(strings.ToLower(exit.Log), "space")
+	// The event may be over: the end of a process takes some time, most of all on a disk that hangs.
+	had := func(kinds ...day.EventKind) bool {
+		return isIn(exit.Member, t.Ours.During(record.Span{To: exit.Time}, kinds...))
+	}
+	says := func(cause *regexp.Regexp) bool { return cause.MatchString(exit.Log) }
+	// Any operation on files can fail until the member has noticed a volume over them.
+	meetsMount := slices.ContainsFunc(t.Ours.Faults, func(f record.Fault) bool {
+		return f.Kind == day.LateMount && f.At == exit.Member && moment(f.To).Widen(0, notice).Overlaps(moment(exit.Time))
+	})
+	isTreated := slices.ContainsFunc(t.Ours.Treatments, func(treatment record.Treatment) bool { return treatment.Time <= exit.Time })
+	needsOperator := says(lostLog) && had(day.Wipe, day.Rollback, day.LateMount, day.DeleteLog, day.Spoil) ||
+		had(damages...) && (says(noDonor) && t.Day.Etcd != "" || says(noRepair) && t.Day.Size == 1)
+	return needsOperator && !t.mustHealItself() ||
+		says(noSpace) && had(day.FullDisk) ||
+		says(inReplacement) && (had(day.Replace) || isTreated) ||
+		meetsMount || strings.Contains(exit.Log, "a volume covers") && had(day.LateMount)
 }
 
 // mustHealItself returns whether the manual promises that no operator is needed: no data is lost, or --auto-join replaces it.

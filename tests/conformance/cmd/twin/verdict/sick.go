@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
@@ -30,17 +29,10 @@ func (t Twins) reactions() (findings []Finding) {
 	return findings
 }
 
-// pingInterval is the time between two measurements of a link without --avoid-sick-members.
-const pingInterval = 4 * time.Second
-
 // cuts returns the links that doctor must know as cut: Stanchion runs at one end, and both ends have run all day.
 func (i *inspection) cuts() []record.Fault {
-	period := i.period
-	if !i.Day.Has(day.AvoidSick) {
-		period = period.Widen(pingInterval, 0)
-	}
 	return slices.DeleteFunc(slices.Clone(i.Ours.Faults), func(f record.Fault) bool {
-		return f.Kind != day.Cut || !f.Covers(period) || strings.Trim(f.At, i.Day.Etcd) == "" ||
+		return f.Kind != day.Cut || !f.Covers(i.period) || strings.Trim(f.At, i.Day.Etcd) == "" ||
 			strings.ContainsAny(f.At, i.Ours.During(record.Span{To: i.To}, restarts...))
 	})
 }

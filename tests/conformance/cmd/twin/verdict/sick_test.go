@@ -13,7 +13,7 @@ import (
 
 // inspected returns a day with one inspection, at which c has given these answers. Calls succeed only at the serving members.
 func inspected(t *testing.T, items, serving string, c record.Probes, advice ...record.Advice) *Twins {
-	both := twins(t, "avoid-sick "+items)
+	both := twins(t, items)
 	for _, member := range day.Each(both.Day.Members()) {
 		outcome := record.TimedOut
 		if isIn(member, serving) {

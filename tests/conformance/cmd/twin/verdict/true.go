@@ -90,10 +90,7 @@ func (i *inspection) find(rule Rule, subject, member, format string, args ...any
 // broken returns the faults that have made a member useless throughout the period. It omits members that another event
 // has restarted, because that can undo a fault.
 func (i *inspection) broken() (faults []record.Fault) {
-	kinds := []day.EventKind{day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.HungDB, day.FullDisk}
-	if i.Day.Has(day.Scrub) {
-		kinds = append(kinds, day.DeleteDB, day.DeleteLog)
-	}
+	kinds := []day.EventKind{day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.HungDB, day.FullDisk, day.DeleteDB, day.DeleteLog}
 	for _, f := range i.Ours.Faults {
 		interferes := func(other record.Fault) bool {
 			return other != f && isIn(f.At, other.At) && slices.Contains(restarts, other.Kind) && other.From < i.To

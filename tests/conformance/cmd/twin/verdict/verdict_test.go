@@ -21,7 +21,7 @@ func span(from, to float64) record.Span {
 func twins(t *testing.T, items string) *Twins {
 	d, err := day.Parse(0, strings.Fields(items))
 	require.NoError(t, err)
-	both := &Twins{Day: d}
+	both := &Twins{Day: d, Ours: record.Record{FoundDamage: d.Hit(damages...)}}
 	for _, e := range d.Events {
 		f := record.Fault{Kind: e.Kind, At: e.At, Span: record.Span{From: e.From, To: e.To}}
 		if e.From == e.To {
@@ -133,15 +133,32 @@ func TestAWitnessThatMayWaitForItsSignInProvesNothingAboutProbes(t *testing.T) {
 	}
 }
 
-func TestAMemberMayEndOnlyForLostDataOrAFullDisk(t *testing.T) {
+func TestAMemberMayEndOnlyForACauseThatFitsItsEvents(t *testing.T) {
+	const emptied = "member 7 has already been bootstrapped"
 	for _, c := range []struct {
 		items string
 		exit  record.Exit
 		rules []Rule
 	}{
 		{"", record.Exit{Log: "fatal"}, []Rule{staysUp}},
-		{"wipe@b:4s", record.Exit{Log: "fatal"}, []Rule{staysUp}},
-		{"wipe@a:4s", record.Exit{Log: "fatal"}, nil},
+		{"wipe@a:4s", record.Exit{Log: emptied}, nil},
+		{"wipe@b:4s", record.Exit{Log: emptied}, []Rule{staysUp}},
+		{"wipe@a:12s", record.Exit{Log: emptied}, []Rule{staysUp}},
+		{"auto-join wipe@a:4s", record.Exit{Log: emptied}, []Rule{staysUp}},
+		{"rot@a:4s", record.Exit{Log: emptied}, []Rule{staysUp}},
+		{"wipe@a:4s", record.Exit{Log: "fatal"}, []Rule{staysUp}},
+		{"delete-log@a:4s", record.Exit{Log: "fatal: the log cannot be written"}, []Rule{staysUp}},
+		{"spoil@a:4s", record.Exit{Log: "so it needs a new id"}, nil},
+		{"spoil@a:4s", record.Exit{Log: "so its disk is bad"}, []Rule{staysUp}},
+		{"etcd=bc rot@a:4s", record.Exit{Log: "no other member can send its own"}, nil},
+		{"rot@a:4s", record.Exit{Log: "no other member can send its own"}, []Rule{staysUp}},
+		{"members=1 rot@a:4s", record.Exit{Log: "stanchion util rebuild"}, nil},
+		{"rot@a:4s", record.Exit{Log: "stanchion util rebuild"}, []Rule{staysUp}},
+		{"replace@a:4s", record.Exit{Log: "cannot fetch cluster info"}, nil},
+		{"rot@a:4s", record.Exit{Log: "removed from the cluster"}, []Rule{staysUp}},
+		{"late-mount@a:1s-9s", record.Exit{Log: "fatal"}, nil},
+		{"late-mount@a:1s-2s", record.Exit{Log: "fatal"}, []Rule{staysUp}},
+		{"late-mount@a:1s-2s", record.Exit{Log: "a volume covers the files"}, nil},
 		{"wipe@a:4s", record.Exit{Log: "thread panicked at log.rs"}, []Rule{noPanic}},
 		{"full-disk@a:4s-14s", record.Exit{Log: "No space left on device"}, nil},
 		{"full-disk@a:4s-14s", record.Exit{Log: "fatal"}, []Rule{staysUp}},
@@ -296,6 +313,20 @@ func TestDamageExcusesOnlyItsRowsAndARepairThatTheQuorumAllows(t *testing.T) {
 		both.Ours.Calls[0].Err = c.err
 		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
 	}
+}
+
+func TestDamageThatIsNeverFoundExcusesNothing(t *testing.T) {
+	both := twins(t, "old-rot@a:8s")
+	both.Etcd.Calls, both.Ours.Calls = calls(record.Read, "a", record.Succeeded), []record.Call{call(record.Read, "a", 10, 10, record.Refused)}
+	require.Empty(t, both.broken(true))
+	both.Ours.FoundDamage = ""
+	require.Equal(t, []Rule{succeeds}, both.broken(true))
+}
+
+func TestDeletedFilesMustBeReportedWithoutTheScrubber(t *testing.T) {
+	both := twins(t, "delete-log@b:4s")
+	both.Ours.Inspections = []record.Inspection{{Span: span(11, 12), Doctor: &record.Doctor{}}}
+	require.Equal(t, []Rule{doctorNamesFault}, both.broken(false))
 }
 
 func TestALateStopOfEtcdExcusesOnlyTheLossOfAMajority(t *testing.T) {

@@ -106,6 +106,29 @@ fn a_call_of_a_cluster_forbids_a_founding_and_its_list_decides_about_a_move() {
 }
 
 #[test]
+fn an_only_member_calls_the_new_machine_that_has_its_name() {
+    let (mut cluster, moved) = (Running::new(&[1]), List::parse("m1=http://h4:2380").unwrap());
+    assert!(cluster.reconciler.urls(&cluster.view(1), cluster.list(1)).is_empty());
+    cluster.give(&[1], &moved);
+    assert!(cluster.reconciler.urls(&cluster.view(1), cluster.list(1)).contains(&url(4)));
+    cluster.others = vec![answer(4, cluster.descriptor(1))];
+    assert_eq!(cluster.waits(), "", "the list has another host name for the same machine");
+    let mut foreign = Running::new(&[1]);
+    foreign.give(&[1], &moved);
+    (foreign.cluster_id, foreign.revision) = (8, 99);
+    cluster.others = vec![answer(4, foreign.descriptor(1))];
+    assert!(cluster.run(0).is_none() && !cluster.reconciler.yields(), "the list of another cluster");
+
+    let mut process = newcomer(1, &SimDisk::new(1), 1);
+    cluster.others = vec![answer(4, process.descriptor(&moved))];
+    assert!(cluster.waits().contains("another name"));
+    process.handle_call(vec![url(1)]);
+    let shown = cluster.reconciler.descriptor(&cluster.view(1), cluster.list(1));
+    let answers: Answers = [answer(1, shown), answer(4, process.descriptor(&moved))].into_iter().collect();
+    assert!(reasons(process.decide(&moved, &answers, None).unwrap()).contains("another name"));
+}
+
+#[test]
 fn next_to_etcd_a_process_takes_the_unstarted_id_at_its_url() {
     let taken = |third: Member, answering: &[(u64, bool)]| {
         let members = Cluster::new([member(1, 1, false), member(2, 2, false), third], []);
@@ -215,6 +238,16 @@ fn two_clusters_with_the_same_names_are_told_apart() {
 }
 
 #[test]
+fn the_printed_command_gets_a_client_url_that_is_published_later() {
+    let (mut restored, mut other) = (Running::new(&[1, 2, 3]), Running::new(&[1, 2, 3]));
+    (other.cluster_id, other.lagging) = (8, vec![3]);
+    meet(&mut restored, &other, &[3]);
+    assert!(restored.waits().contains("--endpoints=URL "));
+    restored.members[0].client_urls = vec!["http://h1:2379".to_owned()];
+    assert!(restored.waits().contains("--endpoints=http://h1:2379 "));
+}
+
+#[test]
 fn the_printed_command_makes_the_other_cluster_join() {
     let (mut kept, mut other) = (Running::new(&[1]), Running::new(&[2]));
     kept.give(&[1], &list(&[1, 2]));
@@ -265,4 +298,77 @@ fn a_member_that_has_gone_back_to_its_time_alone_leaves_when_a_majority_of_the_o
     let mut unaware = Running::new(&[1]);
     unaware.leadership.log = LogState::Forked;
     assert!(unaware.waits().contains("its disk has gone back") && unaware.reconciler.yields());
+}
+
+#[test]
+fn a_copy_of_the_only_member_yields_unless_it_has_later_writes() {
+    for (revision, yields) in [(10, true), (11, false)] {
+        let (mut original, both) = (Running::new(&[1]), list(&[1, 2]));
+        original.give(&[1], &both);
+        let (mut copy, view) = (Reconciler::new(settings(2)), View { revision, ..original.view(1) });
+        copy.decide(Duration::ZERO, &view, Some(&both), &answers([original.descriptor(1)]));
+        assert_eq!(copy.yields(), yields);
+        assert!(copy.waits().iter().any(|wait| wait.is_for_second_cluster));
+        copy.decide(Duration::ZERO, &view, Some(&both), &Answers::default());
+        assert_eq!(copy.yields(), yields, "silence");
+
+        original.others = vec![answer(2, copy.descriptor(&view, Some(&both)))];
+        assert!(original.waits().starts_with("m2: several processes run on copies"));
+        assert!(!original.reconciler.yields());
+
+        let emptied = newcomer(1, &SimDisk::new(1), 1).descriptor(&both);
+        copy.decide(Duration::ZERO, &view, Some(&both), &answers([emptied]));
+        assert!(!copy.yields());
+    }
+}
+
+#[test]
+fn the_only_member_adds_nobody_while_a_copy_answers() {
+    let (mut original, all) = (Running::new(&[1]), list(&[1, 2, 3]));
+    original.give(&[1], &all);
+    let id = original.start_empty(3);
+    let copy = Reconciler::new(settings(2)).descriptor(&original.view(1), Some(&all));
+    original.others.push(answer(2, copy));
+    assert!(original.waits().starts_with("m2: several processes run on copies"));
+    original.others.pop();
+    assert_eq!(original.change(), Change::Add(unstarted(id, 3, true)));
+}
+
+#[test]
+fn a_clone_adds_nobody_while_its_stored_url_leads_to_the_original() {
+    let mut clone = Running::new(&[1]);
+    clone.members[0].peer_urls = vec![url(9)];
+    assert!(clone.reconciler.urls(&clone.view(1), clone.list(1)).is_empty());
+    clone.give(&[1], &list(&[1, 2]));
+    assert!(clone.reconciler.urls(&clone.view(1), clone.list(1)).contains(&url(9)));
+    let id = clone.start_empty(2);
+
+    let original = Reconciler::new(settings(9)).descriptor(&clone.view(1), Some(&list(&[9])));
+    let successor = Running { removed: vec![1], ..Running::new(&[9]) }.descriptor(9);
+    for other in [answer(9, original), answer(9, successor), (url(9), Answer::Plain)] {
+        clone.others.push(other);
+        assert!(clone.waits().ends_with("member update 1 --peer-urls=http://h1:2380'"));
+        assert!(!clone.reconciler.yields());
+        clone.others.pop();
+    }
+    let itself = answer(9, clone.descriptor(1));
+    for other in [itself, (url(9), Answer::Silent("refused".to_owned()))] {
+        clone.others.push(other);
+        assert_eq!(clone.change(), Change::Add(unstarted(id, 2, true)));
+        clone.others.pop();
+    }
+}
+
+#[test]
+fn a_process_says_how_to_start_a_voter_whose_addition_has_ended_the_quorum() {
+    let advises = |added: Member| {
+        let mut cluster = Running { lagging: vec![1], ..Running::new(&[1]) };
+        cluster.members.push(added);
+        let answers = answers([cluster.descriptor(1)]);
+        let next = newcomer(2, &SimDisk::new(1), 1).decide(&list(&[1, 2]), &answers, None).unwrap();
+        reasons(next).contains("--auto-join=false")
+    };
+    assert!(advises(unstarted(9, 2, false)));
+    assert!(!advises(member(9, 2, false)));
+    assert!(!advises(unstarted(9, 3, false)));
 }
