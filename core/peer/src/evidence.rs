@@ -67,6 +67,11 @@ impl Streams {
         side.ended = Some(now);
     }
 
+    /// Whether both sides have both kinds of streams open.
+    pub(crate) fn are_complete(&self) -> bool {
+        self.peer.open >= 2 && self.own.open >= 2
+    }
+
     /// Returns the loss that the end of the peer's process would cause, if there was one and no stream is open since.
     pub(crate) fn loss(&self) -> Option<Loss> {
         let (peer, own) = (self.peer.ended?, self.own.ended?);

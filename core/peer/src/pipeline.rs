@@ -61,7 +61,7 @@ impl Sender {
                     }
                 }
                 Err(error) => {
-                    self.status.deactivate("post to peer", &error);
+                    self.status.fail_request("post to peer", &error);
                     self.shared.observer.send_failed(self.peer_id);
                     if is_append {
                         self.shared.observer.append_failed(self.peer_id);

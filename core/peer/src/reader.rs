@@ -41,7 +41,6 @@ impl Reader {
         loop {
             let failure = match self.dial().await {
                 Ok(body) => {
-                    self.status.activate();
                     let _open = self.status.open_stream(Opener::Own);
                     self.read(body, &mut pause).await
                 }

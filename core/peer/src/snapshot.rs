@@ -54,7 +54,7 @@ pub(crate) async fn send(
         Err(error) => {
             tracing::warn!(peer, bytes = size, %error, "failed to send database snapshot");
             urls.failed(&url);
-            status.deactivate("snapshot to peer", &error);
+            status.fail_request("snapshot to peer", &error);
             shared.observer.send_failed(peer_id);
             shared.handler.report_unreachable(peer_id);
             shared.handler.report_snapshot(peer_id, SnapshotOutcome::Failed);

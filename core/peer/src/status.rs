@@ -48,9 +48,10 @@ impl Status {
         Self { peer_id, observer, state: Mutex::default(), streams, led_term }
     }
 
-    /// Registers a new stream.
+    /// Registers a new stream, which makes the peer reachable.
     pub(crate) fn open_stream(self: &Arc<Self>, opener: Opener) -> OpenStream {
         self.streams.lock().open(opener);
+        self.activate();
         OpenStream(self.clone(), opener)
     }
 
@@ -97,6 +98,16 @@ impl Status {
         self.state.lock().garbled.remove(stream);
     }
 
+    /// Marks the peer as unreachable after a failed request, unless all streams are open. The request may be older than
+    /// they are, and no further stream would open to make the peer reachable again.
+    pub(crate) fn fail_request(&self, what: &'static str, error: &dyn std::fmt::Display) {
+        // A stream that opens meanwhile activates the peer after this.
+        let streams = self.streams.lock();
+        if !streams.are_complete() {
+            self.deactivate(what, error);
+        }
+    }
+
     /// Marks the peer as unreachable. The same failure is logged once until the peer is reachable again.
     pub(crate) fn deactivate(&self, what: &'static str, error: &dyn std::fmt::Display) {
         let reason = format!("{what}: {error}");
@@ -114,5 +125,25 @@ impl Status {
             tracing::warn!(%peer, error = %reason, "peer is not reached");
         }
         state.said.push(reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handler::Unobserved;
+
+    #[test]
+    fn a_request_from_before_the_streams_does_not_make_the_peer_unreachable() {
+        let status = Arc::new(Status::new(2, Arc::new(Unobserved)));
+        let _first = [Opener::Own, Opener::Own, Opener::Peer].map(|opener| status.open_stream(opener));
+        status.fail_request("post to peer", &"timed out");
+        assert_eq!(status.active_since(), None);
+
+        let _last = status.open_stream(Opener::Peer);
+        let since = status.active_since();
+        assert!(since.is_some());
+        status.fail_request("post to peer", &"timed out");
+        assert_eq!(status.active_since(), since);
     }
 }

@@ -51,7 +51,7 @@ impl Writer {
         if let Some(before) = before {
             self.end(&before);
         }
-        self.status.activate();
+        let open = self.status.open_stream(Opener::Peer);
         self.shared.observer.stream_opened(self.peer_id, self.kind);
         let beat = self.shared.schedule.next(self.shared.timing.heartbeat, Instant::now());
         StreamBody {
@@ -59,7 +59,7 @@ impl Writer {
             beat: Box::pin(sleep_until(beat)),
             queue,
             writer: self.clone(),
-            _open: self.status.open_stream(Opener::Peer),
+            _open: open,
         }
     }
 
