@@ -268,6 +268,12 @@ impl Image {
     /// Checks the structure of the tree. Returns false if `go_on` did.
     pub(crate) fn verify_tree(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool, Error> {
         let Some(findings) = self.tx.check_while(go_on) else { return Ok(false) };
+        // No sum covers the name of an empty bucket, and a file with a commit checksum does not open without it.
+        for table in Table::ALL {
+            if self.tx.seal().is_some() && self.bucket(table)?.is_none() {
+                return Err(Error::Damaged { what: format!("the bucket {} is missing", table.name()) });
+            }
+        }
         match findings.first() {
             Some(finding) => Err(Error::Damaged { what: finding.to_string() }),
             None if self.checksums().is_some_and(|checksums| !checksums.has_totals_of(self)) => {

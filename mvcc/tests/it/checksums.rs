@@ -271,6 +271,19 @@ fn only_the_damaged_key_is_refused_and_named() {
     assert!(store.get(b"balances", 0).unwrap().is_some());
 }
 
+#[test]
+fn a_changed_name_of_an_empty_bucket_is_found_and_not_copied() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk).unwrap();
+    put(&store, "a", "1");
+    store.commit().unwrap();
+    damage(&disk, b"removed");
+
+    let expected = "the bucket members_removed is missing";
+    assert!(store.read().verify(&mut || true).unwrap_err().to_string().contains(expected));
+    assert!(store.read().write_file_to(&mut Vec::new()).unwrap_err().to_string().contains(expected));
+}
+
 /// Compacts at the current revision, and returns the number of removed rows.
 fn compact_all(store: &Store) -> Result<u64, Error> {
     store.compact(store.revision())?;
