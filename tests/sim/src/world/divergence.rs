@@ -116,7 +116,14 @@ impl World {
                 let [a, b] = divergence.peers[..] else { return };
                 let has_other_keys =
                     |own: KvHash| own != a.keys && KvHash { hash: a.keys.hash, ..own } == a.keys;
-                divergence.is_outvoted |= divergence.kind != Kind::Value && own.len() == 2
+                // The peers answer at different indexes. A write between them may have had another effect here.
+                let difference = |peer: PeerState| {
+                    let theirs = peer.digest?;
+                    let ours = own.iter().find(|ours| ours.index == theirs.index)?;
+                    Some((theirs.revision - ours.revision, theirs.access.wrapping_sub(ours.access)))
+                };
+                divergence.is_outvoted |= difference(a)
+                    .is_some_and(|it| it != (0, 0) && Some(it) == difference(b))
                     || a.keys == b.keys && divergence.hash.is_some_and(has_other_keys);
             }
             _ => {}
