@@ -31,10 +31,8 @@ impl Peers {
             return refused("the id belongs to no other member");
         } else if shared.connected_since.lock().contains_key(&to) {
             return refused("the member still runs");
-        } else if shared.supervision.has_damaged_database() {
-            return refused("the database of this member is damaged too");
-        } else if !store.is_verified() {
-            return refused("this member has not compared its database with the others yet");
+        } else if let Err(reason) = shared.supervision.with(|it| it.may_donate(store.is_verified())) {
+            return refused(reason);
         }
         let (start, rate) = REPAIR;
         self.to_raft.push(ToRaft::Repairing(to, start + Duration::from_secs(store.size() / rate)));

@@ -124,22 +124,16 @@ impl Recipient {
         Ok(journal.close(Part::Database, Remedy::Fetched)?)
     }
 
-    /// Compares the whole database with its checksums, and returns its description.
+    /// Compares the whole database with its checksums if it has any, and returns its description.
     fn check(&self, path: &Path) -> Result<Snapshot, RepairError> {
         let options = self.start.read_only();
         let read = || {
             let (store, _) = Store::open_with(self.start.disk.clone(), path, &options)?;
-            Ok::<_, stanchion_mvcc::Error>((
-                store.is_verified(),
-                stored_cluster(&store.read())?,
-                of_image(&store.read())?,
-            ))
+            Ok::<_, stanchion_mvcc::Error>((stored_cluster(&store.read())?, of_image(&store.read())?))
         };
-        let (is_verified, cluster, snapshot) =
-            read().map_err(|error| RepairError::Unfit(error.to_string()))?;
+        let (cluster, snapshot) = read().map_err(|error| RepairError::Unfit(error.to_string()))?;
         let own = self.identity.member_id;
         let fault = match () {
-            () if !is_verified => "it has no checksums",
             () if cluster.member(own).is_none() && !cluster.is_removed(own) => "it does not know this member",
             () if snapshot.metadata.index < self.base => "it is older than the log",
             () => return Ok(snapshot),

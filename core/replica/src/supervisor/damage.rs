@@ -209,6 +209,10 @@ impl Repair {
             return Ok(());
         }
         cx.state.peers.may_leave(cx.now, absence)?;
+        // A start looks for a donor only if the log names a spare voter. Otherwise the member would restart without end.
+        if !peers_can_repair(&cx.local.cluster, cx.id()) && self.known_from.is_some_and(|end| cx.now < end) {
+            return Err("the log has yet to receive the new voters".to_owned());
+        }
         match choose_donor(&cx.state.peers, cx.now, |_| Some(0)) {
             Plan::Wait(reason) if needs_donor => Err(reason),
             Plan::NewId if needs_donor && !may_take_new_id(cx) => {

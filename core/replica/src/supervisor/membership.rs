@@ -12,7 +12,9 @@ use super::{Action, Exit, Job, Local, Outcome};
 use crate::apply::CORRUPT;
 use crate::consensus::LogState;
 use crate::membership::Change;
-use crate::membership::auto::{Answers, List, Reconciler, Settings, Step, View, Wait, round_limit};
+use crate::membership::auto::{
+    Answers, Descriptor, List, Reconciler, Settings, Step, View, Wait, round_limit,
+};
 
 /// Pause between two rounds, unless the first one has taken a step.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -25,6 +27,8 @@ pub(super) struct Rounds {
     reconciler: Reconciler,
     running: Running,
     has_begun: bool,
+    /// The last descriptor with its waits, while it says that no leader has been there.
+    founding: Option<(Descriptor, Vec<Wait>)>,
 }
 
 /// The job that runs.
@@ -73,7 +77,13 @@ impl Task for Rounds {
 impl Rounds {
     pub(super) fn new(settings: Settings) -> Rounds {
         let name = settings.name.clone();
-        Rounds { name, reconciler: Reconciler::new(settings), running: Running::Barrier, has_begun: false }
+        Rounds {
+            name,
+            reconciler: Reconciler::new(settings),
+            running: Running::Barrier,
+            has_begun: false,
+            founding: None,
+        }
     }
 
     /// See [`Reconciler::yields`].
@@ -89,6 +99,14 @@ impl Rounds {
     /// See [`Reconciler::remove_second_cluster`].
     pub(super) fn remove_second_cluster(&mut self, id: u64) -> bool {
         self.reconciler.remove_second_cluster(id)
+    }
+
+    /// Corrects the descriptor as soon as there is a leader. Until the next round, a founder that has lost its log could take
+    /// its id again.
+    pub(super) fn end_founding(&mut self, local: &Local) -> Option<Action> {
+        let has_ended = local.leadership.leader != 0 || local.leadership.log != LogState::Founding;
+        let (descriptor, waits) = self.founding.take_if(|_| has_ended)?;
+        Some(Action::Show(Box::new(descriptor.after_founding()), waits))
     }
 
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
@@ -124,10 +142,13 @@ impl Rounds {
         }
     }
 
-    fn show(&self, cx: &mut Context<'_>, view: &View, list: &Listing) {
+    fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {
         let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
         let waits = [self.reconciler.waits(), unknown.as_slice()].concat();
-        cx.act(Action::Show(Box::new(self.reconciler.descriptor(view, known(list))), waits));
+        let descriptor = self.reconciler.descriptor(view, known(list));
+        self.founding =
+            (view.leadership.log == LogState::Founding).then(|| (descriptor.clone(), waits.clone()));
+        cx.act(self.end_founding(cx.local).unwrap_or_else(|| Action::Show(Box::new(descriptor), waits)));
     }
 }
 

@@ -127,6 +127,8 @@ impl Supervisor {
     /// Runs the duties that are due. Call it at the deadline, and when the leadership, the connections, the members, the
     /// alarms, the disk or the database of `local` have changed.
     pub fn handle_tick(&mut self, now: Duration, local: &Local) {
+        self.state.peers.update_connections(&local.cluster, &local.connected);
+        self.actions.extend(self.tasks.membership.end_founding(local));
         if self.tasks.versions.is_outdated(local) {
             self.timers.advance(Duty::Versions, now);
         }
@@ -186,6 +188,23 @@ impl Supervisor {
     /// Takes raft's request to send a snapshot to the member `to`.
     pub fn handle_snapshot_request(&mut self, to: u64) -> SnapshotPlan {
         self.state.laggards.plan(self.state.findings.worst(), to)
+    }
+
+    /// Checks that the database may go to a damaged member. `is_verified` says whether it has checksums.
+    ///
+    /// One without them waits for its comparison, unless that has ended in a dispute. The dispute cannot end without the
+    /// recipient, which compares its copy like a new member.
+    ///
+    /// # Errors
+    /// The reason for the recipient's log.
+    pub fn may_donate(&self, is_verified: bool) -> Result<(), &'static str> {
+        if self.state.findings.has_damaged_database() {
+            Err("the database of this member is damaged too")
+        } else if !is_verified && !self.state.is_disputed {
+            Err("this member has not compared its database with the others yet")
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the member must not truncate its log: it applies no entries, a sound voter may need them, or the snapshot file

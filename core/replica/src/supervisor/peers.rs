@@ -84,6 +84,8 @@ pub(super) struct Peers {
     probes: BTreeMap<String, bool>,
     /// The starts of the last probe and of the last one that has ended.
     starts: BTreeMap<String, (Duration, Duration)>,
+    /// The members with a connection at the last tick.
+    connected: Vec<u64>,
 }
 
 impl Peers {
@@ -95,6 +97,7 @@ impl Peers {
             answers: BTreeMap::new(),
             probes: BTreeMap::new(),
             starts: BTreeMap::new(),
+            connected: Vec::new(),
         }
     }
 
@@ -129,6 +132,17 @@ impl Peers {
         if counts {
             self.answers.insert(url.to_owned(), (now, report.filter(is_ours)));
         }
+    }
+
+    /// Takes the present connections. A member that has lost its connection counts as silent until its next answer.
+    pub(super) fn update_connections(&mut self, cluster: &Cluster, connected: &[u64]) {
+        let lost = self.connected.iter().filter(|id| !connected.contains(id));
+        for url in lost.filter_map(|id| cluster.member(*id)).flat_map(|member| &member.peer_urls) {
+            if let Some((_, report)) = self.answers.get_mut(url) {
+                *report = None;
+            }
+        }
+        connected.clone_into(&mut self.connected);
     }
 
     /// Drops all answers, also those that are under way.

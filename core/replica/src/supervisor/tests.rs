@@ -6,7 +6,7 @@ use stanchion_raft::Role;
 
 use super::*;
 use crate::apply::NO_SPACE;
-use crate::consensus::Leadership;
+use crate::consensus::{Leadership, LogState};
 use crate::member::{Digest, OwnRequest};
 use crate::membership::{Cluster, Member};
 use crate::repair::{Part, peers_can_repair};
@@ -214,6 +214,20 @@ impl Driver {
 }
 
 #[test]
+fn a_founder_shows_its_first_leader_before_its_next_round() {
+    let mut driver = Driver::opened(3, Memory::default());
+    let config = Config { membership: Some(Default::default()), ..driver.supervisor.config.clone() };
+    driver.supervisor = Supervisor::new(Duration::ZERO, OWN, config, Memory::default());
+    let mut shows_founding = |leader| {
+        driver.local.leadership = Leadership { leader, log: LogState::Founding, ..Leadership::default() };
+        driver.wait(Duration::ZERO);
+        let Some(Action::Show(descriptor, _)) = driver.take().into_iter().next() else { return None };
+        Some(String::from_utf8(descriptor.to_json()).unwrap().contains(r#""is_founding":true"#))
+    };
+    assert_eq!([0, 0, 2, 2].map(&mut shows_founding), [Some(true), None, Some(false), None]);
+}
+
+#[test]
 fn a_sound_member_has_no_timer_and_sends_no_probes() {
     let driver = Driver::serving(3);
     assert_eq!((driver.supervisor.deadline(), driver.probes.len()), (None, 0));
@@ -323,6 +337,36 @@ fn an_old_answer_does_not_let_a_member_leave() {
         Peer::Follows.report(3, &cluster(3, 0)),
     );
     assert_eq!(driver.supervisor.poll_action(), None);
+}
+
+#[test]
+fn the_answer_of_a_peer_does_not_outlast_its_connection() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Stalled);
+    driver.answer(&[Peer::Lags, Peer::Follows]);
+    driver.local.connected.pop();
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads]);
+    assert_eq!(driver.take(), []);
+}
+
+#[test]
+fn a_member_that_knows_no_spare_voter_lets_its_log_catch_up_before_it_leaves() {
+    let mut driver = Driver::serving(2);
+    driver.find(Damage::Stalled);
+    let mut answer_after = |seconds| {
+        driver.wait(seconds * SECOND);
+        for (id, peer) in [(2, Peer::Leads), (3, Peer::Follows)] {
+            if driver.probes.remove(&url(id)) {
+                let report = peer.report(id, &cluster(3, 0));
+                driver.supervisor.handle_report(driver.now, &driver.local, &url(id), report);
+            }
+        }
+        driver.wait(Duration::ZERO);
+        !driver.actions.is_empty()
+    };
+    assert_eq!([0, 1, 1, 20].map(&mut answer_after), [false, false, false, true]);
+    driver.assert_leaves_for_its_database();
 }
 
 #[test]
@@ -562,6 +606,16 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
     driver.compare(&[7, 7]);
     assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
     assert_eq!((driver.condition(), driver.supervisor.deadline()), (Condition::default(), None));
+}
+
+#[test]
+fn a_database_without_checksums_is_donated_only_during_a_dispute() {
+    let mut driver = Driver::published(3, false, Memory::default());
+    assert_eq!([true, false].map(|it| driver.supervisor.may_donate(it).is_ok()), [true, false]);
+    driver.compare(&[8]);
+    assert_eq!(driver.supervisor.may_donate(false), Ok(()));
+    driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    assert!(driver.supervisor.may_donate(true).is_err());
 }
 
 #[test]

@@ -302,8 +302,10 @@ impl World {
     fn fetch(&mut self, slot: usize, mut recipient: Box<Recipient>, donor: usize) -> Result<(), String> {
         let mut database = None;
         self.with_node(donor, None, |world, node| {
-            node.consensus.keep_entries_for(world.slots[slot].id, 30);
-            database = node.database()?;
+            if node.supervisor.may_donate(node.applier().store().is_verified()).is_ok() {
+                node.consensus.keep_entries_for(world.slots[slot].id, 30);
+                database = node.database()?;
+            }
             Ok(())
         })?;
         let (disk, (snapshot, bytes)) = (self.slots[slot].disk.clone(), database.unwrap_or_default());

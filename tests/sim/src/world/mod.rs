@@ -319,6 +319,11 @@ impl World {
         loop {
             match &self.finish {
                 None if self.steps >= self.scenario.steps && !self.scenario.forks => self.heal(),
+                None if self.scenario.forks && self.steps > FINISH_STEPS_MAX => {
+                    return Outcome::Failed(format!(
+                        "the members keep each other busy for {FINISH_STEPS_MAX} steps"
+                    ));
+                }
                 Some(finish) if self.steps - finish.first_step > FINISH_STEPS_MAX => {
                     return Outcome::Failed(format!(
                         "{FINISH_STEPS_MAX} steps after the last fault, the members still keep each other busy"
@@ -427,9 +432,9 @@ impl World {
             return Ok(());
         }
         let mut result = act(self, &mut node);
-        if result.is_ok() && self.scenario.damage_us.is_some() && self.slots[slot].state == State::Up {
+        if result.is_ok() && self.supervises_often() && self.slots[slot].state == State::Up {
             node.take_reports();
-            if node.has_findings {
+            if node.needs_tick {
                 result = self.supervise(slot, &mut node);
             }
         }

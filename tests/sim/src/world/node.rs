@@ -115,8 +115,8 @@ pub(crate) struct Node {
     pub(crate) files: DatabaseFiles,
     pub(crate) supervisor: Supervisor,
     reports: damage::Reports,
-    /// The supervisor has findings that no tick has seen.
-    pub(crate) has_findings: bool,
+    /// The supervisor has findings or a leader that no tick has seen.
+    pub(crate) needs_tick: bool,
     /// The barriers of the supervisor that wait, by the number of their read.
     pub(crate) barriers: BTreeMap<u64, Duty>,
     /// Number of databases that this process has installed.
@@ -254,7 +254,7 @@ impl Node {
             log: LogWriter::new(disk.clone(), booted.wal, booted.snapshots.clone(), retention).with_end(end),
             supervisor,
             reports,
-            has_findings: true,
+            needs_tick: true,
             barriers: BTreeMap::new(),
             installed: 0,
             timers: Default::default(),
@@ -289,7 +289,7 @@ impl Node {
 
     /// Reports damage to the supervisor.
     pub(crate) fn report(&mut self, damage: Damage, what: impl Display) {
-        self.has_findings |= self.supervisor.handle_damage(Finding::new(damage, what));
+        self.needs_tick |= self.supervisor.handle_damage(Finding::new(damage, what));
     }
 
     /// Passes on the damage that the store has reported. Returns whether the database is known to be damaged.

@@ -174,6 +174,7 @@ impl World {
         if !self.scenario.forks {
             self.check_log_state(slot, log)?;
         }
+        node.needs_tick |= self.scenario.auto_join && leader != 0;
         if role == Role::Leader {
             if !self.scenario.forks {
                 self.elections.leads(node.id, term)?;

@@ -52,11 +52,11 @@ impl World {
         self.scenario.auto_join || self.scenario.damage_us.is_some() || self.scenario.sick
     }
 
-    /// Ticks the supervisor if its deadline has passed, if it has new findings, or during a dispute, which depends on its connections.
+    /// Ticks the supervisor if its deadline has passed, if it has new findings or a new leader, or during a dispute, which depends on its connections.
     pub(super) fn supervise(&mut self, slot: usize, node: &mut Node) -> Result<(), Trouble> {
         let now = node.time(self.now);
         let is_disputed = node.supervisor.damage() == Some(Damage::Disputed);
-        if std::mem::take(&mut node.has_findings)
+        if std::mem::take(&mut node.needs_tick)
             || is_disputed
             || node.supervisor.deadline().is_some_and(|at| at <= now)
         {

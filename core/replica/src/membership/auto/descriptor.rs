@@ -104,6 +104,14 @@ impl Descriptor {
         serde_json::to_vec(self).expect("a descriptor has a JSON form")
     }
 
+    /// The same descriptor after the election of the first leader.
+    pub(crate) fn after_founding(mut self) -> Descriptor {
+        if let State::Running(running) = &mut self.state {
+            running.is_founding = false;
+        }
+        self
+    }
+
     pub(super) fn empty(&self) -> Option<&Empty> {
         if let State::Empty(empty) = &self.state { Some(empty) } else { None }
     }
