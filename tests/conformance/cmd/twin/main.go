@@ -57,7 +57,6 @@ func main() {
 			return fmt.Errorf("%w; run `./setup twin` and this judge in tests/conformance", err)
 		}
 		t := newTrial(j)
-		defer t.summarize()
 		if flag.NArg() == 0 {
 			// Runs with neighbouring values of CONFORMANCE_SEED have no day in common.
 			explore(t, cmp.Or(*seed, harness.Seed()*10_000, 1+rand.Uint64N(1e9)))

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,27 +28,15 @@ type trial struct {
 	// lanes has an element for each day that is being played.
 	lanes chan struct{}
 	plays atomic.Int64
-
-	mu sync.Mutex
-	// known has the seeds that have shown each known fault.
-	known map[string][]uint64
 }
 
 func newTrial(j *harness.Judge) *trial {
-	return &trial{judge: j, lanes: make(chan struct{}, *lanes), known: map[string][]uint64{}}
+	return &trial{judge: j, lanes: make(chan struct{}, *lanes)}
 }
 
-// try plays a day. It fails if a new finding repeats.
+// try plays a day. It fails if a finding is certain or repeats.
 func (t *trial) try(d day.Day) {
 	result, dir := t.play(d, true)
-	t.mu.Lock()
-	for behaviour, f := range result.Known {
-		if t.known[behaviour] = append(t.known[behaviour], d.Seed); len(t.known[behaviour]) == 1 {
-			t.judge.Say("known, seed %d: %s\n         %.400s", d.Seed, behaviour, f)
-		}
-	}
-	t.mu.Unlock()
-
 	// A run without sick members looks for rare reactions, which would not repeat.
 	confirmed := slices.DeleteFunc(slices.Clone(result.New), func(f verdict.Finding) bool { return *sick || f.Rule != verdict.OnlySickReact })
 	if len(confirmed) == 0 {
@@ -117,12 +104,6 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		all.Wait()
 		return failed
 	})
-}
-
-func (t *trial) summarize() {
-	for _, behaviour := range slices.Sorted(maps.Keys(t.known)) {
-		t.judge.Say("known, seeds %v: %s", t.known[behaviour], behaviour)
-	}
 }
 
 // command returns the command that repeats a day.

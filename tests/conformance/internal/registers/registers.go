@@ -144,6 +144,20 @@ func (r *Recorder) Acknowledged() map[Pair]int64 {
 	return maps.Clone(r.acked)
 }
 
+// FirstRevisionSince returns the lowest revision of the acknowledged writes that began at this [Recorder.Age] or later.
+func (r *Recorder) FirstRevisionSince(age time.Duration) int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	first := never
+	for _, op := range r.history {
+		in := op.Input.(Input)
+		if revision, isAcknowledged := r.acked[Pair{in.Key, in.Value}]; isAcknowledged && in.Kind != Read && op.Call >= age.Nanoseconds() {
+			first = min(first, revision)
+		}
+	}
+	return first
+}
+
 // never is later than the end of any operation.
 const never = int64(1) << 62
 

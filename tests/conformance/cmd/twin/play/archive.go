@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -119,7 +120,7 @@ func (p *play) auditArchive(morning state) {
 		return
 	}
 	p.breach(record.ExactRestores, "", p.checkRestore(morning, "before the day"))
-	if p.day.Hit(day.ClockAhead, day.ClockBehind) == "" {
+	if p.day.Hit(day.ClockAhead, day.ClockBehind) == "" && !p.day.MayLoseWrites() {
 		p.breach(record.ExactRestores, "", p.checkRestoreAtNoon())
 	}
 }
@@ -145,13 +146,32 @@ func (p *play) checkRestore(expected state, when string) error {
 	return nil
 }
 
-// checkRestoreAtNoon restores the state at a time. It must have the writes that were acknowledged well before, or be refused.
+// untimed matches the refusals of a time for which the archive has no single state.
+var untimed = regexp.MustCompile(`times of the writes .* are unknown|the archive lacks this state|does not select one state`)
+
+// checkRestoreAtNoon restores the state at a time. It must have the writes that were acknowledged well before, and none that
+// began well after.
 func (p *play) checkRestoreAtNoon() error {
 	// Times in the archive are exact to the second.
 	const margin = 2 * time.Second
 	found, err := p.restoreAt(fmt.Sprint("@", p.began.Load().Add(noon+margin).Unix()))
-	if err == nil && found.revision < p.noonRevision {
+	later := p.registers.FirstRevisionSince(p.registers.Age() - p.now() + noon + 2*margin)
+	switch {
+	case err != nil && untimed.MatchString(err.Error()):
+		return nil
+	case err != nil:
+		return fmt.Errorf("the state at a time: %w", err)
+	case found.revision < p.noonRevision:
 		return fmt.Errorf("the state at a time has revision %d, although %d was acknowledged before", found.revision, p.noonRevision)
+	case found.revision >= later:
+		return fmt.Errorf("the state at a time has revision %d, although %d was written later", found.revision, later)
+	}
+	p.ledger.mu.Lock()
+	defer p.ledger.mu.Unlock()
+	for _, restored := range found.keys {
+		if written, isKnown := p.ledger.writes[restored.revision]; isKnown && written.key == restored.key && written != restored {
+			return fmt.Errorf("the state at a time has another value of %s", written)
+		}
 	}
 	return nil
 }

@@ -65,6 +65,15 @@ var Intended = []Difference{
 		},
 	},
 	{
+		"Writes wait for a disk that becomes slow as the repair of another member begins.",
+		"The repair does not know of it yet, and is not interrupted for it.",
+		func(t Twins, f Finding) bool {
+			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
+				return t.mayRepair(member, f.Widen(notice, 0)) && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
+			})
+		},
+	},
+	{
 		"If the majority needs a member that is stopped, its loss shows earlier.",
 		"etcd waits up to 7 s for open streams, and votes meanwhile.",
 		func(t Twins, f Finding) bool {
@@ -139,6 +148,16 @@ func (t Twins) mayRepair(member string, period record.Span) bool {
 	return isIn(member, t.Ours.FoundDamage) && anyMoment(period, func(at record.Span) bool {
 		return isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member)
 	})
+}
+
+// needsNewSlowDisk returns whether a majority without a damaged member needs a disk that was not known to be slow at the damage.
+func (t Twins) needsNewSlowDisk(member string, period record.Span) bool {
+	slow := t.Ours.During(period, day.SlowDisk)
+	isNew := func(f record.Fault) bool {
+		wasDamaged := isIn(member, t.Ours.During(record.Span{To: f.From + notice}, damages...))
+		return f.Kind == day.SlowDisk && f.At != member && f.Overlaps(period) && wasDamaged
+	}
+	return t.Day.Size-1-len(strings.ReplaceAll(slow, member, "")) < t.Day.Majority() && slices.ContainsFunc(t.Ours.Faults, isNew)
 }
 
 // hasMajority returns whether a majority can store entries throughout a period, without the given member.

@@ -20,9 +20,12 @@ var (
 // aboutHistory are the promises that a cluster cannot keep after it has lost an acknowledged write.
 var aboutHistory = []record.Promise{record.Linearizable, record.CompleteWatches, record.LeasesLast, record.ExclusiveLocks}
 
+// aboutData are the other promises that only wrong data can break.
+var aboutData = []record.Promise{record.RightValues, record.EqualData, record.ExactRestores}
+
 // keeps returns the rule of a promise.
 func keeps(promise record.Promise) Rule {
-	return Rule{Safe, string(promise), promise == record.RightValues || slices.Contains(aboutHistory, promise)}
+	return Rule{Safe, string(promise), slices.Contains(aboutData, promise) || slices.Contains(aboutHistory, promise)}
 }
 
 func (t Twins) safe() (findings []Finding) {

@@ -21,7 +21,10 @@ func inspected(t *testing.T, items, serving string, c record.Probes, advice ...r
 		}
 		both.Ours.Calls = slices.Concat(both.Ours.Calls, calls(record.Read, member, outcome), calls(record.Write, member, outcome))
 	}
-	both.Ours.Inspections = []record.Inspection{{Span: span(11, 12), Doctor: &record.Doctor{Findings: advice}, Probes: map[string]record.Probes{"c": c}}}
+	both.Ours.Inspections = []record.Inspection{{
+		Span: span(11, 12), Status: &record.Status{AcceptsWrites: serving != ""}, Doctor: &record.Doctor{Findings: advice},
+		Probes: map[string]record.Probes{"c": c},
+	}}
 	return both
 }
 
@@ -63,7 +66,7 @@ func TestDoctorMustNameHungSyncsAndCutLinks(t *testing.T) {
 		{"etcd=b cut@bc:2s-16s", 0, true},
 		{"etcd=ab cut@ab:2s-16s", 0, false},
 	} {
-		probes := record.Probes{Ready: true, Serving: true, Hung: c.hung}
+		probes := record.Probes{Ready: true, Serving: true, Hung: c.hung, Metrics: map[string]float64{record.HasLeader: 1, record.DiskFree: 1e9}}
 		require.Equal(t, c.mustName, slices.Contains(inspected(t, c.items, "abc", probes).broken(false), doctorNamesFault), c)
 		require.Empty(t, inspected(t, c.items, "abc", probes, record.Advice{Severity: "warning", Subject: "c"}).broken(false), c)
 	}
@@ -149,4 +152,10 @@ func TestAnEventIsNotLateBecauseItsWriteWasForwarded(t *testing.T) {
 		both.Ours.Calls, both.Etcd.Calls = []record.Call{ours}, []record.Call{etcds}
 		require.Equal(t, c.isLate, both.broken(true) != nil, c)
 	}
+}
+
+func TestAClusterThatServesHasAStatusAndMetrics(t *testing.T) {
+	both := inspected(t, "members=3", "abc", record.Probes{Ready: true, Serving: true, Metrics: map[string]float64{record.HasLeader: 1}})
+	both.Ours.Inspections[0].Status = nil
+	require.Equal(t, []Rule{statusAnswers, metricsExist}, both.broken(false))
 }

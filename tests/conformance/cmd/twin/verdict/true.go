@@ -11,6 +11,7 @@ import (
 )
 
 var (
+	statusAnswers     = Rule{True, "status prints a report", false}
 	statusKnowsWrites = Rule{True, "status tells whether writes work", false}
 	statusCountsRight = Rule{True, "status does not count on a broken member", false}
 	doctorAnswers     = Rule{True, "doctor prints a report", false}
@@ -18,6 +19,7 @@ var (
 	doctorBlamesRight = Rule{True, "doctor reports only what is broken", false}
 	probesFail        = Rule{True, "the probes of a member that does not serve fail", false}
 	probesPass        = Rule{True, "the probes of a member that serves pass", false}
+	metricsExist      = Rule{True, "a member that serves has its metrics", false}
 	metricsShowFault  = Rule{True, "the metrics show a fault", false}
 	remedyHelps       = Rule{True, "a remedy helps", false}
 	remedySpares      = Rule{True, "a remedy removes no sound member", true}
@@ -54,6 +56,8 @@ func (t Twins) truthful() (findings []Finding) {
 		}
 		if said.Status != nil {
 			i.status()
+		} else if i.service("", record.Write) == prompt {
+			i.find(statusAnswers, "", "", "it has none after %.0f s", said.Length().Seconds())
 		}
 		if said.Doctor != nil {
 			i.doctor()
@@ -245,6 +249,11 @@ func (i *inspection) probes(member string, probes record.Probes) {
 }
 
 func (i *inspection) metrics(member string, metrics map[string]float64) {
+	for _, name := range []string{record.HasLeader, record.DiskFree} {
+		if _, isShown := metrics[name]; !isShown && i.Probes[member].Ready && i.service(member, record.Write) == prompt {
+			i.find(metricsExist, name, member, "%s serves, and lacks it", member)
+		}
+	}
 	for _, f := range i.broken() {
 		if f.At == member && f.Kind == day.Isolate && metrics[record.HasLeader] != 0 {
 			i.find(metricsShowFault, record.HasLeader, member, "it is 1 at %s, which reaches no other member", member)

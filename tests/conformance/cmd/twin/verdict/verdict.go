@@ -62,17 +62,15 @@ type Twins struct {
 
 // Result has the first finding of each kind.
 type Result struct {
-	// New are the findings that are neither intended nor known.
+	// New are the findings that are not intended.
 	New []Finding
-	// Known has the findings of each known fault, under its description.
-	Known map[string]Finding
 	// Busy is the part of the day in which the machine was too busy to judge times and reports.
 	Busy time.Duration
 }
 
 // Judge applies all rules. Without `comparesTimes`, a call that succeeds may take any time.
 func (t Twins) Judge(comparesTimes bool) Result {
-	result := Result{Known: map[string]Finding{}}
+	var result Result
 	for from := time.Duration(0); from < day.Length; from += notice {
 		if t.isBusy(record.Span{From: from, To: from + notice}) {
 			result.Busy += notice
@@ -82,34 +80,26 @@ func (t Twins) Judge(comparesTimes bool) Result {
 		if slices.ContainsFunc(Intended, func(d Difference) bool { return f.Rule.Verdict == NeverWorse && d.matches(t, f) }) {
 			continue
 		}
-		if i := slices.IndexFunc(known, func(k knownFault) bool { return k.matches(t, f) }); i >= 0 {
-			if _, isSeen := result.Known[known[i].behaviour]; !isSeen {
-				result.Known[known[i].behaviour] = f
-			}
-		} else if !slices.ContainsFunc(result.New, f.IsLike) {
+		if !slices.ContainsFunc(result.New, f.IsLike) {
 			result.New = append(result.New, f)
 		}
 	}
 	return result
 }
 
-// Confirm returns the findings that repeat. `again` plays the day once more for the given findings, and returns all new ones.
+// Confirm returns the findings that count. `again` plays the day once more for the given findings, and returns all new ones.
 //
-// A finding must appear in each of the repetitions, because the twins differ by chance too. If its rule is certain, one
-// repetition with it is enough.
-func Confirm(findings []Finding, repetitions int, again func([]Finding) []Finding) (confirmed []Finding) {
+// The findings of certain rules count at once. Others must appear in each of the repetitions, because the twins differ by chance too.
+func Confirm(findings []Finding, repetitions int, again func([]Finding) []Finding) []Finding {
+	if certain := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !f.Rule.IsCertain }); len(certain) > 0 {
+		return certain
+	}
 	open := slices.Clone(findings)
 	for ; repetitions > 0 && len(open) > 0; repetitions-- {
 		found := again(open)
-		open = slices.DeleteFunc(open, func(f Finding) bool {
-			repeats := slices.ContainsFunc(found, f.IsLike)
-			if repeats && f.Rule.IsCertain {
-				confirmed = append(confirmed, f)
-			}
-			return repeats == f.Rule.IsCertain
-		})
+		open = slices.DeleteFunc(open, func(f Finding) bool { return !slices.ContainsFunc(found, f.IsLike) })
 	}
-	return append(confirmed, slices.DeleteFunc(open, func(f Finding) bool { return f.Rule.IsCertain })...)
+	return open
 }
 
 // isIn returns whether a member is in a set.

@@ -210,23 +210,12 @@ func TestARemedyMustHelpAndSpareSoundMembers(t *testing.T) {
 	require.Equal(t, []Rule{remedyHelps, remedySpares}, both.broken(false))
 }
 
-func TestAKnownFaultHidesNothingAtOtherMembersOrTimes(t *testing.T) {
-	defer func(listed []knownFault) { known = listed }(known)
-	known = []knownFault{{"an example", func(t Twins, f Finding) bool { return isIn(f.Member, t.Ours.During(f.Span, day.Cut)) }}}
-	for _, c := range []struct {
-		items, at string
-		second    float64
-		isKnown   bool
-	}{
-		{"cut@ac:4s-14s", "c", 10, true},
-		{"cut@ac:4s-14s", "c", 20, false},
-		{"cut@ac:4s-14s", "b", 10, false},
-	} {
-		both := twins(t, c.items)
-		both.Etcd.Calls = calls(record.Write, c.at, record.Succeeded)
-		both.Ours.Calls = []record.Call{call(record.Write, c.at, c.second, c.second+1, record.Succeeded)}
-		result := both.Judge(true)
-		require.Equal(t, []bool{c.isKnown, !c.isKnown}, []bool{len(result.Known) == 1, len(result.New) == 1}, c)
+func TestARepairExcusesASlowDiskOnlyIfItCouldNotKnowOfIt(t *testing.T) {
+	for items, isExcused := range map[string]bool{"slow-disk@b:8s-20s rot@c:10s": true, "slow-disk@b:2s-20s rot@c:10s": false} {
+		both := twins(t, items)
+		both.Etcd.Calls = calls(record.Write, "a", record.Succeeded)
+		both.Ours.Calls = []record.Call{call(record.Write, "a", 12, 13, record.Succeeded)}
+		require.Equal(t, isExcused, len(both.broken(true)) == 0, items)
 	}
 }
 
@@ -355,18 +344,18 @@ func TestALateStopOfEtcdExcusesOnlyTheLossOfAMajority(t *testing.T) {
 	}
 }
 
-func TestOnlyFindingsThatRepeatAreConfirmed(t *testing.T) {
+func TestAFindingMustRepeatUnlessItsRuleIsCertain(t *testing.T) {
 	slow, otherSlow, panics := Finding{Rule: inTime, Subject: "put"}, Finding{Rule: inTime, Subject: "get"}, Finding{Rule: noPanic}
 	for name, c := range map[string]struct {
 		first     Finding
 		plays     [][]Finding
 		confirmed bool
 	}{
-		"always":             {slow, [][]Finding{{slow}, {otherSlow, slow}, {slow}}, true},
-		"not the last time":  {slow, [][]Finding{{slow}, {slow}, nil}, false},
-		"another call":       {slow, [][]Finding{{otherSlow}}, false},
-		"certain, once more": {panics, [][]Finding{nil, {panics}}, true},
-		"certain, never":     {panics, [][]Finding{nil, {slow}, nil}, false},
+		"always":            {slow, [][]Finding{{slow}, {otherSlow, slow}, {slow}}, true},
+		"not the last time": {slow, [][]Finding{{slow}, {slow}, nil}, false},
+		"another call":      {slow, [][]Finding{{otherSlow}}, false},
+		"a panic":           {panics, nil, true},
+		"unequal data":      {Finding{Rule: keeps(record.EqualData)}, nil, true},
 	} {
 		confirmed := Confirm([]Finding{c.first}, 3, func([]Finding) (found []Finding) {
 			found, c.plays = c.plays[0], c.plays[1:]
