@@ -24,8 +24,10 @@ use crate::shared::Shared;
 const LOOK: Duration = Duration::from_secs(1);
 /// Maximum time until the checksum of a new row is stored. Before that, a start can tell that a row is damaged, but not which.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// Free space in bytes that a checkpoint leaves on the disk.
+/// Free space in bytes that a checkpoint of the whole index leaves on the disk.
 const SPACE_LEFT: u64 = 64 << 20;
+/// Free space in bytes below which not even changes are appended. A failed write would cost the whole file.
+const SPACE_FOR_CHANGES: u64 = 4 << 20;
 /// Assumed size of a key in a checkpoint, in bytes.
 const KEY_BYTES: u64 = 64;
 
@@ -101,14 +103,11 @@ impl Checkpoints {
         if !store.finish_opening(&mut self.paced(store))? || !(is_old || store.is_checkpoint_due()) {
             return Ok(());
         }
-        let needed = SPACE_LEFT + store.key_count() * KEY_BYTES;
-        if disk_space::free(store.path()).is_some_and(|free| free < needed) {
-            return Ok(());
-        }
+        let Some(extent) = extent(disk_space::free(store.path()), store.key_count()) else { return Ok(()) };
         // The file may be deleted at any time.
         let damage = store.checkpoint_damage().filter(|_| self.files.layout.checkpoint.exists());
         *last = Some((Instant::now(), store.revision()));
-        match store.checkpoint(CheckpointExtent::Usual, &mut self.paced(store)) {
+        match store.checkpoint(extent, &mut self.paced(store)) {
             // The last checkpoint stays, and a single member goes on with its other rows.
             Err(error) if error.is_damage() => self.shared.supervision.report(Damage::Rows, &error),
             written => warn(written)?,
@@ -117,6 +116,15 @@ impl Checkpoints {
             self.shared.supervision.journal.record_rewritten(Part::Checkpoint, &damage);
         }
         Ok(())
+    }
+}
+
+/// The checkpoint of an index with this number of keys that fits into `free` bytes.
+fn extent(free: Option<u64>, keys: u64) -> Option<CheckpointExtent> {
+    match free {
+        Some(free) if free < SPACE_FOR_CHANGES => None,
+        Some(free) if free < SPACE_LEFT + keys * KEY_BYTES => Some(CheckpointExtent::Changes),
+        _ => Some(CheckpointExtent::Usual),
     }
 }
 
@@ -143,4 +151,16 @@ pub(crate) fn report_unused(path: &Path, reason: &str) {
         reason,
         "the key index was built from the whole database, because its checkpoint cannot be used"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_almost_full_disk_still_gets_the_checksums_of_new_rows() {
+        use CheckpointExtent::{Changes, Usual};
+        let extents = [1, 20, 100, 200].map(|mib| extent(Some(mib << 20), 1_000_000));
+        assert_eq!(extents, [None, Some(Changes), Some(Changes), Some(Usual)]);
+    }
 }
