@@ -43,8 +43,8 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         } else if has_peers && may_have_donor {
             (
                 Severity::Error,
-                space.as_deref().unwrap_or("start the missing members; it repairs itself when the others can serve without it. If it still waits a \
-                     minute after all run, its log says why. If that cannot be corrected, or its log files are deleted, replace \
+                space.as_deref().unwrap_or("it repairs itself when the others can serve without it, so start all members that are down. If it still \
+                     waits a minute later, its log says why. If that cannot be corrected, or its log files are deleted, replace \
                      the member"),
             )
         } else if damage.effect == Some(Log) {
