@@ -2,12 +2,13 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::future::ready;
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::StatusCode;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
@@ -32,6 +33,8 @@ use crate::http::{METRICS, PLAIN, refusal, text};
 const CONNECTIONS_MAX: usize = 256;
 /// Maximum duration of a connection.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(5);
+/// Maximum time for which a refusal waits for the beginning of its request's body.
+const FIRST_MESSAGE: Duration = Duration::from_millis(250);
 
 /// Source of the current reason why a process serves no clients.
 pub trait Obstacle: fmt::Debug + Send + Sync {
@@ -117,7 +120,14 @@ async fn converse(
         return Ok(());
     };
     let stream = TokioIo::new(client.connection.on_current(&Handle::current())?);
-    let service = service_fn(move |request| ready(Ok::<_, Infallible>(answer(&request, &metrics, &awaited))));
+    let service = service_fn(move |mut request: http::Request<Incoming>| {
+        let response = answer(&request, &metrics, &awaited);
+        async move {
+            // A Go client whose stream ends before it has sent its first message gets `EOF`, and does not repeat the call.
+            drop(timeout(FIRST_MESSAGE, request.body_mut().frame()).await);
+            Ok::<_, Infallible>(response)
+        }
+    });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().keep_alive(false);
     builder.serve_connection(stream, service).await.map_err(io::Error::other)
