@@ -9,22 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http_body::{Body as _, Frame};
-use http_body_util::{BodyExt as _, StreamBody};
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use prost::Message as _;
+use stanchion_api::etcdserverpb::RangeRequest;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, STOPPED, TIMEOUT};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::calls::admission::{is_go_client, token_caller};
-use crate::calls::diversion::has_simple_token;
+use crate::calls::diversion::{has_simple_token, is_probe};
 use crate::calls::route::Route;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
+use crate::grpc::prefixed::PREFIX_LEN;
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
 
@@ -131,6 +134,10 @@ pub(crate) async fn call(
     route: Route,
     encoding: Encoding,
 ) -> Result<HttpResponse, Status> {
+    if encoding == Encoding::Grpc && front.diverted.fails_probes(route) {
+        let body = std::mem::take(request.body_mut());
+        *request.body_mut() = unless_probe(body).await.ok_or(NOT_SERVING_YET)?;
+    }
     let uri = format!("http://member{}", request.uri().path());
     *request.uri_mut() = uri.parse().map_err(RpcError::unknown)?;
     *request.version_mut() = http::Version::HTTP_2;
@@ -148,6 +155,18 @@ pub(crate) async fn call(
     let is_plain = response.body().is_end_stream() || !route.is_endless;
     Ok(response
         .map(|body| if is_plain { Body::new(body) } else { endless(front, tunnel, body, route, encoding) }))
+}
+
+/// Returns the body of a `Range`, unless it is a probe. The substitute would answer for its own health.
+async fn unless_probe(mut body: Body) -> Option<Body> {
+    let first = body.frame().await;
+    // A probe is so short that its first frame has the whole message.
+    let data = first.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+    let range = data.and_then(|data| RangeRequest::decode(data.get(PREFIX_LEN..)?).ok());
+    if range.is_some_and(|range| is_probe(&range)) {
+        return None;
+    }
+    Some(Body::new(StreamBody::new(stream::iter(first).chain(BodyStream::new(body)))))
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
@@ -212,6 +231,16 @@ mod tests {
     fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
         let window = |millis| stream_window(64 << 20, Duration::from_millis(millis));
         assert_eq!([0, 10, 500].map(window), [64 << 10, 500_000, 1 << 20]);
+    }
+
+    #[tokio::test]
+    async fn only_the_probe_is_kept_back() {
+        let body = |bytes: &'static [u8]| Body::new(http_body_util::Full::new(Bytes::from(bytes)));
+        assert!(unless_probe(body(b"\0\0\0\0\x08\x0a\x06health")).await.is_none());
+        for other in [&b"\0\0\0\0\x08\x0a\x06wealth"[..], b"\0", b""] {
+            let passed = unless_probe(body(other)).await.unwrap();
+            assert_eq!(passed.collect().await.unwrap().to_bytes(), other);
+        }
     }
 
     #[tokio::test]

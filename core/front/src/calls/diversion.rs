@@ -14,11 +14,16 @@ use tokio::sync::Notify;
 use crate::Front;
 use crate::calls::route::Route;
 
+/// The key that `etcdctl endpoint health` reads.
+const PROBED_KEY: &[u8] = b"health";
+
 #[derive(Debug, Default)]
 pub(crate) struct Diverted {
     /// 0 = none.
     substitute: AtomicU64,
     is_blocked: AtomicBool,
+    /// The member fails its probes.
+    is_unready: AtomicBool,
     /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
     is_enabled: AtomicBool,
     blocking: Notify,
@@ -56,8 +61,17 @@ impl Diverted {
         self.changed.notify_waiters();
     }
 
-    /// Refuses a call that would wait without end. etcd's client repeats it, also if it is a write.
+    /// Whether calls of this method may be probes that [must fail](Self::admit).
+    pub(crate) fn fails_probes(&self, route: Route) -> bool {
+        self.is_unready.load(Ordering::Relaxed) && route.path.ends_with("/Range")
+    }
+
+    /// Refuses a call that would wait without end, and a probe of a member that is not ready. etcd's client repeats the call,
+    /// also if it is a write.
     pub(crate) fn admit(&self, route: Route, request: &dyn Any) -> Result<(), RpcError> {
+        if self.fails_probes(route) && request.downcast_ref().is_some_and(is_probe) {
+            return Err(NOT_SERVING_YET);
+        }
         let needs_no_progress = || {
             route.renews_leases()
                 || route.path.ends_with("/MemberList")
@@ -82,6 +96,11 @@ impl Diverted {
     }
 }
 
+/// Whether the request asks for the health of the member that gets it.
+pub(crate) fn is_probe(range: &RangeRequest) -> bool {
+    range.key == PROBED_KEY && range.range_end.is_empty() && !range.serializable
+}
+
 /// A simple token has two parts, and a JSON Web Token has three.
 pub(crate) fn has_simple_token(caller: &Caller) -> bool {
     matches!(caller, Caller::Token(token) if token.split('.').count() == 2)
@@ -93,8 +112,9 @@ impl Front {
         let Some(mut conditions) = self.backend.conditions() else { return pending().await };
         self.diverted.is_enabled.store(true, Ordering::Relaxed);
         loop {
-            let Diversion { substitute, is_blocked } =
-                conditions.borrow_and_update().diversion.unwrap_or_default();
+            let condition = conditions.borrow_and_update().clone();
+            let Diversion { substitute, is_blocked } = condition.diversion.unwrap_or_default();
+            self.diverted.is_unready.store(condition.unready_for().is_some(), Ordering::Relaxed);
             self.diverted.set_substitute(substitute);
             if !self.diverted.is_blocked.swap(is_blocked, Ordering::Relaxed) && is_blocked {
                 self.diverted.blocking.notify_waiters();
@@ -151,6 +171,17 @@ mod tests {
             diverted.is_blocked.store(true, Ordering::Relaxed);
             assert!(!diverted.keeps(route, has_simple_token(&caller)), "{path}");
         }
+    }
+
+    #[test]
+    fn an_unready_member_refuses_only_the_probe() {
+        let (diverted, route) = (Diverted::default(), route_of("/etcdserverpb.KV/Range"));
+        let admits = |key: &'static str| {
+            diverted.admit(route, &RangeRequest { key: key.into(), ..Default::default() }).is_ok()
+        };
+        assert!(admits("health"));
+        diverted.is_unready.store(true, Ordering::Relaxed);
+        assert_eq!(["health", "healthy"].map(admits), [false, true]);
     }
 
     #[test]
