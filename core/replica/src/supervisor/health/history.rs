@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use stanchion_raft::Role;
+
 use super::latency::Latencies;
 use crate::supervisor::Local;
 
@@ -39,7 +41,8 @@ impl History {
         self.0.push_back(Sample {
             time: now,
             latencies: local.latencies.clone(),
-            has_leader: local.leadership.leader != 0,
+            // A majority has just granted the pre-vote of a candidate, which may learn of its election after the others.
+            has_leader: local.leadership.leader != 0 || local.leadership.role == Role::Candidate,
             applied: local.applied,
             committed: local.committed,
             sent_bytes: local.sent_bytes,

@@ -47,6 +47,8 @@ struct Machine {
     probes: Vec<(Duration, String, Option<PeerReport>)>,
     runs_etcd: bool,
     has_full_buffer: bool,
+    /// It has yet to learn of its election.
+    is_candidate: bool,
 }
 
 /// Members with ids from 1 on. The first one leads.
@@ -86,6 +88,7 @@ impl Model {
                 probes,
                 runs_etcd: false,
                 has_full_buffer: false,
+                is_candidate: false,
             }
         };
         let mut model = Model {
@@ -122,14 +125,19 @@ impl Model {
         let reached = |from| self.machines.keys().copied().filter(move |to| self.trip(from, *to) < NEVER);
         let has_leader =
             self.trip(id, self.leader) < NEVER && self.cluster.is_majority(reached(self.leader).count());
+        let (leader, role) = match () {
+            () if machine.is_candidate => (0, Role::Candidate),
+            () if !has_leader => (0, Role::Follower),
+            () => (self.leader, if id == self.leader { Role::Leader } else { Role::Follower }),
+        };
         let stored = |machine: &Machine| machine.log.began.as_millis() as u64;
         let mut logs: Vec<u64> = self.machines.values().map(stored).collect();
         logs.sort_unstable();
         Local {
             cluster: self.cluster.clone(),
             leadership: Leadership {
-                leader: if has_leader { self.leader } else { 0 },
-                role: if has_leader && id == self.leader { Role::Leader } else { Role::Follower },
+                leader,
+                role,
                 term: self.transfers.len() as u64,
                 ..Leadership::default()
             },
@@ -296,6 +304,14 @@ fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
     assert_eq!(model.leader, 3);
     model.run(70_000);
     assert_eq!((model.transfers.len(), model.verdict(2)), (1, None));
+}
+
+#[test]
+fn a_candidate_is_not_cut_off() {
+    let mut model = Model::new(3);
+    model.machine(1).is_candidate = true;
+    model.run(1_500);
+    model.assert_no_action();
 }
 
 #[test]
