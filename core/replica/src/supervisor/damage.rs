@@ -215,7 +215,8 @@ impl Repair {
         }
         match choose_donor(&cx.state.peers, cx.now, |_| Some(0)) {
             Plan::Wait(reason) if needs_donor => Err(reason),
-            Plan::NewId if needs_donor && !may_take_new_id(cx) => {
+            // No member of etcd adds a new id, even if this one has `--auto-join`.
+            Plan::NewId if needs_donor => {
                 Err("the other voters run etcd, which cannot send its database; replace this member"
                     .to_owned())
             }
