@@ -29,6 +29,8 @@ pub(super) struct Rounds {
     has_begun: bool,
     /// The last descriptor with its waits, while it says that no leader has been there.
     founding: Option<(Descriptor, Vec<Wait>)>,
+    /// The first round with a [short log](LogState::Short).
+    short_since: Option<Duration>,
 }
 
 /// The job that runs.
@@ -83,6 +85,7 @@ impl Rounds {
             running: Running::Barrier,
             has_begun: false,
             founding: None,
+            short_since: None,
         }
     }
 
@@ -112,7 +115,7 @@ impl Rounds {
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
         let step = self.reconciler.decide(cx.now, view, known(list), answers);
         self.show(cx, view, list);
-        if has_short_log(cx) && cx.state.peers.may_leave(cx.now, Absence::Ongoing).is_ok() {
+        if self.leaves_short_log(cx) {
             tracing::warn!(
                 "the log lacks entries that this member has acknowledged; its disk has gone back in time"
             );
@@ -140,6 +143,21 @@ impl Rounds {
                 Next::Run(Job::ChangeMembers { change, name, reason, limit })
             }
         }
+    }
+
+    /// Whether the member gives up a short log. If the others need it, it catches up under the next leader instead.
+    fn leaves_short_log(&mut self, cx: &mut Context<'_>) -> bool {
+        self.short_since = has_short_log(cx).then(|| self.short_since.unwrap_or(cx.now));
+        let Some(since) = self.short_since else { return false };
+        let peers = &cx.state.peers;
+        if peers.may_leave(cx.now, Absence::Ongoing).is_ok() {
+            // A log that hangs since the same moment needs an election timeout to show, and then a probe.
+            return cx.now >= since + 2 * cx.config.election_timeout;
+        }
+        if peers.has_hung_voter(cx.now) {
+            cx.act(Action::EndTerm);
+        }
+        false
     }
 
     fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use stanchion_condition::{Condition, Damage, Phase};
+use stanchion_condition::{Condition, Damage, Phase, Sickness};
 
 use super::Latencies;
 use crate::boot::Identity;
@@ -67,7 +67,7 @@ pub(super) enum Absence {
     /// Peers in a dispute count only if this member `is_empty`. It then has no keys to give up, and their dispute cannot end
     /// without its state.
     Planned { known_from: Duration, is_empty: bool },
-    /// It is out of service already, and is about to set its files aside. Each peer that votes counts.
+    /// It is out of service already, and is about to set its files aside. Each peer that votes and stores entries counts.
     Ongoing,
 }
 
@@ -78,6 +78,7 @@ pub(super) struct Peers {
     identity: Option<Identity>,
     /// Time for which an answer shows that a peer is current. It covers the difference between a near and a distant peer.
     validity: Duration,
+    election_timeout: Duration,
     /// The time and the content of each answer. A process of another cluster counts as silent.
     answers: BTreeMap<String, (Duration, Option<PeerReport>)>,
     /// The probes under way, and whether their answers count.
@@ -94,6 +95,7 @@ impl Peers {
         Peers {
             identity,
             validity,
+            election_timeout,
             answers: BTreeMap::new(),
             probes: BTreeMap::new(),
             starts: BTreeMap::new(),
@@ -208,6 +210,17 @@ impl Peers {
         current.map(|(voter, url, _, report)| (voter, url, report))
     }
 
+    /// Whether the log of a current voter hangs. It still passes read barriers, and keeps its leader in office.
+    pub(super) fn has_hung_voter(&self, now: Duration) -> bool {
+        self.current_voters(now).any(|(.., report)| self.has_hung_log(report))
+    }
+
+    fn has_hung_log(&self, report: &PeerReport) -> bool {
+        let latencies = report.status.as_ref().and_then(|status| status.latencies.as_ref());
+        latencies.is_some_and(|it| it.log.pending >= self.election_timeout)
+            || report.says(|it| it.sickness == Some(Sickness::HungLog))
+    }
+
     /// Whether this member may leave service now: a majority of the voters serves without it. A peer that stops does not count.
     ///
     /// # Errors
@@ -218,7 +231,7 @@ impl Peers {
             return Err(format!("no member with a quorum answers at {}", urls.join(", ")));
         };
         let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
-            _ if report.says(|it| it.phase == Phase::Leaving) => false,
+            _ if report.says(|it| it.phase == Phase::Leaving) || self.has_hung_log(report) => false,
             Absence::Ongoing => true,
             Absence::Planned { .. } if report.says(|it| it.has_full_disk() || it.sickness.is_some()) => false,
             Absence::Planned { known_from, .. } if report.says(awaits_repair) => {

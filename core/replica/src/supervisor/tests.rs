@@ -41,6 +41,7 @@ enum Peer {
     Damaged,
     Stalled,
     FullDisk,
+    Hangs,
     Stops,
     Lags,
     Foreign,
@@ -69,7 +70,10 @@ impl Peer {
                 leads: self == Peer::Leads,
                 size: 50_000_000,
                 condition,
-                latencies: None,
+                latencies: (self == Peer::Hangs).then(|| Latencies {
+                    log: DiskLatency { pending: SECOND, ..DiskLatency::default() },
+                    ..Latencies::default()
+                }),
             }),
         })
     }
@@ -225,6 +229,36 @@ fn a_founder_shows_its_first_leader_before_its_next_round() {
         Some(String::from_utf8(descriptor.to_json()).unwrap().contains(r#""is_founding":true"#))
     };
     assert_eq!([0, 0, 2, 2].map(&mut shows_founding), [Some(true), None, Some(false), None]);
+}
+
+#[test]
+fn a_member_with_a_short_log_stays_and_ends_the_term_if_the_log_of_a_voter_hangs() {
+    let decision = |later: Peer| {
+        let mut driver = Driver::opened(3, Memory::default());
+        let config = Config { membership: Some(Default::default()), ..driver.supervisor.config.clone() };
+        driver.supervisor = Supervisor::new(Duration::ZERO, OWN, config, Memory::default());
+        driver.local.leadership = Leadership { log: LogState::Short, ..Leadership::default() };
+        while driver.now < 5 * SECOND {
+            driver.wait(SECOND / 10);
+            if !driver.probes.is_empty() {
+                driver.answer(&[Peer::Leads, if driver.now < SECOND { Peer::Follows } else { later }]);
+            }
+            for action in driver.take() {
+                let (duty, outcome) = match action {
+                    Action::Run(duty, Job::AskDescriptors(..)) => {
+                        (duty, Outcome::Descriptors(Default::default()))
+                    }
+                    Action::Run(duty, _) => (duty, Outcome::Failed("no leader".to_owned())),
+                    Action::Show(..) => continue,
+                    action => return Some(action),
+                };
+                driver.supervisor.handle_outcome(driver.now, &driver.local, duty, outcome);
+            }
+        }
+        None
+    };
+    let expected = [Some(Action::Exit(Exit::Removed)), Some(Action::EndTerm), None];
+    assert_eq!([Peer::Follows, Peer::Hangs, Peer::Silent].map(decision), expected);
 }
 
 #[test]
@@ -678,10 +712,11 @@ fn without_auto_join_a_covered_member_stays_and_writes_no_snapshot_file() {
 
 #[test]
 fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
-    let mut driver = Driver::serving(3);
-    driver.find(Damage::Rows);
-    driver.answer(&[Peer::Etcd, Peer::Etcd]);
-    assert_eq!(driver.take(), []);
+    for mut driver in [Driver::serving(3), Driver::with_auto_join(3)] {
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&[Peer::Etcd, Peer::Etcd]);
+        assert_eq!(driver.take(), []);
+    }
 
     for voters in [1, 3] {
         let mut driver = Driver::serving(voters);
@@ -726,6 +761,7 @@ fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
         (3, 0, &[Damaged, Damaged], wait("no member can send its database; missing: m2, m3")),
         (3, 0, &[Etcd, Etcd], Plan::NewId),
         (3, 0, &[Silent, Leads], wait("no majority is sound; missing: m2")),
+        (3, 0, &[Peer::Hangs, Leads], wait("no majority is sound; missing: m2")),
         (3, 1, &[Silent, Leads, Follows], wait("no majority is sound; missing: m2")),
         (5, 0, &[Silent, Etcd, Follows, Follows], fetch(4)),
         (5, 0, &[Silent, Etcd, Etcd, Etcd], wait("no member can send its database; missing: m2")),
