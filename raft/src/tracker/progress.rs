@@ -157,10 +157,11 @@ impl Progress {
 
     /// Records the rejection of an append after index `rejected`. Returns false if it is outdated.
     pub(crate) fn maybe_decrease(&mut self, rejected: u64, hint: u64) -> bool {
+        // A peer that has lost acknowledged entries would reject each repetition at once.
+        if rejected <= self.match_index {
+            return false;
+        }
         if self.state == ProgressState::Replicate {
-            if rejected <= self.match_index {
-                return false;
-            }
             self.next = self.match_index + 1;
         } else {
             if self.next - 1 != rejected {

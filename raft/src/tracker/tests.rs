@@ -50,6 +50,11 @@ fn a_refused_probe_moves_back_and_never_to_the_match() {
     }
 }
 
+#[test]
+fn a_peer_that_refuses_its_own_match_gets_no_immediate_repetition() {
+    assert!(!progress(3, 4).maybe_decrease(3, 1));
+}
+
 /// Events that change the progress of a peer.
 #[derive(Clone, Debug)]
 enum Event {
