@@ -24,10 +24,10 @@ use crate::shared::Shared;
 const LOOK: Duration = Duration::from_secs(1);
 /// Maximum time until the checksum of a new row is stored. Before that, a start can tell that a row is damaged, but not which.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// Free space in bytes that a checkpoint of the whole index leaves on the disk.
+/// Free space in bytes below which the member refuses writes. A checkpoint must not cause that.
 const SPACE_LEFT: u64 = 64 << 20;
-/// Free space in bytes below which not even changes are appended. A failed write would cost the whole file.
-const SPACE_FOR_CHANGES: u64 = 4 << 20;
+/// Free space in bytes that a checkpoint leaves in any case. A failed write would cost the whole file.
+const SPACE_MIN: u64 = 4 << 20;
 /// Assumed size of a key in a checkpoint, in bytes.
 const KEY_BYTES: u64 = 64;
 
@@ -121,11 +121,9 @@ impl Checkpoints {
 
 /// The checkpoint of an index with this number of keys that fits into `free` bytes.
 fn extent(free: Option<u64>, keys: u64) -> Option<CheckpointExtent> {
-    match free {
-        Some(free) if free < SPACE_FOR_CHANGES => None,
-        Some(free) if free < SPACE_LEFT + keys * KEY_BYTES => Some(CheckpointExtent::Changes),
-        _ => Some(CheckpointExtent::Usual),
-    }
+    let free = free.unwrap_or(u64::MAX);
+    let spare = free.checked_sub(SPACE_LEFT).or(free.checked_sub(SPACE_MIN))?;
+    Some(if spare < keys * KEY_BYTES { CheckpointExtent::Changes } else { CheckpointExtent::Usual })
 }
 
 /// Writes the last changes to the checkpoint of a member that stops. The store must be committed.
@@ -160,7 +158,7 @@ mod tests {
     #[test]
     fn an_almost_full_disk_still_gets_the_checksums_of_new_rows() {
         use CheckpointExtent::{Changes, Usual};
-        let extents = [1, 20, 100, 200].map(|mib| extent(Some(mib << 20), 1_000_000));
-        assert_eq!(extents, [None, Some(Changes), Some(Changes), Some(Usual)]);
+        let extents = [1, 5, 20, 65, 80].map(|mib| extent(Some(mib << 20), 100_000));
+        assert_eq!(extents, [None, Some(Changes), Some(Usual), Some(Changes), Some(Usual)]);
     }
 }
