@@ -33,18 +33,6 @@ use crate::runtime::watch::{WatchHub, catch_up_loop};
 use crate::shared::{Access, Fatal, Shared};
 use crate::unix_ms;
 
-/// Replication rate for a lagging member that no quorum depends on, in bytes per second. Four times the bytes
-/// appended meanwhile are added.
-///
-/// The rate gives [`ConsensusConfig::catch_up_bytes`]: 256 KiB in a default tick of 100 ms, which a processor
-/// applies in a few milliseconds. No commit waits for the throttled member. The limit ends as soon as a
-/// quorum needs it.
-const CATCH_UP_RATE: u64 = 2560 << 10;
-
-fn catch_up_bytes(tick: Duration) -> u64 {
-    u64::try_from(u128::from(CATCH_UP_RATE) * tick.as_millis() / 1000).unwrap_or(u64::MAX).max(1)
-}
-
 /// Starts a member on an open data directory. Also returns its term at the start.
 pub(crate) fn assemble(
     Opened { booted, files, supervision }: Opened,
@@ -155,7 +143,8 @@ fn consensus(booted: &Booted, config: &RuntimeConfig) -> Result<Consensus<Reader
         request_timeout: config.request_timeout,
         read_retry_ticks: u32::try_from(500 / config.tick.as_millis().max(1)).unwrap_or(1).max(1),
         truncation: config.truncation,
-        catch_up_bytes: catch_up_bytes(config.tick),
+        // The clients of a lagging member wait for it.
+        catch_up_bytes: 0,
         seed: identity.member_id ^ start_ms,
         start_id: start_ms,
         rejoins: config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()),
