@@ -61,11 +61,12 @@ fn waiting_window(limits: &Limits) -> u32 {
     Budget(limits.client_memory).waiting().min((WINDOW_MAX - CONNECTION_WINDOW) as usize) as u32
 }
 
-/// Returns the window of a stream in bytes. The largest request needs 8 round trips, as long as 128 of them can wait with full
-/// windows. That share also fits into the budget for small frames.
+/// Returns the window of a stream in bytes. The largest request needs one round trip if 1,024 of them can wait with full
+/// windows, and 8 if 128 can. These shares also fit into the budget for small frames.
 pub(crate) fn stream_window(limits: &Limits) -> u32 {
-    let wanted = u32::try_from(limits.max_message_bytes() / 8).unwrap_or(u32::MAX);
-    wanted.min(waiting_window(limits) / 128).max(STREAM_WINDOW)
+    let largest = u32::try_from(limits.max_message_bytes()).unwrap_or(u32::MAX);
+    let window = |round_trips, requests| (largest / round_trips).min(waiting_window(limits) / requests);
+    window(1, 1024).max(window(8, 128)).max(STREAM_WINDOW)
 }
 
 /// Creates a builder for connections that run their calls on `executor`.
@@ -101,10 +102,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_window_of_a_stream_grows_with_the_largest_request() {
-        assert_eq!(stream_window(&Limits::default()), STREAM_WINDOW);
-        let large = Limits { max_request_bytes: 10 << 20, ..Limits::default() };
-        assert_eq!(stream_window(&large), 1344 << 10);
-        assert_eq!(stream_window(&Limits { client_memory: 128 << 20, ..large }), 512 << 10);
+    fn the_window_of_a_stream_grows_with_the_memory_and_the_largest_request() {
+        let kib = |memory_mib: usize, max_request_bytes| {
+            stream_window(&Limits { client_memory: memory_mib << 20, max_request_bytes, ..Limits::default() })
+                >> 10
+        };
+        assert_eq!([128, 512, 2048, 3072].map(|memory| kib(memory, 1536 << 10)), [256, 256, 1024, 1536]);
+        assert_eq!([128, 512].map(|memory| kib(memory, 10 << 20)), [512, 1344]);
     }
 }
