@@ -87,6 +87,12 @@ impl DonorSearch {
         now >= self.grace && self.peers.may_leave(now, Absence::Ongoing).is_err()
     }
 
+    /// Whether [`Plan::NewId`] is due to voters that run etcd. They add no new id, so the member is of more use with its vote.
+    #[must_use]
+    pub fn has_only_etcd(&self) -> bool {
+        self.unable.is_empty()
+    }
+
     /// Whether so many voters are silent that the member `own` must end its absence at once. `answers` has the list of members
     /// that each URL of its cluster has given without a read barrier. Lists may be outdated, so all must agree.
     #[must_use]

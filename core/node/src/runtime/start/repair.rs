@@ -186,6 +186,9 @@ impl Repair<'_> {
                 plan = search_round(&mut search, &self.asker, hints, clock) => plan,
                 () = self.until_missed(hints, may_vote) => return Ok(Ended::VoteNeeded),
             };
+            if plan == Plan::NewId && may_vote && search.has_only_etcd() {
+                return Ok(Ended::VoteNeeded);
+            }
             if matches!(plan, Plan::NewId | Plan::Fetch { .. })
                 && let Some(refusal) = self.refusal.take()
             {
