@@ -59,7 +59,7 @@ impl Recipient {
         let (wal, recovery, entries) = log.read_all()?;
         let identity = identity(&layout.wal, &recovery.metadata)?;
         let (snapshots, _) = Snapshotter::open(disk.clone(), &layout.snap)?;
-        let cluster = members_of_log(&snapshots, &mark, &entries, recovery.hard_state.commit);
+        let cluster = members_of_log(&snapshots, &mark, &entries);
         let others = cluster.members().filter(|member| member.id != identity.member_id);
         let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
         Ok(Recipient {
@@ -142,8 +142,9 @@ impl Recipient {
     }
 }
 
-/// The members at the commit index. If the snapshot file is lost, those of its record have no URLs.
-fn members_of_log(snapshots: &Snapshotter, mark: &SnapshotMark, entries: &[Entry], commit: u64) -> Cluster {
+/// The members at the end of the log, because its commit index may be behind. If the snapshot file is lost, those of its record
+/// have no URLs.
+fn members_of_log(snapshots: &Snapshotter, mark: &SnapshotMark, entries: &[Entry]) -> Cluster {
     let in_file = older::members_at(snapshots, mark)
         .ok()
         .flatten()
@@ -155,6 +156,6 @@ fn members_of_log(snapshots: &Snapshotter, mark: &SnapshotMark, entries: &[Entry
         Cluster::new(ids.voters.iter().chain(&ids.learners).map(member), [])
     });
     // An unreadable entry stops the member later. The members before it are a sufficient hint.
-    let _ = older::follow(&mut cluster, entries, commit, usize::MAX);
+    let _ = older::follow(&mut cluster, entries, u64::MAX, usize::MAX);
     cluster
 }

@@ -217,28 +217,16 @@ impl Start {
                     error => error,
                 })?;
                 journal.close(Part::Log, Remedy::DroppedEntries)?;
-            } else if self.is_forced && !crate::is_mutant!(ForcedWaitsForPeers) {
-                match self.repair_alone(journal, what, now) {
+            } else {
+                match self.repair_database(journal, what, now) {
+                    Ok(None) => {}
+                    Ok(Some(recipient)) => return Ok(Opened::Damaged(Box::new(recipient))),
                     Err(RepairError::Boot(error)) if error.damaged_part() == Some(Part::Log) => {
                         self.record(journal, error, now)?;
                         continue;
                     }
-                    repaired => repaired?,
+                    Err(error) => return Err(error),
                 }
-            } else {
-                let recipient = match Recipient::open(self, journal) {
-                    Ok(recipient) => recipient,
-                    Err(error) if error.damaged_part() == Some(Part::Log) => {
-                        self.record(journal, error, now)?;
-                        continue;
-                    }
-                    Err(error) => return Err(error.into()),
-                };
-                if recipient.has_peers() {
-                    return Ok(Opened::Damaged(Box::new(recipient)));
-                }
-                drop(recipient);
-                self.repair_alone(journal, what, now)?;
             }
             repaired.push(part);
         }
@@ -352,6 +340,22 @@ impl Start {
             Ok::<_, BootError>(salvaged.write(disk, &layout.wal, &mark, now.free >= SPACE_LEFT)?)
         };
         Ok(write()?)
+    }
+
+    /// Repairs the database, or returns the recipient for that of a peer.
+    fn repair_database(
+        &self,
+        journal: &mut Journal,
+        what: String,
+        now: Now,
+    ) -> Result<Option<Recipient>, RepairError> {
+        if !self.is_forced || crate::is_mutant!(ForcedWaitsForPeers) {
+            let recipient = Recipient::open(self, journal)?;
+            if recipient.has_peers() {
+                return Ok(Some(recipient));
+            }
+        }
+        self.repair_alone(journal, what, now).map(|()| None)
     }
 
     /// Treats the damaged database if the peers are no majority.
