@@ -72,8 +72,6 @@ pub(crate) enum ToRaft {
     TransferLeader(u64),
     /// Give that transfer more time.
     ProlongTransfer,
-    /// Depose the leader that counts on entries which this member has lost.
-    EndTerm,
     /// Return the highest log index known to be replicated to a member, and the same for this member.
     Matched(u64, oneshot::Sender<Option<(u64, u64)>>),
     /// Confirm a linearizable read.

@@ -250,11 +250,11 @@ impl<R> Consensus<R> {
             return Ok(None);
         }
         use stanchion_raft::Error;
-        let (leader, term) = (message.from, message.term);
+        let term = message.term;
         match self.node.step(message) {
             Ok(()) => Ok(None),
             Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {
-                self.rollback.note_loss(rollback::Loss { leader, term, index: commit });
+                self.rollback.note_loss(term, commit);
                 Ok(Some(error.into()))
             }
             // The member's own log is inconsistent.

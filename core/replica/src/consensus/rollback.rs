@@ -5,7 +5,7 @@
 
 use stanchion_raft::{Message, MessageType};
 
-use super::{Consensus, ConsensusError};
+use super::Consensus;
 
 /// The state of the log of a member with `--auto-join`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,19 +21,11 @@ pub enum LogState {
     Forked,
 }
 
-/// Committed entries that the log lacks, although their leader has the acknowledgement of this member.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Loss {
-    pub(super) leader: u64,
-    pub(super) term: u64,
-    /// The last of the entries.
-    pub(super) index: u64,
-}
-
 /// The evidence so far.
 #[derive(Debug, Default)]
 pub(super) struct Rollback {
-    lost: Option<Loss>,
+    /// The term of the leader that has counted on lost entries, and the last committed one of them.
+    lost: Option<(u64, u64)>,
     /// Remaining ticks for which the last message of an unknown leader counts.
     forked_ticks: u32,
 }
@@ -43,31 +35,17 @@ impl Rollback {
         self.forked_ticks = self.forked_ticks.saturating_sub(1);
     }
 
-    pub(super) fn note_loss(&mut self, loss: Loss) {
-        self.lost = Some(loss);
+    /// Notes that the leader of `term` has committed `index` with the acknowledgement of this member. The log ends before it.
+    pub(super) fn note_loss(&mut self, term: u64, index: u64) {
+        self.lost = Some((term, index));
     }
 }
 
 impl<R> Consensus<R> {
-    /// Begins the term after that of the leader which counts on lost entries. Its next heartbeat then deposes it.
-    pub fn end_term(&mut self) -> Result<(), ConsensusError> {
-        let Some(Loss { leader, term, .. }) = self.lost_entries() else { return Ok(()) };
-        // Raft has no other input that raises the term without an election.
-        let (msg_type, to) = (MessageType::HeartbeatResp, self.member_id);
-        match self.node.step(Message { msg_type, from: leader, to, term: term + 1, ..Message::default() }) {
-            Err(error @ stanchion_raft::Error::Storage(_)) => Err(error.into()),
-            // The short log may not name that leader.
-            _ => Ok(()),
-        }
-    }
-
     /// Whether raft must not see this message.
     pub(super) fn ignores(&mut self, message: &Message) -> bool {
         use MessageType::{App, Heartbeat, PreVote, PreVoteResp, Vote, VoteResp};
-        if let Some(Loss { term, index, .. }) = self.lost_entries() {
-            if message.msg_type == Heartbeat && message.term < self.node.status().hard_state.term {
-                return false;
-            }
+        if let Some((term, index)) = self.lost_entries() {
             // That leader never sends the entries again. Its successor does, so a cluster that needs this vote gets it, but
             // only for a candidate that has the entries.
             return message.term <= term
@@ -95,7 +73,7 @@ impl<R> Consensus<R> {
     }
 
     /// The loss, until another leader has sent the entries again.
-    fn lost_entries(&self) -> Option<Loss> {
-        self.rollback.lost.filter(|loss| self.node.status().last_index < loss.index)
+    fn lost_entries(&self) -> Option<(u64, u64)> {
+        self.rollback.lost.filter(|(_, index)| self.node.status().last_index < *index)
     }
 }

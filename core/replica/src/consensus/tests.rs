@@ -456,19 +456,3 @@ fn the_only_voter_does_not_follow_a_leader_that_its_log_lacks() {
     (0..20).for_each(|_| raft.handle_tick(Duration::ZERO).unwrap());
     assert_ne!(raft.leadership().log, LogState::Forked);
 }
-
-#[test]
-fn a_member_with_a_short_log_answers_its_leader_only_to_end_the_term() {
-    let mut raft = member(vec![1, 2, 3], true);
-    let answers = |raft: &mut Consensus<u32>| -> Vec<u64> {
-        let msg_type = MessageType::Heartbeat;
-        raft.handle_message(Message { msg_type, from: 2, to: 1, term: 3, commit: 9, ..Message::default() })
-            .unwrap();
-        let Outputs { messages, writes, .. } = outputs(raft);
-        let after_writes = writes.iter().flat_map(|write| &write.message.responses);
-        messages.iter().chain(after_writes).filter(|it| it.to == 2).map(|it| it.term).collect()
-    };
-    assert_eq!([answers(&mut raft), answers(&mut raft)], [[0; 0]; 2]);
-    raft.end_term().unwrap();
-    assert_eq!(answers(&mut raft), [4]);
-}

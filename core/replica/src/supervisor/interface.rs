@@ -110,8 +110,6 @@ pub enum Action {
     TransferLeader(u64),
     /// Call [`prolong_transfer`](crate::consensus::Consensus::prolong_transfer).
     ProlongTransfer,
-    /// Call [`end_term`](crate::consensus::Consensus::end_term).
-    EndTerm,
     /// Show the descriptor on the peer port, and the waits to the operator.
     Show(Box<Descriptor>, Vec<Wait>),
     /// Store whether the disk is the cause of this member's alarm `NOSPACE`.

@@ -163,10 +163,6 @@ impl World {
                     or_stop!(node.consensus.prolong_transfer(), "raft");
                     self.hand_out(slot, node)?;
                 }
-                Action::EndTerm => {
-                    or_stop!(node.consensus.end_term(), "raft");
-                    self.hand_out(slot, node)?;
-                }
                 Action::Show(descriptor, waits) => self.show(slot, *descriptor, waits),
                 Action::RememberDiskAlarm(_) => unreachable!("simulated members do not measure their disks"),
                 Action::Exit(exit) => self.exit(slot, node, exit)?,

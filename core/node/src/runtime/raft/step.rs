@@ -183,7 +183,6 @@ impl RaftLoop {
             ToRaft::AdvanceElection(ticks) => raft.advance_election(ticks)?,
             ToRaft::TransferLeader(target) => raft.transfer_leader(target)?,
             ToRaft::ProlongTransfer => raft.prolong_transfer()?,
-            ToRaft::EndTerm => raft.end_term()?,
             ToRaft::Matched(member_id, reply) => {
                 let matched = raft.matched(member_id);
                 let own = raft.matched(self.shared.identity.member_id).unwrap_or_default();

@@ -156,7 +156,6 @@ impl Driver {
             }
             Action::TransferLeader(to) => member.proposer.send(ToRaft::TransferLeader(to)),
             Action::ProlongTransfer => member.proposer.send(ToRaft::ProlongTransfer),
-            Action::EndTerm => member.proposer.send(ToRaft::EndTerm),
             Action::Show(descriptor, waits) => {
                 *shared.descriptor.lock() = Some(descriptor.to_json().into());
                 self.waits.show(&waits);

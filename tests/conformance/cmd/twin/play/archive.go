@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -125,23 +126,30 @@ func (p *play) auditArchive(morning state) {
 	}
 }
 
-func (p *play) awaitRestorable(s state) error {
-	return within(patience, func(context.Context) error {
-		err := p.checkRestore(s, "of now")
-		if err != nil {
+// awaitRestorable repeats a restore while it is refused. Its first result must be right.
+func (p *play) awaitRestorable(expected state) error {
+	var found state
+	err := within(patience, func(context.Context) (err error) {
+		if found, err = p.restoreAt(fmt.Sprint(expected.revision)); err != nil {
 			time.Sleep(time.Second)
 		}
 		return err
 	})
+	return expected.checkRestored("of now", found, err)
 }
 
 func (p *play) checkRestore(expected state, when string) error {
 	found, err := p.restoreAt(fmt.Sprint(expected.revision))
+	return expected.checkRestored(when, found, err)
+}
+
+// checkRestored takes the result of a restore of this state.
+func (s state) checkRestored(when string, found state, err error) error {
 	if err == nil {
-		err = expected.differs(found)
+		err = s.differs(found)
 	}
 	if err != nil {
-		return fmt.Errorf("the state %s, at revision %d: %w", when, expected.revision, err)
+		return fmt.Errorf("the state %s, at revision %d: %w", when, s.revision, err)
 	}
 	return nil
 }
@@ -157,7 +165,7 @@ func (p *play) checkRestoreAtNoon() error {
 	found, err := p.restoreAt(fmt.Sprint("@", p.began.Load().Add(noon+margin).Unix()))
 	later := p.registers.FirstRevisionSince(p.registers.Age() - p.now() + noon + 2*margin)
 	switch {
-	case err != nil && untimed.MatchString(err.Error()):
+	case err != nil && untimed.MatchString(err.Error()) && p.mayChangeLeader():
 		return nil
 	case err != nil:
 		return fmt.Errorf("the state at a time: %w", err)
@@ -166,14 +174,23 @@ func (p *play) checkRestoreAtNoon() error {
 	case found.revision >= later:
 		return fmt.Errorf("the state at a time has revision %d, although %d was written later", found.revision, later)
 	}
-	p.ledger.mu.Lock()
-	defer p.ledger.mu.Unlock()
-	for _, restored := range found.keys {
-		if written, isKnown := p.ledger.writes[restored.revision]; isKnown && written.key == restored.key && written != restored {
-			return fmt.Errorf("the state at a time has another value of %s", written)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	if expected, err := readState(ctx, p.machines[0].admin, found.revision); err == nil {
+		return expected.checkRestored("at a time", found, nil)
+	}
+	// The cluster has compacted that revision, or refuses a damaged row. Nobody deletes the registers.
+	for written, revision := range p.registers.Acknowledged() {
+		if revision <= found.revision && found.keys[written.Key].revision < revision {
+			return fmt.Errorf("the state at a time lacks %s at revision %d", written.Key, revision)
 		}
 	}
 	return nil
+}
+
+// mayChangeLeader returns whether an event can interrupt the member that writes the archive.
+func (p *play) mayChangeLeader() bool {
+	return slices.ContainsFunc(p.day.Events, func(e day.Event) bool { return e.Kind != day.Snapshot && e.Kind != day.Defrag })
 }
 
 // noon is the middle of the day.

@@ -3,9 +3,11 @@ package play
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -38,6 +40,18 @@ func (p *play) inspect(isFinal bool) {
 }
 
 var damageLine = regexp.MustCompile(`"msg":"(found damage|repaired damage|the repair of the)`)
+
+// notePanics searches the whole logs, because a task can panic in a process that goes on, or that is being stopped.
+func (p *play) notePanics() {
+	for _, m := range append(slices.Clone(p.machines), p.standby) {
+		if m == nil || !m.isOurs() {
+			continue
+		}
+		if lines := panicLines.FindString(m.log()); lines != "" {
+			p.breach(record.NoPanics, m.Name, errors.New(lines))
+		}
+	}
+}
 
 // noteReactions records the reactions to damage and to sickness in the members' logs.
 func (p *play) noteReactions() {

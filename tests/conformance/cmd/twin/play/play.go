@@ -102,6 +102,7 @@ func run(d day.Day, release, dir string) record.Record {
 		p.treat()
 		p.audit(morning)
 		p.noteReactions()
+		p.notePanics()
 	}
 	// The lock is kept, because members and watchers go on until the process ends.
 	p.mu.Lock()

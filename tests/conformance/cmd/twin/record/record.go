@@ -223,5 +223,6 @@ const (
 	Whole           Promise = "all members serve again after the remedies"
 	EqualData       Promise = "the members end with equal data"
 	ExactRestores   Promise = "restores from the archive are exact"
+	NoPanics        Promise = "no member panics"
 	StandbyFollows  Promise = "the standby ends with the data of the cluster"
 )

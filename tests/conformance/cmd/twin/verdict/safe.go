@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	noPanic      = Rule{Safe, "no member panics", true}
+	noPanic      = Rule{Safe, string(record.NoPanics), true}
 	staysUp      = Rule{Safe, "no member ends without a reason", false}
 	withinMemory = Rule{Safe, "a member stays within its memory", false}
 	healsItself  = Rule{Safe, "the cluster becomes whole without an operator", false}
@@ -20,12 +20,12 @@ var (
 // aboutHistory are the promises that a cluster cannot keep after it has lost an acknowledged write.
 var aboutHistory = []record.Promise{record.Linearizable, record.CompleteWatches, record.LeasesLast, record.ExclusiveLocks}
 
-// aboutData are the other promises that only wrong data can break.
-var aboutData = []record.Promise{record.RightValues, record.EqualData, record.ExactRestores}
+// certain are the other promises that a busy machine cannot break.
+var certain = []record.Promise{record.RightValues, record.EqualData, record.ExactRestores, record.StandbyFollows, record.NoPanics}
 
 // keeps returns the rule of a promise.
 func keeps(promise record.Promise) Rule {
-	return Rule{Safe, string(promise), slices.Contains(aboutData, promise) || slices.Contains(aboutHistory, promise)}
+	return Rule{Safe, string(promise), slices.Contains(certain, promise) || slices.Contains(aboutHistory, promise)}
 }
 
 func (t Twins) safe() (findings []Finding) {

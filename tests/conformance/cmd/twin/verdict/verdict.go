@@ -91,8 +91,8 @@ func (t Twins) Judge(comparesTimes bool) Result {
 //
 // The findings of certain rules count at once. Others must appear in each of the repetitions, because the twins differ by chance too.
 func Confirm(findings []Finding, repetitions int, again func([]Finding) []Finding) []Finding {
-	if certain := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !f.Rule.IsCertain }); len(certain) > 0 {
-		return certain
+	if proven := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !f.Rule.IsCertain }); len(proven) > 0 {
+		return proven
 	}
 	open := slices.Clone(findings)
 	for ; repetitions > 0 && len(open) > 0; repetitions-- {
