@@ -176,6 +176,8 @@ impl World {
             self.trace.add(self.now, Some(slot), What::Killed);
             self.report_end(slot);
             let place = &mut self.slots[slot];
+            // It has answered probes until now.
+            place.health.last_step = self.now;
             (place.node, place.state, place.disk_troubled) = (None, State::Down, place.disk_failing);
             self.queue.plan(self.now + random.below(MAINTENANCE_US), Event::Start(slot));
         }
