@@ -53,7 +53,9 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
     let caller = token_caller(headers);
     // A simple token expires at each member that does not see it in use. The Go client then logs in again.
     let may_lose_login = has_simple_token(&caller) && (route.is_endless || !is_go_client(headers));
-    if front.diverted.keeps(route, may_lose_login) {
+    // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
+    let may_lose_stream = route.is_endless && !is_go_client(headers);
+    if front.diverted.keeps(route, may_lose_login || may_lose_stream) {
         return None;
     }
     if has_simple_token(&caller) {

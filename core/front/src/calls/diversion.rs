@@ -39,10 +39,10 @@ impl Diverted {
     }
 
     /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
-    /// client could lose its login or its lease.
-    pub(crate) fn keeps(&self, route: Route, may_lose_login: bool) -> bool {
+    /// client could lose its lease, or `is_at_risk` in another way.
+    pub(crate) fn keeps(&self, route: Route, is_at_risk: bool) -> bool {
         !self.is_blocked.load(Ordering::Relaxed)
-            && (may_lose_login || route.renews_leases() || route.path.ends_with("/Authenticate"))
+            && (is_at_risk || route.renews_leases() || route.path.ends_with("/Authenticate"))
     }
 
     /// Resolves when the member has no substitute.
