@@ -157,7 +157,11 @@ impl Condition {
     /// The sickness for which load balancers should choose another member. One that is only slow stays ready.
     #[must_use]
     pub fn unready_for(&self) -> Option<Sickness> {
-        self.sickness.filter(|sickness| *sickness != Sickness::SlowLog && self.diversion.is_some())
+        self.sickness.filter(|sickness| match sickness {
+            Sickness::SlowLog => false,
+            Sickness::HungLog => true,
+            Sickness::HungDatabase | Sickness::CutOff => self.diversion.is_some(),
+        })
     }
 
     /// Whether the member's disk has no space.

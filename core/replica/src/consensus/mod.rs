@@ -255,6 +255,7 @@ impl<R> Consensus<R> {
             Ok(()) => Ok(None),
             Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {
                 self.rollback.note_loss(term, commit);
+                self.node.forget_leader();
                 Ok(Some(error.into()))
             }
             // The member's own log is inconsistent.
@@ -364,7 +365,8 @@ impl<R> Consensus<R> {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.stall.hand_out(outputs.writes.len());
         if self.is_muted() {
-            outputs.messages.retain(|m| !matches!(m.msg_type, MessageType::Heartbeat | MessageType::App));
+            use MessageType::{App, Heartbeat, HeartbeatResp};
+            outputs.messages.retain(|m| !matches!(m.msg_type, Heartbeat | HeartbeatResp | App));
         }
         outputs.writes = self.defer_writes(outputs.writes);
         outputs.reads_are_free = self.reads_are_free();

@@ -343,8 +343,9 @@ impl<R> Consensus<R> {
         }
     }
 
-    /// Whether a leader with a stalled disk stops sending heartbeats and appends. It does so if no successor
-    /// has taken over within half an election timeout. The other members then elect a leader.
+    /// Whether a member with a stalled disk neither sends heartbeats and appends, nor answers heartbeats. A leader does so if
+    /// no successor has taken over within half an election timeout, and the others then elect one. A follower would otherwise
+    /// keep a leader in office that cannot commit.
     pub(super) fn is_muted(&self) -> bool {
         self.disk_hangs()
             && self.stall.ticks - self.stall.limit(self.election_ticks) >= self.election_ticks / 2

@@ -146,18 +146,11 @@ impl Rounds {
     }
 
     /// Whether the member gives up a short log. If the others need it, it catches up under the next leader instead.
-    fn leaves_short_log(&mut self, cx: &mut Context<'_>) -> bool {
+    fn leaves_short_log(&mut self, cx: &Context<'_>) -> bool {
         self.short_since = has_short_log(cx).then(|| self.short_since.unwrap_or(cx.now));
-        let Some(since) = self.short_since else { return false };
-        let peers = &cx.state.peers;
-        if peers.may_leave(cx.now, Absence::Ongoing).is_ok() {
-            // A log that hangs since the same moment needs an election timeout to show, and then a probe.
-            return cx.now >= since + 2 * cx.config.election_timeout;
-        }
-        if peers.has_hung_voter(cx.now) {
-            cx.act(Action::EndTerm);
-        }
-        false
+        // A peer's log that hangs since the same moment needs an election timeout to show, and then a probe.
+        self.short_since.is_some_and(|since| cx.now >= since + 2 * cx.config.election_timeout)
+            && cx.state.peers.may_leave(cx.now, Absence::Ongoing).is_ok()
     }
 
     fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {

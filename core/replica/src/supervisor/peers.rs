@@ -210,11 +210,7 @@ impl Peers {
         current.map(|(voter, url, _, report)| (voter, url, report))
     }
 
-    /// Whether the log of a current voter hangs. It still passes read barriers, and keeps its leader in office.
-    pub(super) fn has_hung_voter(&self, now: Duration) -> bool {
-        self.current_voters(now).any(|(.., report)| self.has_hung_log(report))
-    }
-
+    /// Whether the log of a peer hangs. It may still pass read barriers.
     fn has_hung_log(&self, report: &PeerReport) -> bool {
         let latencies = report.status.as_ref().and_then(|status| status.latencies.as_ref());
         latencies.is_some_and(|it| it.log.pending >= self.election_timeout)

@@ -232,7 +232,7 @@ fn a_founder_shows_its_first_leader_before_its_next_round() {
 }
 
 #[test]
-fn a_member_with_a_short_log_stays_and_ends_the_term_if_the_log_of_a_voter_hangs() {
+fn a_member_with_a_short_log_stays_if_the_log_of_a_voter_hangs() {
     let decision = |later: Peer| {
         let mut driver = Driver::opened(3, Memory::default());
         let config = Config { membership: Some(Default::default()), ..driver.supervisor.config.clone() };
@@ -257,7 +257,7 @@ fn a_member_with_a_short_log_stays_and_ends_the_term_if_the_log_of_a_voter_hangs
         }
         None
     };
-    let expected = [Some(Action::Exit(Exit::Removed)), Some(Action::EndTerm), None];
+    let expected = [Some(Action::Exit(Exit::Removed)), None, None];
     assert_eq!([Peer::Follows, Peer::Hangs, Peer::Silent].map(decision), expected);
 }
 

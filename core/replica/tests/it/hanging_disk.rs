@@ -99,7 +99,7 @@ fn heartbeats_do_not_wait_behind_fsync() {
 }
 
 #[test]
-fn a_heartbeat_is_answered_while_the_log_is_not_synced() {
+fn a_heartbeat_is_answered_during_a_sync_until_the_log_hangs() {
     let dirs = dirs();
     let mut cluster = three(&dirs);
     let leader = cluster.leader().id;
@@ -112,7 +112,7 @@ fn a_heartbeat_is_answered_while_the_log_is_not_synced() {
     let put = cluster.leader().put("k", "1");
     cluster.settle();
     assert!(cluster.members[hanging].owes_syncs());
-    for _ in 0..5 * ELECTION {
+    for _ in 0..ELECTION {
         cluster.tick(1);
         let read = cluster.leader().read();
         cluster.settle();
@@ -120,9 +120,11 @@ fn a_heartbeat_is_answered_while_the_log_is_not_synced() {
     }
     assert_eq!((cluster.leader().id, term(&cluster.members[hanging])), (leader, before));
     assert!(!cluster.leader().effects.contains_key(&put), "what one log of three has is not committed");
+    cluster.tick(3 * ELECTION);
+    assert!(!cluster.members.iter().any(Member::is_leader), "a leader that cannot commit steps down");
     cluster.members[hanging].wake();
-    cluster.settle();
-    assert!(cluster.leader().effects.contains_key(&put));
+    cluster.tick(4 * ELECTION);
+    assert_eq!(cluster.leader().get("k").as_deref(), Some("1"));
 }
 
 #[test]

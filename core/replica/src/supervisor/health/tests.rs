@@ -307,6 +307,15 @@ fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
 }
 
 #[test]
+fn a_member_whose_log_hangs_is_not_ready_even_if_all_do() {
+    let mut model = Model::new(3);
+    model.machines.values_mut().for_each(|it| it.log.takes = NEVER);
+    model.run(4_000);
+    assert_eq!(model.condition(2).unready_for(), Some(Sickness::HungLog));
+    model.assert_no_action();
+}
+
+#[test]
 fn a_candidate_is_not_cut_off() {
     let mut model = Model::new(3);
     model.machine(1).is_candidate = true;
