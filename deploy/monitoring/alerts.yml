@@ -63,11 +63,12 @@ groups:
 
       - alert: EtcdSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5
+          or stanchion_member_condition{cause=~"hung-log|hung-database"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: 1 % of the syncs of the write-ahead log take more than {{ $value }} s"
+          summary: "{{ $labels.instance }}: {{ if $labels.cause }}its disk hangs{{ else }}1 % of the syncs of the write-ahead log take more than {{ $value }} s{{ end }}"
           action: "Move the log to a faster disk with --wal-dir, or remove other load from the disk."
 
       - alert: EtcdDatabaseNearQuota

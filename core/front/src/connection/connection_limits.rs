@@ -65,7 +65,8 @@ fn waiting_window(limits: &Limits) -> u32 {
 /// windows, and 8 if 128 can. These shares also fit into the budget for small frames.
 pub(crate) fn stream_window(limits: &Limits) -> u32 {
     let largest = u32::try_from(limits.max_message_bytes()).unwrap_or(u32::MAX);
-    let window = |round_trips, requests| (largest / round_trips).min(waiting_window(limits) / requests);
+    let window =
+        |round_trips: u32, requests: u32| (largest / round_trips).min(waiting_window(limits) / requests);
     window(1, 1024).max(window(8, 128)).max(STREAM_WINDOW)
 }
 
