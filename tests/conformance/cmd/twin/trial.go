@@ -108,7 +108,7 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 
 // command returns the command that repeats a day.
 func command(d day.Day) string {
-	words := []string{os.Args[0], "-shrink=false", fmt.Sprint("-seed=", d.Seed)}
+	words := []string{"CONFORMANCE_BINARY=" + harness.Binary(), os.Args[0], "-shrink=false", fmt.Sprint("-seed=", d.Seed)}
 	if !*times {
 		words = append(words, "-times=false")
 	}

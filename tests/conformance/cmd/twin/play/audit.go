@@ -37,6 +37,7 @@ func (p *play) audit(morning state) {
 		return
 	}
 	p.breach(record.EqualData, "", within(patience, p.compareHashes))
+	p.breach(record.Linearizable, "", p.findLostWrite())
 	if p.day.Has(day.Backup) {
 		p.auditArchive(morning)
 	}
@@ -102,4 +103,28 @@ func (p *play) membersByHash(ctx context.Context) (map[uint32]string, error) {
 		byHash[answer.Hash] += m.Name
 	}
 	return byHash, nil
+}
+
+// findLostWrite looks for an acknowledged write whose key is missing or older now. No client deletes such keys.
+func (p *play) findLostWrite() error {
+	// The salvage of a single member may lose keys, and names them.
+	if p.day.Size == 1 && p.day.Destroyed() != "" {
+		return nil
+	}
+	var final state
+	if err := within(patience, func(ctx context.Context) (err error) {
+		final, err = readState(ctx, p.machines[0].admin, 0, clientv3.WithKeysOnly())
+		return err
+	}); err != nil {
+		p.breach(record.Whole, p.machines[0].Name, err)
+		return nil
+	}
+	p.ledger.mu.Lock()
+	defer p.ledger.mu.Unlock()
+	for _, written := range p.ledger.writes {
+		if final.keys[written.key].revision < written.revision {
+			return fmt.Errorf("the acknowledged write of %s is lost", written)
+		}
+	}
+	return nil
 }

@@ -17,12 +17,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
+	"stanchion.invalid/conformance/cmd/twin/record"
 )
 
 // The catalog has the data for large ranges: four parts of 3 MB.
 const (
 	catalog      = "/catalog/all/"
 	catalogParts = 4
+	partKeys     = 300
 )
 
 func catalogPart(i int) string { return fmt.Sprintf("%s%d/", catalog, i%catalogParts) }
@@ -36,14 +38,17 @@ func (p *play) needCatalog() {
 
 func (p *play) writeCatalog() {
 	for i := range catalogParts {
-		p.fill(catalogPart(i), 300, 10*kB)
+		p.fill(catalogPart(i), partKeys, 10*kB)
 	}
 	p.hasCatalog = true
 }
 
 func (c *client) list(prefix string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		_, err := c.Get(ctx, prefix, clientv3.WithPrefix())
+		got, err := c.Get(ctx, prefix, clientv3.WithPrefix())
+		if err == nil && (len(got.Kvs) == 0 || len(got.Kvs)%partKeys != 0) {
+			c.play.breach(record.Linearizable, c.at, fmt.Errorf("a list of %s has %d keys", prefix, len(got.Kvs)))
+		}
 		return err
 	}
 }

@@ -47,7 +47,11 @@ func (p *play) fill(prefix string, count, size int) {
 			puts = append(puts, clientv3.OpPut(fmt.Sprintf("%s%05d", prefix, i), filler(size)))
 		}
 		prepare("the keys of "+prefix, func(ctx context.Context) error {
-			_, err := p.machines[0].admin.Txn(ctx).Then(puts...).Commit()
+			done, err := p.machines[0].admin.Txn(ctx).Then(puts...).Commit()
+			if err == nil {
+				// One key stands for its transaction.
+				p.acknowledge(string(puts[0].KeyBytes()), string(puts[0].ValueBytes()), done.Header.Revision)
+			}
 			return err
 		})
 	}
@@ -223,7 +227,11 @@ func uploads(c *client) {
 	c.play.at(rush, func() {
 		together(40, func(i int) {
 			c.doWithin(listTimeout, "put", func(ctx context.Context) error {
-				_, err := c.Put(ctx, fmt.Sprint("/uploads/", i), value)
+				key := fmt.Sprint("/uploads/", i)
+				put, err := c.Put(ctx, key, value)
+				if err == nil {
+					c.play.acknowledge(key, value, put.Header.Revision)
+				}
 				return err
 			})
 		})
