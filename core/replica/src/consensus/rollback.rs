@@ -1,6 +1,6 @@
 //! Evidence in the messages of other members that the own disk has gone back in time.
 //!
-//! Without [`ConsensusConfig::rejoins`](super::ConsensusConfig::rejoins), nothing here applies, and such a member behaves like
+//! Without [`ConsensusConfig::rejoins`](super::ConsensusConfig::rejoins), nothing here applies, and such a member ends like
 //! etcd. With it, the member ignores the messages that could do harm, and its supervisor decides the rest.
 
 use stanchion_raft::{Message, MessageType};
@@ -50,7 +50,8 @@ impl<R> Consensus<R> {
             // only for a candidate that has the entries.
             return message.term <= term
                 || matches!(message.msg_type, VoteResp | PreVoteResp)
-                || matches!(message.msg_type, Vote | PreVote) && message.index < index;
+                || matches!(message.msg_type, Vote | PreVote)
+                    && (message.index < index || message.log_term < term);
         }
         // The entries of a fork can have the terms of the true ones. Raft would then append behind them.
         let is_stranger = self.node.is_only_voter()

@@ -456,3 +456,15 @@ fn the_only_voter_does_not_follow_a_leader_that_its_log_lacks() {
     (0..20).for_each(|_| raft.handle_tick(Duration::ZERO).unwrap());
     assert_ne!(raft.leadership().log, LogState::Forked);
 }
+
+#[test]
+fn a_member_with_a_short_log_votes_only_for_a_candidate_with_the_lost_entries() {
+    let votes = |(log_term, index)| {
+        let mut raft = member(vec![1, 2, 3], true);
+        let message = |msg_type, from, term| Message { msg_type, from, to: 1, term, ..Message::default() };
+        raft.handle_message(Message { commit: 9, ..message(MessageType::Heartbeat, 2, 3) }).unwrap();
+        raft.handle_message(Message { log_term, index, ..message(MessageType::Vote, 3, 4) }).unwrap();
+        raft.status().hard_state.vote == 3
+    };
+    assert_eq!([(3, 8), (2, 40), (3, 9)].map(votes), [false, false, true]);
+}

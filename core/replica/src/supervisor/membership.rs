@@ -115,10 +115,7 @@ impl Rounds {
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
         let step = self.reconciler.decide(cx.now, view, known(list), answers);
         self.show(cx, view, list);
-        if self.leaves_short_log(cx) {
-            tracing::warn!(
-                "the log lacks entries that this member has acknowledged; its disk has gone back in time"
-            );
+        if self.may_leave_short_log(cx) && known(list).is_some_and(|list| answers.has_member_with(list)) {
             return cx.exit(Exit::Removed);
         }
         match step {
@@ -145,8 +142,14 @@ impl Rounds {
         }
     }
 
-    /// Whether the member gives up a short log. If the others need it, it catches up under the next leader instead.
-    fn leaves_short_log(&mut self, cx: &Context<'_>) -> bool {
+    /// Whether the others can spare a member with a short log. One that stays catches up under the next leader.
+    fn may_leave_short_log(&mut self, cx: &Context<'_>) -> bool {
+        if has_short_log(cx) && self.short_since.is_none() {
+            tracing::warn!(
+                remedy = "keep it running until it has joined again or caught up; a restart lets it vote for a member that lacks them too",
+                "the log lacks entries that this member has acknowledged; its disk has gone back in time"
+            );
+        }
         self.short_since = has_short_log(cx).then(|| self.short_since.unwrap_or(cx.now));
         // A peer's log that hangs since the same moment needs an election timeout to show, and then a probe.
         self.short_since.is_some_and(|since| cx.now >= since + 2 * cx.config.election_timeout)

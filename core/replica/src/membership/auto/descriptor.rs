@@ -177,6 +177,12 @@ impl Answers {
         self.0.iter().filter(|(_, answer)| **answer == Answer::Plain).map(|(url, _)| url)
     }
 
+    /// Whether a current member has this list, so that it would add a listed process without a log.
+    pub(crate) fn has_member_with(&self, list: &List) -> bool {
+        let mut listing = self.0.values().filter_map(descriptor).filter(|it| it.has_list(list));
+        listing.any(|it| it.running().is_some_and(|running| running.is_current))
+    }
+
     /// Adds the membership according to one of the [`plain_urls`](Self::plain_urls).
     pub fn add_membership(&mut self, url: String, membership: Membership) {
         self.1.insert(url, membership);
