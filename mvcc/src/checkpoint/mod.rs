@@ -295,7 +295,8 @@ impl Store {
     ///
     /// # Errors
     /// Those of [`commit`](Self::commit). [`Error::Checkpoint`] if the checkpoint cannot be written. The store continues
-    /// without checkpoints, and the next start builds the index from all rows.
+    /// without checkpoints until one of the [whole](CheckpointExtent::Whole) index succeeds. A start before that builds the
+    /// index from all rows.
     ///
     /// # Panics
     /// If `go_on` writes or verifies a checkpoint.
@@ -357,8 +358,13 @@ impl Store {
         extent: CheckpointExtent,
         go_on: &mut dyn FnMut() -> bool,
     ) -> Result<()> {
+        let begins_again = matches!(last, Last::Failed(None)) && extent == CheckpointExtent::Whole;
         let (index, revision) = {
             let published = self.published.read();
+            if begins_again {
+                // Under this lock, no compaction has a later revision.
+                checkpoints.revision.store(published.current, Ordering::Relaxed);
+            }
             (published.index.clone(), published.current)
         };
         let before = checkpoints.revision.load(Ordering::Relaxed);
@@ -366,6 +372,7 @@ impl Store {
         let extent =
             if is_damaged && extent == CheckpointExtent::Usual { CheckpointExtent::Whole } else { extent };
         let slot = match last {
+            Last::Failed(_) if begins_again => 0,
             Last::Failed(_) => return Ok(()),
             Last::Missing(_) if extent == CheckpointExtent::Changes => return Ok(()),
             Last::Missing(_) => 0,
@@ -459,14 +466,16 @@ fn append(chain: &Chain, state: State, slot: usize, changes: &[u8], sums: &[u32]
     Ok(Chain { end, state, slot, changes, sections, ..chain.clone() })
 }
 
-/// Returns the leases at `revision`: those of the last checkpoint after `changes`. Reads all rows if it is damaged.
+/// Returns the leases at `revision`: those of the last checkpoint after `changes`. Reads all rows if it is damaged or has failed.
 fn leases_at(revision: i64, last: &Last, changes: &[u8], image: &Image) -> Result<Leases> {
     let stored = match last {
-        Last::Missing(leases) => Ok(leases.clone()),
-        Last::Written(chain) => load::read_leases(chain),
-        Last::Failed(_) => unreachable!("there are no further checkpoints"),
+        Last::Missing(leases) => Some(leases.clone()),
+        Last::Written(chain) => load::read_leases(chain).ok(),
+        Last::Failed(_) => None,
     };
-    stored.and_then(|mut leases| load::follow_leases(&mut leases, changes).map(|()| leases)).or_else(|_| {
+    let followed =
+        stored.and_then(|mut leases| load::follow_leases(&mut leases, changes).ok().map(|()| leases));
+    followed.map(Ok).unwrap_or_else(|| {
         let mut leases = Leases::new();
         image.verify_rows(&mut || true)?;
         restore::changes(image, 1, revision, |changed| load::follow_lease(&mut leases, &changed))?;
@@ -475,7 +484,7 @@ fn leases_at(revision: i64, last: &Last, changes: &[u8], image: &Image) -> Resul
 }
 
 impl Checkpoints {
-    /// Ends all checkpoints until the next opening.
+    /// Ends the checkpoints until one of the whole index is asked for.
     fn give_up(&self, last: &mut Last, error: io::Error) {
         *last = Last::Failed(Some(error));
         *self.damage.lock() = None;

@@ -409,6 +409,26 @@ fn a_store_continues_without_checkpoints_if_they_cannot_be_written() {
 }
 
 #[test]
+fn a_whole_checkpoint_follows_one_that_has_failed() {
+    let disk = sample();
+    let (store, _) = open(&disk, true);
+    put(&store, 0..20, "later");
+    let failed = store.checkpoint(CheckpointExtent::Whole, &mut || {
+        disk.set_faults(Faults { space_bytes: Some(0), ..Faults::default() });
+        true
+    });
+    assert!(matches!(failed, Err(Error::Checkpoint { .. })), "{failed:?}");
+    disk.set_faults(Faults::default());
+    put(&store, 0..20, "compacted");
+    compact(&store, store.revision());
+    store.checkpoint(CheckpointExtent::Whole, &mut || true).unwrap();
+    put(&store, 10..30, "last");
+    compact(&store, store.revision());
+    close(store);
+    assert_eq!(check(&disk), None);
+}
+
+#[test]
 fn an_interrupted_checkpoint_leaves_the_last_one() {
     let disk = sample();
     let (store, _) = open(&disk, true);
