@@ -31,6 +31,16 @@ const SPACE_MIN: u64 = 4 << 20;
 /// Assumed size of a key in a checkpoint, in bytes.
 const KEY_BYTES: u64 = 64;
 
+/// The last attempt to write a checkpoint.
+#[derive(Clone, Copy)]
+struct Attempt {
+    time: Instant,
+    /// The store's revision before it.
+    revision: i64,
+    /// The file is lost for want of space, so the next one must be whole.
+    lacked_space: bool,
+}
+
 pub(crate) struct Checkpoints {
     pub(crate) shared: Arc<Shared>,
     /// This thread also notices their deletion.
@@ -46,7 +56,6 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn run(self) {
-        // The time of the last checkpoint, and the store's revision before it.
         let mut last = None;
         let mut is_covered = false;
         while self.stop.is_empty() {
@@ -97,17 +106,29 @@ impl Checkpoints {
         }
     }
 
-    fn keep(&self, store: &Store, last: &mut Option<(Instant, i64)>) -> stanchion_mvcc::Result<()> {
-        let is_old =
-            last.is_none_or(|(at, revision)| at.elapsed() >= AGE_MAX && revision != store.revision());
-        if !store.finish_opening(&mut self.paced(store))? || !(is_old || store.is_checkpoint_due()) {
+    fn keep(&self, store: &Store, last: &mut Option<Attempt>) -> stanchion_mvcc::Result<()> {
+        let is_old = last.is_none_or(|it| {
+            it.time.elapsed() >= AGE_MAX && (it.lacked_space || it.revision != store.revision())
+        });
+        let lacked_space = last.is_some_and(|it| it.lacked_space);
+        if !store.finish_opening(&mut self.paced(store))?
+            || !(is_old || store.is_checkpoint_due() && !lacked_space)
+        {
             return Ok(());
         }
-        let Some(extent) = extent(disk_space::free(store.path()), store.key_count()) else { return Ok(()) };
+        let extent = match extent(disk_space::free(store.path()), store.key_count()) {
+            Some(CheckpointExtent::Usual) if lacked_space => CheckpointExtent::Whole,
+            Some(extent) if !lacked_space => extent,
+            _ => return Ok(()),
+        };
         // The file may be deleted at any time.
         let damage = store.checkpoint_damage().filter(|_| self.files.layout.checkpoint.exists());
-        *last = Some((Instant::now(), store.revision()));
-        match store.checkpoint(extent, &mut self.paced(store)) {
+        let (time, revision) = (Instant::now(), store.revision());
+        let written = store.checkpoint(extent, &mut self.paced(store));
+        let lacked_space =
+            matches!(&written, Err(Error::Checkpoint { source, .. }) if disk_space::is_full(source));
+        *last = Some(Attempt { time, revision, lacked_space });
+        match written {
             // The last checkpoint stays, and a single member goes on with its other rows.
             Err(error) if error.is_damage() => self.shared.supervision.report(Damage::Rows, &error),
             written => warn(written)?,
