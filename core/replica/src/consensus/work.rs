@@ -2,8 +2,8 @@
 //! writes can wait, and how a member reacts to a disk that hangs.
 //!
 //! A disk hangs if it finishes nothing for an election timeout, and for [`USUAL_WRITES`] times the usual duration of a write.
-//! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. The member
-//! therefore transfers leadership to the most advanced responsive voter, which
+//! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. As soon as
+//! another voter has stored more, the member therefore transfers leadership to the most advanced responsive voter, which
 //! takes over without a timeout of its own. If that fails for half an election timeout, the leader stops its
 //! heartbeats and appends, and the others elect a new leader. A member with a hanging disk does not campaign
 //! and accepts no leadership. Safety does not depend on this, because only durable writes are acknowledged.
@@ -221,12 +221,12 @@ pub(super) struct Stall {
     outstanding: usize,
     /// Ticks since the last finished write.
     ticks: u32,
-    /// Ticks that the last syncs of entries took, the newest first.
+    /// Ticks that the last syncs took, the newest first.
     recent: [u32; 3],
 }
 
 impl Stall {
-    /// Registers the end of a sync of entries, before its writes are taken back.
+    /// Registers the end of a sync, before its writes are taken back.
     fn synced(&mut self) {
         self.recent = [self.ticks, self.recent[0], self.recent[1]];
     }
@@ -265,7 +265,10 @@ impl Stall {
 impl<R> Consensus<R> {
     /// Takes durable log writes back, in the order of the outputs. Releases the responses that depend on them.
     pub fn handle_written(&mut self, writes: Vec<AppendWork>) -> Result<(), ConsensusError> {
-        if writes.iter().any(|write| !write.entries().is_empty()) {
+        // Without entries, only its time shows that a write had a sync.
+        if writes.iter().any(|write| !write.entries().is_empty())
+            || self.stall.ticks >= self.election_ticks / 2
+        {
             self.stall.synced();
         }
         for write in writes {
@@ -315,17 +318,25 @@ impl<R> Consensus<R> {
     }
 
     /// Whether the log writer has had work for too long without finishing any. Such a member
-    /// transfers leadership and does not campaign. A single voter has no successor and waits for its disk.
+    /// transfers leadership and does not campaign. A leader waits for its disk unless another voter has stored more.
     #[must_use]
     pub fn disk_hangs(&self) -> bool {
-        self.stall.ticks >= self.stall.limit(self.election_ticks) && !self.node.is_only_voter()
+        self.stall.ticks >= self.stall.limit(self.election_ticks)
+            && !self.node.is_only_voter()
+            && (!self.node.is_leader() || self.is_overtaken())
     }
 
-    /// Whether the log writer has the vote that decides an election: this member is the only voter and a
-    /// candidate. Another election would discard the vote, so with a slow disk the member would never lead.
+    /// Whether a voter has acknowledged an entry that this leader has not stored.
+    fn is_overtaken(&self) -> bool {
+        let stored = |id| self.node.peer(id).map(|peer| peer.match_index);
+        self.node.conf_state().voters.into_iter().any(|id| stored(id) > stored(self.member_id))
+    }
+
+    /// Whether the log writer may have a vote. Another election would discard it, so with slow disks nobody would ever lead.
     pub(super) fn awaits_own_vote(&self) -> bool {
-        let stands = || matches!(self.node.status().soft_state.role, Role::PreCandidate | Role::Candidate);
-        self.stall.outstanding > 0 && self.node.is_only_voter() && stands()
+        let status = || self.node.status();
+        let has_voted = || status().soft_state.role == Role::PreCandidate || status().hard_state.vote != 0;
+        self.stall.outstanding > 0 && self.node.leader() == 0 && has_voted()
     }
 
     /// Transfers leadership to the most advanced responsive voter, until [`is_muted`](Self::is_muted)

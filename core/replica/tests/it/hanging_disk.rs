@@ -195,3 +195,22 @@ fn the_only_member_waits_for_its_disk() {
     cluster.settle();
     assert_eq!(cluster.members[0].get("k").as_deref(), Some("1"));
 }
+
+#[test]
+fn a_cluster_whose_syncs_all_outlast_an_election_timeout_has_a_leader() {
+    for sync in [ELECTION - 1, ELECTION + 3, 3 * ELECTION] {
+        let dirs = dirs();
+        let mut cluster = three(&dirs);
+        let mut led = Vec::new();
+        for _ in 0..20 {
+            cluster.members.iter_mut().for_each(Member::hang);
+            if let Some(leader) = cluster.members.iter_mut().find(|member| member.is_leader()) {
+                leader.put("k", "1");
+            }
+            cluster.tick(sync);
+            cluster.members.iter_mut().for_each(Member::wake);
+            led.push(cluster.members.iter().find(|member| member.is_leader()).map(term));
+        }
+        assert!(led[10].is_some() && led[10..].iter().all(|it| *it == led[10]), "{sync}: {led:?}");
+    }
+}
