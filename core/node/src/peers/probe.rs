@@ -1,7 +1,7 @@
 //! Probes of other members for the supervisor.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use http::StatusCode;
@@ -25,11 +25,9 @@ pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
             answer => answer.map(Some),
         }
     };
-    let latencies =
-        async { Ok(asker.latencies(url).await?.and_then(|json| serde_json::from_slice(&json).ok())) };
     // The first failure ends the probe, so a process that hangs costs only one time limit.
     let ((is_current, (cluster_id, members)), report, latencies) =
-        tokio::try_join!(membership, report, latencies).ok()?;
+        tokio::try_join!(membership, report, latencies(asker, url)).ok()?;
     let status = match report {
         Some(report) => Some(peer_status(&report.status?, latencies)?),
         None => None,
@@ -40,6 +38,10 @@ pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
         members: Cluster::new(members.into_iter().map(member), []),
         status,
     })
+}
+
+async fn latencies(asker: &Asker, url: &str) -> Result<Option<Latencies>, AskError> {
+    Ok(asker.latencies(url).await?.and_then(|json| serde_json::from_slice(&json).ok()))
 }
 
 /// Runs one round of `search`, whose time is that since `clock`.
@@ -58,9 +60,12 @@ pub(crate) async fn search_round(
 }
 
 /// Returns when the members at `urls` [need the vote](DonorSearch::is_missed) of `own`. A probe would wait for their quorum.
-pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>) {
+/// A member whose log has not answered for the time `hung` counts as silent.
+pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>, hung: Duration) {
     let ask = async |url: String| {
-        let answer = asker.members(&url).await.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id);
+        let (members, latencies) = tokio::join!(asker.members(&url), latencies(asker, &url));
+        let hangs = latencies.is_ok_and(|it| it.is_some_and(|it| it.log.pending >= hung));
+        let answer = members.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id && !hangs);
         (url, answer.map(|(_, members)| Cluster::new(members.into_iter().map(member), [])))
     };
     while !DonorSearch::is_missed(own.member_id, &join_all(urls.clone().into_iter().map(ask)).await) {

@@ -54,6 +54,7 @@ pub(crate) async fn open_repaired(
         let repair = Repair {
             refusal,
             asker: Asker::with_dialler(config.request_timeout, config.peers.dialler.clone()),
+            hung: config.request_timeout / 2,
             identity: recipient.identity(),
             layout: &start.layout,
             supervision,
@@ -126,6 +127,8 @@ struct Repair<'a> {
     /// The reason why no further repair is allowed.
     refusal: Option<RepairError>,
     asker: Asker,
+    /// Time after which the log of a peer counts as hung.
+    hung: Duration,
     identity: Identity,
     layout: &'a Layout,
     supervision: &'a Arc<Supervision>,
@@ -233,7 +236,7 @@ impl Repair<'_> {
     /// Returns when the others need the vote of this member, if it can give one.
     async fn until_missed(&self, hints: &BTreeSet<String>, may_vote: bool) {
         if may_vote {
-            until_missed(self.identity, &self.asker, hints).await
+            until_missed(self.identity, &self.asker, hints, self.hung).await
         } else {
             std::future::pending().await
         }
