@@ -43,10 +43,11 @@ func (p *play) writeCatalog() {
 	p.hasCatalog = true
 }
 
-func (c *client) list(prefix string) func(context.Context) error {
+// list reads a prefix that always has this number of keys.
+func (c *client) list(prefix string, keys int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		got, err := c.Get(ctx, prefix, clientv3.WithPrefix())
-		if err == nil && (len(got.Kvs) == 0 || len(got.Kvs)%partKeys != 0) {
+		if err == nil && len(got.Kvs) != keys {
 			c.play.breach(record.Linearizable, c.at, fmt.Errorf("a list of %s has %d keys", prefix, len(got.Kvs)))
 		}
 		return err
@@ -58,10 +59,10 @@ func lists(c *client) {
 	p := c.play
 	p.needCatalog()
 	p.at(rush-time.Second, func() {
-		together(10, func(i int) { c.doWithin(listTimeout, "list", c.list(catalogPart(i))) })
+		together(10, func(i int) { c.doWithin(listTimeout, "list", c.list(catalogPart(i), partKeys)) })
 	})
 	neighbour := p.newClient("lists-neighbour", c.at, day.Fast)
-	p.everyFrom(rush+time.Second, 5*time.Second, func() { neighbour.do("list", neighbour.list(catalog)) })
+	p.everyFrom(rush+time.Second, 5*time.Second, func() { neighbour.do("list", neighbour.list(catalog, catalogParts*partKeys)) })
 }
 
 // txnRanges sends 24 transactions at once. Their compare fails, so each returns the catalog instead of writing.

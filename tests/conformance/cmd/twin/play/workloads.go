@@ -240,9 +240,9 @@ func uploads(c *client) {
 
 // reloader watches a large configuration. After each event, it lists all keys before it takes the next event.
 func reloader(c *client) {
-	const prefix, bundle = "/config/main/", "/config/main/bundle"
+	const prefix, bundle, items = "/config/main/", "/config/main/bundle", 20_000
 	p := c.play
-	p.fill(prefix+"items/", 20_000, 20)
+	p.fill(prefix+"items/", items, 20)
 	// In most languages, gRPC has a fixed window, and the client library has no buffer for events.
 	c = c.another(grpc.WithStaticStreamWindowSize(64 << 10))
 	p.every(time.Second, func() {
@@ -255,7 +255,7 @@ func reloader(c *client) {
 		for err == nil {
 			var response *pb.WatchResponse
 			if response, err = stream.Recv(); len(response.GetEvents()) > 0 && pause(ctx, time.Second) {
-				c.doWithin(listTimeout, "list", c.list(prefix+"items/"))
+				c.doWithin(listTimeout, "list", c.list(prefix+"items/", items))
 			}
 		}
 	})
