@@ -22,7 +22,8 @@ use stanchion_mvcc::Applied;
 use stanchion_mvcc::schema::{self, PermissionRecord, ReadRecords, RoleRecord, UserRecord, WriteRecords};
 
 use super::error::Undecodable;
-use super::{Applier, Request, read};
+use super::state::{load, unreadable};
+use super::{Applier, Fatal, Request, read};
 
 /// A request about users and roles.
 #[derive(Debug)]
@@ -418,14 +419,15 @@ fn role_record(role: &Role) -> RoleRecord {
 ///
 /// # Errors
 /// A record that cannot be read, in words.
-pub(super) fn stored_auth(from: &impl ReadRecords) -> Result<AuthStore, String> {
+pub(super) fn stored_auth(from: &impl ReadRecords) -> Result<AuthStore, Fatal> {
     let text = |name: Bytes| {
-        String::from_utf8(name.into()).map_err(|e| format!("the name of a user or role is not UTF-8: {e}"))
+        String::from_utf8(name.into())
+            .map_err(|e| load(format!("the name of a user or role is not UTF-8: {e}")))
     };
     let user = |record: UserRecord| {
         let roles = record.roles.into_iter().map(text).collect::<Result<_, _>>()?;
         let (name, password, no_password) = (text(record.name)?, record.password, record.no_password);
-        Ok::<_, String>(User { name, password, roles, no_password })
+        Ok::<_, Fatal>(User { name, password, roles, no_password })
     };
     let role = |record: RoleRecord| {
         let permissions = record.permissions.into_iter().map(|permission| Permission {
@@ -433,13 +435,13 @@ pub(super) fn stored_auth(from: &impl ReadRecords) -> Result<AuthStore, String> 
             key: permission.key,
             range_end: permission.range_end,
         });
-        Ok::<_, String>(Role { name: text(record.name)?, permissions: permissions.collect() })
+        Ok::<_, Fatal>(Role { name: text(record.name)?, permissions: permissions.collect() })
     };
-    let users = schema::users(from).map_err(|e| e.to_string())?;
-    let roles = schema::roles(from).map_err(|e| e.to_string())?;
+    let users = schema::users(from).map_err(unreadable)?;
+    let roles = schema::roles(from).map_err(unreadable)?;
     Ok(AuthStore::recover(
-        schema::auth_enabled(from).map_err(|e| e.to_string())?,
-        schema::auth_revision(from).map_err(|e| e.to_string())?,
+        schema::auth_enabled(from).map_err(unreadable)?,
+        schema::auth_revision(from).map_err(unreadable)?,
         users.into_iter().map(user).collect::<Result<Vec<_>, _>>()?,
         roles.into_iter().map(role).collect::<Result<Vec<_>, _>>()?,
     ))

@@ -83,6 +83,8 @@ pub enum Fatal {
     Load {
         /// Cause.
         what: String,
+        /// A record cannot be decoded, so no release has written it like this.
+        is_damage: bool,
     },
 }
 

@@ -20,8 +20,8 @@ impl Applier {
     /// [`Fatal::Load`] for unreadable records.
     pub fn open(config: Config, store: Arc<Store>, recovered: &Recovered) -> Result<Applier, Fatal> {
         let from = store.read();
-        let mut auth = stored_auth(&from).map_err(load)?;
-        let leases = schema::leases(&from).map_err(load)?;
+        let mut auth = stored_auth(&from)?;
+        let leases = schema::leases(&from).map_err(unreadable)?;
         let lease_sum = leases.iter().map(|lease| lease_hash(lease.id, lease.ttl)).fold(0, u64::wrapping_add);
         let mut lessor =
             Lessor::recover(config.lease.clone(), leases.into_iter().map(stored_lease)).map_err(load)?;
@@ -33,7 +33,7 @@ impl Applier {
                 has_orphans = true;
             }
         }
-        let cluster = stored_cluster(&from).map_err(load)?;
+        let cluster = stored_cluster(&from).map_err(unreadable)?;
         if auth.revision() == 0 {
             // etcd also stores the first revision at the first start.
             auth = AuthStore::default();
@@ -45,9 +45,9 @@ impl Applier {
             lessor,
             has_orphans,
             cluster,
-            cluster_version: schema::cluster_version(&from).map_err(load)?,
-            downgrade: schema::downgrade(&from).map_err(load)?.unwrap_or_default(),
-            alarms: schema::alarms(&from).map_err(load)?.into_iter().collect(),
+            cluster_version: schema::cluster_version(&from).map_err(unreadable)?,
+            downgrade: schema::downgrade(&from).map_err(unreadable)?.unwrap_or_default(),
+            alarms: schema::alarms(&from).map_err(unreadable)?.into_iter().collect(),
             applied: recovered.applied,
             auth: Arc::new(auth),
             settings_changed: 0,
@@ -89,8 +89,12 @@ impl Applier {
     }
 }
 
-fn load(error: impl std::fmt::Display) -> Fatal {
-    Fatal::Load { what: error.to_string() }
+pub(super) fn load(error: impl std::fmt::Display) -> Fatal {
+    Fatal::Load { what: error.to_string(), is_damage: false }
+}
+
+pub(super) fn unreadable(error: stanchion_mvcc::Error) -> Fatal {
+    Fatal::Load { what: error.to_string(), is_damage: error.is_damage() }
 }
 
 pub(super) fn stored_lease(record: LeaseRecord) -> Stored {

@@ -34,7 +34,7 @@ pub use journal::{Event, Journal, PENDING, Part, Remedy};
 pub use log_end::{LogEnd, read_log_end};
 pub use rebuild::Rebuild;
 
-use crate::apply::Config;
+use crate::apply::{Config, Fatal};
 use crate::boot::{BootError, Booted, Bootstrap, Layout, boot, boot_alone};
 use crate::membership::Cluster;
 use crate::snapshot::of_image;
@@ -427,6 +427,7 @@ impl BootError {
             BootError::Wal(error) => error.is_damage().then_some(Part::Log),
             BootError::IncompleteLog { .. } => Some(Part::Log),
             BootError::Store(error) => is_damage(error).then_some(Part::Database),
+            BootError::State(Fatal::Load { is_damage, .. }) => is_damage.then_some(Part::Database),
             BootError::MissingDatabase { .. } | BootError::DatabaseTooOld { .. } => Some(Part::Database),
             _ => None,
         }
