@@ -6,6 +6,8 @@
 mod running;
 mod starting;
 
+use std::borrow::Cow;
+
 use anyhow::{Context as _, Result};
 use stanchion_startup::auto_join;
 
@@ -20,13 +22,14 @@ pub use crate::process::run;
 /// Runs a member on this thread until it has ended, and reports that to `host`. Returns when its threads, ports and locks are
 /// released, so the next call can start it again.
 pub(crate) fn run_member(config: &Config, host: &Host) {
+    let mut config = Cow::Borrowed(config);
     loop {
         let (tokio, mut event_loops) = match start_threads() {
             Ok(started) => started,
             Err(error) => return host.report_end(Err(error.into())),
         };
         let event_loop_threads = event_loops.take_threads();
-        let ending = tokio.block_on(serve_member(config, host, event_loops));
+        let ending = tokio.block_on(serve_member(&config, host, event_loops));
         let restart = ending.as_ref().ok().copied().filter(|ending| *ending != Ending::Stopped);
         if restart.is_none() {
             host.report_end(ending.map(drop));
@@ -39,10 +42,14 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
             Some(Ending::Repair) => tracing::warn!("the member starts again for its repair"),
             Some(Ending::Mounted) => {}
             Some(Ending::Rejoin) => {
-                if let Err(error) = auto_join::retire(config) {
+                if let Err(error) = auto_join::retire(&config) {
                     return host.report_end(Err(error.into()));
                 }
             }
+        }
+        if config.force_new_cluster {
+            // The cluster may have new members by now.
+            config.to_mut().force_new_cluster = false;
         }
     }
 }

@@ -497,6 +497,19 @@ async fn the_scrubber_repairs_the_log_and_the_files_of_a_single_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_does_not_force_a_new_cluster_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("scrub-interval", "100ms"), ("force-new-cluster", "true")];
+    let mut members = with_balance(founders(1, dir.path(), &flags)).await;
+    let member = &mut members[0];
+    added(member, &format!("http://127.0.0.1:{}", ports(1)[0]), true).await;
+    flip(&first_segment(member), BALANCE).await;
+    member.until_said("dropped log entries that the database has").await;
+    has_balance(member).await;
+    assert_eq!(listed(member).await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_a_lost_log_takes_a_new_id_or_names_the_command() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("backend-batch-interval", "1h")])).await;
