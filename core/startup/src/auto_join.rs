@@ -182,7 +182,7 @@ pub fn retire(config: &Config) -> Result<()> {
     set_aside(&RealDisk, &layout).context("the files of the removed member cannot be moved")?;
     tracing::warn!(
         files = %layout.former.display(),
-        "this member was removed or is damaged; it joins again with a new id, and the old files may be deleted"
+        "this member was removed or is damaged; it joins again with a new id, and the old files may be deleted when it votes"
     );
     Ok(())
 }

@@ -21,6 +21,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Pause after a step. The next one follows soon, and a refused one is not repeated at once.
 const STEP_PAUSE: Duration = Duration::from_millis(100);
 
+const SHORT_LOG: &str =
+    "its disk has gone back in time; unless it joins with a new id, 'move-leader' lets it catch up";
+
 #[derive(Debug)]
 pub(super) struct Rounds {
     name: String,
@@ -158,7 +161,8 @@ impl Rounds {
 
     fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {
         let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
-        let waits = [self.reconciler.waits(), unknown.as_slice()].concat();
+        let short = has_short_log(cx).then(|| Wait::new(&self.name, SHORT_LOG));
+        let waits = [self.reconciler.waits(), unknown.as_slice(), short.as_slice()].concat();
         let descriptor = self.reconciler.descriptor(view, known(list));
         self.founding =
             (view.leadership.log == LogState::Founding).then(|| (descriptor.clone(), waits.clone()));

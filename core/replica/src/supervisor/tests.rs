@@ -8,6 +8,7 @@ use super::*;
 use crate::apply::NO_SPACE;
 use crate::consensus::{Leadership, LogState};
 use crate::member::{Digest, OwnRequest};
+use crate::membership::auto::{Answer, List};
 use crate::membership::{Cluster, Member};
 use crate::repair::{Part, peers_can_repair};
 use crate::version::Version;
@@ -232,12 +233,14 @@ fn a_founder_shows_its_first_leader_before_its_next_round() {
 }
 
 #[test]
-fn a_member_with_a_short_log_stays_if_the_log_of_a_voter_hangs() {
-    let decision = |later: Peer| {
+fn a_member_with_a_short_log_leaves_only_if_the_others_can_add_it() {
+    let decision = |(later, has_flag): (Peer, bool)| {
         let mut driver = Driver::opened(3, Memory::default());
         let config = Config { membership: Some(Default::default()), ..driver.supervisor.config.clone() };
         driver.supervisor = Supervisor::new(Duration::ZERO, OWN, config, Memory::default());
         driver.local.leadership = Leadership { log: LogState::Short, ..Leadership::default() };
+        driver.local.list = Some(List::new((1..=3).map(|id| (format!("m{id}"), url(id)))));
+        let mut peer = Answer::Plain;
         while driver.now < 5 * SECOND {
             driver.wait(SECOND / 10);
             if !driver.probes.is_empty() {
@@ -246,10 +249,18 @@ fn a_member_with_a_short_log_stays_if_the_log_of_a_voter_hangs() {
             for action in driver.take() {
                 let (duty, outcome) = match action {
                     Action::Run(duty, Job::AskDescriptors(..)) => {
-                        (duty, Outcome::Descriptors(Default::default()))
+                        (duty, Outcome::Descriptors([(url(2), peer.clone())].into_iter().collect()))
                     }
                     Action::Run(duty, _) => (duty, Outcome::Failed("no leader".to_owned())),
-                    Action::Show(..) => continue,
+                    Action::Show(own, _) => {
+                        // A peer with the same list is current.
+                        let json = String::from_utf8(own.to_json())
+                            .unwrap()
+                            .replace(r#""is_current":false"#, r#""is_current":true"#)
+                            .replace(r#""member_id":1,"#, r#""member_id":2,"#);
+                        peer = if has_flag { Answer::from_json(json.as_bytes()) } else { Answer::Plain };
+                        continue;
+                    }
                     action => return Some(action),
                 };
                 driver.supervisor.handle_outcome(driver.now, &driver.local, duty, outcome);
@@ -257,8 +268,12 @@ fn a_member_with_a_short_log_stays_if_the_log_of_a_voter_hangs() {
         }
         None
     };
-    let expected = [Some(Action::Exit(Exit::Removed)), None, None];
-    assert_eq!([Peer::Follows, Peer::Hangs, Peer::Silent].map(decision), expected);
+    let expected = [Some(Action::Exit(Exit::Removed)), None, None, None];
+    assert_eq!(
+        [(Peer::Follows, true), (Peer::Hangs, true), (Peer::Silent, true), (Peer::Follows, false)]
+            .map(decision),
+        expected
+    );
 }
 
 #[test]
