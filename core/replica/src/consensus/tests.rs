@@ -388,7 +388,7 @@ fn a_confirmation_does_not_cover_a_lease_until_its_revocation_is_applied() {
 #[test]
 fn a_disk_hangs_after_an_election_timeout_and_eight_usual_writes() {
     for (earlier, limit) in
-        [([0, 0, 0], 10), ([1, 1, 1], 10), ([0, 0, 50], 10), ([3, 3, 3], 24), ([3, 50, 3], 24)]
+        [([0, 0, 0], 10), ([1, 1, 1], 10), ([0, 0, 50], 30), ([3, 3, 3], 24), ([5, 50, 5], 40)]
     {
         let mut raft = first_of(vec![1, 2, 3]);
         let receive = |raft: &mut Consensus<u32>, index: u64| {

@@ -16,6 +16,10 @@ use super::{Confirmation, Consensus, ConsensusError};
 /// Number of usual writes that a disk may take for one. A write may wait for a new segment and a snapshot record, which
 /// need several syncs each.
 const USUAL_WRITES: u32 = 8;
+/// Election timeouts for which a stall that has ended is expected again. Each handover restarts the time of all leases.
+const STALL_MEMORY: u32 = 60;
+/// Election timeouts after which such a stall counts as a hang anyway, and after which a follower is muted.
+const STALL_MAX: u32 = 3;
 
 /// A write to the log. Return it to [`Consensus::handle_written`](super::Consensus::handle_written) when it is
 /// durable.
@@ -223,11 +227,16 @@ pub(super) struct Stall {
     ticks: u32,
     /// Ticks that the last syncs took, the newest first.
     recent: [u32; 3],
+    /// Remaining ticks for which the last long sync counts.
+    remembered: u32,
 }
 
 impl Stall {
     /// Registers the end of a sync, before its writes are taken back.
-    fn synced(&mut self) {
+    fn synced(&mut self, election_ticks: u32) {
+        if self.ticks >= election_ticks {
+            self.remembered = STALL_MEMORY.saturating_mul(election_ticks);
+        }
         self.recent = [self.ticks, self.recent[0], self.recent[1]];
     }
 
@@ -235,7 +244,8 @@ impl Stall {
     fn limit(&self, election_ticks: u32) -> u32 {
         let mut recent = self.recent;
         recent.sort_unstable();
-        recent[1].saturating_mul(USUAL_WRITES).max(election_ticks)
+        let least = if self.remembered > 0 { STALL_MAX } else { 1 };
+        recent[1].saturating_mul(USUAL_WRITES).max(least.saturating_mul(election_ticks))
     }
 
     /// Registers other finished work of the log writer.
@@ -256,6 +266,7 @@ impl Stall {
 
     /// Advances the time by one tick.
     pub(super) fn tick(&mut self) {
+        self.remembered = self.remembered.saturating_sub(1);
         if self.outstanding > 0 {
             self.ticks = self.ticks.saturating_add(1);
         }
@@ -269,7 +280,7 @@ impl<R> Consensus<R> {
         if writes.iter().any(|write| !write.entries().is_empty())
             || self.stall.ticks >= self.election_ticks / 2
         {
-            self.stall.synced();
+            self.stall.synced(self.election_ticks);
         }
         for write in writes {
             self.stall.take_back();
@@ -356,9 +367,10 @@ impl<R> Consensus<R> {
 
     /// Whether a member with a stalled disk neither sends heartbeats and appends, nor answers heartbeats. A leader does so if
     /// no successor has taken over within half an election timeout, and the others then elect one. A follower would otherwise
-    /// keep a leader in office that cannot commit.
+    /// keep a leader in office that cannot commit. It waits longer, because the disk of that leader may be just as slow.
     pub(super) fn is_muted(&self) -> bool {
         self.disk_hangs()
+            && (self.node.is_leader() || self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
             && self.stall.ticks - self.stall.limit(self.election_ticks) >= self.election_ticks / 2
     }
 }
@@ -366,6 +378,19 @@ impl<R> Consensus<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_that_has_stalled_gets_more_time_for_a_minute() {
+        let mut stall = Stall::default();
+        stall.hand_out(1);
+        (0..12).for_each(|_| stall.tick());
+        assert_eq!(stall.limit(10), 10);
+        stall.synced(10);
+        stall.take_back();
+        assert_eq!(stall.limit(10), 30);
+        (0..600).for_each(|_| stall.tick());
+        assert_eq!(stall.limit(10), 10);
+    }
 
     #[test]
     fn only_silence_with_work_outstanding_counts() {

@@ -112,7 +112,7 @@ fn a_heartbeat_is_answered_during_a_sync_until_the_log_hangs() {
     let put = cluster.leader().put("k", "1");
     cluster.settle();
     assert!(cluster.members[hanging].owes_syncs());
-    for _ in 0..ELECTION {
+    for _ in 1..3 * ELECTION {
         cluster.tick(1);
         let read = cluster.leader().read();
         cluster.settle();
