@@ -88,7 +88,9 @@ func (t *trial) play(d day.Day, withEtcd bool) (verdict.Result, string) {
 func (t *trial) replay(d day.Day, wanted []verdict.Finding) []verdict.Finding {
 	needsEtcd := func(f verdict.Finding) bool { return f.Rule.Verdict == verdict.NeverWorse || f.Rule == playable }
 	result, dir := t.play(d, slices.ContainsFunc(wanted, needsEtcd))
-	discard(dir)
+	if !slices.ContainsFunc(result.New, func(f verdict.Finding) bool { return f.Rule.IsCertain }) {
+		discard(dir)
+	}
 	return result.New
 }
 

@@ -89,17 +89,19 @@ func (t Twins) Judge(comparesTimes bool) Result {
 
 // Confirm returns the findings that count. `again` plays the day once more for the given findings, and returns all new ones.
 //
-// The findings of certain rules count at once. Others must appear in each of the repetitions, because the twins differ by chance too.
+// The findings of certain rules count at once, in any play. Others must appear in each of the repetitions, because the twins differ by chance too.
 func Confirm(findings []Finding, repetitions int, again func([]Finding) []Finding) []Finding {
-	if proven := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !f.Rule.IsCertain }); len(proven) > 0 {
-		return proven
-	}
 	open := slices.Clone(findings)
-	for ; repetitions > 0 && len(open) > 0; repetitions-- {
-		found := again(open)
-		open = slices.DeleteFunc(open, func(f Finding) bool { return !slices.ContainsFunc(found, f.IsLike) })
+	for ; ; repetitions-- {
+		if proven := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !f.Rule.IsCertain }); len(proven) > 0 {
+			return proven
+		}
+		open = slices.DeleteFunc(open, func(f Finding) bool { return !slices.ContainsFunc(findings, f.IsLike) })
+		if repetitions <= 0 || len(open) == 0 {
+			return open
+		}
+		findings = again(open)
 	}
-	return open
 }
 
 // isIn returns whether a member is in a set.

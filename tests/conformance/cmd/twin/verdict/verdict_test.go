@@ -355,6 +355,7 @@ func TestAFindingMustRepeatUnlessItsRuleIsCertain(t *testing.T) {
 		"not the last time": {slow, [][]Finding{{slow}, {slow}, nil}, false},
 		"another call":      {slow, [][]Finding{{otherSlow}}, false},
 		"a panic":           {panics, nil, true},
+		"a later panic":     {slow, [][]Finding{{panics}}, true},
 		"unequal data":      {Finding{Rule: keeps(record.EqualData)}, nil, true},
 	} {
 		confirmed := Confirm([]Finding{c.first}, 3, func([]Finding) (found []Finding) {
