@@ -2,9 +2,9 @@
 
 use std::io::Write;
 
+use crate::commit_checksum::with_txid;
 use crate::db::Shared;
 use crate::error::{Error, Result};
-use crate::format::Meta;
 use crate::snapshot::Snapshot;
 
 /// Number of bytes to read at a time.
@@ -20,7 +20,7 @@ pub(crate) fn write_to<W: Write + ?Sized>(
 ) -> Result<u64> {
     let meta = snapshot.meta;
     writer.write_all(&meta.encode(0)).map_err(Error::Copy)?;
-    let older = Meta { txid: meta.txid.saturating_sub(1), ..meta };
+    let older = with_txid(meta, meta.txid.saturating_sub(1));
     writer.write_all(&older.encode(1)).map_err(Error::Copy)?;
     let page_size = u64::from(meta.page_size);
     let end = meta.high_water * page_size;
