@@ -123,7 +123,7 @@ async fn converse(
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         let response = answer(&request, &metrics, &awaited);
         async move {
-            // A Go client whose stream ends before it has sent its first message gets `EOF`, and does not repeat the call.
+            // If a stream ends before its first message, the Go client gets `EOF` and does not repeat the call.
             drop(timeout(FIRST_MESSAGE, request.body_mut().frame()).await);
             Ok::<_, Infallible>(response)
         }

@@ -60,7 +60,7 @@ pub(crate) async fn search_round(
 }
 
 /// Returns when the members at `urls` [need the vote](DonorSearch::is_missed) of `own`. A probe would wait for their quorum.
-/// A member whose log has not answered for the time `hung` counts as silent.
+/// A member counts as silent if a sync of its log has lasted for the time `hung`.
 pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>, hung: Duration) {
     let ask = async |url: String| {
         let (members, latencies) = tokio::join!(asker.members(&url), latencies(asker, &url));

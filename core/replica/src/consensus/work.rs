@@ -343,7 +343,7 @@ impl<R> Consensus<R> {
         self.node.conf_state().voters.into_iter().any(|id| stored(id) > stored(self.member_id))
     }
 
-    /// Whether the log writer may have a vote. Another election would discard it, so with slow disks nobody would ever lead.
+    /// Whether the log writer may have a vote. Another election would discard it, so with slow disks no election would end.
     pub(super) fn awaits_own_vote(&self) -> bool {
         let status = || self.node.status();
         let has_voted = || status().soft_state.role == Role::PreCandidate || status().hard_state.vote != 0;
