@@ -10,19 +10,14 @@ use stanchion_disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::{Snapshotter, name};
 
-/// Number of bytes between two syncs (8 MiB). A single sync at the end of a large database would delay other users of
+/// Least number of bytes between two syncs (8 MiB). A single sync at the end of a large database would delay other users of
 /// the disk for seconds.
 const SYNC_AFTER: u64 = 8 << 20;
-/// The same for slow syncs (64 MiB). With syncs of 300 ms, the smaller number would allow only 27 MiB per second.
-const SYNC_AFTER_MAX: u64 = 64 << 20;
-
-/// Returns the number of bytes until the next sync. It grows while the data arrives faster than the syncs end.
-fn next_interval(interval: u64, is_syncing: bool) -> u64 {
-    (if is_syncing { interval * 2 } else { interval / 2 }).clamp(SYNC_AFTER, SYNC_AFTER_MAX)
-}
 
 /// Receives a database and writes it to a temporary file. Uses no memory beyond the pieces of the caller. A thread
-/// syncs every 8 to 64 MiB while the next ones arrive. Dropping an unfinished receiver removes the file; after a crash,
+/// syncs while the next ones arrive, so only [`finish`](Self::finish) waits for a sync.
+///
+/// Dropping an unfinished receiver removes the file; after a crash,
 /// [`Snapshotter::open`] removes it.
 #[derive(Debug)]
 pub struct Receiver {
@@ -35,8 +30,6 @@ pub struct Receiver {
     /// Value of `written` at the start of the last sync, and the thread of that sync.
     synced: u64,
     sync: Option<JoinHandle<io::Result<()>>>,
-    /// Number of bytes from `synced` to the next sync.
-    interval: u64,
 }
 
 impl Receiver {
@@ -52,9 +45,8 @@ impl Receiver {
         let file = self.file()?;
         file.write_all_at(piece, self.written).map_err(Error::io("write", &self.temp))?;
         self.written += piece.len() as u64;
-        if self.written - self.synced >= self.interval {
-            let is_syncing = self.sync.as_ref().is_some_and(|sync| !sync.is_finished());
-            self.interval = next_interval(self.interval, is_syncing);
+        if self.written - self.synced >= SYNC_AFTER && self.sync.as_ref().is_none_or(JoinHandle::is_finished)
+        {
             self.wait_for_sync()?;
             let sync = thread::Builder::new().name("receiver-sync".into()).spawn(move || file.sync_data());
             self.sync = Some(sync.map_err(Error::io("sync", &self.temp))?);
@@ -128,7 +120,7 @@ impl Snapshotter {
     pub fn receive_database(&self, index: u64) -> Result<Receiver> {
         let (temp, file) = self.create_temp(None)?;
         let (disk, dir, file) = (Arc::clone(&self.disk), self.dir.clone(), Some(file));
-        Ok(Receiver { disk, dir, temp, file, index, written: 0, synced: 0, sync: None, interval: SYNC_AFTER })
+        Ok(Receiver { disk, dir, temp, file, index, written: 0, synced: 0, sync: None })
     }
 
     /// Path of the received database of the snapshot at `index`.
@@ -162,20 +154,5 @@ impl Snapshotter {
     /// [`Error::Io`].
     pub fn remove_databases_below(&self, index: u64) -> Result<Vec<String>> {
         self.remove_where(|name| name::database_index(name).is_some_and(|found| found < index))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slow_syncs_become_rarer_and_quick_ones_more_frequent() {
-        let mut interval = SYNC_AFTER;
-        let mebibytes = [false, true, true, true, true, false, false, false].map(|is_syncing| {
-            interval = next_interval(interval, is_syncing);
-            interval >> 20
-        });
-        assert_eq!(mebibytes, [8, 16, 32, 64, 64, 32, 16, 8]);
     }
 }

@@ -15,6 +15,8 @@ use crate::url::{PeerUrl, PeerUrlError, Target};
 
 /// Time limit for a TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Interval of TCP keepalives. A machine that loses power closes no connection, and the answer to a snapshot may take minutes.
+const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// Settings for outgoing connections. By default there is no TLS, and the system chooses the local address.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +47,9 @@ impl Dialler {
     async fn dial_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = connect_any(resolve(host, port).await?, self.local_address).await?;
         limit_unsent(&stream);
+        let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+        // Without this option, only the time limit of a request ends its wait.
+        let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive);
         Ok(stream)
     }
 
@@ -94,11 +99,12 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_connection_holds_few_unsent_bytes() {
+    async fn a_connection_holds_few_unsent_bytes_and_sends_keepalives() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let stream = Dialler::default().dial_tcp("127.0.0.1", port).await.unwrap();
         assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 128 << 10);
+        assert!(socket2::SockRef::from(&stream).keepalive().unwrap());
     }
 
     #[tokio::test]

@@ -27,8 +27,10 @@ const PIECE: usize = 256 << 10;
 /// 1.5 MiB.
 const PIECES: usize = 4;
 const ANSWER_LIMIT: usize = 64 << 10;
-/// Multiple of the transfer's time that the receiver gets for its response. Its disk may be slower than the network.
-const SYNC_FACTOR: u32 = 20;
+/// Lowest expected rate of the receiver's disk, in bytes per second. It may sync the whole database before it responds.
+const DISK_RATE_MIN: u64 = 1 << 20;
+/// Pause after a failure, as a multiple of that between two connection attempts.
+const RETRY_REDIALS: u32 = 5;
 
 /// Sends a snapshot and reports the result.
 pub(crate) async fn send(
@@ -57,10 +59,12 @@ pub(crate) async fn send(
             status.fail_request("snapshot to peer", &error);
             shared.observer.send_failed(peer_id);
             shared.handler.report_unreachable(peer_id);
-            shared.handler.report_snapshot(peer_id, SnapshotOutcome::Failed);
             if matches!(error, PeerError::Removed) {
                 shared.handler.removed_by(peer_id);
             }
+            // Raft repeats the snapshot after the next heartbeat, and each read causes one.
+            tokio::time::sleep(shared.timing.redial * RETRY_REDIALS).await;
+            shared.handler.report_snapshot(peer_id, SnapshotOutcome::Failed);
         }
     }
 }
@@ -72,13 +76,12 @@ async fn transfer(
 ) -> Result<(), PeerError> {
     let mut connection = shared.connect(url).await?;
     let headers = post_headers(shared, "application/octet-stream");
+    let sync = Duration::from_secs(snapshot.size / DISK_RATE_MIN);
     let (body, body_ended) = DatabaseBody::start(snapshot, shared.timing.snapshot_rate);
-    // Raft sends nothing else to the member meanwhile. A machine that loses power closes no connection.
+    // Raft sends nothing else to the member meanwhile.
     let silence = async {
-        let began = Instant::now();
         let _ = body_ended.await;
-        // The receiver syncs the database before it responds, and that time grows with the size.
-        tokio::time::sleep(shared.timing.snapshot_stall + began.elapsed() * SYNC_FACTOR).await;
+        tokio::time::sleep(shared.timing.snapshot_stall + sync).await;
     };
     let response = tokio::select! {
         response = connection.send(Method::POST, "/raft/snapshot", headers, body.boxed_unsync()) => response?,

@@ -76,6 +76,10 @@ impl Handler for Inbox {
     }
 
     fn receive_snapshot(&self, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
+        if self.shared.supervision.pauses_appends() {
+            // The leader would keep its log in memory until the answer.
+            return Err(io::Error::other("the disk of the database hangs"));
+        }
         *self.shared.snapshot_began.lock() = Some(Instant::now());
         receive(&self.snapshots, message)
     }
