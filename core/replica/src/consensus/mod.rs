@@ -387,7 +387,8 @@ impl<R> Consensus<R> {
             _ if message.msg_type == MessageType::Snap => {
                 let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
                 // An earlier snapshot may still arrive, so its position is kept.
-                self.catching_up.entry(message.to).or_insert(CatchingUp { index, silent: 0 }).silent = 0;
+                let new = CatchingUp { index, ..CatchingUp::default() };
+                self.catching_up.entry(message.to).or_insert(new).silent = 0;
                 self.outputs.snapshots.push(message);
             }
             _ => self.outputs.messages.push(message),

@@ -66,7 +66,7 @@ impl TruncationPolicy {
 }
 
 /// A member that is receiving a snapshot.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct CatchingUp {
     /// Index of the snapshot that raft has announced. The state that is sent may be newer. If the member
     /// answers a heartbeat before it has installed that state, raft continues from this index and needs the
@@ -74,6 +74,8 @@ pub(super) struct CatchingUp {
     pub(super) index: u64,
     /// Ticks since the last response.
     pub(super) silent: u32,
+    /// Number of entries that it lacked at the first truncation after it had the snapshot.
+    pub(super) first_lag: Option<u64>,
 }
 
 impl<R> Consensus<R> {
@@ -107,13 +109,15 @@ impl<R> Consensus<R> {
         let leads = self.leadership.role == Role::Leader;
         let peers = self.node.peers().filter(|peer| leads && peer.recent_active);
         let needed = peers.map(|peer| peer.match_index + 1).min();
-        let log = self.node.storage_mut();
-        let keep_from = |policy: TruncationPolicy| {
-            let sizes = log.entries_up_to(index).rev().map(|entry| entry.data.len() as u64);
-            policy.keep_from(index, sizes)
-        };
-        let soft = keep_from(self.truncation);
-        needed.map_or(soft, |needed| needed.min(soft).max(keep_from(self.truncation.for_laggards())))
+        let soft = self.kept_by(self.truncation, index);
+        needed
+            .map_or(soft, |needed| needed.min(soft).max(self.kept_by(self.truncation.for_laggards(), index)))
+    }
+
+    /// First entry that `policy` keeps before a snapshot record at `index`.
+    fn kept_by(&mut self, policy: TruncationPolicy, index: u64) -> u64 {
+        let entries = self.node.storage_mut().entries_up_to(index);
+        policy.keep_from(index, entries.rev().map(|entry| entry.data.len() as u64))
     }
 
     /// Truncates the log in memory after the log's files.
@@ -157,17 +161,21 @@ impl<R> Consensus<R> {
     }
 
     /// Lowest index that the log must retain for members that are receiving a snapshot. Truncating past it
-    /// would force another snapshot. Removed and caught-up members are ignored, and so are members that were
-    /// silent for an election timeout.
+    /// would force another snapshot. A member no longer counts if the usual limits cover it, if it was silent for an
+    /// election timeout, or if its lag has doubled since it has the snapshot.
     fn needed_from(&mut self) -> u64 {
-        let (node, election_ticks) = (&self.node, self.election_ticks);
-        let enough = self.snapshot_index.saturating_sub(self.truncation.catch_up_entries);
+        let (index, election_ticks) = (self.snapshot_index, self.election_ticks);
+        let usual = self.kept_by(self.truncation, index);
+        let node = &self.node;
         let repairing =
             self.repairing.filter(|_| node.is_leader()).and_then(|(member_id, _)| node.peer(member_id));
         let mut needed = repairing.map_or(u64::MAX, |peer| peer.match_index + 1);
         self.catching_up.retain(|member_id, laggard| {
             let Some(peer) = node.peer(*member_id) else { return false };
-            let needs = peer.match_index < enough && laggard.silent < election_ticks;
+            let lag = index.saturating_sub(peer.match_index);
+            let falls_behind =
+                peer.match_index >= laggard.index && lag / 2 > *laggard.first_lag.get_or_insert(lag);
+            let needs = peer.match_index + 1 < usual && laggard.silent < election_ticks && !falls_behind;
             if needs {
                 needed = needed.min(peer.match_index.max(laggard.index) + 1);
             }

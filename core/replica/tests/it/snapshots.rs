@@ -28,7 +28,11 @@ fn dirs() -> Vec<TempDir> {
 }
 
 fn three(dirs: &[TempDir]) -> Cluster {
-    let start = |(name, dir): (&&str, &TempDir)| Member::start(dir.path(), &founders(&NAMES, name), EAGER);
+    three_with(dirs, EAGER)
+}
+
+fn three_with(dirs: &[TempDir], policy: TruncationPolicy) -> Cluster {
+    let start = |(name, dir): (&&str, &TempDir)| Member::start(dir.path(), &founders(&NAMES, name), policy);
     let mut cluster = Cluster::new(NAMES.iter().zip(dirs).map(start).collect());
     cluster.tick(40);
     cluster
@@ -203,8 +207,17 @@ fn write_for(cluster: &mut Cluster, ticks: usize) {
 
 #[test]
 fn one_database_is_enough_however_long_it_and_its_answer_take() {
+    catches_up_with_one_database(EAGER);
+}
+
+#[test]
+fn one_database_is_enough_if_bytes_limit_the_log() {
+    catches_up_with_one_database(TruncationPolicy { catch_up_entries: 5000, log_bytes: 50, ..EAGER });
+}
+
+fn catches_up_with_one_database(policy: TruncationPolicy) {
     let dirs = dirs();
-    let mut cluster = three(&dirs);
+    let mut cluster = three_with(&dirs, policy);
     let lagging = follower(&mut cluster);
     let id = cluster.members[lagging].id;
     cluster.cut_off.push(id);
