@@ -161,8 +161,7 @@ pub struct Scenario {
     pub snapshot_count: u64,
     /// Number of entries that log truncation keeps before a snapshot record, for lagging followers.
     pub catch_up_entries: u64,
-    /// Maximum number of bytes per tick sent to a lagging follower; 0 means unlimited. Defaults to 0 in
-    /// replay files without this field.
+    /// No effect. Replay files may have this field.
     #[serde(default)]
     pub catch_up_bytes: u64,
     /// Size of a log segment in bytes.
@@ -302,7 +301,7 @@ impl Scenario {
             overlapping_reads: Random::of(seed, "reads", 0).chance(0.25),
             election_ticks: *random.pick(&[3, 10, 10]),
             sync_us: *random.pick(&[200, 2_000, 20_000]),
-            catch_up_bytes: *random.pick(&[0, 2 << 10, 16 << 10, 1 << 20]),
+            catch_up_bytes: 0,
         }
     }
 
@@ -479,7 +478,6 @@ impl Scenario {
             let drawn = Scenario::of_seed(mix(self.seed ^ mix(start)), self.steps);
             flagged.snapshot_count = drawn.snapshot_count;
             flagged.catch_up_entries = drawn.catch_up_entries;
-            flagged.catch_up_bytes = drawn.catch_up_bytes;
             flagged.segment_bytes = drawn.segment_bytes;
             flagged.compaction_rows = drawn.compaction_rows;
             flagged.checkpoint_ms = drawn.checkpoint_ms;

@@ -55,9 +55,6 @@ pub struct ConsensusConfig {
     pub read_retry_ticks: u32,
     /// Rules for truncating the log.
     pub truncation: TruncationPolicy,
-    /// Replication budget per tick, in bytes, for a lagging member that no quorum depends on. Four times the
-    /// bytes appended meanwhile are added. 0 = unlimited. See [`stanchion_raft::Config::catch_up_bytes`].
-    pub catch_up_bytes: u64,
     /// Seed of the random election timeouts. It must differ between members.
     pub seed: u64,
     /// Unique number of this start, such as the time. It separates read requests from those of an earlier
@@ -154,7 +151,6 @@ impl<R> Consensus<R> {
             applied: start.applied,
             async_storage_writes: true,
             pre_vote: config.pre_vote,
-            catch_up_bytes: config.catch_up_bytes,
             seed: config.seed,
             ..stanchion_raft::Config::new(member_id)
         };

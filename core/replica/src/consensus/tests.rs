@@ -32,7 +32,6 @@ fn member(voters: Vec<u64>, rejoins: bool) -> Consensus<u32> {
         read_retry_ticks: 5,
         request_timeout: REQUEST_TIMEOUT,
         truncation: TruncationPolicy::default(),
-        catch_up_bytes: 0,
         seed: 1,
         start_id: 1,
         rejoins,

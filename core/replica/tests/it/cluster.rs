@@ -18,9 +18,6 @@ use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachin
 use stanchion_replica::snapshot::of_image;
 use stanchion_wal::Options;
 
-/// Replication budget per tick for a lagging member, in bytes: about a dozen small entries.
-pub(crate) const CATCH_UP_BYTES: u64 = 8 << 10;
-
 pub(crate) struct Member {
     pub(crate) id: u64,
     /// Raft, with the numbers of waiting reads.
@@ -78,7 +75,6 @@ impl Member {
             read_retry_ticks: 5,
             request_timeout: Duration::MAX,
             truncation,
-            catch_up_bytes: CATCH_UP_BYTES,
             seed: id,
             start_id: 1,
         };

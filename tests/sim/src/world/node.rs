@@ -221,7 +221,6 @@ impl Node {
                 catch_up_entries: scenario.catch_up_entries,
                 ..TruncationPolicy::default()
             },
-            catch_up_bytes: scenario.catch_up_bytes,
             seed: with.seed,
             start_id: with.start,
             rejoins: scenario.auto_join,

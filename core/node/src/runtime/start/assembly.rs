@@ -143,8 +143,6 @@ fn consensus(booted: &Booted, config: &RuntimeConfig) -> Result<Consensus<Reader
         request_timeout: config.request_timeout,
         read_retry_ticks: u32::try_from(500 / config.tick.as_millis().max(1)).unwrap_or(1).max(1),
         truncation: config.truncation,
-        // The clients of a lagging member wait for it.
-        catch_up_bytes: 0,
         seed: identity.member_id ^ start_ms,
         start_id: start_ms,
         rejoins: config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()),
