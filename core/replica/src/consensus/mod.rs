@@ -34,7 +34,7 @@ pub use confirmation::Confirmation;
 use confirmation::Confirmations;
 use requests::{Proposals, Reads};
 pub use rollback::LogState;
-use rollback::Rollback;
+use rollback::{Loss, Rollback};
 use truncation::CatchingUp;
 pub use truncation::TruncationPolicy;
 use work::{Acknowledged, Stall};
@@ -246,11 +246,11 @@ impl<R> Consensus<R> {
             return Ok(None);
         }
         use stanchion_raft::Error;
-        let term = message.term;
+        let (leader, term) = (message.from, message.term);
         match self.node.step(message) {
             Ok(()) => Ok(None),
             Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {
-                self.rollback.note_loss(term, commit);
+                self.rollback.lost = Some(Loss { leader, term, index: commit });
                 self.node.forget_leader();
                 Ok(Some(error.into()))
             }
@@ -285,6 +285,12 @@ impl<R> Consensus<R> {
 
     /// Starts a transfer of leadership to `member_id`.
     pub fn transfer_leader(&mut self, member_id: u64) -> Result<(), ConsensusError> {
+        if let Some(Loss { leader, term, .. }) = self.lost_entries() {
+            // Raft has forgotten that leader. The sender of this message is the successor.
+            let request = Message::new(MessageType::TransferLeader, leader);
+            self.outputs.messages.push(Message { from: member_id, term, ..request });
+            return Ok(());
+        }
         self.has_successor = self.node.is_leader();
         Ok(self.node.transfer_leader(member_id)?)
     }

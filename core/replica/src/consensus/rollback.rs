@@ -16,16 +16,26 @@ pub enum LogState {
     /// The log has only the initial members. No leader has added an entry.
     Founding,
     /// The log lacks committed entries that this member has acknowledged.
-    Short,
+    Short {
+        /// The leader that has counted on them. It never sends them again, but its successor does.
+        leader: u64,
+    },
     /// This member is the only voter according to its log, and a leader that the log does not name sends entries.
     Forked,
+}
+
+/// The `leader` of `term` has committed `index` with the acknowledgement of this member, whose log ends before it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    pub(super) leader: u64,
+    pub(super) term: u64,
+    pub(super) index: u64,
 }
 
 /// The evidence so far.
 #[derive(Debug, Default)]
 pub(super) struct Rollback {
-    /// The term of the leader that has counted on lost entries, and the last committed one of them.
-    lost: Option<(u64, u64)>,
+    pub(super) lost: Option<Loss>,
     /// Remaining ticks for which the last message of an unknown leader counts.
     forked_ticks: u32,
 }
@@ -34,20 +44,14 @@ impl Rollback {
     pub(super) fn tick(&mut self) {
         self.forked_ticks = self.forked_ticks.saturating_sub(1);
     }
-
-    /// Notes that the leader of `term` has committed `index` with the acknowledgement of this member. The log ends before it.
-    pub(super) fn note_loss(&mut self, term: u64, index: u64) {
-        self.lost = Some((term, index));
-    }
 }
 
 impl<R> Consensus<R> {
     /// Whether raft must not see this message.
     pub(super) fn ignores(&mut self, message: &Message) -> bool {
         use MessageType::{App, Heartbeat, PreVote, PreVoteResp, Vote, VoteResp};
-        if let Some((term, index)) = self.lost_entries() {
-            // That leader never sends the entries again. Its successor does, so a cluster that needs this vote gets it, but
-            // only for a candidate that has the entries.
+        if let Some(Loss { term, index, .. }) = self.lost_entries() {
+            // A cluster that needs this vote gets it, but only for a candidate that has the entries.
             return message.term <= term
                 || matches!(message.msg_type, VoteResp | PreVoteResp)
                 || matches!(message.msg_type, Vote | PreVote)
@@ -64,17 +68,17 @@ impl<R> Consensus<R> {
     }
 
     pub(super) fn log_state(&self) -> LogState {
-        match () {
-            () if !self.rejoins => LogState::Sound,
-            () if self.lost_entries().is_some() => LogState::Short,
-            () if self.rollback.forked_ticks > 0 => LogState::Forked,
-            () if self.node.entry_term(self.node.status().last_index) == Some(1) => LogState::Founding,
-            () => LogState::Sound,
+        match self.lost_entries() {
+            _ if !self.rejoins => LogState::Sound,
+            Some(Loss { leader, .. }) => LogState::Short { leader },
+            None if self.rollback.forked_ticks > 0 => LogState::Forked,
+            None if self.node.entry_term(self.node.status().last_index) == Some(1) => LogState::Founding,
+            None => LogState::Sound,
         }
     }
 
     /// The loss, until another leader has sent the entries again.
-    fn lost_entries(&self) -> Option<(u64, u64)> {
-        self.rollback.lost.filter(|(_, index)| self.node.status().last_index < *index)
+    pub(super) fn lost_entries(&self) -> Option<Loss> {
+        self.rollback.lost.filter(|loss| self.node.status().last_index < loss.index)
     }
 }

@@ -430,7 +430,12 @@ fn a_member_with_a_short_log_ignores_that_leader_and_votes_only_for_the_lost_ent
     assert!(first_of(vec![1, 2, 3]).handle_message(Message { from: 2, to: 1, ..heartbeat.clone() }).is_err());
 
     let mut raft = member(vec![1, 2, 3], true);
-    assert_eq!(responses(&mut raft, heartbeat), (vec![], LogState::Short));
+    assert_eq!(responses(&mut raft, heartbeat), (vec![], LogState::Short { leader: 2 }));
+    raft.transfer_leader(3).unwrap();
+    assert_eq!(
+        outputs(&mut raft).messages,
+        [Message { from: 3, to: 2, ..message(MessageType::TransferLeader, 2) }]
+    );
     assert_eq!(responses(&mut raft, Message { index: 2, log_term: 2, ..message(App, 2) }).0, []);
     raft.handle_leader_ended(2, 2);
     let votes = |raft: &mut Consensus<u32>, index| {

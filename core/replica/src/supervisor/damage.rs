@@ -18,8 +18,8 @@ use crate::repair::{Part, check_space, peers_can_repair};
 
 /// Maximum pause after an incomplete pass of the scrubber.
 const SCRUB_RETRY: Duration = Duration::from_secs(60);
-/// Minimum time between two transfers of a damaged leader. A failed one delays writes for an election timeout.
-const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
+/// Minimum time between two transfers of the leadership. A failed one delays writes for an election timeout.
+pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 
 /// Damage that a running member has found.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use stanchion_condition::Disk;
 
 use super::duty::{Context, Next, Task};
-use super::peers::Absence;
+use super::short_log::{ShortLog, has_short_log};
 use super::{Action, Exit, Job, Local, Outcome};
 use crate::apply::CORRUPT;
 use crate::consensus::LogState;
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const STEP_PAUSE: Duration = Duration::from_millis(100);
 
 const SHORT_LOG: &str =
-    "its disk has gone back in time; unless it joins with a new id, 'move-leader' lets it catch up";
+    "its disk has gone back in time; it catches up under the next leader, for example after 'move-leader'";
 
 #[derive(Debug)]
 pub(super) struct Rounds {
@@ -32,8 +32,7 @@ pub(super) struct Rounds {
     has_begun: bool,
     /// The last descriptor with its waits, while it says that no leader has been there.
     founding: Option<(Descriptor, Vec<Wait>)>,
-    /// The first round with a [short log](LogState::Short).
-    short_since: Option<Duration>,
+    short_log: ShortLog,
 }
 
 /// The job that runs.
@@ -88,7 +87,7 @@ impl Rounds {
             running: Running::Barrier,
             has_begun: false,
             founding: None,
-            short_since: None,
+            short_log: ShortLog::default(),
         }
     }
 
@@ -118,7 +117,7 @@ impl Rounds {
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
         let step = self.reconciler.decide(cx.now, view, known(list), answers);
         self.show(cx, view, list);
-        if self.may_leave_short_log(cx) && known(list).is_some_and(|list| answers.has_member_with(list)) {
+        if self.short_log.recover(cx) && known(list).is_some_and(|list| answers.has_member_with(list)) {
             return cx.exit(Exit::Removed);
         }
         match step {
@@ -145,20 +144,6 @@ impl Rounds {
         }
     }
 
-    /// Whether the others can spare a member with a short log. One that stays catches up under the next leader.
-    fn may_leave_short_log(&mut self, cx: &Context<'_>) -> bool {
-        if has_short_log(cx) && self.short_since.is_none() {
-            tracing::warn!(
-                remedy = "keep it running until it has joined again or caught up; a restart lets it vote for a member that lacks them too",
-                "the log lacks entries that this member has acknowledged; its disk has gone back in time"
-            );
-        }
-        self.short_since = has_short_log(cx).then(|| self.short_since.unwrap_or(cx.now));
-        // A peer's log that hangs since the same moment needs an election timeout to show, and then a probe.
-        self.short_since.is_some_and(|since| cx.now >= since + 2 * cx.config.election_timeout)
-            && cx.state.peers.may_leave(cx.now, Absence::Ongoing).is_ok()
-    }
-
     fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {
         let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
         let short = has_short_log(cx).then(|| Wait::new(&self.name, SHORT_LOG));
@@ -168,11 +153,6 @@ impl Rounds {
             (view.leadership.log == LogState::Founding).then(|| (descriptor.clone(), waits.clone()));
         cx.act(self.end_founding(cx.local).unwrap_or_else(|| Action::Show(Box::new(descriptor), waits)));
     }
-}
-
-/// Whether the member takes a new id as soon as the others serve without it.
-pub(super) fn has_short_log(cx: &Context<'_>) -> bool {
-    cx.local.leadership.log == LogState::Short
 }
 
 /// The list of members, if `--auto-join` is on, or the reason why it is unknown.

@@ -13,6 +13,7 @@ mod membership;
 mod peers;
 mod quorum;
 mod returns;
+mod short_log;
 mod space;
 mod survey;
 #[cfg(test)]
@@ -237,16 +238,13 @@ impl Supervisor {
     #[must_use]
     pub fn successor(&self, local: &Local, leaving: u64, connected: &[u64]) -> Option<u64> {
         let own = self.state.identity.member_id;
-        let is_unfit = |condition: &Condition| {
-            condition.damage.is_some() || condition.has_full_disk() || condition.sickness.is_some()
-        };
         let members = std::iter::once(&own).chain(connected).filter_map(|id| local.cluster.member(*id));
         let voters = members.filter(|member| !member.is_learner && member.id != leaving);
         // Among equals, `min_by_key` takes the first.
         let successor = voters.min_by_key(|voter| {
             let says_so = match voter.id == own {
-                true => is_unfit(&self.condition(local)),
-                false => self.state.peers.report(voter).is_some_and(|report| report.says(is_unfit)),
+                true => is_unfit_to_lead(&self.condition(local)),
+                false => self.state.peers.report(voter).is_some_and(|report| report.says(is_unfit_to_lead)),
             };
             says_so || local.alarms.iter().any(|alarm| alarm.member_id == voter.id)
         });
@@ -343,4 +341,8 @@ impl Supervisor {
             self.timers.start(now, self.state.stage, &self.config);
         }
     }
+}
+
+fn is_unfit_to_lead(condition: &Condition) -> bool {
+    condition.damage.is_some() || condition.has_full_disk() || condition.sickness.is_some()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use stanchion_condition::Disk;
 
 use super::duty::{Context, Next, Task};
-use super::{Action, damage, membership};
+use super::{Action, damage, short_log};
 use crate::apply::NO_SPACE;
 
 /// Pause between two probes of a peer that answers at once.
@@ -24,7 +24,7 @@ impl Task for Survey {
             || cx.local.disk != Disk::Usable
             || ends_alarms
             || cx.state.health.needs_peers
-            || membership::has_short_log(cx);
+            || short_log::has_short_log(cx);
         let peers = &mut cx.state.peers;
         if !is_needed {
             peers.forget();

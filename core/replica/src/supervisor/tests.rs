@@ -233,18 +233,20 @@ fn a_founder_shows_its_first_leader_before_its_next_round() {
 }
 
 #[test]
-fn a_member_with_a_short_log_leaves_only_if_the_others_can_add_it() {
-    let decision = |(later, has_flag): (Peer, bool)| {
+fn a_voter_with_a_short_log_asks_for_another_leader_and_only_a_learner_leaves() {
+    let decision = |(third, is_learner, has_flag): (Peer, bool, bool)| {
         let mut driver = Driver::opened(3, Memory::default());
         let config = Config { membership: Some(Default::default()), ..driver.supervisor.config.clone() };
         driver.supervisor = Supervisor::new(Duration::ZERO, OWN, config, Memory::default());
-        driver.local.leadership = Leadership { log: LogState::Short, ..Leadership::default() };
+        driver.local.leadership = Leadership { log: LogState::Short { leader: 2 }, ..Leadership::default() };
+        let member = |it: &Member| Member { is_learner: is_learner && it.id == 1, ..it.clone() };
+        driver.local.cluster = Cluster::new(cluster(3, 0).members().map(member), []);
         driver.local.list = Some(List::new((1..=3).map(|id| (format!("m{id}"), url(id)))));
         let mut peer = Answer::Plain;
         while driver.now < 5 * SECOND {
             driver.wait(SECOND / 10);
             if !driver.probes.is_empty() {
-                driver.answer(&[Peer::Leads, if driver.now < SECOND { Peer::Follows } else { later }]);
+                driver.answer(&[Peer::Leads, third]);
             }
             for action in driver.take() {
                 let (duty, outcome) = match action {
@@ -268,12 +270,11 @@ fn a_member_with_a_short_log_leaves_only_if_the_others_can_add_it() {
         }
         None
     };
-    let expected = [Some(Action::Exit(Exit::Removed)), None, None, None];
-    assert_eq!(
-        [(Peer::Follows, true), (Peer::Hangs, true), (Peer::Silent, true), (Peer::Follows, false)]
-            .map(decision),
-        expected
-    );
+    assert_eq!(decision((Peer::Follows, false, true)), Some(Action::TransferLeader(3)));
+    assert_eq!(decision((Peer::Etcd, false, false)), Some(Action::TransferLeader(3)));
+    assert_eq!(decision((Peer::Silent, false, true)), None);
+    assert_eq!(decision((Peer::Follows, true, true)), Some(Action::Exit(Exit::Removed)));
+    assert_eq!(decision((Peer::Follows, true, false)), None);
 }
 
 #[test]

@@ -231,7 +231,7 @@ fn copy(member: &Member, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_goes_back_in_time_gets_a_new_id() {
+async fn a_disk_that_goes_back_in_time_needs_a_new_id_only_after_a_fork() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, earlier) = (machines(3, 1, dir.path(), "http"), dir.path().join("earlier"));
     members[0].start();
@@ -262,7 +262,7 @@ async fn a_disk_that_goes_back_in_time_gets_a_new_id() {
     members[n].kill();
     put_back(&members[n], &earlier);
     members[n].start();
-    whole(&members).await;
+    assert_eq!(whole(&members).await, second);
     assert_eq!(get(&members[n], "k").await.as_deref(), Some("w"));
     all_have_the_same_history(&members).await;
 }

@@ -30,8 +30,8 @@ impl World {
         let has_returned = self.machine_of(slot).is_some_and(|n| self.machines.all[n].life.has_returned);
         match log {
             LogState::Sound | LogState::Founding => Ok(()),
-            LogState::Short if has_returned || self.slots[slot].damaged => Ok(()),
-            LogState::Short | LogState::Forked => {
+            LogState::Short { .. } if has_returned || self.slots[slot].damaged => Ok(()),
+            LogState::Short { .. } | LogState::Forked => {
                 Err(format!("the log of member {:x} is {log:?}", self.slots[slot].id))
             }
         }
