@@ -28,7 +28,11 @@ pub(crate) fn has_condition(metrics: &Metrics, name: &str) -> bool {
 pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
     let members = cluster.map_or(&[][..], |cluster| &cluster.members);
     let waiting = metrics_at(client, silent(client, cluster)).await;
-    waits(members.iter().filter_map(Seen::metrics).chain(waiting.values()))
+    let answering = || members.iter().filter_map(Seen::metrics);
+    let (own, mut all) = (waits(answering()), waits(answering().chain(waiting.values())));
+    // The command that keeps this cluster precedes that of a second one.
+    all.sort_by_key(|wait| !own.contains(wait));
+    all
 }
 
 /// Says what the processes at the client's endpoints wait for. Returns `None` if none waits for its cluster.
