@@ -45,6 +45,17 @@ impl Handover {
         self.last.is_some_and(|last| now < last.pause_end)
     }
 
+    /// Shortens the pause after a further election. That has restarted the leases anyway, and may have brought a worse leader.
+    /// A member with a priority causes such elections itself.
+    fn notice_election(&mut self, cx: &Context<'_>) {
+        let has_priority = cx.config.membership.as_ref().is_some_and(|it| it.priority > 0);
+        if let Some(last) =
+            self.last.as_mut().filter(|it| cx.local.leadership.term > it.term + 1 && !has_priority)
+        {
+            last.pause_end = last.time + PAUSE;
+        }
+    }
+
     /// Starts a transfer if one is due. Returns whether the member leads with links that need a comparison.
     pub(super) fn check(
         &mut self,
@@ -54,6 +65,7 @@ impl Handover {
         is_confirmed: bool,
     ) -> bool {
         let (now, cluster, election) = (cx.now, &cx.local.cluster, cx.config.election_timeout);
+        self.notice_election(cx);
         let has_bad_disk = cx.state.health.sick.is_some_and(|(sickness, _)| sickness != Sickness::CutOff);
         let is_far = is_far(cx, own);
         if has_bad_disk || is_far && now < cx.state.health.unfit_until {

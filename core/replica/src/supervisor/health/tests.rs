@@ -307,6 +307,20 @@ fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
 }
 
 #[test]
+fn an_election_that_cuts_off_a_voter_does_not_wait_for_a_lease() {
+    let mut model = Model { longest_lease: ms(3_600_000), ..Model::new(3) };
+    model.set_links(&[[1, 2]], NEVER);
+    model.run(10_000);
+    assert_eq!(model.leader, 3);
+    model.leader = 1;
+    model.transfers.push(model.now);
+    model.run(45_000);
+    assert_eq!(model.leader, 1);
+    model.run(10_000);
+    assert_eq!(model.leader, 3);
+}
+
+#[test]
 fn a_member_whose_log_hangs_is_not_ready_even_if_all_do() {
     let mut model = Model::new(3);
     model.machines.values_mut().for_each(|it| it.log.takes = NEVER);
