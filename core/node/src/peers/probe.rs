@@ -11,6 +11,7 @@ use stanchion_peer::{AskError, Asker, MemberInfo};
 use stanchion_replica::boot::Identity;
 use stanchion_replica::membership::{Cluster, Member};
 use stanchion_replica::supervisor::{DonorSearch, Latencies, PeerReport, PeerStatus, Plan};
+use tokio::sync::Notify;
 
 /// Asks the process at `url` for its report. Returns `None` if it does not answer.
 pub(crate) async fn probe(asker: &Asker, url: &str) -> Option<PeerReport> {
@@ -60,7 +61,8 @@ pub(crate) async fn search_round(
 }
 
 /// Returns when the members at `urls` [need the vote](DonorSearch::is_missed) of `own`. A probe would wait for their quorum.
-/// A member counts as silent if a sync of its log has lasted for the time `hung`.
+/// A member counts as silent if a sync of its log has lasted for the time `hung`. They also need the vote if none of them has
+/// passed a read barrier for that time.
 pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>, hung: Duration) {
     let ask = async |url: String| {
         let (members, latencies) = tokio::join!(asker.members(&url), latencies(asker, &url));
@@ -68,7 +70,26 @@ pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<S
         let answer = members.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id && !hangs);
         (url, answer.map(|(_, members)| Cluster::new(members.into_iter().map(member), [])))
     };
-    while !DonorSearch::is_missed(own.member_id, &join_all(urls.clone().into_iter().map(ask)).await) {
+    let silence = async {
+        while !DonorSearch::is_missed(own.member_id, &join_all(urls.clone().into_iter().map(ask)).await) {
+            tokio::time::sleep(DonorSearch::PAUSE).await;
+        }
+    };
+    let passed = Notify::new();
+    let barriers = urls.iter().map(|url| repeat_barrier(asker, url, &passed)).collect::<Vec<_>>();
+    tokio::select! {
+        () = silence => {}
+        _ = join_all(barriers) => {}
+        () = async { while tokio::time::timeout(hung, passed.notified()).await.is_ok() {} } => {}
+    }
+}
+
+/// Reports each read barrier that the member at `url` passes. It never ends.
+async fn repeat_barrier(asker: &Asker, url: &str, passed: &Notify) {
+    loop {
+        if asker.downgrade_enabled(url).await.is_ok() {
+            passed.notify_one();
+        }
         tokio::time::sleep(DonorSearch::PAUSE).await;
     }
 }

@@ -12,7 +12,7 @@ use super::donor::{WaitLog, choose_donor};
 use super::duty::{Context, Next, Task};
 use super::peers::{Absence, PeerReport};
 use super::returns::Returns;
-use super::{Exit, Job, Outcome, Plan, laggards};
+use super::{Exit, Job, Latencies, Outcome, Plan, laggards};
 use crate::is_mutant;
 use crate::repair::{Part, check_space, peers_can_repair};
 
@@ -116,6 +116,13 @@ pub(super) fn wants_repair(cx: &Context<'_>) -> bool {
 /// stalled one lets no lease expire.
 pub(super) fn wants_successor(cx: &Context<'_>) -> bool {
     cx.leads() && cx.state.findings.has_damaged_database()
+}
+
+/// Whether the voter `id` reports working links to fewer voters than this member has.
+fn reaches_fewer(cx: &Context<'_>, id: u64) -> bool {
+    let reach = |it: &Latencies| it.reach(&cx.local.cluster, cx.config.election_timeout);
+    let its = cx.local.cluster.member(id).and_then(|voter| cx.state.peers.report(voter)?.latencies());
+    its.is_some_and(|its| reach(its) < reach(&cx.local.latencies))
 }
 
 /// Runs the passes of the scrubber, which reports its findings like any other reader.
@@ -256,7 +263,9 @@ impl Repair {
         if !wants_successor(cx) || self.transferred.is_some_and(|(last, _)| cx.now < last + TRANSFER_PAUSE) {
             return;
         }
-        if let Some(successor) = self.successor(cx) {
+        // A member with damaged rows still leads well. A successor without a link to a voter would cut that one off.
+        let is_stalled = cx.state.findings.worst() == Some(Damage::Stalled);
+        if let Some(successor) = self.successor(cx).filter(|id| is_stalled || !reaches_fewer(cx, *id)) {
             self.transferred = Some((cx.now, successor));
             cx.transfer_leader(successor, "the database of the leader is damaged");
         }

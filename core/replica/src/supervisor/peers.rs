@@ -40,6 +40,10 @@ pub struct PeerStatus {
 }
 
 impl PeerReport {
+    pub(super) fn latencies(&self) -> Option<&Latencies> {
+        self.status.as_ref()?.latencies.as_ref()
+    }
+
     /// Whether the peer says that its condition has this property. etcd says nothing.
     pub(super) fn says(&self, property: impl Fn(&Condition) -> bool) -> bool {
         self.status.as_ref().is_some_and(|status| property(&status.condition))
@@ -212,9 +216,18 @@ impl Peers {
 
     /// Whether the log of a peer hangs. It may still pass read barriers.
     fn has_hung_log(&self, report: &PeerReport) -> bool {
-        let latencies = report.status.as_ref().and_then(|status| status.latencies.as_ref());
-        latencies.is_some_and(|it| it.log.pending >= self.election_timeout)
+        report.latencies().is_some_and(|it| it.log.pending >= self.election_timeout)
             || report.says(|it| it.sickness == Some(Sickness::HungLog))
+    }
+
+    /// Whether one of these voters has links to enough others of them for a majority. A link counts unless an end reports its loss.
+    fn can_elect(&self, cluster: &Cluster, voters: &BTreeMap<u64, &PeerReport>) -> bool {
+        let reaches = |from: &u64, to: &u64| {
+            let is_near = |it: &Latencies| it.links.get(to).is_some_and(|trip| *trip < self.election_timeout);
+            from == to || voters[from].latencies().is_none_or(is_near)
+        };
+        let linked = |a| voters.keys().filter(|b| reaches(a, b) && reaches(b, a)).count();
+        voters.keys().any(|voter| cluster.is_majority(linked(voter)))
     }
 
     /// Whether this member may leave service now: a majority of the voters serves without it. A peer that stops does not count.
@@ -241,11 +254,16 @@ impl Peers {
         let able = self.answering_voters(now).filter(|(voter, _, time, it)| {
             (it.is_current || it.says(only_votes)) && stays(voter.id, *time, it)
         });
-        let able: Vec<u64> = able.map(|(voter, ..)| voter.id).collect();
+        let able: BTreeMap<u64, &PeerReport> = able.map(|(voter, .., report)| (voter.id, report)).collect();
         if cluster.is_majority(able.len()) {
-            return Ok(());
+            // Their barriers may have passed only through this member.
+            return match absence == Absence::Ongoing || self.can_elect(cluster, &able) {
+                true => Ok(()),
+                false => Err("the other voters do not reach each other".to_owned()),
+            };
         }
-        let missing = self.others(cluster).filter(|member| !member.is_learner && !able.contains(&member.id));
+        let missing =
+            self.others(cluster).filter(|member| !member.is_learner && !able.contains_key(&member.id));
         let names: Vec<String> = missing.map(called).collect();
         Err(match names.is_empty() {
             true => "the other voters are no majority".to_owned(),

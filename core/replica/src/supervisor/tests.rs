@@ -43,6 +43,7 @@ enum Peer {
     Stalled,
     FullDisk,
     Hangs,
+    Unlinked,
     Stops,
     Lags,
     Foreign,
@@ -71,8 +72,12 @@ impl Peer {
                 leads: self == Peer::Leads,
                 size: 50_000_000,
                 condition,
-                latencies: (self == Peer::Hangs).then(|| Latencies {
-                    log: DiskLatency { pending: SECOND, ..DiskLatency::default() },
+                latencies: matches!(self, Peer::Hangs | Peer::Unlinked).then(|| Latencies {
+                    links: [(2, SECOND * u32::from(self == Peer::Unlinked))].into(),
+                    log: DiskLatency {
+                        pending: SECOND * u32::from(self == Peer::Hangs),
+                        ..DiskLatency::default()
+                    },
                     ..Latencies::default()
                 }),
             }),
@@ -281,6 +286,18 @@ fn a_voter_with_a_short_log_asks_for_another_leader_and_only_a_learner_leaves() 
 fn a_sound_member_has_no_timer_and_sends_no_probes() {
     let driver = Driver::serving(3);
     assert_eq!((driver.supervisor.deadline(), driver.probes.len()), (None, 0));
+}
+
+#[test]
+fn a_damaged_member_stays_while_the_others_could_not_commit() {
+    for third in [Peer::Unlinked, Peer::Hangs] {
+        let mut driver = Driver::serving(3);
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&[Peer::Leads, third]);
+        assert_eq!(driver.take(), []);
+        driver.answer(&[Peer::Leads, Peer::Follows]);
+        driver.assert_leaves_for_its_database();
+    }
 }
 
 #[test]

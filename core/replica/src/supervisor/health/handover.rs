@@ -118,7 +118,7 @@ fn is_far(cx: &Context<'_>, own: &Best) -> bool {
 
 fn peer_has_handed_over(cx: &Context<'_>) -> bool {
     let reports = cx.local.cluster.voters().filter_map(|voter| cx.state.peers.report(voter));
-    reports.filter_map(|it| it.status.as_ref()?.latencies.as_ref()).any(|it| it.has_handed_over)
+    reports.filter_map(|it| it.latencies()).any(|it| it.has_handed_over)
 }
 
 /// The best of the witnesses that would be a better leader.

@@ -39,7 +39,7 @@ impl Latencies {
     }
 
     /// Number of other voters that answer within `limit`.
-    pub(super) fn reach(&self, cluster: &Cluster, limit: Duration) -> usize {
+    pub(crate) fn reach(&self, cluster: &Cluster, limit: Duration) -> usize {
         self.to_voters(cluster).partition_point(|trip| *trip < limit)
     }
 

@@ -139,7 +139,7 @@ impl Health {
                 id,
                 leads: status.is_some_and(|status| status.leads),
                 is_damaged: report.says(|condition| condition.damage.is_some()),
-                latencies: status.and_then(|status| status.latencies.clone()),
+                latencies: report.latencies().cloned(),
                 own: self.history.best(asked, cx.config.election_timeout)?,
                 is_alone: !self.history.best(asked, Duration::ZERO)?.had_leader,
             })

@@ -347,6 +347,16 @@ fn a_sick_leader_stays_if_each_successor_would_cut_off_a_voter() {
 }
 
 #[test]
+fn a_damaged_leader_stays_if_its_followers_have_no_link() {
+    let mut model = Model::new(3);
+    model.set_links(&[[2, 3]], NEVER);
+    model.run(5_000);
+    model.machine(1).supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    model.run(30_000);
+    assert_eq!((model.leader, model.condition(1).phase), (1, Phase::Serving));
+}
+
+#[test]
 fn a_damaged_member_gets_no_clients_and_stays_while_another_one_is_slow() {
     let mut model = Model::new(3);
     model.machine(1).log.takes = ms(300);
