@@ -209,8 +209,7 @@ impl Start {
                 });
             }
             if part == Part::Log {
-                self.allow(journal, &what, now)?;
-                self.salvage_log(what, now).map_err(|error| match error {
+                self.salvage_log(journal, what, now).map_err(|error| match error {
                     RepairError::NeedsNewId { what } if self.is_forced => {
                         RepairError::LogLost { what, db: self.layout.db.clone() }
                     }
@@ -311,7 +310,7 @@ impl Start {
     }
 
     /// Drops the entries of the log that the database has.
-    fn salvage_log(&self, what: String, now: Now) -> Result<(), RepairError> {
+    fn salvage_log(&self, journal: &Journal, what: String, now: Now) -> Result<(), RepairError> {
         let Self { disk, layout, .. } = self;
         let exists =
             disk.exists(&layout.db).map_err(|source| BootError::Io { path: layout.db.clone(), source })?;
@@ -319,6 +318,11 @@ impl Start {
             let (store, _) = Store::open_with(disk.clone(), &layout.db, &self.options)?;
             Ok::<_, stanchion_mvcc::Error>((of_image(&store.read())?, store.is_verified()))
         });
+        // A cluster of one or two voters would end with this member.
+        let is_needed = matches!(&opened, Some(Ok((it, _))) if it.metadata.conf_state.voters.len() < 3);
+        if !is_needed || self.repairs_per_day == 0 {
+            self.allow(journal, &what, now)?;
+        }
         let (snapshot, is_own) = match opened {
             Some(Ok(opened)) => opened,
             Some(Err(error)) if !is_damage(&error) => return Err(BootError::from(error).into()),

@@ -16,6 +16,8 @@ pub struct Config {
     pub request_timeout: Duration,
     /// Time between two passes of the scrubber.
     pub scrub_interval: Option<Duration>,
+    /// Whether a start repairs damage.
+    pub repairs: bool,
     /// Interval at which the leader compares the hashes of whole stores.
     pub store_check: Option<Duration>,
     /// Interval at which the leader compares the hashes that were taken at compactions.
@@ -51,6 +53,7 @@ impl Config {
             election_timeout: Duration::from_secs(1),
             request_timeout: Duration::from_secs(7),
             scrub_interval: None,
+            repairs: true,
             store_check: None,
             compaction_check: None,
             version_check: None,

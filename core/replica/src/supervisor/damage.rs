@@ -167,8 +167,9 @@ impl Task for Repair {
         }
         if cx.is_only_voter() {
             return match cx.state.findings.database.clone() {
-                // The restart is short, and a crash before it could cost the only log.
-                _ if log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
+                // The restart is short, and a crash before it could cost the only log. A damaged database may not open again.
+                None if cx.config.repairs && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
+                _ if cx.state.is_covered && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
                 Some(Finding { damage: Damage::Stalled, what, .. }) => cx.exit(Exit::Failed(what)),
                 _ => Next::Idle,
             };

@@ -597,6 +597,22 @@ fn without_a_spare_voter_only_a_single_member_restarts_for_its_log() {
 }
 
 #[test]
+fn the_only_voter_restarts_for_its_log_only_if_it_will_start_again() {
+    for (repairs, has_sound_rows) in [(true, true), (true, false), (false, true)] {
+        let mut driver = Driver::serving(1);
+        driver.supervisor.config.repairs = repairs;
+        if !has_sound_rows {
+            driver.find(Damage::Rows);
+        }
+        driver.find(Damage::Log);
+        assert_eq!(
+            driver.take().pop(),
+            (repairs && has_sound_rows).then_some(Action::Exit(Exit::Repair(Part::Log)))
+        );
+    }
+}
+
+#[test]
 fn the_only_voter_stops_when_it_cannot_apply_entries() {
     let mut driver = Driver::serving(1);
     driver.find(Damage::Rows);

@@ -661,3 +661,20 @@ async fn a_member_that_has_left_for_its_repair_serves_again_if_the_majority_need
     members[1].start();
     has_balance(&members[0]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_member_repairs_its_log_beyond_the_daily_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("scrub-interval", "100ms"), ("max-repairs-per-day", "1")];
+    let member = &with_balance(founders(1, dir.path(), &flags)).await[0];
+    for repairs in 1..=2 {
+        put(member, "account", BALANCE).await;
+        put(member, "other", "sound").await;
+        let mut files =
+            std::fs::read_dir(file(member, "member/wal")).unwrap().map(|entry| entry.unwrap().path());
+        flip(&files.find(|path| path.extension().is_some_and(|it| it == "wal")).unwrap(), BALANCE).await;
+        let is_done = || member.lines(&["repaired damage", "dropped log entries"]) == repairs;
+        eventually("the repair", async || is_done().then_some(())).await;
+        has_balance(member).await;
+    }
+}

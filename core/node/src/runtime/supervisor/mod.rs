@@ -46,6 +46,7 @@ pub(crate) fn create(
         election_timeout: config.peers.election,
         request_timeout: config.request_timeout,
         scrub_interval: config.scrub_interval,
+        repairs: config.repairs_per_day > 0,
         store_check: config.corruption.period,
         compaction_check: config.corruption.compaction_period,
         version_check: Some(Config::VERSION_CHECK),
