@@ -2,34 +2,37 @@
 
 use std::sync::Arc;
 
-use anyhow::Result;
 use stanchion_backup::lineage::LineageFile;
 use stanchion_backup::objects::Objects;
-use stanchion_backup::service::open_archive;
 use stanchion_console::{Backup, Console, Settings};
 use stanchion_disk::RealDisk;
 use stanchion_replica::boot::Layout;
 
 use crate::config::{self, Config};
+use crate::features::Archive;
 use crate::member::MemberHandle;
 use crate::metrics::Metrics;
 
-pub(crate) fn start(config: &Config, member: MemberHandle, metrics: Arc<Metrics>) -> Result<Arc<Console>> {
+pub(crate) fn start(
+    config: &Config,
+    archive: Option<&Archive>,
+    member: MemberHandle,
+    metrics: Arc<Metrics>,
+) -> Arc<Console> {
     let tls = &config.client_tls;
     let settings = Settings {
         allows_changes: config.console_writes,
         needs_certificate: tls.client_cert_auth || !tls.trusted_ca_file.as_os_str().is_empty(),
-        backup: config.backup.as_ref().map(|settings| backup(config, settings)).transpose()?,
+        backup: archive.map(|archive| backup(config, archive)),
     };
-    Ok(Console::start(member, metrics, settings))
+    Console::start(member, metrics, settings)
 }
 
-fn backup(config: &Config, settings: &config::Backup) -> Result<Backup> {
+fn backup(config: &Config, Archive { settings, target, keys }: &Archive) -> Backup {
     let config::Backup { to, key_file, credentials_file, .. } = settings;
     let lineage = LineageFile::new(Arc::new(RealDisk), &Layout::new(&config.data_dir, Some(&config.wal_dir)));
-    let (target, keys) = open_archive("--backup-to", to, key_file.as_deref(), credentials_file.as_deref())?;
     let (url, tls) = (config.advertise_client_urls.first().map(ToString::to_string), &config.client_tls);
-    Ok(Backup::new(to.clone(), Objects::new(target, keys), lineage)
+    Backup::new(to.clone(), Objects::new(target.clone(), keys.clone()), lineage)
         .with_connection(url, [&tls.trusted_ca_file, &tls.cert_file, &tls.key_file].map(AsRef::as_ref))
-        .with_files(key_file.as_deref(), credentials_file.as_deref()))
+        .with_files(key_file.as_deref(), credentials_file.as_deref())
 }

@@ -10,9 +10,9 @@ use crate::front::{Front, HttpService};
 use crate::member::MemberHandle;
 use crate::metrics::Metrics;
 #[cfg(feature = "backup")]
-pub(crate) use with_backup::Backup;
+pub(crate) use with_backup::{Archive, Backup};
 #[cfg(not(feature = "backup"))]
-pub(crate) use without_backup::Backup;
+pub(crate) use without_backup::{Archive, Backup};
 
 /// Starts to export the spans of the calls of `front`, if that is configured.
 pub(crate) fn start_tracing(config: &Config, front: &Front) -> Option<Exporter> {
@@ -24,16 +24,17 @@ pub(crate) fn start_tracing(config: &Config, front: &Front) -> Option<Exporter> 
 }
 
 /// Starts the enabled HTTP services of other crates.
-#[cfg_attr(not(any(feature = "console", feature = "v2")), expect(unused, reason = "there are none"))]
+#[cfg_attr(not(feature = "console"), expect(unused, reason = "only the console needs all arguments"))]
 pub(crate) fn http_services(
     config: &Config,
+    archive: Option<&Archive>,
     member: &MemberHandle,
     metrics: &Arc<Metrics>,
-) -> Result<Vec<Arc<dyn HttpService>>> {
+) -> Vec<Arc<dyn HttpService>> {
     let mut services: Vec<Arc<dyn HttpService>> = Vec::new();
     #[cfg(feature = "console")]
     if config.enable_console {
-        services.push(crate::console::start(config, member.clone(), metrics.clone())?);
+        services.push(crate::console::start(config, archive, member.clone(), metrics.clone()));
     }
     #[cfg(feature = "v2")]
     if config.enable_v2 {
@@ -44,7 +45,7 @@ pub(crate) fn http_services(
         };
         services.push(Arc::new(stanchion_v2::V2::start(member.clone(), metrics.clone(), settings)));
     }
-    Ok(services)
+    services
 }
 
 /// Refuses a directory of etcd 3.5 or older with keys of the v2 API. The first snapshot of this member would drop them, also
@@ -74,28 +75,45 @@ pub(crate) fn refuse_v2_keys(config: &Config) -> Result<()> {
 #[cfg(feature = "backup")]
 mod with_backup {
     use anyhow::Context as _;
+    use stanchion_backup::format::Keys;
     use stanchion_backup::service::{self, open_archive};
+    use stanchion_backup::target::Target;
     use stanchion_replica::boot::Layout;
 
     use super::{Arc, Config, MemberHandle, Metrics, Result};
     use crate::runtime::AppliedObserver;
 
+    /// The target of `--backup-to`, with its keys.
+    pub(crate) struct Archive {
+        pub(crate) settings: crate::config::Backup,
+        pub(crate) target: Arc<dyn Target>,
+        pub(crate) keys: Keys,
+    }
+
+    impl Archive {
+        /// Checks the settings, and reads their files.
+        pub(crate) fn open(config: &Config) -> Result<Option<Archive>> {
+            let Some(settings) = config.backup.clone() else { return Ok(None) };
+            let (key_file, credentials_file) =
+                (settings.key_file.as_deref(), settings.credentials_file.as_deref());
+            let (target, keys) = open_archive("--backup-to", &settings.to, key_file, credentials_file)?;
+            Ok(Some(Archive { settings, target, keys }))
+        }
+    }
+
     /// The continuous backup of a member. It does nothing without `--backup-to`.
-    #[derive(Default)]
     pub(crate) struct Backup {
         waiting: Option<service::Backup>,
         running: Option<service::Running>,
     }
 
     impl Backup {
-        /// Checks the settings.
-        pub(crate) fn open(config: &Config) -> Result<Backup> {
-            let Some(settings) = &config.backup else { return Ok(Backup::default()) };
-            let (key_file, credentials_file) =
-                (settings.key_file.as_deref(), settings.credentials_file.as_deref());
-            let (target, keys) = open_archive("--backup-to", &settings.to, key_file, credentials_file)?;
-            let backup = service::Backup::new(target, &settings.to, keys, settings.retention);
-            Ok(Backup { waiting: Some(backup.with_files(key_file, credentials_file)), running: None })
+        pub(crate) fn new(archive: Option<&Archive>) -> Backup {
+            let waiting = archive.map(|Archive { settings, target, keys }| {
+                service::Backup::new(target.clone(), &settings.to, keys.clone(), settings.retention)
+                    .with_files(settings.key_file.as_deref(), settings.credentials_file.as_deref())
+            });
+            Backup { waiting, running: None }
         }
 
         /// The observer for the member's runtime.
@@ -134,11 +152,19 @@ mod without_backup {
     use super::{Arc, Config, MemberHandle, Metrics, Result};
     use crate::runtime::AppliedObserver;
 
+    pub(crate) enum Archive {}
+
+    impl Archive {
+        pub(crate) fn open(_: &Config) -> Result<Option<Archive>> {
+            Ok(None)
+        }
+    }
+
     pub(crate) struct Backup;
 
     impl Backup {
-        pub(crate) fn open(_: &Config) -> Result<Backup> {
-            Ok(Backup)
+        pub(crate) fn new(_: Option<&Archive>) -> Backup {
+            Backup
         }
 
         pub(crate) fn observer(&self) -> Option<Arc<dyn AppliedObserver>> {

@@ -3,6 +3,7 @@
 //! `starting` has the steps until the threads run, and `running` the later ones. The work of the threads is in `runtime`, and
 //! the handling of requests in `front`.
 
+mod inputs;
 mod running;
 mod starting;
 
@@ -11,6 +12,7 @@ use std::borrow::Cow;
 use anyhow::{Context as _, Result};
 use stanchion_startup::auto_join;
 
+use self::inputs::Inputs;
 use self::running::Running;
 use self::starting::Parts;
 use crate::config::Config;
@@ -22,6 +24,10 @@ pub use crate::process::run;
 /// Runs a member on this thread until it has ended, and reports that to `host`. Returns when its threads, ports and locks are
 /// released, so the next call can start it again.
 pub(crate) fn run_member(config: &Config, host: &Host) {
+    let inputs = match Inputs::read(config) {
+        Ok(inputs) => inputs,
+        Err(error) => return host.report_end(Err(error.into())),
+    };
     let mut config = Cow::Borrowed(config);
     loop {
         let (tokio, mut event_loops) = match start_threads() {
@@ -29,7 +35,7 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
             Err(error) => return host.report_end(Err(error.into())),
         };
         let event_loop_threads = event_loops.take_threads();
-        let ending = tokio.block_on(serve_member(&config, host, event_loops));
+        let ending = tokio.block_on(serve_member(&config, &inputs, host, event_loops));
         let restart = ending.as_ref().ok().copied().filter(|ending| *ending != Ending::Stopped);
         if restart.is_none() {
             host.report_end(ending.map(drop));
@@ -40,7 +46,8 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
         match restart {
             None | Some(Ending::Stopped) => return,
             Some(Ending::Repair) => tracing::warn!("the member starts again for its repair"),
-            Some(Ending::Mounted) => {}
+            // The volume may have another cluster.
+            Some(Ending::Mounted) => inputs.has_set_password.set(false),
             Some(Ending::Rejoin) => {
                 if let Err(error) = auto_join::retire(&config) {
                     return host.report_end(Err(error.into()));
@@ -78,8 +85,13 @@ fn start_threads() -> Result<(tokio::runtime::Runtime, EventLoops)> {
 }
 
 /// Runs one life of a member, from its start to its stop.
-async fn serve_member(config: &Config, host: &Host, event_loops: EventLoops) -> Result<Ending, Error> {
-    let mut parts = Parts::prepare(config, host)?;
+async fn serve_member(
+    config: &Config,
+    inputs: &Inputs,
+    host: &Host,
+    event_loops: EventLoops,
+) -> Result<Ending, Error> {
+    let mut parts = Parts::prepare(config, inputs, host)?;
     let runtime = match parts.start().await {
         Ok(runtime) => runtime,
         Err(ending) => return ending,

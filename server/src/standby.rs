@@ -128,7 +128,8 @@ async fn follow(
     starting.spawn(extend_start());
     let listeners = listeners::bind(config)?;
     let metrics = Arc::new(Metrics::new(config.extensive_metrics).context("metrics")?);
-    let tls = Tls::load(config, &metrics)?;
+    let tls = Tls::load(config)?;
+    let _certificates = tls.follow(&metrics);
     let (audit, _flush) = start_audit_log(config, &metrics)?.unzip();
     settings.replica.audit = audit;
     let standby = Standby::start(disk, settings, metrics.clone())

@@ -58,10 +58,8 @@ impl<'a> AutoJoin<'a> {
         } else if let Some(path) = config.initial_cluster_file.clone() {
             let read =
                 move || std::future::ready(config::read_member_list(&path).and_then(|it| List::parse(&it)));
-            if config.initial_cluster.is_empty() {
-                // A member with a log starts without a valid file.
-                drop(sender.send_replace(read().into_inner()));
-            }
+            // A member with a log starts without a valid file. After a repair, the list in `config` may be outdated.
+            drop(sender.send_replace(read().into_inner()));
             following.spawn(async move { follow(&sender, FILE_PAUSE, read).await });
         }
         Ok(Some(AutoJoin { config, list, _following: following }))

@@ -19,7 +19,7 @@ const CLIENT_PROTOCOLS: &[&str] = &["h2", "http/1.1"];
 /// ALPN protocols for peers, which use only HTTP/1.1.
 const PEER_PROTOCOLS: &[&str] = &["http/1.1"];
 
-/// TLS configurations of a member. Changed files are reloaded until this value is dropped.
+/// TLS configurations of a member. [`follow`](Self::follow) reloads changed files.
 #[derive(Debug)]
 pub struct Tls {
     /// Configuration of the client listeners; `None` if no URL requires TLS.
@@ -28,22 +28,20 @@ pub struct Tls {
     peers: Option<Acceptor>,
     /// Connector for other members.
     pub dialler: Dialler,
-    _keeper: Option<Keeper>,
+    /// The acceptor of `clients`.
+    client_acceptor: Option<Acceptor>,
 }
 
 impl Tls {
     /// Loads certificates, keys and revocation lists, and generates the certificates for `--auto-tls` and
-    /// `--peer-auto-tls`. Must be called within a tokio runtime.
+    /// `--peer-auto-tls`.
     ///
     /// # Errors
     /// A file cannot be used or written.
-    pub fn load(config: &Config, metrics: &Metrics) -> Result<Tls> {
-        let mut parts: Vec<Box<dyn Refresh>> = Vec::new();
-
+    pub fn load(config: &Config) -> Result<Tls> {
         let settings = Side::peers(config).settings().context("TLS for peers")?;
         let peers = if config.listen_peer_urls.iter().any(Endpoint::is_tls) {
             let acceptor = Acceptor::new(settings.clone(), PEER_PROTOCOLS).context("TLS for peers")?;
-            parts.push(Box::new(acceptor.clone()));
             Some(if config.peer_skip_client_san_verification {
                 acceptor
             } else {
@@ -57,26 +55,36 @@ impl Tls {
             || settings.trusted_ca_file != PathBuf::new()
             || config.initial_cluster.contains("https://");
         let connector = dials_tls.then(|| Connector::new(settings)).transpose().context("TLS for peers")?;
-        parts.extend(connector.iter().map(|connector| Box::new(connector.clone()) as Box<dyn Refresh>));
 
         let all = [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
         let settings = Side::clients(config).settings().context("TLS for clients")?;
-        let clients = if all.into_iter().flatten().any(Endpoint::is_tls) {
-            let acceptor = Acceptor::new(settings, CLIENT_PROTOCOLS).context("TLS for clients")?;
-            parts.push(Box::new(acceptor.clone()));
-            Some(Handshakes::start(acceptor).context("no thread for TLS handshakes")?)
-        } else {
-            None
-        };
+        let serves_tls = all.into_iter().flatten().any(Endpoint::is_tls);
+        let client_acceptor = serves_tls
+            .then(|| Acceptor::new(settings, CLIENT_PROTOCOLS))
+            .transpose()
+            .context("TLS for clients")?;
+        let clients = client_acceptor
+            .clone()
+            .map(Handshakes::start)
+            .transpose()
+            .context("no thread for TLS handshakes")?;
+        let dialler = Dialler { tls: connector, local_address: config.local_address() };
+        Ok(Tls { clients, peers, dialler, client_acceptor })
+    }
+
+    /// Reloads changed files until the result is dropped. Must be called within a tokio runtime.
+    #[must_use]
+    pub fn follow(&self, metrics: &Metrics) -> Option<Keeper> {
+        let acceptors = self.peers.iter().chain(&self.client_acceptor);
+        let mut parts: Vec<Box<dyn Refresh>> = acceptors.map(|it| Box::new(it.clone()) as _).collect();
+        parts.extend(self.dialler.tls.clone().map(|it| Box::new(it) as _));
         let expiry = metrics.server.certificate_expiry.clone();
         let observe = move |certificate: &Certificate| {
             let seconds = certificate.not_after.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let file = certificate.file.display().to_string();
             expiry.with_label_values(&[&file]).set(i64::try_from(seconds).unwrap_or(i64::MAX));
         };
-        let keeper = (!parts.is_empty()).then(|| Keeper::spawn(parts, observe));
-        let dialler = Dialler { tls: connector, local_address: config.local_address() };
-        Ok(Tls { clients, peers, dialler, _keeper: keeper })
+        (!parts.is_empty()).then(|| Keeper::spawn(parts, observe))
     }
 
     /// Returns a client for requests to other members, with the timeout `limit`.

@@ -48,19 +48,20 @@ pub(super) struct Running {
 impl Running {
     /// Serves peers and metrics, and starts the optional parts.
     pub(super) fn new(parts: &mut Parts<'_>, runtime: Runtime, event_loops: EventLoops) -> Result<Running> {
-        let Parts { config, host, metrics, tls, backup, listeners, peer_listeners, max_connections, .. } =
-            parts;
+        let Parts {
+            config, host, metrics, inputs, backup, listeners, peer_listeners, max_connections, ..
+        } = parts;
         let member = runtime.member();
         announce::member(config, &member);
         announce::name_member(metrics, config, member.standing().member_id);
         for listener in take(peer_listeners) {
-            tokio::spawn(tls.for_peers(runtime.peer_server()).serve(listener, std::future::pending()));
+            tokio::spawn(inputs.tls.for_peers(runtime.peer_server()).serve(listener, std::future::pending()));
         }
         // A member that votes without its database has nothing to archive.
         if !only_votes(&member) {
             backup.start(config, &member, metrics)?;
         }
-        let mut services = http_services(config, &member, metrics)?;
+        let mut services = http_services(config, inputs.archive.as_ref(), &member, metrics);
         services.extend(host.services.iter().cloned());
         let (limits, log) = (limits(config, *max_connections), host.process_log.clone());
         let front = Front::new(member.clone(), limits, metrics.clone(), event_loops, log, services);
@@ -68,7 +69,7 @@ impl Running {
         let (for_clients, mut for_metrics) = (Servers::new(front.clone()), Servers::new(front.clone()));
         for bound in listeners.extract_if(.., |bound| bound.offer == Offer::Metrics) {
             tracing::info!(address = bound.address, "serving metrics");
-            let security = tls.for_clients(&bound)?;
+            let security = inputs.tls.for_clients(&bound)?;
             for_metrics.add(bound.listener, security, bound.offer);
         }
         Ok(Running { _for_metrics: for_metrics, for_clients, exporter, front, member, runtime })
@@ -88,8 +89,11 @@ impl Running {
             self.runtime.await_compatible_peers().await?;
             let client_urls = config.advertise_client_urls.iter().map(ToString::to_string).collect();
             self.runtime.become_ready(Attributes { name: config.name.clone(), client_urls }).await;
-            if let Some(password) = &parts.root_password {
+            if let Some(password) = &parts.inputs.root_password
+                && !parts.inputs.has_set_password.get()
+            {
                 password.enable_access_control(member).await;
+                parts.inputs.has_set_password.set(true);
             }
             anyhow::Ok(())
         };
@@ -102,7 +106,7 @@ impl Running {
                 true => Awaited::Repair(Arc::downgrade(member)),
                 false => Awaited::Start(Arc::downgrade(member)),
             };
-            turn_clients_away(&parts.listeners, &parts.tls, &parts.metrics, awaited).await
+            turn_clients_away(&parts.listeners, &parts.inputs.tls, &parts.metrics, awaited).await
         };
         tokio::select! {
             ready = ready => ready?,
@@ -125,7 +129,7 @@ impl Running {
             self.runtime.keep_adapting_time_slices();
         }
         let mut following_limits = JoinSet::new();
-        if let Some(file) = parts.limits_file.take() {
+        if let Some(file) = parts.inputs.limits_file.clone() {
             following_limits.spawn(self.front.clone().limit_with(file).await);
         }
         if config.avoid_sick_members {
@@ -135,7 +139,7 @@ impl Running {
         let greeting = announce::greeting(config, &parts.listeners);
         for bound in take(&mut parts.listeners) {
             announce::serving(config, &bound);
-            let security = parts.tls.for_clients(&bound)?;
+            let security = parts.inputs.tls.for_clients(&bound)?;
             self.for_clients.add(bound.listener, security, bound.offer);
         }
         self.for_clients.add(Listener::Local(host.clients.clone()), Security::Plain, Offer::Grpc);

@@ -15,18 +15,17 @@ use stanchion_startup::auto_join::{self, AutoJoin};
 use stanchion_startup::listeners::{self, Bound};
 use stanchion_startup::log::start_audit_log;
 use stanchion_startup::refusal::refused_start;
-use stanchion_startup::root_user::RootPassword;
-use stanchion_startup::settings::{limits_file, runtime_config, token_provider};
-use stanchion_startup::tls::Tls;
+use stanchion_startup::settings::runtime_config;
 use stanchion_startup::volumes::Volumes;
 use stanchion_startup::{bootstrap, repair};
-use stanchion_tokens::TokenProvider;
+use stanchion_tls::Keeper;
 
 use super::Ending;
+use super::inputs::Inputs;
 use crate::config::Config;
 use crate::embedded::{Error, Host};
 use crate::features::Backup;
-use crate::front::{LimitsFile, max_connections};
+use crate::front::max_connections;
 use crate::metrics::Metrics;
 use crate::runtime::{Runtime, RuntimeConfig, StartError};
 
@@ -43,16 +42,15 @@ pub(super) struct Parts<'a> {
     pub(super) config: &'a Config,
     pub(super) host: &'a Host,
     pub(super) max_connections: usize,
-    token_provider: Arc<TokenProvider>,
-    pub(super) root_password: Option<RootPassword>,
-    pub(super) limits_file: Option<LimitsFile>,
+    pub(super) inputs: &'a Inputs,
     /// Listeners for clients and for metrics that the member does not serve yet.
     pub(super) listeners: Vec<Bound>,
     /// The same for peers.
     pub(super) peer_listeners: Vec<PeerListener>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) backup: Backup,
-    pub(super) tls: Tls,
+    /// Dropping it ends the reload of certificates.
+    _certificates: Option<Keeper>,
     pub(super) asker: Asker,
     pub(super) auto_join: Option<AutoJoin<'a>>,
     pub(super) volumes: Volumes,
@@ -61,21 +59,16 @@ pub(super) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Reads the files that the configuration names, and binds the ports, so that their errors are reported at once.
-    pub(super) fn prepare(config: &'a Config, host: &'a Host) -> Result<Parts<'a>> {
+    /// Binds the ports and opens the audit log, so that their errors are reported at once.
+    pub(super) fn prepare(config: &'a Config, inputs: &'a Inputs, host: &'a Host) -> Result<Parts<'a>> {
         let max_connections = max_connections()?;
-        let token_provider = token_provider(config)?;
-        let root_password = config.root_password_file.as_ref();
-        let root_password =
-            root_password.map(|file| RootPassword::read(file, config.bcrypt_cost)).transpose()?;
-        let limits_file = limits_file(config)?;
         let listeners = listeners::bind(config)?;
         let peer_listeners = listeners::bind_for_peers(config)?;
         let metrics = Arc::new(Metrics::new(config.extensive_metrics).context("metrics")?);
         let audit = start_audit_log(config, &metrics)?;
-        let backup = Backup::open(config)?;
-        let tls = Tls::load(config, &metrics)?;
-        let asker = tls.asker(config.request_timeout());
+        let backup = Backup::new(inputs.archive.as_ref());
+        let _certificates = inputs.tls.follow(&metrics);
+        let asker = inputs.tls.asker(config.request_timeout());
 
         let auto_join = AutoJoin::start(config)?;
         metrics.server.auto_join.set(auto_join.is_some().into());
@@ -83,14 +76,12 @@ impl<'a> Parts<'a> {
             config,
             host,
             max_connections,
-            token_provider,
-            root_password,
-            limits_file,
+            inputs,
             listeners,
             peer_listeners,
             metrics,
             backup,
-            tls,
+            _certificates,
             asker,
             auto_join,
             volumes: Volumes::new(config),
@@ -122,7 +113,7 @@ impl<'a> Parts<'a> {
     async fn find_cluster(&self) -> Result<(Bootstrap, Vec<(u64, Vec<String>)>)> {
         if let Some(auto_join) = &self.auto_join {
             let archived = || self.backup.traces();
-            return auto_join.begin(&self.peer_listeners, &self.tls, &self.metrics, archived).await;
+            return auto_join.begin(&self.peer_listeners, &self.inputs.tls, &self.metrics, archived).await;
         }
         tokio::select! {
             begun = bootstrap::begin(self.config, &self.asker) => begun,
@@ -141,7 +132,13 @@ impl<'a> Parts<'a> {
             audit: self.audit.as_ref().map(|(log, _)| log.clone()),
             observer: observers.reduce(|first, second| Arc::new(Both(first, second))),
             reconciler: auto_join::reconciler(self.config, self.auto_join.as_ref()),
-            ..runtime_config(self.config, &self.tls, bootstrap, initial_peers, self.token_provider.clone())?
+            ..runtime_config(
+                self.config,
+                &self.inputs.tls,
+                bootstrap,
+                initial_peers,
+                self.inputs.token_provider.clone(),
+            )?
         })
     }
 
@@ -171,7 +168,7 @@ impl<'a> Parts<'a> {
 
     /// If `is_on`, answers probes on the listeners that the member does not serve yet.
     pub(super) async fn serve_probes(&self, is_on: bool) -> Result<Infallible> {
-        auto_join::serve_probes(is_on, &self.listeners, &self.tls, &self.metrics).await
+        auto_join::serve_probes(is_on, &self.listeners, &self.inputs.tls, &self.metrics).await
     }
 
     /// Closes each connection of a peer, so that it does not wait for an answer.

@@ -27,11 +27,11 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of the file in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A limits file with valid content.
-#[derive(Debug)]
+/// A limits file with valid content. Its clones share the last such content.
+#[derive(Clone, Debug)]
 pub struct LimitsFile {
     path: PathBuf,
-    text: String,
+    text: Arc<Mutex<String>>,
 }
 
 impl LimitsFile {
@@ -42,7 +42,7 @@ impl LimitsFile {
     pub fn read(path: &Path) -> Result<LimitsFile, String> {
         let checked = read(path).and_then(|text| Rules::parse(&text).map(|_| text));
         let text = checked.map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(LimitsFile { path: path.to_owned(), text })
+        Ok(LimitsFile { path: path.to_owned(), text: Arc::new(Mutex::new(text)) })
     }
 }
 
@@ -73,7 +73,8 @@ impl InForce {
 impl Front {
     /// Puts the limits of `file` in force, which reads its prefixes. The returned future follows the changes of the file.
     pub async fn limit_with(self: Arc<Self>, file: LimitsFile) -> impl Future<Output = ()> {
-        let LimitsFile { path, text } = file;
+        let LimitsFile { path, text: valid } = file;
+        let text = valid.lock().clone();
         let mut loaded = None;
         self.reload(&path, Ok(text), &mut loaded).await;
         async move {
@@ -82,6 +83,9 @@ impl Front {
                 let reading = path.clone();
                 let Ok(text) = tokio::task::spawn_blocking(move || read(&reading)).await else { return };
                 self.reload(&path, text, &mut loaded).await;
+                if let Some(text) = &loaded {
+                    valid.lock().clone_from(text);
+                }
             }
         }
     }

@@ -678,3 +678,28 @@ async fn a_single_member_repairs_its_log_beyond_the_daily_limit() {
         has_balance(member).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_needs_no_file_of_the_start_and_leaves_access_control_off() {
+    let dir = tempfile::tempdir().unwrap();
+    let inputs = dir.path().join("inputs");
+    let pair = stanchion_tls::Authority::new(&inputs).unwrap().issue("m", &["127.0.0.1".to_owned()]).unwrap();
+    let [cert, key, password] =
+        [pair.cert_file, pair.key_file, inputs.join("password")].map(|it| it.display().to_string());
+    std::fs::write(&password, "secret").unwrap();
+    let flags = [
+        ("scrub-interval", "100ms"),
+        ("bcrypt-cost", "4"),
+        ("peer-cert-file", &cert),
+        ("peer-key-file", &key),
+        ("root-password-file", &password),
+    ];
+    let members = founders(1, dir.path(), &flags);
+    members[0].until_said("ready to serve client requests").await;
+    assert!(ctl(&members[0], "--user=root:secret auth disable").0);
+    let member = &mut with_balance(members).await[0];
+    std::fs::remove_dir_all(inputs).unwrap();
+    flip(&first_segment(member), BALANCE).await;
+    member.until_said("dropped log entries that the database has").await;
+    has_balance(member).await;
+}
