@@ -114,3 +114,22 @@ fn the_differences_of_two_databases_are_listed() {
     assert_eq!((done.code, items), (Some(1), vec!["key \"150\"", "lease \"7\"", "role \"app\""]), "{done:?}");
     assert!(done.out.contains("  other: missing") && !done.out.contains("value-150"), "{}", done.out);
 }
+
+#[test]
+fn records_that_would_prevent_the_start_are_dropped_and_named() {
+    use schema::{Table, WriteRecords as _};
+    let place = with_keys();
+    let mut editor = RecordEditor::open(Arc::new(RealDisk), &place.path("db"), None).unwrap();
+    for name in [&b"app"[..], b"\xe1pp"] {
+        schema::put_role(&mut editor, &schema::RoleRecord { name: name.into(), permissions: Vec::new() });
+    }
+    for table in [Table::Lease, Table::AuthUsers, Table::AuthRoles] {
+        editor.put_record(table, b"unusable", vec![0xff].into());
+    }
+    editor.commit().unwrap();
+    let done = place.run("snapshot restore db --skip-hash-check --accept-damage --data-dir data");
+    assert_eq!((done.code, done.err.matches("a record is lost").count()), (Some(0), 4), "{done:?}");
+    let restored = RecordEditor::open(Arc::new(RealDisk), &place.path("data/member/snap/db"), None).unwrap();
+    assert_eq!((schema::leases(&restored).unwrap().len(), schema::roles(&restored).unwrap().len()), (1, 1));
+    assert_eq!(schema::users(&restored).unwrap(), []);
+}

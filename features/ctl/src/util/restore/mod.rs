@@ -140,6 +140,7 @@ struct Plan {
     wal_dir: Option<PathBuf>,
     cluster: NewCluster,
     skip_revisions: Option<i64>,
+    accepts_damage: bool,
 }
 
 pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
@@ -176,10 +177,13 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
             Salvage::read(&*context.disk, Path::new(file), &open_for_reading(context, Path::new(file))?);
         if let Some(salvage) = read.map_err(|cause| error(format_args!("{}: {cause}", plan.source)))? {
             plan.source = Source::Damaged { file: file.into(), salvage: Box::new(salvage) };
-        } else if let Some(cause) = damage_of_rows(context, Path::new(file)) {
+        }
+        plan.accepts_damage = true;
+        if let Some(cause) = damage_of_rows(context, Path::new(file)) {
+            let remedy = "leases and permissions may be wrong too: check `auth status`, `user get` and `role get` before clients connect";
             log::warn(
                 "values may be wrong, and the file does not tell which",
-                &[("cause", cause.to_string().into())],
+                &[("cause", cause.to_string().into()), ("remedy", remedy.into())],
             );
         }
     } else if restore.skip_hash_check
@@ -244,6 +248,7 @@ fn plan(member: &NewMember, source: Source, bump_revision: u64) -> Result<Plan, 
         data_dir,
         cluster,
         skip_revisions: (skip_revisions > 0).then_some(skip_revisions),
+        accepts_damage: false,
     })
 }
 
@@ -379,6 +384,10 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
             (Check::none(), NewCluster { token, ..plan.cluster.clone() }, skip_revisions)
         }
     };
+    if plan.accepts_damage {
+        salvage::drop_unreadable_records(disk, &layout.db)
+            .map_err(|cause| error(format_args!("{}: {cause}", plan.source)))?;
+    }
     let made = restore_member(disk.clone(), &layout, &cluster, skip_revisions, wal_options);
     // A wrong checksum is also the cause of any error above.
     check.finish()?;

@@ -8,9 +8,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use stanchion_bolt::{Db, Options, RawContent, RawFile, ReadTx};
 use stanchion_disk::Disk;
-use stanchion_mvcc::schema::Table;
+use stanchion_mvcc::schema::{self, ReadRecords, Table, WriteRecords as _};
 use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey};
 
 use crate::util::log;
@@ -181,7 +182,7 @@ impl Salvage {
             .values()
             .map(|(row, _)| row.revision)
             .chain(self.gaps.iter().map(|(gap, _)| gap.start));
-        let compacted = stanchion_mvcc::schema::scheduled_compaction(&editor)?;
+        let compacted = schema::scheduled_compaction(&editor)?;
         let revision = known.map(|revision| revision.main).chain(compacted).max().unwrap_or(1) + 1;
         editor.skip_to_revision(revision)?;
         editor.commit()?;
@@ -191,6 +192,48 @@ impl Salvage {
             &[("keys", live.len().into()), ("revision", revision.into())],
         );
         Ok(())
+    }
+}
+
+/// Removes and logs the leases, users, roles and alarms with which no member would start.
+pub(super) fn drop_unreadable_records(disk: &Arc<dyn Disk>, path: &Path) -> stanchion_mvcc::Result<()> {
+    let mut editor = RecordEditor::open(disk.clone(), path, None)?;
+    for table in [Table::Lease, Table::AuthUsers, Table::AuthRoles, Table::Alarm] {
+        for (key, value) in editor.records(table)? {
+            if !is_readable(table, &OneRecord(key.clone(), value)) {
+                let name = key.escape_ascii().to_string();
+                log::warn("a record is lost", &[("bucket", table.name().into()), ("key", name.into())]);
+                editor.delete_record(table, &key);
+            }
+        }
+    }
+    editor.commit()
+}
+
+/// A bucket with only this key and value.
+struct OneRecord(Bytes, Bytes);
+
+impl ReadRecords for OneRecord {
+    fn record(&self, _: Table, key: &[u8]) -> stanchion_mvcc::Result<Option<Bytes>> {
+        Ok((self.0 == key).then(|| self.1.clone()))
+    }
+
+    fn records(&self, _: Table) -> stanchion_mvcc::Result<Vec<(Bytes, Bytes)>> {
+        Ok(vec![(self.0.clone(), self.1.clone())])
+    }
+}
+
+/// Whether a record can be decoded, and has the name or the id of its key.
+fn is_readable(table: Table, record: &OneRecord) -> bool {
+    let is_text = |name: &Bytes| str::from_utf8(name).is_ok();
+    let is_key = |name: &Bytes| *name == record.0 && is_text(name);
+    match table {
+        Table::Lease => schema::leases(record).is_ok_and(|it| record.0[..] == it[0].id.to_be_bytes()),
+        Table::AuthUsers => {
+            schema::users(record).is_ok_and(|it| is_key(&it[0].name) && it[0].roles.iter().all(is_text))
+        }
+        Table::AuthRoles => schema::roles(record).is_ok_and(|it| is_key(&it[0].name)),
+        _ => schema::alarms(record).is_ok(),
     }
 }
 
