@@ -37,6 +37,12 @@ func newTrial(j *harness.Judge) *trial {
 // try plays a day. It fails if a finding is certain or repeats.
 func (t *trial) try(d day.Day) {
 	result, dir := t.play(d, true)
+	if slices.ContainsFunc(result.New, func(f verdict.Finding) bool { return f.Rule == playable }) && !slices.ContainsFunc(result.New, isCertain) {
+		// Repetitions look only for the findings of the first play, so the day would pass unjudged.
+		t.judge.Say("seed %d is played again:%s", d.Seed, list("", result.New))
+		discard(dir)
+		result, dir = t.play(d, true)
+	}
 	// A run without sick members looks for rare reactions, which would not repeat.
 	confirmed := slices.DeleteFunc(slices.Clone(result.New), func(f verdict.Finding) bool { return *sick || f.Rule != verdict.OnlySickReact })
 	if len(confirmed) == 0 {
@@ -46,6 +52,9 @@ func (t *trial) try(d day.Day) {
 		remarks := list("did not repeat: ", result.New)
 		if result.Busy > 0 {
 			remarks += fmt.Sprintf("\n         for %s of %s, the machine was too busy to judge times and reports", result.Busy, day.Length)
+		}
+		for _, omitted := range result.Omitted {
+			remarks += "\n         not judged: " + omitted
 		}
 		t.judge.Check(nil, "seed %d: %s%s", d.Seed, d, remarks)
 		discard(dir)
@@ -88,7 +97,7 @@ func (t *trial) play(d day.Day, withEtcd bool) (verdict.Result, string) {
 func (t *trial) replay(d day.Day, wanted []verdict.Finding) []verdict.Finding {
 	needsEtcd := func(f verdict.Finding) bool { return f.Rule.Verdict == verdict.NeverWorse || f.Rule == playable }
 	result, dir := t.play(d, slices.ContainsFunc(wanted, needsEtcd))
-	if !slices.ContainsFunc(result.New, func(f verdict.Finding) bool { return f.Rule.IsCertain }) {
+	if !slices.ContainsFunc(result.New, isCertain) {
 		discard(dir)
 	}
 	return result.New
@@ -107,6 +116,8 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		return failed
 	})
 }
+
+func isCertain(f verdict.Finding) bool { return f.Rule.IsCertain }
 
 // command returns the command that repeats a day.
 func command(d day.Day) string {

@@ -96,6 +96,11 @@ func (d Day) Majority() int { return d.Size/2 + 1 }
 // Has returns whether the day has an option.
 func (d Day) Has(option Option) bool { return slices.Contains(d.Options, option) }
 
+// Runs returns whether the day has a client of this kind.
+func (d Day) Runs(kind ClientKind) bool {
+	return slices.ContainsFunc(d.Clients, func(c Client) bool { return c.Kind == kind })
+}
+
 // Hit returns the members at which an event of one of these kinds happens.
 func (d Day) Hit(kinds ...EventKind) string {
 	return d.hitBy(func(kind EventKind) bool { return slices.Contains(kinds, kind) })
@@ -116,15 +121,9 @@ func (d Day) hitBy(selected func(EventKind) bool) (names string) {
 // Each returns the names in a set of members.
 func Each(names string) []string { return strings.Split(names, "") }
 
-// MayLoseWrites returns whether Raft's assumptions are broken: a voter returns without entries that it has acknowledged, while
-// another member is out of reach. The remaining ones can then elect a leader that lacks these entries.
-func (d Day) MayLoseWrites() bool {
-	forgets := d.Hit(Rollback)
-	if !d.Has(AutoJoin) || d.Etcd != "" {
-		forgets = d.Hit(Rollback, Wipe, LateMount)
-	}
-	others := d.hitBy(func(kind EventKind) bool { return traits[kind].silences })
-	return forgets != "" && strings.Trim(others, forgets) != ""
+// Forgets returns whether a member votes again after this event, without entries that it has acknowledged.
+func (d Day) Forgets(kind EventKind) bool {
+	return kind == Rollback || (kind == Wipe || kind == LateMount) && (!d.Has(AutoJoin) || d.Etcd != "")
 }
 
 // Check returns an error if the day cannot be played, or if no server could keep its promises on it.

@@ -94,23 +94,6 @@ func TestBadItemsAreRefusedWithTheirCause(t *testing.T) {
 	}
 }
 
-func TestWritesMayBeLostOnlyIfAVoterForgetsWhileAnotherIsAway(t *testing.T) {
-	for text, mayLose := range map[string]bool{
-		"kill@a:4s-9s isolate@b:4s-9s":               false,
-		"rollback@a:5s":                              false,
-		"rollback@a:5s kill@a:4s-9s":                 false,
-		"rollback@a:5s clock-ahead@b:4s-9s":          false,
-		"rollback@a:5s kill@b:4s-9s":                 true,
-		"rollback@b:5s cut@bc:4s-9s":                 true,
-		"wipe@a:5s kill@b:4s-9s":                     true,
-		"auto-join wipe@a:5s kill@b:4s-9s":           false,
-		"auto-join rollback@a:5s isolate@c:4s-9s":    true,
-		"auto-join late-mount@a:5s-9s pause@c:4s-9s": false,
-	} {
-		require.Equal(t, mayLose, parse(t, text).MayLoseWrites(), text)
-	}
-}
-
 // shrink shrinks a day in all widths. It fails if all items of any one of the causes are left.
 func shrink(t *testing.T, text string, causes ...string) (results []string) {
 	for width := 1; width <= 4; width++ {

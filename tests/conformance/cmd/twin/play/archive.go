@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,6 +14,7 @@ import (
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
@@ -26,18 +26,24 @@ import (
 // state has all keys at one revision, each with its last write.
 type state struct {
 	revision int64
-	keys     map[string]write
+	keys     map[string]stored
+}
+
+// stored is all that a member tells about a key.
+type stored struct {
+	write
+	created, version, lease int64
 }
 
 func (s state) add(kv *mvccpb.KeyValue) {
-	s.keys[string(kv.Key)] = write{kv.ModRevision, string(kv.Key), crc32.ChecksumIEEE(kv.Value)}
+	s.keys[string(kv.Key)] = stored{writeOf(kv), kv.CreateRevision, kv.Version, kv.Lease}
 }
 
 // differs returns an error with a key that another state lacks or has in another form.
 func (s state) differs(other state) error {
 	for key, expected := range s.keys {
 		if other.keys[key] != expected {
-			return fmt.Errorf("it lacks the value of %s", expected)
+			return fmt.Errorf("it lacks the value, version or lease of %s", expected)
 		}
 	}
 	if len(other.keys) != len(s.keys) {
@@ -47,7 +53,7 @@ func (s state) differs(other state) error {
 }
 
 func readState(ctx context.Context, c *clientv3.Client, revision int64, options ...clientv3.OpOption) (state, error) {
-	s := state{revision, map[string]write{}}
+	s := state{revision, map[string]stored{}}
 	// Pages keep the member's memory small.
 	for from := "/"; ; {
 		got, err := c.Get(ctx, from, append(options, clientv3.WithFromKey(), clientv3.WithRev(revision), clientv3.WithLimit(500))...)
@@ -60,6 +66,21 @@ func readState(ctx context.Context, c *clientv3.Client, revision int64, options 
 		}
 		if !got.More {
 			return s, nil
+		}
+	}
+}
+
+// awaitState reads all keys at a member. It repeats that after an error, because the read itself can start a repair.
+func awaitState(m *machine, revision int64) (state, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	defer cancel()
+	for {
+		s, err := readState(ctx, m.admin, revision)
+		if err == nil {
+			return s, nil
+		}
+		if errors.Is(err, rpctypes.ErrCompacted) || !pause(ctx, time.Second) {
+			return s, fmt.Errorf("%s does not return all keys: %w", m.Name, err)
 		}
 	}
 }
@@ -77,9 +98,7 @@ func (p *play) newState() (s state, err error) {
 	if err != nil || !p.day.Has(day.Backup) || p.release != harness.Ours {
 		return s, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	return readState(ctx, admin, s.revision)
+	return awaitState(p.machines[0], s.revision)
 }
 
 // mark returns the state before the day. It waits until the archive and the standby have it.
@@ -101,7 +120,6 @@ const betweenHistories = "it is between two histories"
 
 // auditArchive restores the states before and after the day, and one at a time in between.
 func (p *play) auditArchive(morning state) {
-	// A single member with damage refuses to read all keys.
 	if evening, err := p.newState(); err == nil {
 		err = p.awaitRestorable(evening)
 		// A leader whose log lacks the last archived entries begins a new history, and its base can be later than the mark.
@@ -114,15 +132,15 @@ func (p *play) auditArchive(morning state) {
 		if p.standby != nil {
 			p.breach(record.StandbyFollows, day.StandbyName, p.awaitStandby(evening))
 		}
-	} else if len(p.machines) > 1 {
+	} else {
 		p.breach(record.Whole, "a", err)
 	}
 	if p.day.Hit(day.Restore) != "" {
 		return
 	}
 	p.breach(record.ExactRestores, "", p.checkRestore(morning, "before the day"))
-	if p.day.Hit(day.ClockAhead, day.ClockBehind) == "" && !p.day.MayLoseWrites() {
-		p.breach(record.ExactRestores, "", p.checkRestoreAtNoon())
+	if p.day.Hit(day.ClockAhead, day.ClockBehind) == "" {
+		p.breach(record.TimedRestores, "", p.checkRestoreAtNoon())
 	}
 }
 
@@ -174,18 +192,19 @@ func (p *play) checkRestoreAtNoon() error {
 	case found.revision >= later:
 		return fmt.Errorf("the state at a time has revision %d, although %d was written later", found.revision, later)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if expected, err := readState(ctx, p.machines[0].admin, found.revision); err == nil {
-		return expected.checkRestored("at a time", found, nil)
+	var writes []write
+	for _, key := range found.keys {
+		writes = append(writes, key.write)
 	}
-	// The cluster has compacted that revision, or refuses a damaged row. Nobody deletes the registers.
-	for written, revision := range p.registers.Acknowledged() {
-		if revision <= found.revision && found.keys[written.Key].revision < revision {
-			return fmt.Errorf("the state at a time lacks %s at revision %d", written.Key, revision)
-		}
+	if breaches := p.ledger.checkRange(keyRange{"/", noEnd}, found.revision, writes); len(breaches) > 0 {
+		return fmt.Errorf("the state at a time: %s", breaches[0].Detail)
 	}
-	return nil
+	expected, err := awaitState(p.machines[0], found.revision)
+	if err != nil {
+		p.breach(record.Whole, "a", unlessCompacted(err))
+		return nil
+	}
+	return expected.checkRestored("at a time", found, nil)
 }
 
 // mayChangeLeader returns whether an event can interrupt the member that writes the archive.
@@ -202,7 +221,7 @@ func (p *play) restoreAt(at string) (state, error) {
 	defer cancel()
 	dir := filepath.Join(p.newDirectory("restored"), "data")
 	defer os.RemoveAll(dir)
-	s := state{keys: map[string]write{}}
+	s := state{keys: map[string]stored{}}
 	err := execute(p.command(ctx, "", harness.Binary(), "util", "restore", "--from="+p.archive, "--at="+at, "--bump-revision=0", "--data-dir="+dir))
 	if err != nil {
 		return s, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,10 +35,19 @@ func (p *play) audit(morning state) {
 	p.auditRegisters(serving)
 	p.auditWatchers(serving)
 	if len(serving) < len(p.machines) {
+		for _, m := range serving {
+			// Its repair may need the missing member, so only a wrong answer counts.
+			_, _ = awaitState(m, 0)
+		}
 		return
 	}
 	p.breach(record.EqualData, "", within(patience, p.compareHashes))
-	p.breach(record.Linearizable, "", p.findLostWrite())
+	for _, m := range serving {
+		// The ledger checks these answers like all others.
+		_, err := awaitState(m, 0)
+		p.breach(record.Whole, m.Name, err)
+	}
+	p.breach(record.LeasesEnd, "", within(patience, p.checkLeases))
 	if p.day.Has(day.Backup) {
 		p.auditArchive(morning)
 	}
@@ -57,9 +67,6 @@ func (p *play) auditRegisters(serving []*machine) {
 		cancel()
 	}
 	p.breach(record.Linearizable, "", p.registers.Judge(2*time.Minute))
-	for pair, revision := range p.registers.Acknowledged() {
-		p.acknowledge(pair.Key, pair.Value, revision)
-	}
 }
 
 // auditWatchers checks the events of each watcher. One whose member serves must also reach the last write.
@@ -73,6 +80,9 @@ func (p *play) auditWatchers(serving []*machine) {
 			err = w.await(ctx, writes[len(writes)-1].revision)
 		}
 		p.breach(record.CompleteWatches, at, errors.Join(err, w.check(writes)))
+		if w.client.name == record.Witness && !slices.ContainsFunc(p.day.Events, func(e day.Event) bool { return strings.Contains(e.At, at) }) {
+			p.breach(record.PromptWatches, at, w.checkGaps(writes))
+		}
 	}
 }
 
@@ -105,26 +115,19 @@ func (p *play) membersByHash(ctx context.Context) (map[uint32]string, error) {
 	return byHash, nil
 }
 
-// findLostWrite looks for an acknowledged write whose key is missing or older now. No client deletes such keys.
-func (p *play) findLostWrite() error {
-	// The salvage of a single member may lose keys, and names them.
-	if p.day.Size == 1 && p.day.Destroyed() != "" {
-		return nil
-	}
-	var final state
-	if err := within(patience, func(ctx context.Context) (err error) {
-		final, err = readState(ctx, p.machines[0].admin, 0, clientv3.WithKeysOnly())
+// checkLeases returns an error while a short lease from before noon has its key. The long lease must still exist.
+func (p *play) checkLeases(ctx context.Context) error {
+	admin := p.machines[0].admin
+	got, err := admin.Get(ctx, leasePrefix, clientv3.WithPrefix(), clientv3.WithMaxCreateRev(p.noonRevision))
+	if err != nil {
 		return err
-	}); err != nil {
-		p.breach(record.Whole, p.machines[0].Name, err)
-		return nil
 	}
-	p.ledger.mu.Lock()
-	defer p.ledger.mu.Unlock()
-	for _, written := range p.ledger.writes {
-		if final.keys[written.key].revision < written.revision {
-			return fmt.Errorf("the acknowledged write of %s is lost", written)
-		}
+	if len(got.Kvs) > 0 {
+		return fmt.Errorf("%s still exists", writeOf(got.Kvs[0]))
 	}
-	return nil
+	long, err := admin.TimeToLive(ctx, p.longLease)
+	if err == nil && long.TTL <= 0 {
+		p.breach(record.LeasesLast, "", fmt.Errorf("a lease of %s has ended", forever))
+	}
+	return err
 }

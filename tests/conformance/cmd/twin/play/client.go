@@ -2,6 +2,7 @@ package play
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"sync"
@@ -56,7 +57,7 @@ func (p *play) connectWith(l *line, user string, endpoints []string, options []g
 	steady := backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1, MaxDelay: 200 * time.Millisecond}
 	config := clientv3.Config{
 		Endpoints: endpoints, TLS: p.clientTLS, Logger: zap.NewNop(),
-		DialOptions: append(options,
+		DialOptions: append(options, grpc.WithChainUnaryInterceptor(p.intercept),
 			grpc.WithContextDialer(l.dial), grpc.WithConnectParams(grpc.ConnectParams{Backoff: steady, MinConnectTimeout: patience})),
 	}
 	if p.day.Has(day.Users) && user != "" {
@@ -111,22 +112,23 @@ func (c *client) mustLast(name string) (end func(error)) {
 	return func(err error) { note(record.Refused, err.Error()) }
 }
 
-// put writes a key, and enters the write in the ledger. It returns the revision, or 0 after a failure.
+// put writes a key. It returns the revision, or 0 after a failure.
 func (c *client) put(name, key, value string) (revision int64) {
 	c.do(name, func(ctx context.Context) error {
 		put, err := c.Put(ctx, key, value)
 		if err == nil {
 			revision = put.Header.Revision
-			c.play.acknowledge(key, value, revision)
 		}
 		return err
 	})
 	return revision
 }
 
-// filler returns a value that cannot be compressed.
+// filler returns a value that cannot be compressed, and differs from all others.
 func filler(size int) string {
 	value := make([]byte, size)
-	_, _ = rand.NewChaCha8([32]byte{byte(rand.Uint32())}).Read(value) // It never fails.
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], rand.Uint64())
+	_, _ = rand.NewChaCha8(seed).Read(value) // It never fails.
 	return string(value)
 }

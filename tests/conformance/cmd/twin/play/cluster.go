@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
+	"stanchion.invalid/conformance/cmd/twin/record"
 	"stanchion.invalid/conformance/internal/harness"
 	"stanchion.invalid/conformance/internal/members"
 	"stanchion.invalid/conformance/internal/pki"
@@ -59,8 +60,8 @@ func (p *play) found() {
 	}
 	tlsFlags := p.issueCertificates()
 	var list []string
-	for i, name := range day.Each(p.day.Members()) {
-		m := p.newMachine(name, i, tlsFlags)
+	for _, name := range day.Each(p.day.Members()) {
+		m := p.newMachine(name, tlsFlags)
 		for _, other := range p.machines {
 			p.links[other.Name+name] = &relay.Link{}
 		}
@@ -81,16 +82,15 @@ func (p *play) found() {
 		p.enableUsers()
 	}
 	if p.day.Has(day.Standby) && p.release == harness.Ours {
-		p.standby = p.newMachine(day.StandbyName, p.day.Size, tlsFlags)
+		p.standby = p.newMachine(day.StandbyName, tlsFlags)
 		p.standby.Command = []string{"standby", "--from=" + p.archive}
 		go p.supervise(p.standby)
 	}
 }
 
 // newMachine returns a machine with the flags that both twins have. It starts no process.
-func (p *play) newMachine(name string, number int, tlsFlags []string) *machine {
-	// The play has a network of its own, so all ports are free.
-	address := func(port int) string { return fmt.Sprint("127.0.0.1:", port+10*number) }
+func (p *play) newMachine(name string, tlsFlags []string) *machine {
+	address := func(port int) string { return record.Address(name, port) }
 	m := &machine{Member: &members.Member{
 		Name: name, Release: p.release, Dir: filepath.Join(p.dir, name), Flags: []string{"--bcrypt-cost=4"},
 		Client: "http://" + address(2379), Peer: "http://" + address(2380), Listen: "http://" + address(2381),

@@ -3,11 +3,11 @@ package play
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
 	"stanchion.invalid/conformance/internal/harness"
 )
@@ -39,32 +40,36 @@ func (p *play) inspect(isFinal bool) {
 	p.note(func(r *record.Record) { r.Inspections = append(r.Inspections, i) })
 }
 
-var damageLine = regexp.MustCompile(`"msg":"(found damage|repaired damage|the repair of the)`)
+var damageLine = regexp.MustCompile(`.*"msg":"(found damage|repaired damage|the repair of the).*`)
 
-// notePanics searches the whole logs, because a task can panic in a process that goes on, or that is being stopped.
-func (p *play) notePanics() {
-	for _, m := range append(slices.Clone(p.machines), p.standby) {
-		if m == nil || !m.isOurs() {
-			continue
-		}
-		if lines := panicLines.FindString(m.log()); lines != "" {
-			p.breach(record.NoPanics, m.Name, errors.New(lines))
+// panicsIn searches the whole logs of a play, because a task can panic in a process that goes on, or that is being stopped.
+func panicsIn(dir string, d day.Day) (breaches []record.Breach) {
+	for _, name := range day.Each(d.Members() + day.StandbyName) {
+		log, _ := os.ReadFile(filepath.Join(dir, name+".log")) // A machine that has never started has none.
+		if lines := panicLines.Find(log); lines != nil {
+			breaches = append(breaches, record.Breach{Promise: record.NoPanics, Member: name, Time: day.Length, Detail: string(lines)})
 		}
 	}
+	return breaches
 }
 
 // noteReactions records the reactions to damage and to sickness in the members' logs.
 func (p *play) noteReactions() {
 	for _, m := range p.machines {
-		if damageLine.MatchString(m.log()) {
+		if lines := damageLine.FindAllString(m.log(), -1); lines != nil {
 			p.note(func(r *record.Record) { r.FoundDamage += m.Name })
+			var last struct {
+				TS  time.Time
+				Msg string
+			}
+			if json.Unmarshal([]byte(lines[len(lines)-1]), &last) == nil && last.Msg == "repaired damage" {
+				p.note(func(r *record.Record) { r.Repaired[m.Name] = p.timeOf(last.TS) })
+			}
 		}
 		logged, err := m.Reactions()
 		must("the log of "+m.Name, err)
 		for _, line := range logged {
-			// Clocks jump by whole hours.
-			since := line.Time.Sub(*p.began.Load())
-			reaction := record.Reaction{Member: m.Name, Cause: line.Cause, Time: since - since.Round(time.Hour), BlamesLinks: line.BlamesLinks}
+			reaction := record.Reaction{Member: m.Name, Cause: line.Cause, Time: p.timeOf(line.Time), BlamesLinks: line.BlamesLinks}
 			for _, other := range p.machines {
 				hasLed, err := other.HasLedAs(line.Transferee)
 				if must("the log of "+other.Name, err); hasLed {
@@ -74,6 +79,12 @@ func (p *play) noteReactions() {
 			p.note(func(r *record.Record) { r.Reactions = append(r.Reactions, reaction) })
 		}
 	}
+}
+
+// timeOf returns the time of the day for that of a log line. Clocks jump by whole hours.
+func (p *play) timeOf(logged time.Time) time.Duration {
+	since := logged.Sub(*p.began.Load())
+	return since - since.Round(time.Hour)
 }
 
 func (p *play) doctor(comparesData bool) *record.Doctor {

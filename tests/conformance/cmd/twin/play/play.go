@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
 	"stanchion.invalid/conformance/internal/harness"
@@ -46,8 +48,10 @@ type play struct {
 	clientLines []*line
 	watchers    []*watcher
 	registers   *registers.Recorder
-	ledger      ledger
-	hasCatalog  bool
+	ledger      *ledger
+	// longLease outlasts the play without a renewal.
+	longLease  clientv3.LeaseID
+	hasCatalog bool
 	// firstRevision and noonRevision are revisions that were acknowledged at the beginning and in the middle of the day.
 	firstRevision, noonRevision int64
 
@@ -59,7 +63,7 @@ type play struct {
 func run(d day.Day, release, dir string) record.Record {
 	working, dusk := context.WithCancel(context.Background())
 	p := &play{day: d, release: release, dir: dir, dawn: make(chan struct{}), working: working, registers: registers.NewRecorder()}
-	p.ledger.writes = map[int64]write{}
+	p.ledger, p.record.Repaired = newLedger(), map[string]time.Duration{}
 	p.found()
 	p.startWitness()
 	for _, c := range d.Clients {
@@ -76,11 +80,7 @@ func run(d day.Day, release, dir string) record.Record {
 	}
 	morning := p.mark()
 	p.firstRevision = morning.revision
-	p.at(noon, func() {
-		for _, revision := range p.registers.Acknowledged() {
-			p.noonRevision = max(p.noonRevision, revision)
-		}
-	})
+	p.at(noon, func() { p.noonRevision = p.ledger.revision() })
 
 	p.lead(p.machines[0])
 	p.setDelays(d.RoundTrip, d.Sync)
@@ -102,7 +102,6 @@ func run(d day.Day, release, dir string) record.Record {
 		p.treat()
 		p.audit(morning)
 		p.noteReactions()
-		p.notePanics()
 	}
 	// The lock is kept, because members and watchers go on until the process ends.
 	p.mu.Lock()
@@ -166,7 +165,14 @@ func (p *play) note(change func(*record.Record)) {
 
 func (p *play) breach(promise record.Promise, member string, err error) {
 	if err != nil {
-		b := record.Breach{Promise: promise, Member: member, Time: p.now(), Detail: err.Error()}
+		p.blame(member, []record.Breach{{Promise: promise, Detail: err.Error()}})
+	}
+}
+
+// blame records the breaches in an answer of a member.
+func (p *play) blame(member string, breaches []record.Breach) {
+	for _, b := range breaches {
+		b.Member, b.Time = member, p.now()
 		p.note(func(r *record.Record) { r.Breaches = append(r.Breaches, b) })
 	}
 }

@@ -15,11 +15,11 @@ func TestTheCauseOfAnExitNeedNotBeTheLastLine(t *testing.T) {
 
 func TestAWatcherMustSeeEachWriteOnceAndInOrder(t *testing.T) {
 	first, second, third := write{2, "k", 1}, write{3, "k", 2}, write{4, "k", 3}
-	acknowledged := []write{first, third}
+	acknowledged := []entry{{write: first}, {write: third}}
 	for problem, w := range map[string]*watcher{
 		"follows":                 {next: 5, events: []write{first, third, third}},
 		"follows that of k at re": {next: 4, events: []write{first, third, second}},
-		"k at revision 2 without": {next: 5, events: []write{third}, skipped: [][2]int64{{1, 1}}},
+		"k at revision 2 without": {next: 5, events: []write{third}, skipped: []gap{{first: 1, last: 1}}},
 		"k at revision 4 without": {next: 5, events: []write{first, {4, "k", 9}}},
 	} {
 		require.ErrorContains(t, w.check(acknowledged), problem)
@@ -27,7 +27,7 @@ func TestAWatcherMustSeeEachWriteOnceAndInOrder(t *testing.T) {
 	for _, w := range []*watcher{
 		{next: 5, events: []write{first, second, third}},
 		{next: 3, events: []write{first}},
-		{next: 5, events: []write{third}, skipped: [][2]int64{{1, 3}}},
+		{next: 5, events: []write{third}, skipped: []gap{{first: 1, last: 3}}},
 	} {
 		require.NoError(t, w.check(acknowledged))
 	}

@@ -2,6 +2,7 @@ package play
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,15 +10,20 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
+	"stanchion.invalid/conformance/internal/harness"
 )
 
 // The catalog has the data for large ranges: four parts of 3 MB.
@@ -43,13 +49,10 @@ func (p *play) writeCatalog() {
 	p.hasCatalog = true
 }
 
-// list reads a prefix that always has this number of keys.
-func (c *client) list(prefix string, keys int) func(context.Context) error {
+// list returns a read of a prefix.
+func (c *client) list(prefix string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		got, err := c.Get(ctx, prefix, clientv3.WithPrefix())
-		if err == nil && len(got.Kvs) != keys {
-			c.play.breach(record.Linearizable, c.at, fmt.Errorf("a list of %s has %d keys", prefix, len(got.Kvs)))
-		}
+		_, err := c.Get(ctx, prefix, clientv3.WithPrefix())
 		return err
 	}
 }
@@ -59,10 +62,10 @@ func lists(c *client) {
 	p := c.play
 	p.needCatalog()
 	p.at(rush-time.Second, func() {
-		together(10, func(i int) { c.doWithin(listTimeout, "list", c.list(catalogPart(i), partKeys)) })
+		together(10, func(i int) { c.doWithin(listTimeout, "list", c.list(catalogPart(i))) })
 	})
 	neighbour := p.newClient("lists-neighbour", c.at, day.Fast)
-	p.everyFrom(rush+time.Second, 5*time.Second, func() { neighbour.do("list", neighbour.list(catalog, catalogParts*partKeys)) })
+	p.everyFrom(rush+time.Second, 5*time.Second, func() { neighbour.do("list", neighbour.list(catalog)) })
 }
 
 // txnRanges sends 24 transactions at once. Their compare fails, so each returns the catalog instead of writing.
@@ -73,7 +76,10 @@ func txnRanges(c *client) {
 		together(24, func(int) {
 			c.doWithin(listTimeout, "txn", func(ctx context.Context) error {
 				exists := clientv3.Compare(clientv3.Version(key), ">", 0)
-				_, err := c.Txn(ctx).If(exists).Then(clientv3.OpPut(key, "")).Else(clientv3.OpGet(catalog, clientv3.WithPrefix())).Commit()
+				txn, err := c.Txn(ctx).If(exists).Then(clientv3.OpPut(key, "")).Else(clientv3.OpGet(catalog, clientv3.WithPrefix())).Commit()
+				if err == nil && txn.Succeeded {
+					c.play.breach(record.RightAnswers, c.at, fmt.Errorf("a compare finds %s, which nobody has written", key))
+				}
 				return err
 			})
 		})
@@ -82,21 +88,25 @@ func txnRanges(c *client) {
 
 // jsonLists uses the JSON gateway over HTTP/1.1: small puts, and lists on many connections at once.
 func jsonLists(c *client) {
-	p := c.play
+	p, endpoints := c.play, c.Endpoints()
 	p.needCatalog()
-	g := gateway{c, &http.Client{Transport: &http.Transport{
+	g := &gateway{client: c, http: &http.Client{Transport: &http.Transport{
 		TLSClientConfig: p.clientTLS,
 		DialContext:     func(ctx context.Context, _, address string) (net.Conn, error) { return c.line.dial(ctx, address) },
 	}}}
-	p.every(time.Second, func() { c.do("put", g.request(0, "kv/put", map[string][]byte{"key": []byte("/json/key")})) })
+	p.every(time.Second, func() {
+		g.do(timeout, "put", endpoints[0], "kv/put", &pb.PutRequest{Key: []byte("/json/key"), Value: []byte(filler(20))}, &pb.PutResponse{})
+	})
 	// A fast client would only keep the processors busy with the whole catalog.
 	prefix := catalog
 	if c.line.pace == day.Fast {
 		prefix = catalogPart(0)
 	}
-	all := map[string][]byte{"key": []byte(prefix), "range_end": []byte(clientv3.GetPrefixRangeEnd(prefix))}
+	all := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))}
 	p.at(rush, func() {
-		together(16, func(i int) { c.doWithin(listTimeout, "list", g.request(i, "kv/range", all)) })
+		together(16, func(i int) {
+			g.do(listTimeout, "list", endpoints[i%len(endpoints)], "kv/range", all, &pb.RangeResponse{})
+		})
 	})
 }
 
@@ -104,29 +114,49 @@ func jsonLists(c *client) {
 type gateway struct {
 	client *client
 	http   *http.Client
+	// decoding leaves the other processors to the members.
+	decoding sync.Mutex
 }
 
-// request returns a request to one of the client's endpoints. It signs in first on a day with users.
-func (g gateway) request(number int, route string, body any) func(context.Context) error {
-	endpoints := g.client.Endpoints()
-	url := endpoints[number%len(endpoints)] + "/v3/"
-	return func(ctx context.Context) error {
-		var login struct{ Token string }
-		if g.client.play.day.Has(day.Users) {
-			var answer bytes.Buffer
-			if err := g.post(ctx, url+"auth/authenticate", "", map[string]string{"name": g.client.name, "password": password}, &answer); err != nil {
-				return err
-			}
-			if err := json.Unmarshal(answer.Bytes(), &login); err != nil {
-				return err
-			}
+// do makes a request to one of the client's endpoints. It checks the answer after the call, because decoding takes long.
+func (g *gateway) do(limit time.Duration, name, endpoint, route string, request, answer proto.Message) {
+	p := g.client.play
+	x := p.ledger.open(request, p.now())
+	var text bytes.Buffer
+	succeeded := g.client.doWithin(limit, name, func(ctx context.Context) error {
+		token, err := g.signIn(ctx, endpoint)
+		if err != nil {
+			return err
 		}
-		return g.post(ctx, url+route, login.Token, body, io.Discard)
+		text.Reset()
+		return g.post(ctx, endpoint+"/v3/"+route, token, request, &text)
+	})
+	if !succeeded || p.release != harness.Ours {
+		return
 	}
+	g.decoding.Lock()
+	defer g.decoding.Unlock()
+	err := protojson.Unmarshal(text.Bytes(), answer)
+	p.breach(record.RightAnswers, record.MemberAt(endpoint), err)
+	p.blame(record.MemberAt(endpoint), x.close(answer, err, p.now()))
+}
+
+// signIn returns a token on a day with users.
+func (g *gateway) signIn(ctx context.Context, endpoint string) (string, error) {
+	if !g.client.play.day.Has(day.Users) {
+		return "", nil
+	}
+	var answer bytes.Buffer
+	var login struct{ Token string }
+	err := g.post(ctx, endpoint+"/v3/auth/authenticate", "", map[string]string{"name": g.client.name, "password": password}, &answer)
+	if err == nil {
+		err = json.Unmarshal(answer.Bytes(), &login)
+	}
+	return login.Token, err
 }
 
 // post returns errors in the form of the Go client.
-func (g gateway) post(ctx context.Context, url, token string, body any, answer io.Writer) error {
+func (g *gateway) post(ctx context.Context, url, token string, body any, answer io.Writer) error {
 	text, err := json.Marshal(body)
 	must("a request", err)
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(text))
@@ -146,7 +176,7 @@ func (g gateway) post(ctx context.Context, url, token string, body any, answer i
 	if response.StatusCode == http.StatusOK {
 		_, err = io.Copy(answer, response.Body)
 	} else if err = json.NewDecoder(response.Body).Decode(&refusal); err == nil {
-		return rpctypes.Error(status.Error(refusal.Code, refusal.Message))
+		return rpctypes.Error(status.Error(cmp.Or(refusal.Code, codes.Unknown), refusal.Message))
 	}
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
@@ -154,7 +184,7 @@ func (g gateway) post(ctx context.Context, url, token string, body any, answer i
 	return nil
 }
 
-// unlessCompacted makes a repeated compaction succeed.
+// unlessCompacted drops the error for a compacted revision. The ledger checks that somebody has asked for that compaction.
 func unlessCompacted(err error) error {
 	if errors.Is(err, rpctypes.ErrCompacted) {
 		return nil

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -23,6 +24,8 @@ const mostRemedies = 4
 var (
 	// commands matches a remedy from its first command on. A command in parentheses or after "watch" only shows something.
 	commands = regexp.MustCompile(`(?:^|: )((?:ETCDCTL_\w+=\S+ )*stanchion (?:ctl|util) .*)`)
+	// compaction matches a command that compacts.
+	compaction = regexp.MustCompile(`ctl compact (\d+)`)
 	// blanks are words for which the operator has no value.
 	blanks = regexp.MustCompile(`\b(NAME|HOST|URL|FILE)\b`)
 )
@@ -74,8 +77,11 @@ func (p *play) treat() {
 		}
 		t := record.Treatment{Advice: findings[next], Time: p.now()}
 		t.Output, t.Removed = p.apply(t.Advice)
-		findings = p.findings()
-		t.Helped, tried = !slices.ContainsFunc(findings, t.Advice.IsLike), append(tried, t.Advice)
+		tried, findings = append(tried, t.Advice), nil
+		// Without a report, nothing shows that the remedy has helped.
+		if after := p.doctor(true); after != nil {
+			findings, t.Helped = after.Findings, !slices.ContainsFunc(after.Findings, t.Advice.IsLike)
+		}
 		p.note(func(r *record.Record) { r.Treatments = append(r.Treatments, t) })
 	}
 }
@@ -175,6 +181,11 @@ func (p *play) runScript(ctx context.Context, r remedy, subject string) (output,
 	}
 	if p.day.Has(day.Backup) {
 		r.script = strings.Replace(r.script, " ARCHIVE", " "+p.archive, 1)
+	}
+	for _, found := range compaction.FindAllStringSubmatch(r.script, -1) {
+		revision, err := strconv.ParseInt(found[1], 10, 64)
+		must("the revision of a remedy", err)
+		p.ledger.compact(revision)
 	}
 	programs := p.newDirectory("bin")
 	must("a link to the program", os.Symlink(harness.Binary(), filepath.Join(programs, "stanchion")))

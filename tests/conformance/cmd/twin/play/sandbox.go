@@ -38,6 +38,10 @@ func Run(d day.Day, release, dir string) (r record.Record, err error) {
 	if err = errors.Join(err, os.MkdirAll(dir, 0o755)); err != nil {
 		return r, err
 	}
+	if release != Etcd {
+		// A panic counts even if the play fails, and leaves no record.
+		defer func() { r.Breaches = append(r.Breaches, panicsIn(dir, d)...) }()
+	}
 	var complaint bytes.Buffer
 	child := exec.Command("/proc/self/exe")
 	child.Env, child.Stderr = []string{orderVariable + "=" + string(text)}, &complaint

@@ -3,55 +3,16 @@ package play
 import (
 	"context"
 	"fmt"
-	"hash/crc32"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"stanchion.invalid/conformance/cmd/twin/record"
 )
-
-// write is a put of a single key.
-type write struct {
-	revision int64
-	key      string
-	checksum uint32
-}
-
-func (w write) String() string { return fmt.Sprintf("%s at revision %d", w.key, w.revision) }
-
-// ledger has the acknowledged writes by their revisions.
-type ledger struct {
-	mu     sync.Mutex
-	writes map[int64]write
-}
-
-// acknowledge enters a write in the ledger.
-func (p *play) acknowledge(key, value string, revision int64) {
-	w := write{revision, key, crc32.ChecksumIEEE([]byte(value))}
-	p.ledger.mu.Lock()
-	defer p.ledger.mu.Unlock()
-	if other, isTaken := p.ledger.writes[revision]; isTaken && other != w {
-		p.breach(record.Linearizable, "", fmt.Errorf("both %s and %s were acknowledged", other, w))
-	}
-	p.ledger.writes[revision] = w
-}
-
-// below returns the acknowledged writes with a prefix, in order.
-func (l *ledger) below(prefix string) (writes []write) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, revision := range slices.Sorted(maps.Keys(l.writes)) {
-		if w := l.writes[revision]; strings.HasPrefix(w.key, prefix) {
-			writes = append(writes, w)
-		}
-	}
-	return writes
-}
 
 // watcher follows a prefix until the end of the play. After an error, it continues behind its last event.
 type watcher struct {
@@ -60,11 +21,18 @@ type watcher struct {
 
 	mu sync.Mutex
 	// next is the first revision that it has not seen.
-	next   int64
-	events []write
-	// skipped has the first and the last revision of each part that a compaction has removed before its delivery.
-	skipped [][2]int64
+	next    int64
+	events  []write
+	skipped []gap
 }
+
+// gap has the revisions that a compaction has removed before their delivery, and the time at which the watcher has learnt that.
+type gap struct {
+	first, last int64
+	time        time.Duration
+}
+
+func (g gap) has(w write) bool { return g.first <= w.revision && w.revision <= g.last }
 
 // watch starts a watcher at the first revision. Only puts of single keys may change the prefix.
 func (c *client) watch(prefix string) *watcher {
@@ -86,14 +54,27 @@ func (c *client) watch(prefix string) *watcher {
 func (w *watcher) take(response clientv3.WatchResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	p := w.client.play
 	for _, e := range response.Events {
-		w.events = append(w.events, write{e.Kv.ModRevision, string(e.Kv.Key), crc32.ChecksumIEEE(e.Kv.Value)})
-		w.next = e.Kv.ModRevision + 1
+		w.events, w.next = append(w.events, w.client.checkEvent(w.prefix, e)), e.Kv.ModRevision+1
+	}
+	if response.CompactRevision > 0 && p.ledger.compactionsFrom(response.CompactRevision) == 0 {
+		p.breach(record.KeptHistory, w.client.at, fmt.Errorf("a watch of %s ends for a compaction at %d", w.prefix, response.CompactRevision))
 	}
 	if response.CompactRevision > w.next {
-		w.skipped = append(w.skipped, [2]int64{w.next, response.CompactRevision - 1})
+		w.skipped = append(w.skipped, gap{w.next, response.CompactRevision - 1, p.now()})
 		w.next = response.CompactRevision
 	}
+}
+
+// checkEvent returns the write of an event, which must be a put below the prefix.
+func (c *client) checkEvent(prefix string, e *mvccpb.Event) write {
+	w := writeOf(e.Kv)
+	if e.Type != mvccpb.PUT || !strings.HasPrefix(w.key, prefix) {
+		c.play.breach(record.RightAnswers, c.at, fmt.Errorf("a watch of %s has a %s of %s", prefix, e.Type, w))
+	}
+	c.play.blame(c.at, c.play.ledger.checkValues(w))
+	return w
 }
 
 func (w *watcher) position() int64 {
@@ -113,7 +94,7 @@ func (w *watcher) await(ctx context.Context, revision int64) error {
 }
 
 // check returns an error unless the watcher has seen each write that it has passed, once and in order.
-func (w *watcher) check(acknowledged []write) error {
+func (w *watcher) check(acknowledged []entry) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	seen := map[write]bool{}
@@ -124,9 +105,23 @@ func (w *watcher) check(acknowledged []write) error {
 		seen[e] = true
 	}
 	for _, expected := range acknowledged {
-		has := func(part [2]int64) bool { return part[0] <= expected.revision && expected.revision <= part[1] }
-		if expected.revision < w.next && !seen[expected] && !slices.ContainsFunc(w.skipped, has) {
+		has := func(g gap) bool { return g.has(expected.write) }
+		if expected.revision < w.next && !seen[expected.write] && !slices.ContainsFunc(w.skipped, has) {
 			return fmt.Errorf("the watcher has passed the acknowledged write of %s without its event", expected)
+		}
+	}
+	return nil
+}
+
+// checkGaps returns an error if a compaction has removed an event that was long overdue.
+func (w *watcher) checkGaps(acknowledged []entry) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, g := range w.skipped {
+		for _, e := range acknowledged {
+			if g.has(e.write) && g.time-e.To > 2*timeout {
+				return fmt.Errorf("the event of %s was due for %s", e.write, g.time-e.To)
+			}
 		}
 	}
 	return nil

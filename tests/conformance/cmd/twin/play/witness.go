@@ -16,15 +16,15 @@ import (
 
 const (
 	registerPrefix = "/witness/registers/"
+	leasePrefix    = "/witness/lease"
 	// The canary is a key whose two values the judge can find in a database, to damage them.
-	canaryKey              = "/witness/canary"
+	canaryKey              = record.CanaryKey
 	oldCanary, canaryValue = "the former value of the canary", "the present value of the canary"
 )
 
 // startWitness starts the light client that every day has. It uses each member, and its answers are checked.
 func (p *play) startWitness() {
 	anywhere := p.newClient(record.Witness, "", day.Fast)
-	var lease clientv3.LeaseID
 	prepare("the witness", func(ctx context.Context) error {
 		for _, value := range []string{oldCanary, canaryValue} {
 			if _, err := anywhere.Put(ctx, canaryKey, value); err != nil {
@@ -33,7 +33,7 @@ func (p *play) startWitness() {
 		}
 		granted, err := anywhere.Grant(ctx, int64(forever.Seconds()))
 		if err == nil {
-			lease = granted.ID
+			p.longLease = granted.ID
 		}
 		return err
 	})
@@ -72,7 +72,7 @@ func (p *play) startWitness() {
 		p.every(300*time.Millisecond, func() { c.do(record.Read, register(c, registers.Input{Kind: registers.Read})) })
 		p.every(time.Second, func() {
 			c.do(record.Renew, func(ctx context.Context) error {
-				_, err := c.KeepAliveOnce(ctx, lease)
+				_, err := c.KeepAliveOnce(ctx, p.longLease)
 				return err
 			})
 		})
@@ -86,7 +86,8 @@ func (p *play) startWitness() {
 func (p *play) readCanary(ctx context.Context, m *machine, c *clientv3.Client, options ...clientv3.OpOption) error {
 	got, err := c.Get(ctx, canaryKey, options...)
 	if err == nil && m.isOurs() && (len(got.Kvs) != 1 || string(got.Kvs[0].Value) != canaryValue) {
-		p.breach(record.RightValues, m.Name, fmt.Errorf("%s returns %v instead of %q", m.Name, got.Kvs, canaryValue))
+		detail := fmt.Sprintf("%s returns %v instead of %q", m.Name, got.Kvs, canaryValue)
+		p.blame(m.Name, []record.Breach{{Promise: record.RightValues, Key: canaryKey, Detail: detail}})
 	}
 	return err
 }
@@ -94,7 +95,7 @@ func (p *play) readCanary(ctx context.Context, m *machine, c *clientv3.Client, o
 // followLease renews a short lease a few times, and looks at its key until that is gone. The key must exist until the TTL has
 // passed since the last confirmed request was sent.
 func (c *client) followLease() {
-	const ttl, renewals, key = 3 * time.Second, 2, "/witness/lease"
+	const ttl, renewals = 3 * time.Second, 2
 	attempt := func(request func(context.Context) error) bool {
 		ctx, cancel := context.WithTimeout(c.play.working, ttl/2)
 		defer cancel()
@@ -109,7 +110,7 @@ func (c *client) followLease() {
 		}
 		return err
 	}) || !attempt(func(ctx context.Context) error {
-		_, err := c.Put(ctx, fmt.Sprint(key, lease), "", clientv3.WithLease(lease))
+		_, err := c.Put(ctx, fmt.Sprint(leasePrefix, lease), "", clientv3.WithLease(lease))
 		return err
 	}) {
 		return
@@ -122,7 +123,7 @@ func (c *client) followLease() {
 			confirmed = sent
 		}
 		attempt(func(ctx context.Context) error {
-			got, err := c.Get(ctx, fmt.Sprint(key, lease))
+			got, err := c.Get(ctx, fmt.Sprint(leasePrefix, lease))
 			exists = err != nil || len(got.Kvs) > 0
 			return err
 		})

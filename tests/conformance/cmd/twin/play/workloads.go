@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -47,11 +48,7 @@ func (p *play) fill(prefix string, count, size int) {
 			puts = append(puts, clientv3.OpPut(fmt.Sprintf("%s%05d", prefix, i), filler(size)))
 		}
 		prepare("the keys of "+prefix, func(ctx context.Context) error {
-			done, err := p.machines[0].admin.Txn(ctx).Then(puts...).Commit()
-			if err == nil {
-				// One key stands for its transaction.
-				p.acknowledge(string(puts[0].KeyBytes()), string(puts[0].ValueBytes()), done.Header.Revision)
-			}
+			_, err := p.machines[0].admin.Txn(ctx).Then(puts...).Commit()
 			return err
 		})
 	}
@@ -74,11 +71,14 @@ func kubernetes(c *client) {
 				}
 				unchanged := clientv3.Compare(clientv3.ModRevision(key), "<", got.Header.Revision+1)
 				txn, err := c.Txn(ctx).If(unchanged).Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()
-				if err == nil && txn.Succeeded {
-					revision = txn.Header.Revision
-					p.acknowledge(key, value, revision)
+				if err != nil {
+					return err
 				}
-				return err
+				if txn.Succeeded {
+					revision = txn.Header.Revision
+				}
+				p.breach(record.Linearizable, c.at, p.ledger.checkUpdate(key, got.Header.Revision, txn))
+				return nil
 			})
 			if revision > 0 {
 				c.awaitEvent(timeout, "event", sent, func(ctx context.Context) error { return events.await(ctx, revision) })
@@ -90,7 +90,7 @@ func kubernetes(c *client) {
 		c.doWithin(listTimeout, "list", func(ctx context.Context) error {
 			for from, revision := prefix, int64(0); ; {
 				got, err := c.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(prefix)), clientv3.WithLimit(page), clientv3.WithRev(revision))
-				if err != nil || !got.More {
+				if err != nil || !got.More || len(got.Kvs) == 0 {
 					listed = revision
 					return err
 				}
@@ -107,6 +107,18 @@ func kubernetes(c *client) {
 			})
 		}
 	})
+}
+
+// checkUpdate returns an error unless an update has succeeded just if its key is unchanged since the revision `read`.
+func (l *ledger) checkUpdate(key string, read int64, txn *clientv3.TxnResponse) error {
+	showsChange := slices.ContainsFunc(txn.Responses, func(r *pb.ResponseOp) bool {
+		kvs := r.GetResponseRange().GetKvs()
+		return len(kvs) > 0 && kvs[0].ModRevision > read
+	})
+	if txn.Succeeded && l.isWrittenBetween(key, read, txn.Header.Revision) || !txn.Succeeded && !showsChange {
+		return fmt.Errorf("the compare of %s with revision %d is %t at revision %d", key, read, txn.Succeeded, txn.Header.Revision)
+	}
+	return nil
 }
 
 // locks has three sessions that take turns to raise a counter under a lock.
@@ -144,11 +156,11 @@ func (c *client) raise(key string, lock *concurrency.Mutex) {
 	if err != nil {
 		return
 	}
-	txn, err := c.Txn(ctx).If(lock.IsOwner()).Then(clientv3.OpPut(key, "", clientv3.WithPrevKV())).Commit()
-	if err != nil || !txn.Succeeded {
+	txn, err := c.Txn(ctx).If(lock.IsOwner()).Then(clientv3.OpPut(key, filler(8), clientv3.WithPrevKV())).Commit()
+	if err != nil || !txn.Succeeded || len(txn.Responses) == 0 {
 		return
 	}
-	if last := txn.Responses[0].GetResponsePut().PrevKv; last != nil && last.ModRevision > before.Header.Revision {
+	if last := txn.Responses[0].GetResponsePut().GetPrevKv(); last != nil && last.ModRevision > before.Header.Revision {
 		c.play.breach(record.ExclusiveLocks, c.at, fmt.Errorf("another holder has written %s at revision %d", key, last.ModRevision))
 	}
 }
@@ -215,23 +227,21 @@ func large(c *client) {
 
 // burst sends 300 puts of 20 kB at once, again and again.
 func burst(c *client) {
-	value := filler(20 * kB)
 	c.play.everyFrom(rush, 6*time.Second, func() {
-		together(300, func(i int) { c.put("put", fmt.Sprint("/burst/", i), value) })
+		together(300, func(i int) { c.put("put", fmt.Sprint("/burst/", i), filler(20*kB)) })
 	})
 }
 
 // uploads sends 40 puts of 1 MB at once.
 func uploads(c *client) {
-	value := filler(MB)
+	var values [40]string
+	for i := range values {
+		values[i] = filler(MB)
+	}
 	c.play.at(rush, func() {
-		together(40, func(i int) {
+		together(len(values), func(i int) {
 			c.doWithin(listTimeout, "put", func(ctx context.Context) error {
-				key := fmt.Sprint("/uploads/", i)
-				put, err := c.Put(ctx, key, value)
-				if err == nil {
-					c.play.acknowledge(key, value, put.Header.Revision)
-				}
+				_, err := c.Put(ctx, fmt.Sprint("/uploads/", i), values[i])
 				return err
 			})
 		})
@@ -254,8 +264,12 @@ func reloader(c *client) {
 		}
 		for err == nil {
 			var response *pb.WatchResponse
-			if response, err = stream.Recv(); len(response.GetEvents()) > 0 && pause(ctx, time.Second) {
-				c.doWithin(listTimeout, "list", c.list(prefix+"items/", items))
+			response, err = stream.Recv()
+			for _, e := range response.GetEvents() {
+				c.checkEvent(bundle, e)
+			}
+			if len(response.GetEvents()) > 0 && pause(ctx, time.Second) {
+				c.doWithin(listTimeout, "list", c.list(prefix+"items/"))
 			}
 		}
 	})

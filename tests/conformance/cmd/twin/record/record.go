@@ -2,6 +2,7 @@
 package record
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -20,8 +21,28 @@ type Record struct {
 	Breaches    []Breach
 	// FoundDamage are the members that have logged damage or its repair.
 	FoundDamage string
+	// Repaired has the end of the last repair of each member that has found no damage since.
+	Repaired map[string]time.Duration
 	// Stalls are the periods in which the judge has waited for a processor.
 	Stalls []Span
+}
+
+// machines has the names of all machines that a day can have.
+const machines = "abcde" + day.StandbyName
+
+// Address returns the address that a machine has in place of a default port. A play has a network of its own, so all ports are free.
+func Address(name string, port int) string {
+	return fmt.Sprint("127.0.0.1:", port+10*strings.Index(machines, name))
+}
+
+// MemberAt returns the name for the address or URL of a client port, or "".
+func MemberAt(endpoint string) string {
+	for _, name := range day.Each(machines) {
+		if strings.HasSuffix(endpoint, Address(name, 2379)) {
+			return name
+		}
+	}
+	return ""
 }
 
 // Span is a period in times of the day.
@@ -102,9 +123,14 @@ type Fault struct {
 }
 
 // During returns the members with a fault of one of these kinds at any moment of a period.
-func (r Record) During(span Span, kinds ...day.EventKind) (names string) {
+func (r Record) During(span Span, kinds ...day.EventKind) string {
+	return r.Hit(span, func(kind day.EventKind) bool { return slices.Contains(kinds, kind) })
+}
+
+// Hit returns the members with a selected fault at any moment of a period.
+func (r Record) Hit(span Span, selected func(day.EventKind) bool) (names string) {
 	for _, f := range r.Faults {
-		if slices.Contains(kinds, f.Kind) && f.Overlaps(span) {
+		if selected(f.Kind) && f.Overlaps(span) {
 			names += f.At
 		}
 	}
@@ -145,8 +171,13 @@ type Inspection struct {
 
 // Status is a part of the output of `ctl status`.
 type Status struct {
-	AcceptsWrites bool `json:"accepts_writes"`
-	MayFail       int  `json:"may_fail"`
+	AcceptsWrites  bool `json:"accepts_writes"`
+	MayFail        int  `json:"may_fail"`
+	Failed, Alarms []string
+	NotReached     []string `json:"not_reached"`
+	FullDisks      []string `json:"full_disks"`
+	SecondCluster  []string `json:"second_cluster"`
+	Members        []struct{ Name, Sickness string }
 	// Damage has the members that report damage.
 	Damage []struct{ Member string }
 }
@@ -209,13 +240,25 @@ type Breach struct {
 	Member string
 	Time   time.Duration
 	Detail string
+	// Key has a wrong value, or has lost a write. That write was sent at the time Written, which is 0 before the day.
+	Key     string
+	Written time.Duration
 }
+
+// CanaryKey is the only key whose values the events `rot` and `old-rot` damage.
+const CanaryKey = "/witness/canary"
 
 // Promise is something that must hold on any day.
 type Promise string
 
 const (
 	Linearizable    Promise = "the history is linearizable"
+	KeptWrites      Promise = "no acknowledged write is lost"
+	KeptHistory     Promise = "revisions are compacted only on request"
+	RightAnswers    Promise = "an answer fits its request"
+	PromptWatches   Promise = "a sound member delivers events before their compaction"
+	LeasesEnd       Promise = "a lease ends without renewals"
+	TimedRestores   Promise = "a restore to a time has the writes until then"
 	CompleteWatches Promise = "watches are complete"
 	LeasesLast      Promise = "leases last as confirmed"
 	ExclusiveLocks  Promise = "a lock has one holder"

@@ -146,7 +146,15 @@ var damages = []day.EventKind{day.Rot, day.OldRot, day.Spoil, day.DeleteDB, day.
 // A member that never finds its damage has no repair.
 func (t Twins) mayRepair(member string, period record.Span) bool {
 	return isIn(member, t.Ours.FoundDamage) && anyMoment(period, func(at record.Span) bool {
-		return isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member)
+		return isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member) && !t.isRepaired(member, at.To)
+	})
+}
+
+// isRepaired returns whether a member has ended its repair by a time, and has served a read since.
+func (t Twins) isRepaired(member string, by time.Duration) bool {
+	end, hasEnded := t.Ours.Repaired[member]
+	return hasEnded && slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool {
+		return c.At == member && c.Name == record.Read && c.Outcome == record.Succeeded && end < c.From && c.To < by
 	})
 }
 

@@ -18,10 +18,14 @@ var (
 )
 
 // aboutHistory are the promises that a cluster cannot keep after it has lost an acknowledged write.
-var aboutHistory = []record.Promise{record.Linearizable, record.CompleteWatches, record.LeasesLast, record.ExclusiveLocks}
+var aboutHistory = []record.Promise{
+	record.Linearizable, record.KeptWrites, record.CompleteWatches, record.LeasesLast, record.ExclusiveLocks, record.TimedRestores,
+}
 
 // certain are the other promises that a busy machine cannot break.
-var certain = []record.Promise{record.RightValues, record.EqualData, record.ExactRestores, record.StandbyFollows, record.NoPanics}
+var certain = []record.Promise{
+	record.RightValues, record.RightAnswers, record.KeptHistory, record.EqualData, record.ExactRestores, record.StandbyFollows, record.NoPanics,
+}
 
 // keeps returns the rule of a promise.
 func keeps(promise record.Promise) Rule {
@@ -31,11 +35,15 @@ func keeps(promise record.Promise) Rule {
 func (t Twins) safe() (findings []Finding) {
 	// Whether a member of etcd returns is compared with the other twin. The others may need it for their quorum or their repair.
 	lacksEtcd := slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool { return isLost(c) && isIn(c.At, t.Day.Etcd) })
+	hasForgotten := t.hasForgotten()
 	for _, b := range t.Ours.Breaches {
-		isEtcds := b.Promise == record.Whole && t.lacksEtcdAtTheEnd() || b.Promise == record.RightValues && t.hasOnlyEtcdsCopy(b)
-		if !isEtcds && !(t.Day.MayLoseWrites() && slices.Contains(aboutHistory, b.Promise)) {
-			findings = append(findings, Finding{Rule: keeps(b.Promise), Member: b.Member, Span: moment(b.Time), Detail: b.Detail})
+		if b.Promise == record.Whole && t.lacksEtcdAtTheEnd() || t.isEtcdsDamage(b) || hasForgotten && t.followsAmnesia(b) {
+			continue
 		}
+		f := Finding{Rule: keeps(b.Promise), Member: b.Member, Span: moment(b.Time), Detail: b.Detail}
+		// By rare chance, Raft forgets only entries whose loss the judge does not see, such as the grant of a lease.
+		f.Rule.IsCertain = f.Rule.IsCertain && !t.followsAmnesia(b)
+		findings = append(findings, f)
 	}
 	for _, exit := range t.Ours.Exits {
 		f := Finding{Member: exit.Member, Span: moment(exit.Time), Detail: exit.Member + " has ended: " + exit.Log}
@@ -59,6 +67,12 @@ func (t Twins) safe() (findings []Finding) {
 		}
 	}
 	return findings
+}
+
+// isEtcdsDamage returns whether a wrong value is the one that the judge has damaged, and etcd's lack of checksums explains the answer.
+func (t Twins) isEtcdsDamage(b record.Breach) bool {
+	isAtEtcd := isIn(b.Member, t.Day.Etcd) && t.Day.Hit(day.Rot) != ""
+	return b.Promise == record.RightValues && b.Key == record.CanaryKey && (isAtEtcd || t.hasOnlyEtcdsCopy(b))
 }
 
 // hasOnlyEtcdsCopy returns whether a member may have copied a damaged value from etcd while it had no checksum for that value: it

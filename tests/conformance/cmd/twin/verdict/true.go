@@ -14,6 +14,7 @@ var (
 	statusAnswers     = Rule{True, "status prints a report", false}
 	statusKnowsWrites = Rule{True, "status tells whether writes work", false}
 	statusCountsRight = Rule{True, "status does not count on a broken member", false}
+	statusBlamesRight = Rule{True, "status reports only what is broken", false}
 	doctorAnswers     = Rule{True, "doctor prints a report", false}
 	doctorNamesFault  = Rule{True, "doctor names a broken member", false}
 	doctorBlamesRight = Rule{True, "doctor reports only what is broken", false}
@@ -21,6 +22,7 @@ var (
 	probesPass        = Rule{True, "the probes of a member that serves pass", false}
 	metricsExist      = Rule{True, "a member that serves has its metrics", false}
 	metricsShowFault  = Rule{True, "the metrics show a fault", false}
+	metricsBlameRight = Rule{True, "the metrics of a sound member show no fault", false}
 	remedyHelps       = Rule{True, "a remedy helps", false}
 	remedySpares      = Rule{True, "a remedy removes no sound member", true}
 )
@@ -44,31 +46,20 @@ type inspection struct {
 	Twins
 	record.Inspection
 	// period is the inspection with the time of notice before it. Only what holds throughout this period must be reported.
-	period   record.Span
-	findings []Finding
+	period record.Span
+	// busy: any member can look broken in this period.
+	busy          bool
+	comparesTimes bool
+	findings      []Finding
 }
 
-func (t Twins) truthful() (findings []Finding) {
+func (t Twins) truthful(comparesTimes bool) (findings []Finding) {
 	for _, said := range t.Ours.Inspections {
-		i := inspection{Twins: t, Inspection: said, period: said.Widen(notice, 0)}
-		if t.isBusy(i.period) {
-			continue
-		}
-		if said.Status != nil {
-			i.status()
-		} else if i.service("", record.Write) == prompt {
-			i.find(statusAnswers, "", "", "it has none after %.0f s", said.Length().Seconds())
-		}
-		if said.Doctor != nil {
-			i.doctor()
-		} else {
-			i.find(doctorAnswers, "", "", "it has none after %.0f s", said.Length().Seconds())
-		}
-		for _, member := range day.Each(t.Day.Members()) {
-			if probes, isOurs := said.Probes[member]; isOurs {
-				i.probes(member, probes)
-				i.metrics(member, probes.Metrics)
-			}
+		period := said.Widen(notice, 0)
+		i := inspection{Twins: t, Inspection: said, period: period, busy: t.isBusy(period), comparesTimes: comparesTimes}
+		i.falseAlarms()
+		if !i.busy {
+			i.reports()
 		}
 		findings = append(findings, i.findings...)
 	}
@@ -85,6 +76,26 @@ func (t Twins) truthful() (findings []Finding) {
 		}
 	}
 	return findings
+}
+
+// reports compares all reports with the faults and with the calls of the witness.
+func (i *inspection) reports() {
+	if i.Status != nil {
+		i.status()
+	} else if i.Final || i.service("", record.Write) == prompt {
+		i.find(statusAnswers, "", "", "it has none after %.0f s", i.Length().Seconds())
+	}
+	if i.Doctor != nil {
+		i.doctor()
+	} else {
+		i.find(doctorAnswers, "", "", "it has none after %.0f s", i.Length().Seconds())
+	}
+	for _, member := range day.Each(i.Day.Members()) {
+		if probes, isOurs := i.Probes[member]; isOurs {
+			i.probes(member, probes)
+			i.metrics(member, probes.Metrics)
+		}
+	}
 }
 
 func (i *inspection) find(rule Rule, subject, member, format string, args ...any) {
@@ -184,6 +195,9 @@ func (i *inspection) status() {
 		if len(missed) == 0 {
 			missed = broken
 		}
+		if len(broken) == 0 {
+			i.find(statusCountsRight, "", "", "it says that %d of %d members may fail", i.Status.MayFail, i.Day.Size)
+		}
 		for _, f := range missed {
 			i.find(statusCountsRight, string(f.Kind), f.At, "it says that %d more members may fail, despite %s@%s", i.Status.MayFail, f.Kind, f.At)
 		}
@@ -203,32 +217,11 @@ func (i *inspection) doctor() {
 			i.find(doctorNamesFault, string(f.Kind), f.At, "it does not name %s, despite %s@%s", f.At, f.Kind, f.At)
 		}
 	}
-	for _, advice := range i.Doctor.Findings {
-		if advice.Severity != "note" && !i.isJustified(advice) {
-			i.find(doctorBlamesRight, advice.Check, advice.Subject, "it reports %s", advice)
+	for _, member := range day.Each(i.soFar(day.Rot)) {
+		if i.service(member, record.ReadCanary) == none && i.service(member, record.Read) == prompt && !i.isNamed(member) {
+			i.find(doctorNamesFault, string(day.Rot), member, "it does not name %s, which refuses its damaged value", member)
 		}
 	}
-}
-
-// isJustified returns false if nothing on this day can have caused a finding of doctor.
-func (i *inspection) isJustified(advice record.Advice) bool {
-	switch advice.Check {
-	case "damage":
-		return isIn(advice.Subject, i.Day.Destroyed())
-	case "data":
-		return isIn(advice.Subject, i.Day.Destroyed()) || advice.Subject == "cluster" && i.Day.Destroyed() != ""
-	case "disk-space":
-		return isIn(advice.Subject, i.Ours.During(i.period, day.FullDisk))
-	case "sick":
-		return !i.Final && isIn(advice.Subject, i.Ours.During(record.Span{To: i.To}, day.Sicknesses...))
-	case "cut-link":
-		return i.mayLackPeer(advice.Subject)
-	case "clocks":
-		return i.Ours.During(i.period, day.ClockAhead, day.ClockBehind) != ""
-	}
-	// At the end, the only error that can remain is one whose remedy has not helped.
-	wasTreated := slices.ContainsFunc(i.Ours.Treatments, func(t record.Treatment) bool { return !t.Helped && t.Advice.IsLike(advice) })
-	return !i.Final || advice.Severity != "error" || wasTreated
 }
 
 func (i *inspection) probes(member string, probes record.Probes) {
@@ -242,7 +235,7 @@ func (i *inspection) probes(member string, probes record.Probes) {
 		if passes && mustFail[name] {
 			i.find(probesFail, name, member, "it passes at %s, where no read has succeeded for %s", member, notice)
 		}
-		if !passes && all == prompt && !mayFail {
+		if !passes && (all == prompt && !mayFail || isIn(member, i.sound())) {
 			i.find(probesPass, name, member, "it fails at %s, where all calls succeed", member)
 		}
 	}
@@ -252,6 +245,11 @@ func (i *inspection) metrics(member string, metrics map[string]float64) {
 	for _, name := range []string{record.HasLeader, record.DiskFree} {
 		if _, isShown := metrics[name]; !isShown && i.Probes[member].Ready && i.service(member, record.Write) == prompt {
 			i.find(metricsExist, name, member, "%s serves, and lacks it", member)
+		}
+	}
+	for name, least := range map[string]float64{record.HasLeader: 1, record.DiskFree: fullBelow} {
+		if value, isShown := metrics[name]; isShown && value < least && isIn(member, i.sound()) {
+			i.find(metricsBlameRight, name, member, "it is %.0f at %s", value, member)
 		}
 	}
 	for _, f := range i.broken() {

@@ -66,17 +66,25 @@ type Result struct {
 	New []Finding
 	// Busy is the part of the day in which the machine was too busy to judge times and reports.
 	Busy time.Duration
+	// Omitted tells which other checks the day has made impossible.
+	Omitted []string
 }
 
 // Judge applies all rules. Without `comparesTimes`, a call that succeeds may take any time.
 func (t Twins) Judge(comparesTimes bool) Result {
 	var result Result
+	if t.hasForgotten() {
+		result.Omitted = append(result.Omitted, "the history after a voter has forgotten an acknowledged write")
+	}
+	if t.lacksEtcdAtTheEnd() {
+		result.Omitted = append(result.Omitted, "recovery, hashes, leases and final reports, because a member of etcd has not returned")
+	}
 	for from := time.Duration(0); from < day.Length; from += notice {
 		if t.isBusy(record.Span{From: from, To: from + notice}) {
 			result.Busy += notice
 		}
 	}
-	for _, f := range slices.Concat(t.safe(), t.neverWorse(comparesTimes), t.truthful(), t.reactions()) {
+	for _, f := range slices.Concat(t.safe(), t.neverWorse(comparesTimes), t.truthful(comparesTimes), t.reactions()) {
 		if slices.ContainsFunc(Intended, func(d Difference) bool { return f.Rule.Verdict == NeverWorse && d.matches(t, f) }) {
 			continue
 		}

@@ -101,18 +101,6 @@ func TestStallsOfTheMachineExcuseTimesButNoRefusals(t *testing.T) {
 	require.Equal(t, []Rule{succeeds}, both.broken(true))
 }
 
-func TestABreachCountsUnlessRaftsAssumptionsAreBroken(t *testing.T) {
-	breaches := []record.Breach{{Promise: record.Linearizable}, {Promise: record.EqualData}}
-	for items, rules := range map[string][]Rule{
-		"rollback@a:5s":              {keeps(record.Linearizable), keeps(record.EqualData)},
-		"rollback@a:5s kill@b:4s-9s": {keeps(record.EqualData)},
-	} {
-		both := twins(t, items)
-		both.Ours.Breaches = breaches
-		require.Equal(t, rules, both.broken(false), items)
-	}
-}
-
 func TestOnlyAMissingMemberOfEtcdExcusesOthersThatDoNotReturn(t *testing.T) {
 	for missing, rules := range map[string][]Rule{"b": {keeps(record.Whole), healsItself}, "a": nil, "ab": nil} {
 		both := twins(t, "etcd=a")
@@ -199,7 +187,7 @@ func TestASoundClusterMustNotBeBlamed(t *testing.T) {
 		Span: span(11, 12), Status: &record.Status{}, Probes: map[string]record.Probes{"a": {Serving: true}},
 		Doctor: &record.Doctor{Findings: []record.Advice{{Severity: "warning", Check: "damage", Subject: "a"}}},
 	}}
-	require.Equal(t, []Rule{statusKnowsWrites, doctorBlamesRight, probesPass}, both.broken(false))
+	require.Equal(t, []Rule{doctorBlamesRight, statusKnowsWrites, probesPass}, both.broken(false))
 }
 
 func TestARemedyMustHelpAndSpareSoundMembers(t *testing.T) {
@@ -232,8 +220,10 @@ func TestAWrongValueIsExcusedOnlyInACopyFromEtcdWithoutChecksums(t *testing.T) {
 		"short-log rot@a:8s kill@b:5s-15s":                      false,
 	} {
 		both := twins(t, items)
-		both.Ours.Breaches = []record.Breach{{Promise: record.RightValues, Member: "b", Time: 20 * time.Second}}
+		both.Ours.Breaches = []record.Breach{{Promise: record.RightValues, Member: "b", Time: 20 * time.Second, Key: record.CanaryKey}}
 		require.Equal(t, isExcused, both.broken(false) == nil, items)
+		both.Ours.Breaches[0].Key = "/another"
+		require.NotEmpty(t, both.broken(false), items)
 	}
 }
 
@@ -309,6 +299,15 @@ func TestDamageThatIsNeverFoundExcusesNothing(t *testing.T) {
 	both.Etcd.Calls, both.Ours.Calls = calls(record.Read, "a", record.Succeeded), []record.Call{call(record.Read, "a", 10, 10, record.Refused)}
 	require.Empty(t, both.broken(true))
 	both.Ours.FoundDamage = ""
+	require.Equal(t, []Rule{succeeds}, both.broken(true))
+}
+
+func TestARepairExcusesNothingLongAfterItsEnd(t *testing.T) {
+	both := twins(t, "rot@a:4s")
+	both.Etcd.Calls = calls(record.Read, "a", record.Succeeded)
+	both.Ours.Calls = []record.Call{call(record.Read, "a", 7, 7, record.Succeeded), call(record.Read, "a", 20, 20, record.Refused)}
+	require.Empty(t, both.broken(true))
+	both.Ours.Repaired = map[string]time.Duration{"a": 6 * time.Second}
 	require.Equal(t, []Rule{succeeds}, both.broken(true))
 }
 

@@ -1,0 +1,59 @@
+package verdict
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"stanchion.invalid/conformance/cmd/twin/record"
+)
+
+func loss(written, noticed time.Duration) record.Breach {
+	return record.Breach{Promise: record.KeptWrites, Written: written * time.Second, Time: noticed * time.Second}
+}
+
+func TestWritesMayBeLostOnlyIfAVoterForgetsWhileAnotherIsAway(t *testing.T) {
+	for items, mayLose := range map[string]bool{
+		"kill@a:4s-9s isolate@b:4s-9s":               false,
+		"members=1 rot@a:5s kill@a:6s-9s":            false,
+		"rollback@a:5s":                              false,
+		"rollback@a:5s kill@a:4s-9s":                 false,
+		"rollback@a:5s clock-ahead@b:4s-9s":          false,
+		"rollback@a:5s kill@b:4s-9s":                 true,
+		"rollback@a:5s kill@b:14s-19s":               false,
+		"rollback@b:5s cut@bc:4s-9s":                 true,
+		"wipe@a:5s kill@b:4s-9s":                     true,
+		"auto-join wipe@a:5s kill@b:4s-9s":           false,
+		"auto-join rollback@a:5s isolate@c:4s-9s":    true,
+		"auto-join late-mount@a:5s-9s pause@c:4s-9s": false,
+	} {
+		both := twins(t, items)
+		both.Ours.Breaches = []record.Breach{loss(4, 20)}
+		require.Equal(t, mayLose, both.broken(false) == nil, items)
+		require.Equal(t, mayLose, both.Judge(false).Omitted != nil, items)
+	}
+}
+
+func TestAnAmnesiaExcusesOnlyWhatFollowsFromAForgottenWrite(t *testing.T) {
+	later := func(promise record.Promise) record.Breach {
+		return record.Breach{Promise: promise, Time: 20 * time.Second}
+	}
+	ifRepeated := func(promise record.Promise) []Rule { return []Rule{{Safe, string(promise), false}} }
+	for name, c := range map[string]struct {
+		breaches []record.Breach
+		rules    []Rule
+	}{
+		"a consequence":   {[]record.Breach{loss(4, 20), later(record.CompleteWatches)}, nil},
+		"without a loss":  {[]record.Breach{later(record.CompleteWatches)}, ifRepeated(record.CompleteWatches)},
+		"a later write":   {[]record.Breach{loss(10, 20)}, ifRepeated(record.KeptWrites)},
+		"an earlier loss": {[]record.Breach{loss(4, 20), loss(1, 2)}, []Rule{keeps(record.KeptWrites)}},
+		"a preloaded key": {[]record.Breach{loss(4, 20), loss(0, 20)}, []Rule{keeps(record.KeptWrites)}},
+		"a wrong value":   {[]record.Breach{loss(4, 20), later(record.RightValues)}, []Rule{keeps(record.RightValues)}},
+		"unequal data":    {[]record.Breach{loss(4, 20), later(record.EqualData)}, []Rule{keeps(record.EqualData)}},
+	} {
+		both := twins(t, "rollback@a:5s kill@b:3s-9s")
+		both.Ours.Breaches = c.breaches
+		require.Equal(t, c.rules, both.broken(false), name)
+	}
+}
