@@ -59,8 +59,8 @@ pub fn is_damaged(snapshot: &Snapshot) -> bool {
     snapshot.data.starts_with(DAMAGED)
 }
 
-/// Keeps the own rows up to the revision `checked` in a received database without checksums. A leader that runs etcd sends its
-/// damage along, and the next comparison shows it.
+/// Keeps the own rows up to the revision `checked` in a received database. The leader may have damage from before
+/// its checksums, and the next comparison shows it.
 pub(crate) fn keep_checked_rows(
     own: &ReadTxn,
     checked: i64,
@@ -78,6 +78,20 @@ pub(crate) fn keep_checked_rows(
             tracing::warn!(%error, "the leader's database could not be compared with the own one");
         }
         Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Moves the database to `db.disputed`. An existing one stays, because each later database has come from a leader.
+pub(crate) fn keep_disputed(disk: &dyn Disk, db: &Path) -> std::io::Result<()> {
+    let kept = db.with_extension("disputed");
+    if disk.exists(db)? && !disk.exists(&kept)? {
+        tracing::error!(
+            kept = %kept.display(),
+            remedy = "compare it with a snapshot: stanchion util snapshot diff",
+            "the members have had different data, and this one needs the leader's database to catch up"
+        );
+        disk.rename(db, &kept)?;
     }
     Ok(())
 }

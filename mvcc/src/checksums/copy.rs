@@ -1,4 +1,4 @@
-//! Corrects a copy without checksums from the rows that have some.
+//! Corrects a copy from the rows that have checksums.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,8 +17,9 @@ impl ReadTxn {
     /// Corrects the closed file at `path`, which has a later state of this store. A row never changes, so each one up to the
     /// revision `main` must equal the own one. Returns the revisions of the rows that it has replaced.
     ///
-    /// The file stays as it is if it has [checksums](crate::StoreSettings::checksums), if this store has none, or if the two have
-    /// different histories: more than 16 rows differ, or one differs in its length. Damaged own rows are not used.
+    /// The file stays as it is if this store has no [checksums](crate::StoreSettings::checksums), or if the two have
+    /// different histories: more than 16 rows differ, or one differs in its length. Damaged own rows are not used. A corrected file
+    /// loses its own checksums, which were computed from wrong rows.
     ///
     /// # Errors
     /// Those of the two files.
@@ -43,7 +44,7 @@ impl ReadTxn {
     /// The own rows that differ in `copy`. The checksums find them, so the own file is hardly read.
     fn corrections(&self, copy: &Image, main: i64) -> Result<Vec<(RowKey, Bytes)>> {
         let (image, mut rows) = (&self.rows.image, Vec::new());
-        let Some(checksums) = image.checksums().filter(|_| copy.commit_checksum().is_none()) else {
+        let Some(checksums) = image.checksums() else {
             return Ok(rows);
         };
         let mut scan = copy.rows_from(Revision::default())?;

@@ -362,7 +362,7 @@ fn a_file_of_another_program_gets_a_commit_checksum_only_after_its_verification(
 }
 
 #[test]
-fn only_sound_rows_of_the_same_history_correct_a_copy_without_checksums() {
+fn only_sound_rows_of_the_same_history_correct_a_copy() {
     let corrected = |theirs: &[&str], has_checksums: bool, is_own_damaged: bool, main: i64| {
         let (disk, other) = (SimDisk::new(1), SimDisk::new(2));
         let (own, copy) = (open(&disk).unwrap(), open(&other).unwrap());
@@ -383,7 +383,10 @@ fn only_sound_rows_of_the_same_history_correct_a_copy_without_checksums() {
         }
         let rows = own.read().correct_copy(Arc::new(other.clone()), DB.as_ref(), main).unwrap();
         let copy = open(&other).unwrap();
-        assert_eq!((copy.is_verified(), copy.revision()), (has_checksums, own.revision() + 1));
+        assert_eq!(
+            (copy.is_verified(), copy.revision()),
+            (has_checksums && rows.is_empty(), own.revision() + 1)
+        );
         let hash = |store: &Store| store.hash_kv(own.revision()).ok();
         (rows.iter().map(|row| row.main).collect::<Vec<_>>(), hash(&own) == hash(&copy))
     };
@@ -392,7 +395,8 @@ fn only_sound_rows_of_the_same_history_correct_a_copy_without_checksums() {
     assert_eq!(corrected(&["right"; 3], false, false, 99), (vec![], true));
     assert_eq!(corrected(&two, false, false, 3), (vec![2], false));
     assert_eq!(corrected(&two, false, true, 99), (vec![4], false));
-    assert_eq!(corrected(&two, true, false, 99), (vec![], false));
+    assert_eq!(corrected(&two, true, false, 99), (vec![2, 4], true));
+    assert_eq!(corrected(&["right"; 3], true, false, 99), (vec![], true));
     assert_eq!(corrected(&["wrong", "longer"], false, false, 99), (vec![], false));
     assert_eq!(corrected(&["wrong"; 17], false, false, 99), (vec![], false));
 }

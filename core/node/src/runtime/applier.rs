@@ -340,7 +340,8 @@ impl ApplierLoop {
         self.shared.metrics.server.snapshot_apply_in_progress.set(1);
         let now_ms = self.now_ms();
         self.shared.arrivals.lock().begin();
-        let installed = self.machine.install(now_ms, &self.files, index);
+        let is_disputed = self.shared.supervision.with(|supervisor| supervisor.is_disputed());
+        let installed = self.machine.install(now_ms, &self.files, index, is_disputed);
         self.shared.arrivals.lock().end(Instant::now(), installed.is_ok());
         let store = match installed {
             Ok(store) => store,

@@ -20,7 +20,7 @@ use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
 use crate::membership::Change;
 use crate::older::{OlderError, members_of_snapshot};
-use crate::snapshot::keep_checked_rows;
+use crate::snapshot::{keep_checked_rows, keep_disputed};
 use crate::supervisor::{Damage, Finding};
 
 /// Result of an applied batch.
@@ -175,6 +175,8 @@ impl StateMachine {
     /// Replaces the whole state with the database that was received for the leader's snapshot at `index`.
     /// Returns the new store. Transactions on the old one can go on.
     ///
+    /// If members differ (`is_disputed`), the old file may be the last right one, and stays as `db.disputed`.
+    ///
     /// # Errors
     /// The database is missing or cannot be read. The member must stop, and the next start tries again.
     pub fn install(
@@ -182,6 +184,7 @@ impl StateMachine {
         now_ms: u64,
         files: &DatabaseFiles,
         index: u64,
+        is_disputed: bool,
     ) -> Result<Arc<Store>, BootError> {
         let own = self.applier.store();
         if own.is_verified() {
@@ -189,6 +192,10 @@ impl StateMachine {
         }
         if let Some(checked) = self.checked_revision {
             keep_checked_rows(&own.read(), checked, &files.disk, &files.snapshots.database(index)?)?;
+        }
+        if is_disputed {
+            keep_disputed(&*files.disk, &files.layout.db)
+                .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;
         }
         install_database(&files.snapshots, &files.layout, index)?;
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;

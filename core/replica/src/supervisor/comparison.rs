@@ -37,7 +37,7 @@ pub(super) struct Comparison {
     /// The members and the connections at the last tick of a dispute.
     witnesses: (Vec<u64>, Vec<u64>),
     /// The last process was outvoted, and no comparison has confirmed the state since.
-    was_outvoted: bool,
+    pub(super) was_outvoted: bool,
     allows_start: bool,
 }
 

@@ -251,6 +251,12 @@ impl Supervisor {
         successor.map(|voter| voter.id)
     }
 
+    /// Whether a comparison has shown that members differ.
+    #[must_use]
+    pub fn is_disputed(&self) -> bool {
+        self.state.is_disputed || self.tasks.comparison.was_outvoted
+    }
+
     /// See [`Condition::yields`].
     #[must_use]
     pub fn yields(&self) -> bool {

@@ -159,7 +159,7 @@ impl Member {
         self.log.sync().expect("the log is durable");
         let durable = self.log.take_durable();
         for snapshot in durable.iter().filter_map(AppendWork::snapshot) {
-            self.machine.install(0, &self.files, snapshot.metadata.index).expect("it was received");
+            self.machine.install(0, &self.files, snapshot.metadata.index, false).expect("it was received");
             self.hub.restore(self.machine.applier().store().revision());
             self.installed += 1;
         }

@@ -185,6 +185,20 @@ async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums
     has_balance(&members[0]).await;
     members[0].until_said("do not match this member's checksums").await;
     members[0].until_said("the members have different data").await;
+
+    // The member knows of the dispute when it needs the next database.
+    let journal = file(&members[0], "member/repairs");
+    eventually("the record", async || journal.exists().then_some(())).await;
+    members[0].stop().await;
+    for n in 0..40 {
+        put(&members[1], &format!("k{n}"), "w").await;
+    }
+    members[0].start();
+    let kept = eventually("the former database", async || {
+        std::fs::read(file(&members[0], "member/snap/db.disputed")).ok()
+    })
+    .await;
+    assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

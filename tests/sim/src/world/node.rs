@@ -390,7 +390,7 @@ impl Node {
         if mutant::active(Mutant::InstallForgotten) {
             return Ok(());
         }
-        let installed = self.machine.install(now_ms, &self.files, index);
+        let installed = self.machine.install(now_ms, &self.files, index, self.supervisor.is_disputed());
         self.survive(installed, Damage::Stalled, "installing a database")?;
         self.installed += 1;
         if !mutant::active(Mutant::WatchNotRestored) {
