@@ -19,18 +19,25 @@ impl Task for Survey {
         let ends_alarms = cx.config.freed_quota.is_some()
             && cx.leads()
             && cx.local.alarms.iter().any(|alarm| alarm.alarm == NO_SPACE);
+        let has_short_log = short_log::has_short_log(cx);
         let is_needed = damage::wants_repair(cx)
             || damage::wants_successor(cx)
             || cx.local.disk != Disk::Usable
             || ends_alarms
             || cx.state.health.needs_peers
-            || short_log::has_short_log(cx);
+            || has_short_log;
         let peers = &mut cx.state.peers;
         if !is_needed {
             peers.forget();
             return Next::Idle;
         }
         let mut urls = peers.urls(peers.members().unwrap_or(&cx.local.cluster));
+        if let (true, None, Some(Ok(list)), Some(own)) =
+            (has_short_log, peers.members(), &cx.local.list, &cx.config.membership)
+        {
+            // All members of that log may have been replaced.
+            urls.extend(list.urls_without(&own.peer_urls));
+        }
         urls.retain(|url| peers.begin_probe(url));
         urls.iter().for_each(|url| peers.time_probe(cx.now, url));
         cx.actions.extend(urls.into_iter().map(Action::Probe));

@@ -246,11 +246,12 @@ fn a_voter_with_a_short_log_asks_for_another_leader_and_only_a_learner_leaves() 
         driver.local.leadership = Leadership { log: LogState::Short { leader: 2 }, ..Leadership::default() };
         let member = |it: &Member| Member { is_learner: is_learner && it.id == 1, ..it.clone() };
         driver.local.cluster = Cluster::new(cluster(3, 0).members().map(member), []);
-        driver.local.list = Some(List::new((1..=3).map(|id| (format!("m{id}"), url(id)))));
+        driver.local.list = Some(List::new((1..=4).map(|id| (format!("m{id}"), url(id)))));
         let mut peer = Answer::Plain;
         while driver.now < 5 * SECOND {
             driver.wait(SECOND / 10);
-            if !driver.probes.is_empty() {
+            if driver.probes.contains(&url(2)) {
+                assert!(driver.probes.contains(&url(4)), "only the list has this member");
                 driver.answer(&[Peer::Leads, third]);
             }
             for action in driver.take() {
