@@ -1,6 +1,6 @@
 //! Latencies of a member's disks and links. An operation that has not ended counts with its age.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,10 @@ use crate::membership::Cluster;
 
 /// Time after which finished writes no longer show that an idle disk is slow.
 const MEMORY: Duration = Duration::from_secs(15);
+/// Period in which long syncs add up, although short ones lie between them. A throttled volume behaves so.
+const PERIOD: Duration = Duration::from_secs(5);
+/// Shorter syncs do not add up, and a longer one counts only with the upper limit.
+const LONG: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(1);
 
 /// Latencies of a member at one moment. Other releases read them, so fields may only be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +62,7 @@ impl Latencies {
 pub struct DiskLatency {
     /// Age of the write that has not ended.
     pub pending: Duration,
-    /// The shorter of the last two writes, or `pending` if that is longer.
+    /// The shorter of the last two writes, or `pending` if that is longer. Long syncs also count while they recur.
     pub at_least: Duration,
     /// The longest of them.
     pub at_most: Duration,
@@ -81,6 +85,8 @@ pub struct DiskTimer {
     /// Durations of the last two writes with a sync, and the end of the last one.
     last: [Duration; 2],
     synced: Duration,
+    /// The end and the duration of the recent [`LONG`] syncs.
+    long: VecDeque<(Duration, Duration)>,
 }
 
 impl DiskTimer {
@@ -98,6 +104,10 @@ impl DiskTimer {
     pub fn synced(&mut self, now: Duration) {
         if let Some(began) = self.began.take() {
             (self.last, self.synced) = ([now.saturating_sub(began), self.last[0]], now);
+            if self.last[0] >= LONG.start {
+                self.long.retain(|(end, _)| now < *end + PERIOD);
+                self.long.push_back((now, self.last[0]));
+            }
         }
     }
 
@@ -107,7 +117,16 @@ impl DiskTimer {
         let pending = self.began.map_or(Duration::ZERO, |began| now.saturating_sub(began));
         let [last, before] = self.last;
         let shorter = if now < self.synced + MEMORY { last.min(before) } else { Duration::ZERO };
-        DiskLatency { pending, at_least: pending.max(shorter), at_most: pending.max(last).max(before) }
+        let long = || self.long.iter().filter(|(end, _)| now < *end + PERIOD).map(|(_, took)| *took);
+        let waited: Duration = long().map(|took| took.min(LONG.end)).sum();
+        // The upper bound reacts much sooner, so that similar disks never look different.
+        let least = long().min().filter(|_| waited >= LONG.end * 2).unwrap_or_default();
+        let most = long().max().filter(|_| waited >= LONG.end * 2 / super::MUCH).unwrap_or_default();
+        DiskLatency {
+            pending,
+            at_least: pending.max(shorter).max(least),
+            at_most: pending.max(last).max(before).max(most),
+        }
     }
 }
 

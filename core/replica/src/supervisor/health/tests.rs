@@ -481,3 +481,21 @@ fn without_the_flag_a_hung_disk_is_only_named() {
     model.assert_no_action();
     assert_eq!((model.probes, model.condition(1).sickness), (0, Some(Sickness::HungDatabase)));
 }
+
+#[test]
+fn long_syncs_between_short_ones_count_unless_all_members_have_them() {
+    for throttled in [2..=2, 1..=3] {
+        let mut model = Model::new(3);
+        for step in 0..200 {
+            for id in throttled.clone() {
+                model.machine(id).log.takes = if (step + 2 * id) % 6 == 0 { STEP } else { NEVER };
+            }
+            model.run(100);
+            if throttled.contains(&1) {
+                model.assert_no_action();
+            } else if step >= 45 {
+                assert_eq!(model.verdict(2), Some((Sickness::SlowLog, Some(1), false)), "{step}");
+            }
+        }
+    }
+}
