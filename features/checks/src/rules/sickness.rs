@@ -22,7 +22,12 @@ pub fn sickness_fact(sickness: Sickness) -> &'static str {
 }
 
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
-    let of_member = |seen| sick(seen).into_iter().chain(distant(cluster, seen)).chain(cut(cluster, seen));
+    let of_member = |seen| {
+        sick(seen)
+            .into_iter()
+            .chain(distant(cluster, seen).or_else(|| slow_link(cluster, seen)))
+            .chain(cut(cluster, seen))
+    };
     cluster.members.iter().flat_map(of_member).collect()
 }
 
@@ -57,6 +62,26 @@ fn distant(cluster: &Cluster, seen: &Seen) -> Option<Finding> {
         let fact = format!("the member is {:.0} ms away from the others, and its clients wait as long", own * 1e3);
         let remedy = "measure the network of its machine (ping HOST); until then, remove it from the endpoints of clients";
         Finding::new(Severity::Warning, "slow-peer", seen.name(), fact, remedy)
+    })
+}
+
+/// Finds a link that both ends measure as much slower than the way through a third member.
+fn slow_link(cluster: &Cluster, seen: &Seen) -> Option<Finding> {
+    let between =
+        |from, to: &Seen| links(cluster, from).find(|(it, _)| it.member.id == to.member.id).map(|it| it.1);
+    links(cluster, seen).find_map(|(to, time)| {
+        let time = time.min(between(to, seen)?);
+        let mut detours = links(cluster, seen).filter_map(|(third, first)| Some(first + between(third, to)?));
+        ((DISTANT..CUT).contains(&time) && detours.any(|detour| detour < time / 4.0)).then(|| {
+            let fact = format!("the link from the member to {} takes {:.0} ms", to.name(), time * 1e3);
+            Finding::new(
+                Severity::Warning,
+                "slow-peer",
+                seen.name(),
+                fact,
+                "measure the route between the two machines: mtr HOST",
+            )
+        })
     })
 }
 

@@ -28,6 +28,7 @@ pub(super) struct Handover {
 struct Attempt {
     time: Duration,
     term: u64,
+    cause: Cause,
     round_trip: Duration,
     /// Until this time, only a disk that hangs for a whole [`PAUSE`] moves the leadership again.
     pause_end: Duration,
@@ -68,7 +69,9 @@ impl Handover {
         self.notice_election(cx);
         let has_bad_disk = cx.state.health.sick.is_some_and(|(sickness, _)| sickness != Sickness::CutOff);
         let is_far = is_far(cx, own);
-        if has_bad_disk || is_far && now < cx.state.health.unfit_until {
+        // A priority must not bring the leadership back to the link that has moved it.
+        let keeps_link = has_slow_link(cx, own) && self.last.is_some_and(|it| it.cause == Cause::Reach);
+        if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
             cx.state.health.unfit_until = now + PAUSE;
         }
         if !cx.leads() {
@@ -101,12 +104,14 @@ impl Handover {
                 let leases = cx.local.longest_lease.saturating_add(election * RETRY).saturating_mul(2);
                 let pause_end = now.saturating_add(leases.max(PAUSE));
                 self.last =
-                    Some(Attempt { time: now, term: cx.local.leadership.term, round_trip, pause_end });
+                    Some(Attempt { time: now, term: cx.local.leadership.term, cause, round_trip, pause_end });
                 cx.state.health.unfit_until = now + PAUSE;
                 cx.transfer_leader(to, reason);
             }
         }
-        is_far || own.latencies.reach(cluster, election) + 1 < cluster.voters().count()
+        is_far
+            || has_slow_link(cx, own)
+            || own.latencies.reach(cluster, election) + 1 < cluster.voters().count()
     }
 }
 
@@ -114,6 +119,12 @@ impl Handover {
 fn is_far(cx: &Context<'_>, own: &Best) -> bool {
     own.latencies.to_majority(&cx.local.cluster) >= cx.config.election_timeout / MUCH
         && own.send_rate < BUSY_LINK
+}
+
+/// Whether a voter that answers has been that far away.
+fn has_slow_link(cx: &Context<'_>, own: &Best) -> bool {
+    let reach = |limit| own.latencies.reach(&cx.local.cluster, limit);
+    reach(cx.config.election_timeout / MUCH) < reach(cx.config.election_timeout) && own.send_rate < BUSY_LINK
 }
 
 fn peer_has_handed_over(cx: &Context<'_>) -> bool {
@@ -140,7 +151,8 @@ fn successor(cx: &Context<'_>, witnesses: &[Witness], has_bad_disk: bool) -> Opt
             () if is_far(cx, &witness.own) && distance < own.to_majority(cluster) / MUCH => Cause::Distance,
             () if witness.own.send_rate < BUSY_LINK || is_disconnected(cx) => {
                 // Only a link that clearly works counts against one that clearly does not.
-                (its.reach(cluster, election / MUCH) > own.reach(cluster, election))
+                let reaches_more = |limit| its.reach(cluster, limit / MUCH) > own.reach(cluster, limit);
+                (reaches_more(election) || has_slow_link(cx, &witness.own) && reaches_more(election / MUCH))
                     .then_some(Cause::Reach)?
             }
             () => return None,

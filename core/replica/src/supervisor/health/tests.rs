@@ -499,3 +499,15 @@ fn long_syncs_between_short_ones_count_unless_all_members_have_them() {
         }
     }
 }
+
+#[test]
+fn one_slow_link_moves_the_leadership_but_a_distant_follower_does_not() {
+    for (links, leader) in [(&[[1, 3]][..], 2), (&[[1, 3], [2, 3]], 1)] {
+        let mut model = Model::new(3);
+        model.set_links(links, ms(600));
+        model.run(5_000);
+        assert_eq!(model.leader, leader);
+        model.run(70_000);
+        assert_eq!((model.leader, model.has_diverted), (leader, false));
+    }
+}
