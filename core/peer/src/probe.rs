@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::{sleep_until, timeout};
@@ -18,6 +18,8 @@ const CLOCK_DIFFERENCE: Duration = Duration::from_secs(1);
 /// Minimum time between two log lines of the same kind.
 const REPEAT: Duration = Duration::from_secs(30);
 const ANSWER_LIMIT: usize = 4 << 10;
+/// Fills a probe up to a whole Ethernet packet. A link with a wrong MTU passes heartbeats, but no larger entries.
+const PADDING: [u8; 1400] = [b'0'; 1400];
 
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -40,6 +42,7 @@ pub(crate) async fn run(peer_id: u64, shared: Arc<Shared>, urls: Arc<UrlPick>) {
     let mut kept: Option<Connection> = None;
     // Time of the last log line of each kind.
     let (mut drifted, mut unreached): (Option<Instant>, Option<Instant>) = (None, None);
+    let padding = HeaderValue::from_bytes(&PADDING).expect("digits are valid");
     loop {
         sleep_until(shared.schedule.next(shared.timing.probe, tokio::time::Instant::now())).await;
         let url = urls.pick();
@@ -48,10 +51,11 @@ pub(crate) async fn run(peer_id: u64, shared: Arc<Shared>, urls: Arc<UrlPick>) {
                 Some(connection) => connection,
                 None => shared.connect(&url).await?,
             };
+            let mut headers = shared.identity.headers();
+            headers.insert("x-padding", padding.clone());
             // The measurement excludes the connection setup.
             let started = Instant::now();
-            let response =
-                connection.send(Method::GET, "/raft/probing", shared.identity.headers(), empty()).await?;
+            let response = connection.send(Method::GET, "/raft/probing", headers, empty()).await?;
             let whole = read_whole(response, ANSWER_LIMIT).await?;
             Ok::<_, io::Error>((connection, whole, started.elapsed()))
         };
