@@ -24,6 +24,8 @@ pub struct TruncationPolicy {
 
 /// Factor for both limits while members catch up from the log.
 const LAGGARDS: u64 = 8;
+/// Election timeouts for which the receiver of a snapshot may be silent. etcd keeps its log for 30 s.
+const SILENCE_MAX: u32 = 30;
 
 impl Default for TruncationPolicy {
     /// etcd 3.6's 10,000 and 5,000 entries. In bytes: a snapshot record per 16 MiB, and 64 MiB kept.
@@ -161,10 +163,10 @@ impl<R> Consensus<R> {
     }
 
     /// Lowest index that the log must retain for members that are receiving a snapshot. Truncating past it
-    /// would force another snapshot. A member no longer counts if the usual limits cover it, if it was silent for an
-    /// election timeout, or if its lag has doubled since it has the snapshot.
+    /// would force another snapshot. A member no longer counts if the usual limits cover it, if it was silent for
+    /// [`SILENCE_MAX`], or if its lag has doubled since it has the snapshot.
     fn needed_from(&mut self) -> u64 {
-        let (index, election_ticks) = (self.snapshot_index, self.election_ticks);
+        let (index, patience) = (self.snapshot_index, SILENCE_MAX.saturating_mul(self.election_ticks));
         let usual = self.kept_by(self.truncation, index);
         let node = &self.node;
         let repairing =
@@ -175,7 +177,7 @@ impl<R> Consensus<R> {
             let lag = index.saturating_sub(peer.match_index);
             let falls_behind =
                 peer.match_index >= laggard.index && lag / 2 > *laggard.first_lag.get_or_insert(lag);
-            let needs = peer.match_index + 1 < usual && laggard.silent < election_ticks && !falls_behind;
+            let needs = peer.match_index + 1 < usual && laggard.silent < patience && !falls_behind;
             if needs {
                 needed = needed.min(peer.match_index.max(laggard.index) + 1);
             }

@@ -369,7 +369,10 @@ impl<R> Consensus<R> {
     /// no successor has taken over within half an election timeout, and the others then elect one. A follower would otherwise
     /// keep a leader in office that cannot commit. It waits longer, because the disk of that leader may be just as slow.
     pub(super) fn is_muted(&self) -> bool {
+        // The log writer waits for that, however large the database is.
+        let installs_snapshot = || self.node.first_index().is_ok_and(|first| self.applied + 1 < first);
         self.disk_hangs()
+            && !installs_snapshot()
             && (self.node.is_leader() || self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
             && self.stall.ticks - self.stall.limit(self.election_ticks) >= self.election_ticks / 2
     }

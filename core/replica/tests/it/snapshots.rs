@@ -224,10 +224,11 @@ fn catches_up_with_one_database(policy: TruncationPolicy) {
     put_many(&mut cluster, 100);
     cluster.cut_off.clear();
     cluster.hold_databases = true;
-    // The member is unreachable for half an election timeout at most, several times.
+    // The member is unreachable for more than two election timeouts, several times.
     for _ in 0..4 {
         write_for(&mut cluster, 2);
         cluster.cut_off.push(id);
+        cluster.tick(20);
         write_for(&mut cluster, 2);
         cluster.cut_off.clear();
     }
@@ -235,6 +236,7 @@ fn catches_up_with_one_database(policy: TruncationPolicy) {
     // The database arrives, and heartbeats are answered long before it is installed.
     cluster.members[lagging].hang();
     cluster.hold_databases = false;
+    cluster.tick(400);
     write_for(&mut cluster, 3);
     cluster.members[lagging].wake();
     write_for(&mut cluster, 10);
