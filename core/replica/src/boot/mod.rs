@@ -283,11 +283,17 @@ impl Boot<'_> {
         let applied = recovered.applied.index;
         let mut short_log = None;
         let (mut wal, mut recovery, mut entries) = match log.read_all() {
-            // If the database has all lost entries, the repair of the log loses nothing.
             Err(error @ stanchion_wal::Error::Damaged { damage: Damage::Lost { last_index }, .. })
-                if self.leaves_cluster
-                    || applied < last_index
-                        && short_log::is_alone(&self.disk, self.layout, &mark, &store)? =>
+                if match applied < last_index {
+                    // The repair of the log loses nothing.
+                    false => self.leaves_cluster,
+                    true if short_log::has_only_old_damage(&*self.disk, self.layout, recovered.applied)? => {
+                        false
+                    }
+                    true => {
+                        self.leaves_cluster || short_log::is_alone(&self.disk, self.layout, &mark, &store)?
+                    }
+                } =>
             {
                 short_log = Some(error.to_string());
                 let (mut wal, recovery) = open_log(&mark)?.finish()?;

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::Store;
-use stanchion_wal::{Replay, SnapshotMark};
+use stanchion_mvcc::{Applied, Store};
+use stanchion_wal::{Replay, Salvaged, SnapshotId, SnapshotMark};
 
 use super::{BootError, ENTRY_CONF_CHANGE, Layout, identity};
 use crate::membership::Change;
+use crate::repair::read_log_end;
 use crate::snapshot::of_image;
 
 /// Whether neither the database nor the log names another member. Changes no file.
@@ -35,4 +36,14 @@ pub(super) fn is_alone(
     }
     let own = identity(&layout.wal, &replay.finish()?.metadata)?.member_id;
     Ok(members == BTreeSet::from([own]))
+}
+
+/// Whether the log continues behind its damage, with all entries after `applied`. Changes no file.
+pub(super) fn has_only_old_damage(
+    disk: &dyn Disk,
+    layout: &Layout,
+    Applied { index, term }: Applied,
+) -> Result<bool, BootError> {
+    let end = read_log_end(disk, layout);
+    Ok(Salvaged::read(disk, &layout.wal, SnapshotId { index, term }, end.as_ref())?.is_some())
 }

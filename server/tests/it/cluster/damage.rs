@@ -717,3 +717,22 @@ async fn a_repair_needs_no_file_of_the_start_and_leaves_access_control_off() {
     member.until_said("dropped log entries that the database has").await;
     has_balance(member).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_member_keeps_the_writes_behind_a_zeroed_page_of_its_log() {
+    use std::os::unix::fs::FileExt as _;
+    let dir = tempfile::tempdir().unwrap();
+    let member = &mut founders(1, dir.path(), &[("backend-batch-interval", "1h")])[0];
+    put(member, "old", &"x".repeat(20_000)).await;
+    for value in ["1", "2", "3"] {
+        put(member, "other", value).await;
+    }
+    member.stop().await;
+    member.start();
+    put(member, "account", BALANCE).await;
+    member.kill();
+    let segment = std::fs::OpenOptions::new().write(true).open(first_segment(member)).unwrap();
+    segment.write_all_at(&[0; 4096], 8192).unwrap();
+    member.start();
+    has_balance(member).await;
+}
