@@ -133,3 +133,33 @@ fn records_that_would_prevent_the_start_are_dropped_and_named() {
     assert_eq!((schema::leases(&restored).unwrap().len(), schema::roles(&restored).unwrap().len()), (1, 1));
     assert_eq!(schema::users(&restored).unwrap(), []);
 }
+
+#[test]
+fn a_database_without_its_last_page_is_salvaged() {
+    let place = with_keys();
+    // The last page then has no key.
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::default()).unwrap();
+    let mut tx = db.begin_write().unwrap();
+    tx.create_bucket("filler").unwrap().put("large", vec![1; 20 * PAGE]).unwrap();
+    tx.commit().unwrap();
+    drop(db);
+    let bytes = place.read("db");
+    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() / PAGE * PAGE;
+    fs::write(place.path("db"), &bytes[..end]).unwrap();
+    assert!(place.run("snapshot restore db --skip-hash-check --data-dir data").err.contains("incomplete"));
+    let done = place.run("snapshot restore db --skip-hash-check --accept-damage --data-dir data");
+    assert_eq!((done.code, fs::read_dir(place.path("data")).unwrap().count()), (Some(0), 1), "{done:?}");
+    let opened =
+        Store::open(Arc::new(RealDisk), &place.path("data/member/snap/db"), &StoreOptions::default());
+    assert_eq!(opened.unwrap().0.key_count(), KEYS as u64 - 1);
+}
+
+#[test]
+fn entries_that_only_the_log_has_are_listed() {
+    let place = with_keys();
+    assert_eq!(place.run("snapshot restore db --skip-hash-check --data-dir old").code, Some(0));
+    fs::copy(place.path("db"), place.path("old/member/snap/db")).unwrap();
+    let done =
+        place.run("snapshot restore old/member/snap/db --skip-hash-check --accept-damage --data-dir data");
+    assert!(done.err.contains(r#""from-index": 1, "to-index": 1"#), "{done:?}");
+}

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde_json::Value;
-use stanchion_disk::Disk;
+use stanchion_disk::{Disk, OpenOptions};
 use stanchion_mvcc::{DamageHandler, Store, StoreOptions, StoreSettings};
 use stanchion_replica::boot::{BootError, Layout, NewCluster, move_log, restore_member};
 use stanchion_replica::membership::bootstrap_member_id;
@@ -140,7 +140,8 @@ struct Plan {
     wal_dir: Option<PathBuf>,
     cluster: NewCluster,
     skip_revisions: Option<i64>,
-    accepts_damage: bool,
+    /// The file of `--accept-damage`.
+    damaged: Option<PathBuf>,
 }
 
 pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
@@ -167,26 +168,15 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     ];
     log::info("restoring snapshot", &fields);
     stat(&*context.disk, Path::new(file)).map_err(|_| missing(Path::new(file)))?;
+    let padded = if restore.accept_damage { pad(context, Path::new(file), &plan.data_dir)? } else { None };
     if restore.accept_damage {
-        check_root_page(context, Path::new(file))?;
+        plan.damaged = Some(file.into());
+        plan.source = damaged_source(context, padded.as_ref().map_or(file.into(), |draft| draft.path("db")))?;
+    } else {
+        check_is_store(context, Path::new(file))?;
     }
-    check_is_store(context, Path::new(file))?;
-    if restore.accept_damage {
-        let _progress = Ticker::show("checking all pages", 0, || 0);
-        let read =
-            Salvage::read(&*context.disk, Path::new(file), &open_for_reading(context, Path::new(file))?);
-        if let Some(salvage) = read.map_err(|cause| error(format_args!("{}: {cause}", plan.source)))? {
-            plan.source = Source::Damaged { file: file.into(), salvage: Box::new(salvage) };
-        }
-        plan.accepts_damage = true;
-        if let Some(cause) = damage_of_rows(context, Path::new(file)) {
-            let remedy = "leases and permissions may be wrong too: check `auth status`, `user get` and `role get` before clients connect";
-            log::warn(
-                "values may be wrong, and the file does not tell which",
-                &[("cause", cause.to_string().into()), ("remedy", remedy.into())],
-            );
-        }
-    } else if restore.skip_hash_check
+    if restore.skip_hash_check
+        && !restore.accept_damage
         && let Some(cause) = damage_of_rows(context, Path::new(file))
     {
         // The new member would compute new checksums, and serve the damage.
@@ -198,6 +188,45 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     make(&context.disk, &plan, Options::default().prepare(Prepare::OnDemand))?;
     log::info("restored snapshot", &fields);
     Ok(())
+}
+
+/// Copies a database that has lost its end to `db` in a draft, with zeroed pages in place of the lost ones.
+fn pad(context: &Context, file: &Path, data_dir: &Path) -> Result<Option<Draft>, Failure> {
+    let (disk, failed) = (&context.disk, |cause| error(go_text(&cause)));
+    let options = stanchion_bolt::Options {
+        lock_timeout: context.lock_timeout,
+        ..stanchion_bolt::Options::read_only()
+    };
+    let Err(stanchion_bolt::Error::TooShort { expected, .. }) =
+        stanchion_bolt::Db::open(disk.clone(), file, options)
+    else {
+        return Ok(None);
+    };
+    let draft = Draft::begin(disk, &data_dir.join("padded"))?;
+    image::copy(disk, file, &draft.path("db"), false)?.finish()?;
+    disk.open(&draft.path("db"), OpenOptions::write())
+        .and_then(|copy| copy.set_len(expected))
+        .map_err(failed)?;
+    Ok(Some(draft))
+}
+
+/// Reads a database that may be damaged, and warns about its contents.
+fn damaged_source(context: &Context, file: PathBuf) -> Result<Source, Failure> {
+    check_root_page(context, &file)?;
+    check_is_store(context, &file)?;
+    if let Some(cause) = damage_of_rows(context, &file) {
+        let remedy = "leases and permissions may be wrong too: check `auth status`, `user get` and `role get` before clients connect";
+        log::warn(
+            "values may be wrong, and the file does not tell which",
+            &[("cause", cause.to_string().into()), ("remedy", remedy.into())],
+        );
+    }
+    let _progress = Ticker::show("checking all pages", 0, || 0);
+    let read = Salvage::read(&*context.disk, &file, &open_for_reading(context, &file)?);
+    Ok(match read.map_err(|cause| error(format_args!("{}: {cause}", file.display())))? {
+        Some(salvage) => Source::Damaged { file, salvage: Box::new(salvage) },
+        None => Source::Snapshot { file, check_hash: false },
+    })
 }
 
 /// Compares a database with its own checksums. The restore reports other errors if they concern it.
@@ -248,7 +277,7 @@ fn plan(member: &NewMember, source: Source, bump_revision: u64) -> Result<Plan, 
         data_dir,
         cluster,
         skip_revisions: (skip_revisions > 0).then_some(skip_revisions),
-        accepts_damage: false,
+        damaged: None,
     })
 }
 
@@ -384,8 +413,9 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
             (Check::none(), NewCluster { token, ..plan.cluster.clone() }, skip_revisions)
         }
     };
-    if plan.accepts_damage {
+    if let Some(file) = &plan.damaged {
         salvage::drop_unreadable_records(disk, &layout.db)
+            .map(|applied| salvage::log_later_entries(disk, file, applied))
             .map_err(|cause| error(format_args!("{}: {cause}", plan.source)))?;
     }
     let made = restore_member(disk.clone(), &layout, &cluster, skip_revisions, wal_options);

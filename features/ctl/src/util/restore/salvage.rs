@@ -13,6 +13,7 @@ use stanchion_bolt::{Db, Options, RawContent, RawFile, ReadTx};
 use stanchion_disk::Disk;
 use stanchion_mvcc::schema::{self, ReadRecords, Table, WriteRecords as _};
 use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey};
+use stanchion_wal::newest_snapshot;
 
 use crate::util::log;
 
@@ -195,8 +196,11 @@ impl Salvage {
     }
 }
 
-/// Removes and logs the leases, users, roles and alarms with which no member would start.
-pub(super) fn drop_unreadable_records(disk: &Arc<dyn Disk>, path: &Path) -> stanchion_mvcc::Result<()> {
+/// Removes and logs the leases, users, roles and alarms with which no member would start. Returns the applied index, if it is readable.
+pub(super) fn drop_unreadable_records(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+) -> stanchion_mvcc::Result<Option<u64>> {
     let mut editor = RecordEditor::open(disk.clone(), path, None)?;
     for table in [Table::Lease, Table::AuthUsers, Table::AuthRoles, Table::Alarm] {
         for (key, value) in editor.records(table)? {
@@ -207,7 +211,27 @@ pub(super) fn drop_unreadable_records(disk: &Arc<dyn Disk>, path: &Path) -> stan
             }
         }
     }
-    editor.commit()
+    let applied = schema::applied(&editor).ok().map(|applied| applied.index);
+    editor.commit().map(|()| applied)
+}
+
+/// Logs the entries that only the log next to `db` has. They cannot be applied, because their results may depend on lost rows.
+pub(super) fn log_later_entries(disk: &Arc<dyn Disk>, db: &Path, applied: Option<u64>) {
+    let dir = db.with_file_name("../wal");
+    let log = newest_snapshot(disk, &dir)
+        .and_then(|it| stanchion_wal::verify(disk.clone(), &dir, it.index, it.term));
+    match applied.zip(log.ok().map(|log| log.last_index)) {
+        Some((applied, last)) if last <= applied => {}
+        Some((applied, last)) => log::warn(
+            "the newest writes are lost, because only the log has them; keep the old directory, and prefer `util rebuild` or the \
+             database of another member",
+            &[("from-index", (applied + 1).into()), ("to-index", last.into())],
+        ),
+        None => log::warn(
+            "the log of this database could not be read; writes that only the log has are lost",
+            &[],
+        ),
+    }
 }
 
 /// A bucket with only this key and value.

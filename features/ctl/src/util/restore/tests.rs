@@ -32,7 +32,7 @@ fn disk() -> SimDisk {
 
 fn plan(data_dir: &str, wal_dir: Option<&str>) -> Plan {
     Plan {
-        accepts_damage: false,
+        damaged: None,
         source: Source::Snapshot { file: SNAPSHOT.into(), check_hash: true },
         data_dir: data_dir.into(),
         wal_dir: wal_dir.map(PathBuf::from),
