@@ -66,6 +66,8 @@ pub(crate) struct Call {
     pub(crate) needs_leader: bool,
     /// Whether the member was a learner at the admission.
     pub(crate) is_at_learner: bool,
+    /// Whether it is a stream that the client opens again after its end.
+    pub(crate) can_move: bool,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
 }
@@ -174,7 +176,14 @@ impl Front {
             return Err(NO_LEADER);
         }
         self.permit(route.need, &caller).await?;
-        Ok(Call { caller, needs_leader, is_at_learner: standing.is_learner, requester, seen: seen.cloned() })
+        Ok(Call {
+            caller,
+            needs_leader,
+            is_at_learner: standing.is_learner,
+            can_move: false,
+            requester,
+            seen: seen.cloned(),
+        })
     }
 
     /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves

@@ -321,7 +321,10 @@ pub(crate) async fn both_stream<Req: 'static>(
         requests,
     };
     let opened = match front.admit_recorded(call_info, route, "stream", &(), &mut counted.line).await {
-        Ok(call) => counted.traced(serve(front, call, Box::pin(received))).await,
+        Ok(call) => {
+            let call = Call { can_move: counted.can_move, ..call };
+            counted.traced(serve(front, call, Box::pin(received))).await
+        }
         Err(refusal) => Err(refusal),
     };
     // A watch counts its events under their prefixes.
@@ -354,6 +357,7 @@ fn answers(
                 counts_responses,
                 running,
                 stopped,
+                is_ending: false,
                 waker: Waker::noop().clone(),
             }))
         }
@@ -404,6 +408,8 @@ struct Answers {
     /// The value while nothing has happened that could end the stream.
     running: StreamEnds,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
+    /// `stopped` has resolved.
+    is_ending: bool,
     /// The waker that `stopped` has.
     waker: Waker,
 }
@@ -424,9 +430,12 @@ impl Stream for Answers {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut next = self.answers.as_mut().poll_next(context);
-        if next.is_pending() && self.is_stopped(context) {
+        if next.is_pending() && !self.is_ending && self.is_stopped(context) {
+            // A watch has a last response for this event, which may have come after its poll.
+            (self.is_ending, next) = (true, self.answers.as_mut().poll_next(context));
+        }
+        if next.is_pending() && self.is_ending {
             self.answers = Box::pin(tokio_stream::empty());
-            self.stopped = Box::pin(std::future::pending());
             next = Poll::Ready(Some(Err(STOPPED.into())));
         }
         match &next {

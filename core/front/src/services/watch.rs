@@ -98,6 +98,8 @@ struct Session {
     /// Wake-ups by the requests and the timers. Most polls are for deliveries only.
     for_others: WakeFlag,
     ended: bool,
+    /// The number of interruptions at the start, if the next one ends this stream.
+    interruptions: Option<u64>,
     /// `None` unless the call is sampled.
     spans: Option<Box<WatcherSpans>>,
 }
@@ -127,7 +129,7 @@ impl Stream for Session {
                 return Poll::Ready(Some(Ok(self.next_of(cut))));
             }
             let Some(item) = self.output.pop_front() else {
-                if self.advance(context) {
+                if self.advance(context) || self.prepare_move() {
                     continue;
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
@@ -162,6 +164,7 @@ impl Session {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let checking = front.clone();
         let task = Arc::default();
+        let interruptions = call.can_move.then(|| front.stream_ends.borrow().interruptions);
         Ok(Session {
             front,
             caller: call.caller.clone(),
@@ -180,8 +183,20 @@ impl Session {
             for_others: WakeFlag::new(&task),
             task,
             ended: false,
+            interruptions,
             spans: WatcherSpans::of_call(),
         })
+    }
+
+    /// Requests a progress notification before a sick member ends the stream. A watcher of a quiet key would otherwise resume
+    /// at its last event, which may be compacted. Returns whether it has done so.
+    fn prepare_move(&mut self) -> bool {
+        let ends = &self.front.stream_ends;
+        let is_due = self.interruptions.take_if(|count| *count != ends.borrow().interruptions).is_some();
+        if is_due {
+            self.control.request_progress_all();
+        }
+        is_due
     }
 
     /// Builds the next response of `parts`, or starts a task for a large or a joined one.
