@@ -38,7 +38,7 @@ struct Rival {
     /// It has been current, so its side has had a quorum.
     has_served: bool,
     /// The text for the operator, with the side and the decision that it describes. It does not follow each write.
-    shown: Option<((u64, [bool; 3]), Wait)>,
+    shown: Option<((u64, [bool; 4]), Wait)>,
     name: String,
 }
 
@@ -89,7 +89,8 @@ impl Rivals {
         let has_endpoint =
             ours.members.iter().any(|it| it.id == ours.member_id && !it.client_urls.is_empty());
         for rival in self.known.values_mut() {
-            let state = (rival.running.side(), [rival.has_served, self.yields, has_endpoint]);
+            let state =
+                (rival.running.side(), [rival.has_served, self.yields, has_endpoint, ours.is_current]);
             if rival.shown.as_ref().is_none_or(|(shown, _)| *shown != state) {
                 let reason = describe(ours, rival, self.yields);
                 let wait = Wait { is_for_second_cluster: true, ..Wait::new(&rival.name, reason) };
@@ -166,6 +167,8 @@ fn outranks(a: &Running, b: &Running) -> bool {
 fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
     const NO_QUORUM: &str = ". That cluster has no quorum; to keep its data, start its other members, or start one of them once \
                              with --force-new-cluster --auto-join=false";
+    const NO_OWN_QUORUM: &str = ". The command needs a quorum there: first start the other members with that data, or this \
+                                 one once with --force-new-cluster --auto-join=false";
     let theirs = &rival.running;
     let voters = |it: &Running| {
         let mut names: Vec<String> = it.voters().map(called).collect();
@@ -188,12 +191,13 @@ fn describe(ours: &Running, rival: &Rival, yields: bool) -> String {
         (member.map(called).unwrap_or_default(), member.and_then(|it| it.client_urls.first()));
     format!(
         "it has the data of another cluster: {}; {}{}. To keep the data of {name}, run 'stanchion ctl \
-         --endpoints={} member remove {:x}'; the files of the other cluster then move to member.former{}",
+         --endpoints={} member remove {:x}'; the files of the other cluster then move to member.former{}{}",
         side(theirs, &rival.name),
         side(ours, &name),
         if yields { ", and refuses all keys" } else { "" },
         endpoint.map_or("URL", String::as_str),
         theirs.side(),
+        if ours.is_current { "" } else { NO_OWN_QUORUM },
         if rival.has_served { "" } else { NO_QUORUM }
     )
 }
