@@ -97,6 +97,22 @@ func (s *session) watches() func(context.Context) error {
 	}
 }
 
+// watchesQuietKey returns a step that watches a key without events. It calls `fail` if that watch ends with an error.
+func (s *session) watchesQuietKey(fail func(error)) func(context.Context) error {
+	return func(context.Context) error {
+		responses := s.Watch(s.Ctx(), prefix+"quiet", clientv3.WithCreatedNotify())
+		created := <-responses
+		go func() {
+			for response := range responses {
+				if err := response.Err(); err != nil {
+					fail(fmt.Errorf("the watch of a quiet key: %w", err))
+				}
+			}
+		}()
+		return created.Err()
+	}
+}
+
 // renews returns a check that the lease is renewed after this call.
 func (s *session) renews() func(context.Context) error {
 	before := s.renewals.Load()

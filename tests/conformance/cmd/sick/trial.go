@@ -57,6 +57,9 @@ func play(dir string, s scenario, pause time.Duration, body func(*trial) error) 
 
 func (t *trial) judge() error {
 	t.await("the clients begin", t.load.succeeds(), t.all.watches(), t.lone.watches())
+	if !t.hasUsers {
+		t.await("a watched key has no history", t.lone.watchesQuietKey(t.fail), t.lone.watches(), t.lone.watches(), t.all.watches(), t.compacts)
+	}
 	repair := t.fault(t.cluster)
 	if t.advice == (advice{}) {
 		t.judgeInaction()
@@ -129,6 +132,12 @@ func (t *trial) await(state string, checks ...func(context.Context) error) {
 			t.fail(fmt.Errorf("waited in vain until %s: %w", state, err))
 		}
 	}
+}
+
+// compacts removes the history that both sessions have watched.
+func (t *trial) compacts(ctx context.Context) error {
+	_, err := t.all.Compact(ctx, min(t.all.watched.Load(), t.lone.watched.Load()))
+	return err
 }
 
 func (t *trial) hasOtherLeader(context.Context) error {
