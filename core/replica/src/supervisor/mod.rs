@@ -273,8 +273,7 @@ impl Supervisor {
     /// The latencies for the probe of a peer. `None` if the member takes no part in their comparison.
     #[must_use]
     pub fn latencies(&self, now: Duration, local: &Local) -> Option<Latencies> {
-        let has_handed_over = self.tasks.health.has_handed_over(now);
-        self.config.avoids_sick_members.then(|| Latencies { has_handed_over, ..local.latencies.clone() })
+        self.config.avoids_sick_members.then(|| self.tasks.health.report(now, &local.latencies))
     }
 
     /// Returns the next action for the driver.

@@ -84,7 +84,7 @@ impl World {
     pub(super) fn latencies(&self, node: &Node) -> Latencies {
         let (now, Timers { log, database, links, .. }) = (node.time(self.now), &node.timers);
         let links = links.latencies(now, Duration::from_micros(TICK_US), node.applier().cluster());
-        Latencies { log: log.latency(now), database: database.latency(now), links, has_handed_over: false }
+        Latencies { log: log.latency(now), database: database.latency(now), links, ..Latencies::default() }
     }
 
     /// Pings the peers, starts the failure at the leader or a follower, and checks the reaction.

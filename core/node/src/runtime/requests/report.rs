@@ -73,7 +73,7 @@ impl Reports {
         let log = timers.log.lock().latency(now);
         let database = timers.database.lock().latency(now);
         let links = timers.links.lock().latencies(now, self.config.peers.ping_interval(), cluster);
-        Latencies { log, database, links, has_handed_over: false }
+        Latencies { log, database, links, ..Latencies::default() }
     }
 
     /// The condition at this moment.

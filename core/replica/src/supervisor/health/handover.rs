@@ -6,7 +6,7 @@ use std::time::Duration;
 use stanchion_condition::Sickness;
 
 use super::history::Best;
-use super::{CHECKS, MUCH, Witness};
+use super::{CHECKS, Latencies, MUCH, Witness};
 use crate::supervisor::Action;
 use crate::supervisor::duty::Context;
 
@@ -32,6 +32,8 @@ struct Attempt {
     round_trip: Duration,
     /// Until this time, only a disk that hangs for a whole [`PAUSE`] moves the leadership again.
     pause_end: Duration,
+    /// From this time on, the leases of its time have had the chance to expire.
+    leases_end: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +46,10 @@ enum Cause {
 impl Handover {
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         self.last.is_some_and(|last| now < last.pause_end)
+    }
+
+    pub(super) fn has_extended_leases(&self, now: Duration) -> bool {
+        self.last.is_some_and(|last| now < last.leases_end)
     }
 
     /// Shortens the pause after a further election. That has restarted the leases anyway, and may have brought a worse leader.
@@ -96,15 +102,26 @@ impl Handover {
             // A leader cannot pause its appends, so its memory would grow during the pause.
             let rests = !cx.state.health.pauses_appends
                 && !hangs
-                && (failed.is_none() && self.is_recent(now) || peer_has_handed_over(cx));
+                && (failed.is_none() && self.is_recent(now) || peer_reports(cx, |it| it.has_handed_over));
             if now >= since + wait && !rests && failed.is_none_or(|it| now >= it.time + election * RETRY) {
                 let round_trip = own.latencies.links.get(&to).copied().unwrap_or_default().min(election * 2);
                 // Each new leader restarts all leases, and so does a return for `--leader-priority`. One of the two
                 // periods then lets them expire.
                 let leases = cx.local.longest_lease.saturating_add(election * RETRY).saturating_mul(2);
-                let pause_end = now.saturating_add(leases.max(PAUSE));
-                self.last =
-                    Some(Attempt { time: now, term: cx.local.leadership.term, cause, round_trip, pause_end });
+                let leases_end = now.saturating_add(leases.max(PAUSE));
+                let is_repeated = match failed {
+                    Some(failed) => failed.pause_end == failed.leases_end,
+                    None => self.has_extended_leases(now) || peer_reports(cx, |it| it.has_extended_leases),
+                };
+                let pause_end = if is_repeated { leases_end } else { now + PAUSE };
+                self.last = Some(Attempt {
+                    time: now,
+                    term: cx.local.leadership.term,
+                    cause,
+                    round_trip,
+                    pause_end,
+                    leases_end,
+                });
                 cx.state.health.unfit_until = now + PAUSE;
                 cx.transfer_leader(to, reason);
             }
@@ -127,9 +144,9 @@ fn has_slow_link(cx: &Context<'_>, own: &Best) -> bool {
     reach(cx.config.election_timeout / MUCH) < reach(cx.config.election_timeout) && own.send_rate < BUSY_LINK
 }
 
-fn peer_has_handed_over(cx: &Context<'_>) -> bool {
+fn peer_reports(cx: &Context<'_>, property: fn(&Latencies) -> bool) -> bool {
     let reports = cx.local.cluster.voters().filter_map(|voter| cx.state.peers.report(voter));
-    reports.filter_map(|it| it.latencies()).any(|it| it.has_handed_over)
+    reports.filter_map(|it| it.latencies()).any(property)
 }
 
 /// The best of the witnesses that would be a better leader.

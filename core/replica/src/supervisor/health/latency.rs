@@ -26,6 +26,8 @@ pub struct Latencies {
     pub links: BTreeMap<u64, Duration>,
     /// It has given up the leadership for its latencies, and the pause after that has not ended. Only the supervisor sets this.
     pub has_handed_over: bool,
+    /// Leases from the time of that handover may still exist.
+    pub has_extended_leases: bool,
 }
 
 impl Latencies {

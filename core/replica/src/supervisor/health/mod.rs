@@ -126,9 +126,11 @@ impl Task for Health {
 }
 
 impl Health {
-    /// See [`Latencies::has_handed_over`].
-    pub(super) fn has_handed_over(&self, now: Duration) -> bool {
-        self.handover.is_recent(now)
+    /// Adds the last handover to the latencies for a peer.
+    pub(super) fn report(&self, now: Duration, own: &Latencies) -> Latencies {
+        let (has_handed_over, has_extended_leases) =
+            (self.handover.is_recent(now), self.handover.has_extended_leases(now));
+        Latencies { has_handed_over, has_extended_leases, ..own.clone() }
     }
 
     fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {

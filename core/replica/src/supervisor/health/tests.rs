@@ -147,7 +147,7 @@ impl Model {
                 log: machine.log.timer.latency(now),
                 database: machine.database.timer.latency(now),
                 links: machine.links.latencies(now, PING, &self.cluster),
-                has_handed_over: false,
+                ..Latencies::default()
             },
             committed: logs[logs.len() / 2],
             applied: stored(machine).min(logs[logs.len() / 2]),
@@ -306,18 +306,27 @@ fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
     assert_eq!((model.transfers.len(), model.verdict(2)), (1, None));
 }
 
+/// A cluster with a lease of an hour, a minute after its second handover. Member 2 leads.
+fn in_long_pause() -> Model {
+    let mut model = Model { longest_lease: ms(3_600_000), ..Model::new(3) };
+    for leader in [1, 3] {
+        model.machine(leader).log.takes = ms(300);
+        model.run(5_000);
+        model.machine(leader).log.takes = STEP;
+        model.run(60_000);
+    }
+    assert_eq!(model.leader, 2);
+    model
+}
+
 #[test]
 fn an_election_that_cuts_off_a_voter_does_not_wait_for_a_lease() {
-    let mut model = Model { longest_lease: ms(3_600_000), ..Model::new(3) };
-    model.set_links(&[[1, 2]], NEVER);
-    model.run(10_000);
-    assert_eq!(model.leader, 3);
-    model.leader = 1;
+    let mut model = in_long_pause();
+    model.set_links(&[[1, 3]], NEVER);
+    model.leader = 3;
     model.transfers.push(model.now);
-    model.run(45_000);
-    assert_eq!(model.leader, 1);
-    model.run(10_000);
-    assert_eq!(model.leader, 3);
+    model.run(5_000);
+    assert_eq!(model.leader, 2);
 }
 
 #[test]
@@ -441,24 +450,19 @@ fn slow_spells_leave_a_long_lease_the_time_to_expire() {
         model.run(sound);
         model.transfers.len()
     };
-    assert_eq!([0; 4].map(|_| spell(5_000, 65_000)), [1, 1, 1, 2]);
-    assert_eq!(spell(65_000, 0), 2, "long spells may recur too");
+    assert_eq!([0; 6].map(|_| spell(5_000, 65_000)), [1, 2, 2, 2, 3, 4]);
+    assert_eq!(spell(65_000, 0), 4, "long spells may recur too");
 }
 
 #[test]
 fn a_disk_that_hangs_for_a_minute_does_not_wait_for_a_lease() {
-    let mut model = Model::new(3);
-    model.longest_lease = ms(3_600_000);
-    model.machine(1).log.takes = ms(300);
-    model.run(5_000);
-    model.machine(1).log.takes = STEP;
-    model.run(5_000);
+    let mut model = in_long_pause();
     let leader = model.leader;
     model.machine(leader).database.takes = ms(3_600_000);
     model.run(55_000);
-    assert_eq!(model.transfers.len(), 1);
-    model.run(10_000);
     assert_eq!(model.transfers.len(), 2);
+    model.run(10_000);
+    assert_eq!(model.transfers.len(), 3);
 }
 
 #[test]
