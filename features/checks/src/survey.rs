@@ -18,7 +18,7 @@ use crate::waits::has_condition;
 
 /// Time limit for the response of one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for the search of a sound member.
+/// Time limit for the search of a sound or a slow member.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries a cluster repeatedly. Connections stay open between the rounds.
@@ -388,6 +388,31 @@ impl Survey {
                 let listed = client.ok()?.call(&MemberListRequest { linearizable: true }).await.ok()?;
                 Some((leader, listed.members.iter().map(|member| member.id).collect::<Ids>()))
             });
+        }
+        asked.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// Measures the mean time of a few linearizable reads at each voter that has a leader and reports no sickness.
+    pub(crate) async fn read_times(&mut self, cluster: &Cluster) -> BTreeMap<u64, Duration> {
+        const READS: u32 = 4;
+        let mut asked = JoinSet::new();
+        for (seen, answer) in
+            cluster.answers().filter(|(seen, it)| it.status.leader != 0 && seen.sickness().is_none())
+        {
+            let (id, client) = (seen.member.id, self.client_at(&answer.endpoint));
+            let reads = async move {
+                for _ in 0..READS {
+                    client.as_ref().ok()?.call(&MemberListRequest { linearizable: true }).await.ok()?;
+                }
+                Some(())
+            };
+            if !seen.member.is_learner && !answer.condition().refuses_keys() {
+                asked.spawn(async move {
+                    let began = Instant::now();
+                    let is_refused = tokio::time::timeout(SEARCH_TIMEOUT, reads).await == Ok(None);
+                    (!is_refused).then(|| (id, began.elapsed() / READS))
+                });
+            }
         }
         asked.join_all().await.into_iter().flatten().collect()
     }

@@ -56,11 +56,13 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     let now =
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
     waits::explain(client, &mut cluster).await;
+    let read_times = survey.read_times(&cluster).await;
     let flows = survey.flows(&cluster).await;
     let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
     let mut findings = membership::check(&cluster, data.as_ref());
     findings.extend(alarms::check(&cluster, data.as_ref()));
     findings.extend(sickness::check(&cluster));
+    findings.extend(sickness::slow_readers(&cluster, &read_times));
     findings.extend(measurements::check(&cluster, now));
     findings.extend(clients::check(&flows));
     findings.extend(backup::check(&cluster));

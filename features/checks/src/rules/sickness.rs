@@ -1,5 +1,8 @@
 //! Checks for members that run with a bad disk or link now. The checks in `measurements` look at the time since the start.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use stanchion_member::condition::Sickness;
 
 use super::finding::{Finding, Severity};
@@ -30,6 +33,20 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
             .chain(cut(cluster, seen))
     };
     cluster.members.iter().flat_map(of_member).collect()
+}
+
+/// Finds the members that get the leader's entries late, although their links pass pings.
+pub(super) fn slow_readers(cluster: &Cluster, times: &BTreeMap<u64, Duration>) -> Vec<Finding> {
+    let finding = |seen: &Seen| {
+        let (own, best) = (*times.get(&seen.member.id)?, *times.values().min()?);
+        (own.as_secs_f64() >= DISTANT && best < own / 4 && distant(cluster, seen).is_none()).then(|| {
+            let fact = format!("reads at the member take at least {} ms, and {} ms at another one", own.as_millis(), best.as_millis());
+            let remedy = "check its load, and the loss and bandwidth of its link to the leader (mtr HOST); until then, take it out \
+                          of the endpoints of clients";
+            Finding::new(Severity::Warning, "slow-peer", seen.name(), fact, remedy)
+        })
+    };
+    cluster.members.iter().filter_map(finding).collect()
 }
 
 fn sick(seen: &Seen) -> Option<Finding> {

@@ -175,6 +175,19 @@ fn a_bad_disk_or_link_is_named_with_its_member() {
     expect(Severity::Warning, "slow-peer", "m1: the member is 600 ms away", |cluster| {
         links(cluster, |from, to| if from.min(to) == 1 { 0.6 } else { 0.002 });
     });
+    let mut cluster = cluster(3);
+    links(&mut cluster, |from, to| if from + to == 4 { 0.6 } else { 0.002 });
+    let text = super::finding::text(&check(&cluster));
+    assert!(text.contains("to m3 takes 600 ms") && !text.contains("m2"), "{text}");
+}
+
+#[test]
+fn reads_are_slow_only_next_to_a_much_faster_member() {
+    let found = |millis: [u64; 3]| {
+        let times = (1..).zip(millis.map(std::time::Duration::from_millis)).collect();
+        super::sickness::slow_readers(&cluster(3), &times).len()
+    };
+    assert_eq!([[2, 4, 250], [2, 4, 100], [200, 250, 250]].map(found), [1, 0, 0]);
 }
 
 #[test]
