@@ -106,14 +106,18 @@ impl<R> Consensus<R> {
     }
 
     /// First entry to keep when the log is truncated at `index`. Responsive members that still need older
-    /// entries extend the range, so that load or large values do not force a snapshot on them.
+    /// entries extend the range, so that load or large values do not force a snapshot on them. An absent member extends only the
+    /// limit in bytes, which etcd lacks, and only while the log can still serve it.
     fn keep_from(&mut self, index: u64) -> u64 {
         let leads = self.leadership.role == Role::Leader;
-        let peers = self.node.peers().filter(|peer| leads && peer.recent_active);
-        let needed = peers.map(|peer| peer.match_index + 1).min();
-        let soft = self.kept_by(self.truncation, index);
-        needed
-            .map_or(soft, |needed| needed.min(soft).max(self.kept_by(self.truncation.for_laggards(), index)))
+        let laggards = self.truncation.for_laggards();
+        let absent = TruncationPolicy { log_bytes: laggards.log_bytes, ..self.truncation };
+        let [usual, absent, responsive] =
+            [self.truncation, absent, laggards].map(|it| self.kept_by(it, index));
+        let peers =
+            self.node.peers().filter(|_| leads).map(|peer| (peer.match_index + 1, peer.recent_active));
+        let needs = peers.filter(|&(next, is_active)| is_active || next >= absent);
+        needs.map(|(next, _)| next.max(responsive)).fold(usual, u64::min)
     }
 
     /// First entry that `policy` keeps before a snapshot record at `index`.

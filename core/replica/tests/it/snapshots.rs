@@ -198,6 +198,25 @@ fn the_log_keeps_eight_times_as_much_for_responsive_members() {
     }
 }
 
+#[test]
+fn the_log_keeps_eight_times_the_bytes_for_an_absent_member() {
+    for (entries, databases) in [(60, 0), (120, 1)] {
+        let dirs = dirs();
+        let mut cluster =
+            three_with(&dirs, TruncationPolicy { catch_up_entries: 5000, log_bytes: 10_000, ..EAGER });
+        let lagging = follower(&mut cluster);
+        cluster.cut_off.push(cluster.members[lagging].id);
+        cluster.tick(30);
+        for _ in 0..entries {
+            cluster.leader().put("k", &"x".repeat(1000));
+            cluster.settle();
+        }
+        cluster.cut_off.clear();
+        cluster.tick(40);
+        assert_eq!(cluster.members[lagging].installed, databases, "{entries} entries");
+    }
+}
+
 /// Writes during `ticks`, enough to truncate the log in most of them.
 fn write_for(cluster: &mut Cluster, ticks: usize) {
     for _ in 0..ticks {
