@@ -65,7 +65,15 @@ fn open_stream(
     };
     let invalid = |_| (StatusCode::NOT_FOUND, "invalid from".to_owned());
     let from = u64::from_str_radix(from, 16).map_err(invalid)?;
-    if transport.shared().handler.is_removed(from) {
+    let handler = &transport.shared().handler;
+    let is_known =
+        |id| id == identity.member_id || handler.is_removed(id) || transport.peer_ids().contains(&id);
+    let to = headers.get(RAFT_TO).and_then(|to| u64::from_str_radix(to.to_str().ok()?, 16).ok());
+    if handler.is_removed(from) {
+        // A removed member knows only ids from before its removal. This one belongs to another side of a fork, and must not end.
+        if to.is_some_and(|to| !is_known(to)) {
+            return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch".to_owned()));
+        }
         return Err((StatusCode::GONE, "removed member".to_owned()));
     }
     let unknown = || (StatusCode::NOT_FOUND, "error sender not found".to_owned());

@@ -58,6 +58,12 @@ async fn streams_are_checked_in_etcds_order() {
         ("GET /raft/stream/msgappv2/b", good.clone(), 404, "invalid path\n"),
         ("GET /raft/stream/message/xyz", good.clone(), 404, "invalid from\n"),
         ("GET /raft/stream/message/dead", good.clone(), 410, "removed member\n"),
+        (
+            "GET /raft/stream/message/dead",
+            replaced(good.clone(), "X-Raft-To", "77"),
+            412,
+            "to field mismatch\n",
+        ),
         ("GET /raft/stream/message/77", good.clone(), 404, "error sender not found\n"),
         ("GET /raft/stream/message/b", replaced(good.clone(), "X-Raft-To", "0a"), 412, "to field mismatch\n"),
         (

@@ -632,3 +632,31 @@ async fn leadership_follows_the_priorities() {
     let second = (leader + 1) % 3;
     eventually("the second priority", async || (agreed_leader(&members).await == second).then_some(())).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_disk_does_not_end_the_cluster_that_has_replaced_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, forced) = (machines(3, 3, dir.path(), "http"), dir.path().join("forced"));
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    members.iter_mut().for_each(Member::kill);
+    members[2].set("auto-join", "false");
+    members[2].set("force-new-cluster", "true");
+    members[2].start();
+    put(&members[2], "k", "forced").await;
+    members[2].stop().await;
+    members[2].set("auto-join", "true");
+    members[2].set("force-new-cluster", "false");
+    fs::rename(flag(&members[2], "data-dir"), &forced).unwrap();
+    members.iter_mut().for_each(Member::start);
+    whole(&members).await;
+    put(&members[0], "k", "right").await;
+
+    members[2].stop().await;
+    put_back(&members[2], &forced);
+    members[2].start();
+    status_says(&members[2], "and refuses all keys").await;
+    status_says(&members[0], "To keep the data of m0").await;
+    assert_eq!(get(&members[0], "k").await.as_deref(), Some("right"));
+    assert!((0..3).all(|n| !dir.path().join(format!("m{n}/member.former")).exists()));
+}

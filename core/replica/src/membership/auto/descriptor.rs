@@ -90,6 +90,13 @@ impl Running {
         self.members.iter().any(|member| member.id == id) || self.removed.contains(&id)
     }
 
+    /// Whether each of the two has removed a member of the other one, as after `--force-new-cluster`. No single log has both states.
+    pub(super) fn contradicts(&self, other: &Running) -> bool {
+        let has_removed =
+            |a: &Running, b: &Running| b.members.iter().any(|member| a.removed.contains(&member.id));
+        has_removed(self, other) && has_removed(other, self)
+    }
+
     /// An id for the cluster with its voters. The two sides of a fork have one cluster id, and differ in this one.
     pub(super) fn side(&self) -> u64 {
         let ids: Vec<u64> = self.voters().map(|voter| voter.id).chain([self.cluster_id]).collect();

@@ -204,7 +204,9 @@ impl Reconciler {
         // The original of a clone has its ids, but must neither remove it nor make it yield.
         let listed = former.and(list).map(|list| answers.concerning(&list.urls().cloned().collect(), list));
         let answers = listed.as_ref().unwrap_or(answers);
-        let of_cluster = answers.running().filter(|(_, it)| it.cluster_id == view.identity.cluster_id);
+        let is_fork = |it: &Running| own.running().is_some_and(|ours| ours.contradicts(it));
+        let of_cluster =
+            answers.running().filter(|(_, it)| it.cluster_id == view.identity.cluster_id && !is_fork(it));
         let descriptors = of_cluster.chain(own.running().map(|running| (&own, running)));
         let descriptors: BTreeMap<_, _> =
             descriptors.map(|(descriptor, running)| (running.member_id, (descriptor, running))).collect();

@@ -3,6 +3,7 @@
 //! A rival is a process that lists this member, is listed by it, and has another history:
 //!
 //! - It has another cluster id, for example after a founding while a volume was missing.
+//! - Or each side has removed a member of the other one.
 //! - Or it has the same cluster id, and a member id that this member does not know after a later read barrier. The disk of this
 //!   member has then gone back to a time before that id, and has continued from there.
 //!
@@ -46,7 +47,8 @@ impl Rivals {
     /// Ends a round. Returns whether this member must set its files aside and join the other side.
     pub(super) fn update(&mut self, own: &Descriptor, list: &List, answers: &Answers) -> bool {
         let ours = own.running().expect("a member has a log");
-        let is_stranger = |it: &Running| it.cluster_id != ours.cluster_id || !ours.knows(it.member_id);
+        let is_other = |it: &Running| it.cluster_id != ours.cluster_id || it.contradicts(ours);
+        let is_stranger = |it: &Running| is_other(it) || !ours.knows(it.member_id);
         let is_mutual = |other: &Descriptor| {
             // A process at the own listed URL never asks this member.
             !overlap(&other.peer_urls, &own.peer_urls)
@@ -61,7 +63,7 @@ impl Rivals {
             }
             let former =
                 before.remove(&other.peer_urls).filter(|it| it.running.member_id == running.member_id);
-            let is_proven = running.cluster_id != ours.cluster_id
+            let is_proven = is_other(running)
                 || former.is_some()
                 || ours.is_current && suspects.contains(&running.member_id);
             if is_proven {
@@ -149,7 +151,9 @@ impl Rival {
 
 /// Whether `theirs` is the same cluster, and has had all members of `ours`.
 fn continues(theirs: &Running, ours: &Running) -> bool {
-    theirs.cluster_id == ours.cluster_id && ours.members.iter().all(|member| theirs.knows(member.id))
+    theirs.cluster_id == ours.cluster_id
+        && !theirs.contradicts(ours)
+        && ours.members.iter().all(|member| theirs.knows(member.id))
 }
 
 /// Whether side `a` serves instead of `b`. A nearly empty store ranks lowest, because clients take it for a deletion of their data.
