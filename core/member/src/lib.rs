@@ -419,6 +419,11 @@ pub trait WatchControl: Send {
     /// Queues a [`WatchDelivery::Progress`] with id -1. Does nothing unless there is a watcher and all of
     /// them are up to date and have reached their start revisions.
     fn request_progress_all(&mut self);
+
+    /// Queues a [`WatchDelivery::Progress`] for each watcher that is up to date, also if others are not.
+    fn request_progress_each(&mut self) {
+        self.request_progress_all();
+    }
 }
 
 /// Deliveries of a watch stream. The member keeps them until the stream is polled, at most

@@ -194,7 +194,7 @@ impl Session {
         let ends = &self.front.stream_ends;
         let is_due = self.interruptions.take_if(|count| *count != ends.borrow().interruptions).is_some();
         if is_due {
-            self.control.request_progress_all();
+            self.control.request_progress_each();
         }
         is_due
     }

@@ -378,6 +378,17 @@ impl WatchControl for Control {
     fn request_progress_all(&mut self) {
         self.hub.with(|state| state.hub.request_progress(self.stream));
     }
+
+    fn request_progress_each(&mut self) {
+        self.hub.with(|State { hub, .. }| {
+            // One notification for all of them also fits into the queue if they are thousands.
+            if !hub.request_progress(self.stream) {
+                for id in hub.watch_ids(self.stream) {
+                    hub.notify_progress(self.stream, id);
+                }
+            }
+        });
+    }
 }
 
 impl Drop for Control {
@@ -430,23 +441,26 @@ mod tests {
         store
     }
 
+    fn watcher(start_revision: i64) -> NewWatcher {
+        NewWatcher {
+            id: 0,
+            key: Bytes::from_static(b"k"),
+            range_end: Bytes::new(),
+            start_revision,
+            no_put: false,
+            no_delete: false,
+            prev_kv: false,
+            progress_notify: false,
+            fragment: false,
+        }
+    }
+
     #[tokio::test]
     async fn damaged_history_ends_only_the_streams_that_need_it() {
         let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
         let watch = |start_revision: i64| {
             let (mut control, deliveries) = hub.open(usize::MAX);
-            let watcher = NewWatcher {
-                id: 0,
-                key: Bytes::from_static(b"k"),
-                range_end: Bytes::new(),
-                start_revision,
-                no_put: false,
-                no_delete: false,
-                prev_kv: false,
-                progress_notify: false,
-                fragment: false,
-            };
-            assert!(control.create(watcher).is_ok());
+            assert!(control.create(watcher(start_revision)).is_ok());
             (control, deliveries)
         };
         // The first group shares one scan. The second one meets the remembered failure.
@@ -465,6 +479,15 @@ mod tests {
         }
         hub.stop();
         reader.join().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_watcher_of_the_future_keeps_no_other_one_from_its_last_notification() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let (mut control, mut deliveries) = hub.open(usize::MAX);
+        assert!([99, 0].into_iter().all(|start| control.create(watcher(start)).is_ok()));
+        control.request_progress_each();
+        assert_eq!(deliveries.next().await, Some(WatchDelivery::Progress { id: 1, revision: 6 }));
     }
 
     #[test]
