@@ -100,7 +100,13 @@ impl Task for Health {
         if cx.local.cluster.voters().count() < 3 || cx.local.is_learner(cx.id()) {
             // No majority exists without this voter, and a learner has no clients.
             (*self, cx.state.health) = Default::default();
-            return Next::Idle;
+            if !cx.local.is_learner(cx.id()) {
+                return Next::Idle;
+            }
+            // No commit needs a learner, so it needs no evidence.
+            cx.state.health.pauses_appends =
+                cx.local.has_full_buffer && cx.local.latencies.database.pending >= cx.config.election_timeout;
+            return pause(cx);
         }
         let election = cx.config.election_timeout;
         self.history.add(cx.now, cx.local, cx.config.request_timeout + election);

@@ -515,3 +515,16 @@ fn one_slow_link_moves_the_leadership_but_a_distant_follower_does_not() {
         assert_eq!((model.leader, model.has_diverted), (leader, false));
     }
 }
+
+#[test]
+fn a_learner_with_a_hung_database_pauses_the_appends() {
+    let mut model = Model::new(2);
+    model.cluster =
+        Cluster::new(model.cluster.members().map(|it| Member { is_learner: it.id == 2, ..it.clone() }), []);
+    model.machine(2).has_full_buffer = true;
+    for takes in [NEVER, STEP] {
+        model.machine(2).database.takes = takes;
+        model.run(1_500);
+        assert_eq!(model.machine(2).supervisor.pauses_appends(), takes == NEVER);
+    }
+}
