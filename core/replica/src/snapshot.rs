@@ -60,32 +60,38 @@ pub fn is_damaged(snapshot: &Snapshot) -> bool {
 }
 
 /// Keeps the own rows up to the revision `checked` in a received database. The leader may have damage from before
-/// its checksums, and the next comparison shows it.
+/// its checksums, and the next comparison shows it. Returns whether any row differs.
 pub(crate) fn keep_checked_rows(
     own: &ReadTxn,
     checked: i64,
     disk: &Arc<dyn Disk>,
     received: &Path,
-) -> Result<(), Error> {
+) -> Result<bool, Error> {
     match own.correct_copy(disk.clone(), received, checked) {
         Ok(rows) if rows.is_empty() => {}
-        Ok(rows) => tracing::error!(
-            revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),
-            "rows of the leader's database do not match this member's checksums; it keeps its own"
-        ),
+        Ok(rows) => {
+            tracing::error!(
+                revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),
+                "rows of the leader's database do not match this member's checksums; it keeps its own"
+            );
+            return Ok(true);
+        }
         // The own file is about to be replaced, and the opening reports damage of the other one.
         Err(error) if error.is_damage() => {
             tracing::warn!(%error, "the leader's database could not be compared with the own one");
         }
         Err(error) => return Err(error),
     }
-    Ok(())
+    Ok(false)
 }
 
-/// Moves the database to `db.disputed`. An existing one stays, because each later database has come from a leader.
-pub(crate) fn keep_disputed(disk: &dyn Disk, db: &Path) -> std::io::Result<()> {
-    let kept = db.with_extension("disputed");
-    if disk.exists(db)? && !disk.exists(&kept)? {
+/// Moves the database to `db.disputed`, or to `db.disputed.<index>` if that exists.
+pub(crate) fn keep_disputed(disk: &dyn Disk, db: &Path, index: u64) -> std::io::Result<()> {
+    let mut kept = db.with_extension("disputed");
+    if disk.exists(&kept)? {
+        kept = db.with_extension(format!("disputed.{index}"));
+    }
+    if disk.exists(db)? {
         tracing::error!(
             kept = %kept.display(),
             remedy = "compare it with a snapshot: stanchion util snapshot diff",

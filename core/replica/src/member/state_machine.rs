@@ -65,6 +65,8 @@ pub struct StateMachine {
     pending_checkpoints: BTreeMap<i64, u32>,
     /// Revision of the last verified store that a snapshot has replaced. Its rows are in the present one.
     checked_revision: Option<i64>,
+    /// The last snapshot came during a dispute. Further files would fill the disk with copies of the leader.
+    has_kept_database: bool,
 }
 
 impl StateMachine {
@@ -81,6 +83,7 @@ impl StateMachine {
             opened_term: 0,
             pending_checkpoints,
             checked_revision: None,
+            has_kept_database: false,
         }
     }
 
@@ -190,15 +193,19 @@ impl StateMachine {
         if own.is_verified() {
             self.checked_revision = Some(own.revision());
         }
-        if let Some(checked) = self.checked_revision {
-            keep_checked_rows(&own.read(), checked, &files.disk, &files.snapshots.database(index)?)?;
-        }
-        if is_disputed {
-            keep_disputed(&*files.disk, &files.layout.db)
+        let received = files.snapshots.database(index)?;
+        let kept = self.checked_revision.map(|it| keep_checked_rows(&own.read(), it, &files.disk, &received));
+        // Without checksums, the member would lose the dispute about the rows that it has kept.
+        let stays_verified = kept.transpose()? == Some(true) && is_disputed && own.is_verified();
+        if !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed {
+            keep_disputed(&*files.disk, &files.layout.db, index)
                 .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;
         }
         install_database(&files.snapshots, &files.layout, index)?;
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;
+        if stays_verified {
+            store.mark_verified()?;
+        }
         let store = Arc::new(store);
         self.applier.install(store.clone(), &recovered)?;
         self.digests = Digests::new(&self.applier);
