@@ -2,6 +2,7 @@
 //! writes can wait, and how a member reacts to a disk that hangs.
 //!
 //! A disk hangs if it finishes nothing for an election timeout, and for [`USUAL_WRITES`] times the usual duration of a write.
+//! That of a leader gets two election timeouts.
 //! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. As soon as
 //! another voter has stored more, the member therefore transfers leadership to the most advanced responsive voter, which
 //! takes over without a timeout of its own. If that fails for half an election timeout, the leader stops its
@@ -332,9 +333,15 @@ impl<R> Consensus<R> {
     /// transfers leadership and does not campaign. A leader waits for its disk unless another voter has stored more.
     #[must_use]
     pub fn disk_hangs(&self) -> bool {
-        self.stall.ticks >= self.stall.limit(self.election_ticks)
+        self.stall.ticks >= self.stall_limit()
             && !self.node.is_only_voter()
             && (!self.node.is_leader() || self.is_overtaken())
+    }
+
+    /// Ticks after which the disk hangs. Each new leader restarts all leases, so a leader stays as long as one of etcd can.
+    fn stall_limit(&self) -> u32 {
+        let least = if self.node.is_leader() { self.election_ticks.saturating_mul(2) } else { 0 };
+        self.stall.limit(self.election_ticks).max(least)
     }
 
     /// Whether a voter has acknowledged an entry that this leader has not stored.
@@ -374,7 +381,7 @@ impl<R> Consensus<R> {
         self.disk_hangs()
             && !installs_snapshot()
             && (self.node.is_leader() || self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
-            && self.stall.ticks - self.stall.limit(self.election_ticks) >= self.election_ticks / 2
+            && self.stall.ticks - self.stall_limit() >= self.election_ticks / 2
     }
 }
 

@@ -33,7 +33,7 @@ fn term(member: &Member) -> u64 {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_hands_over_within_an_election_timeout() {
+fn a_leader_whose_disk_hangs_hands_over_after_two_election_timeouts() {
     let dirs = dirs();
     let mut cluster = three(&dirs);
     let old = cluster.leader().id;
@@ -42,7 +42,7 @@ fn a_leader_whose_disk_hangs_hands_over_within_an_election_timeout() {
     cluster.members[at].hang();
     cluster.members[at].put("k", "1");
     cluster.settle();
-    cluster.tick(ELECTION - 1);
+    cluster.tick(2 * ELECTION - 1);
     assert!(cluster.members[at].is_leader(), "a disk that is merely slow costs no leadership");
     cluster.tick(1);
     assert!(!cluster.members[at].is_leader());
@@ -137,7 +137,7 @@ fn a_leader_with_a_hanging_disk_stops_heartbeats_without_a_successor() {
     cluster.members[at].put("k", "1");
     cluster.settle();
     // The transfer messages are lost.
-    for _ in 0..ELECTION + ELECTION / 2 {
+    for _ in 0..2 * ELECTION + ELECTION / 2 {
         cluster.tick_without_offers();
     }
     assert!(cluster.members[at].is_leader());
