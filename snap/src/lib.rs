@@ -243,11 +243,22 @@ impl Snapshotter {
     /// # Errors
     /// [`Error::Io`].
     pub fn purge(&self, keep: usize) -> Result<Vec<String>> {
+        self.purge_up_to(u64::MAX, keep)
+    }
+
+    /// Same as [`Snapshotter::purge`], but neither counts nor removes snapshots after `index`. They may have no record in the log yet.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn purge_up_to(&self, index: u64, keep: usize) -> Result<Vec<String>> {
         if keep == 0 {
             return Ok(Vec::new());
         }
         let names = self.list()?;
-        let doomed: Vec<_> = names.iter().rev().filter(|name| name::is_snapshot(name)).skip(keep).collect();
+        let counts = |name: &&String| {
+            name::is_snapshot(name) && name::snapshot_place(name).is_none_or(|(_, its)| its <= index)
+        };
+        let doomed: Vec<_> = names.iter().rev().filter(counts).skip(keep).collect();
         self.remove_where(|name| doomed.iter().any(|d| *d == name))
     }
 

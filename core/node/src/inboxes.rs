@@ -255,6 +255,8 @@ pub(crate) enum ToApplier {
 /// Input of the committer.
 #[derive(Debug)]
 pub(crate) enum ToCommitter {
+    /// The log has the snapshot record at this index, so older snapshot files may be removed.
+    Purge(u64),
     /// Truncate the log before this index. Commit all applied entries to the database first.
     Truncate(u64),
     /// Return free pages to the file system. The sender gets the result.

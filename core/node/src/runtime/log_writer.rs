@@ -8,7 +8,7 @@ use stanchion_replica::consensus::AppendWork;
 use stanchion_replica::member::{LogError, LogWriter};
 use stanchion_sync::Queue;
 
-use crate::inboxes::{ToApplier, ToRaft, ToWriter};
+use crate::inboxes::{CommitterInbox, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::runtime::raft::thread::RaftPipeline;
 use crate::shared::{Fatal, Shared, Step};
 
@@ -17,6 +17,7 @@ pub(crate) struct LogThread {
     pub(crate) writer: LogWriter,
     pub(crate) raft: Arc<RaftPipeline>,
     pub(crate) to_applier: Arc<Queue<ToApplier>>,
+    pub(crate) to_committer: Arc<CommitterInbox>,
     pub(crate) shared: Arc<Shared>,
 }
 
@@ -72,6 +73,7 @@ impl LogThread {
                 tracing::info!(snapshot_index = index, "saved snapshot to disk");
                 tracing::debug!(compact_index = truncation.keep_from, "compacted Raft logs");
                 removed.iter().for_each(|path| tracing::info!(path, "purged"));
+                self.to_committer.push(ToCommitter::Purge(index));
             }
             self.raft.offer(ToRaft::Truncated(truncation));
         }

@@ -115,6 +115,8 @@ pub struct Truncation {
     pub keep_from: u64,
     /// Description of the committed database, which gives the position of the snapshot record.
     pub snapshot: Snapshot,
+    /// Whether [`save_file`](Self::save_file) has succeeded. Otherwise the log writer saves the snapshot file.
+    pub has_file: bool,
 }
 
 /// Current leader, and the role of this member.

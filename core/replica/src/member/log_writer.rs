@@ -22,7 +22,18 @@ impl Truncation {
     /// The database cannot be written: the member must stop.
     pub fn prepare(keep_from: u64, store: &Store) -> stanchion_mvcc::Result<(Truncation, Option<Committed>)> {
         let committed = store.commit()?;
-        Ok((Truncation { keep_from, snapshot: of_image(&store.read())? }, committed))
+        Ok((Truncation { keep_from, snapshot: of_image(&store.read())?, has_file: false }, committed))
+    }
+
+    /// Saves the snapshot file. It lies on the disk of the database, for which the log must not wait.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn save_file(&mut self, snapshots: &Snapshotter) -> Result<(), stanchion_snap::Error> {
+        let metadata = &self.snapshot.metadata;
+        snapshots.save(metadata.term, metadata.index, &self.snapshot.encode())?;
+        self.has_file = true;
+        Ok(())
     }
 }
 
@@ -44,6 +55,20 @@ pub struct Retention {
     pub segments: usize,
     /// Snapshot files (`--max-snapshots`).
     pub snapshots: usize,
+}
+
+impl Retention {
+    /// Removes the snapshot files and received databases that the durable record at `index` makes obsolete. Returns their names.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn purge_snapshots(
+        &self,
+        files: &Snapshotter,
+        index: u64,
+    ) -> Result<Vec<String>, stanchion_snap::Error> {
+        Ok([files.purge_up_to(index, self.snapshots)?, files.remove_databases_below(index)?].concat())
+    }
 }
 
 /// The log and the snapshot files, with the writes that are not acknowledged yet.
@@ -161,7 +186,7 @@ impl LogWriter {
         self.wal.tail()
     }
 
-    /// Writes the snapshot record, then removes log segments and snapshot files that are no longer needed. Call
+    /// Writes the snapshot record, then removes log segments that are no longer needed. Call [`Retention::purge_snapshots`] and
     /// [`Consensus::handle_truncated`](crate::consensus::Consensus::handle_truncated) afterwards.
     ///
     /// A truncation that a leader's snapshot has overtaken is ignored. A start would otherwise take its record
@@ -175,7 +200,10 @@ impl LogWriter {
         }
         let mut removed = Vec::new();
         self.record_commit(index)?;
-        self.save_snapshot(&truncation.snapshot)?;
+        match truncation.has_file {
+            true => self.record_snapshot(&truncation.snapshot)?,
+            false => self.save_snapshot(&truncation.snapshot)?,
+        }
         self.wal.release_to(truncation.keep_from)?;
         if self.retention.segments > 0 {
             match stanchion_wal::purge(&*self.disk, self.wal.dir(), self.retention.segments) {
@@ -184,10 +212,6 @@ impl LogWriter {
                 segments => removed.extend(segments?.iter().map(ToString::to_string)),
             }
         }
-        if self.retention.snapshots > 0 {
-            removed.extend(self.snapshots.purge(self.retention.snapshots)?);
-        }
-        removed.extend(self.snapshots.remove_databases_below(index)?);
         Ok(Some(removed))
     }
 
@@ -198,6 +222,12 @@ impl LogWriter {
         }
         self.record_commit(snapshot.metadata.index)?;
         self.save_snapshot(snapshot)
+    }
+
+    /// The numbers of files that are kept.
+    #[must_use]
+    pub fn retention(&self) -> Retention {
+        self.retention
     }
 
     /// Closes the log.
@@ -227,6 +257,10 @@ impl LogWriter {
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), LogError> {
         let metadata = &snapshot.metadata;
         self.snapshots.save(metadata.term, metadata.index, &snapshot.encode())?;
+        self.record_snapshot(snapshot)
+    }
+
+    fn record_snapshot(&mut self, Snapshot { metadata, .. }: &Snapshot) -> Result<(), LogError> {
         self.wal.save_snapshot(&SnapshotMark::from(metadata))?;
         self.record_end();
         self.snapshot_index = metadata.index;
@@ -267,7 +301,7 @@ mod tests {
     }
 
     fn truncation(index: u64) -> Truncation {
-        Truncation { keep_from: index, snapshot: snapshot(index) }
+        Truncation { keep_from: index, snapshot: snapshot(index), has_file: false }
     }
 
     fn last_snapshot_record(disk: Arc<dyn Disk>) -> Option<u64> {
@@ -281,6 +315,19 @@ mod tests {
         let mut log = log(&disk);
         log.truncate(&truncation(4)).unwrap();
         log.write(vec![AppendWork::of(Vec::new(), committed(3))]).unwrap();
+        log.close().unwrap();
+        assert_eq!(last_snapshot_record(disk), Some(4));
+    }
+
+    #[test]
+    fn a_truncation_with_its_file_needs_only_the_disk_of_the_log() {
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+        let (mut log, mut all) = (log(&disk), [2, 3, 4].map(truncation));
+        all.iter_mut().for_each(|it| it.save_file(&log.snapshots).unwrap());
+        let removed = Retention { segments: 1, snapshots: 1 }.purge_snapshots(&log.snapshots, 3).unwrap();
+        assert_eq!(removed, ["0000000000000001-0000000000000002.snap"]);
+        disk.remove_dir_all(Path::new("/snap")).unwrap();
+        log.truncate(&all[2]).unwrap();
         log.close().unwrap();
         assert_eq!(last_snapshot_record(disk), Some(4));
     }

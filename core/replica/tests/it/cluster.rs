@@ -145,6 +145,10 @@ impl Member {
                 let prepared = Truncation::prepare(keep_from, self.applier().store());
                 let (truncation, _) = prepared.expect("the store commits");
                 self.log.truncate(&truncation).expect("the log lets go");
+                self.log
+                    .retention()
+                    .purge_snapshots(&self.files.snapshots, truncation.snapshot.metadata.index)
+                    .unwrap();
                 self.raft.handle_truncated(&truncation).expect("raft goes on");
                 self.truncations += 1;
             }

@@ -276,7 +276,10 @@ impl World {
         node.applies_on_writer = self.applies_at_writer;
         or_stop!(node.log.cut_if_due(), "log");
         while let Some(truncation) = node.truncations.pop_front() {
-            or_stop!(node.log.truncate(&truncation), "log");
+            if or_stop!(node.log.truncate(&truncation), "log").is_some() {
+                let index = truncation.snapshot.metadata.index;
+                or_stop!(node.log.retention().purge_snapshots(&node.files.snapshots, index), "log");
+            }
             or_stop!(node.consensus.handle_truncated(&truncation), "raft");
             self.trace.add(self.now, Some(slot), What::Released(truncation.snapshot.metadata.index));
         }

@@ -12,6 +12,7 @@ use stanchion_mvcc::{CommitSchedule, Committed, CompactionStep, Store};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::Truncation;
 use stanchion_replica::supervisor::Damage;
+use stanchion_snap::Snapshotter;
 use stanchion_sync::Queue;
 use tokio::sync::oneshot;
 
@@ -66,6 +67,7 @@ impl Defragmentation {
 pub(crate) struct Committer {
     shared: Arc<Shared>,
     disk: Arc<DiskSpace>,
+    snapshots: Arc<Snapshotter>,
     inbox: Arc<CommitterInbox>,
     to_writer: Arc<Queue<ToWriter>>,
     schedule: CommitSchedule,
@@ -82,6 +84,7 @@ impl Committer {
     pub(crate) fn new(
         shared: Arc<Shared>,
         disk: Arc<DiskSpace>,
+        snapshots: Arc<Snapshotter>,
         inboxes: &Inboxes,
         config: Arc<RuntimeConfig>,
     ) -> Committer {
@@ -90,6 +93,7 @@ impl Committer {
             schedule: CommitSchedule::new(config.commit_interval, config.commit_changes),
             shared,
             disk,
+            snapshots,
             inbox: inboxes.committer.clone(),
             to_writer: inboxes.writer.clone(),
             config,
@@ -132,6 +136,40 @@ impl Committer {
         error
     }
 
+    /// Commits the database and saves a snapshot file, once for all truncations that wait. A slow disk would otherwise never
+    /// catch up with them.
+    fn prepare_truncation(&mut self, mut keep_from: u64) -> stanchion_mvcc::Result<()> {
+        let (mut requests, began) = (1, Instant::now());
+        for input in std::iter::from_fn(|| self.inbox.queue.try_pop()).collect::<Vec<_>>() {
+            match input {
+                ToCommitter::Truncate(later) => (keep_from, requests) = (later, requests + 1),
+                other => self.inbox.push(other),
+            }
+        }
+        let (mut truncation, committed) = Truncation::prepare(keep_from, &self.shared.store.now())?;
+        count(&self.shared.metrics, began, committed);
+        tracing::info!(
+            local_member_applied_index = truncation.snapshot.metadata.index,
+            "triggering snapshot"
+        );
+        self.begin_write();
+        if let Err(error) = truncation.save_file(&self.snapshots) {
+            tracing::warn!(%error, "failed to save snapshot");
+        }
+        // Raft waits for an answer to each request.
+        (0..requests).for_each(|_| self.to_writer.push(ToWriter::Truncate(Box::new(truncation.clone()))));
+        self.begin_write();
+        Ok(())
+    }
+
+    fn purge(&self, index: u64) {
+        match self.config.retention.purge_snapshots(&self.snapshots, index) {
+            Ok(removed) => removed.iter().for_each(|path| tracing::info!(path, "purged")),
+            Err(error) => tracing::warn!(%error, "failed to purge snap file"),
+        }
+        self.begin_write();
+    }
+
     /// Main loop. Returns after `Stop`, when the member is halted, or when the database cannot be written.
     fn work(&mut self) -> stanchion_mvcc::Result<()> {
         loop {
@@ -143,15 +181,10 @@ impl Committer {
             // A failed commit cannot be repeated, so a full disk must get the reserve before.
             self.disk.measure(self.shared.store.now().size());
             match self.inbox.queue.try_pop() {
-                Some(ToCommitter::Truncate(_)) if self.shared.supervision.keeps_log() => {}
-                Some(ToCommitter::Truncate(keep_from)) => {
-                    let began = Instant::now();
-                    let (truncation, committed) = Truncation::prepare(keep_from, &self.shared.store.now())?;
-                    count(&self.shared.metrics, began, committed);
-                    let index = truncation.snapshot.metadata.index;
-                    tracing::info!(local_member_applied_index = index, "triggering snapshot");
-                    self.to_writer.push(ToWriter::Truncate(Box::new(truncation)));
-                }
+                Some(ToCommitter::Truncate(_) | ToCommitter::Purge(_))
+                    if self.shared.supervision.keeps_log() => {}
+                Some(ToCommitter::Truncate(keep_from)) => self.prepare_truncation(keep_from)?,
+                Some(ToCommitter::Purge(index)) => self.purge(index),
                 Some(ToCommitter::Defragment(reply)) => self.begin_defragmentation(reply),
                 // The code below checks for commits and compactions after every input.
                 Some(ToCommitter::Changes | ToCommitter::Compact) | None => {}

@@ -86,9 +86,15 @@ pub(crate) fn assemble(
     let applier = Arc::new(Mutex::new(applier));
     let raft = RaftLoop::new(consensus, inboxes.clone(), peers.clone(), shared.clone(), config.clone());
     let raft = Arc::new(RaftPipeline::new(raft, inboxes.raft.clone(), applier.clone()));
-    let log =
-        LogThread { writer, raft: raft.clone(), to_applier: inboxes.applier.clone(), shared: shared.clone() };
-    let committer = Committer::new(shared.clone(), disk.clone(), &inboxes, config.clone());
+    let log = LogThread {
+        writer,
+        raft: raft.clone(),
+        to_applier: inboxes.applier.clone(),
+        to_committer: inboxes.committer.clone(),
+        shared: shared.clone(),
+    };
+    let committer =
+        Committer::new(shared.clone(), disk.clone(), files.snapshots.clone(), &inboxes, config.clone());
     let checkpoints = Checkpoints {
         shared: shared.clone(),
         files,
