@@ -194,6 +194,19 @@ func (m *Member) PID() int {
 	return m.cmd.Process.Pid
 }
 
+// HasCrashed returns whether the process has ended with a signal for an error in the program.
+func (m *Member) HasCrashed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	select {
+	case <-m.exited:
+		signal := m.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal()
+		return signal == syscall.SIGSEGV || signal == syscall.SIGABRT || signal == syscall.SIGILL
+	default:
+		return false
+	}
+}
+
 // Signal sends a signal to the process.
 func (m *Member) Signal(s syscall.Signal) error { return syscall.Kill(m.PID(), s) }
 

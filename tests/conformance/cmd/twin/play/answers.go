@@ -8,12 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 
 	"stanchion.invalid/conformance/cmd/twin/record"
 )
@@ -25,6 +28,9 @@ func (p *play) intercept(
 	var server peer.Peer
 	x := p.ledger.open(request, p.now())
 	err := invoke(ctx, method, request, answer, conn, append(slices.Clip(options), grpc.Peer(&server))...)
+	if refusal, isMeasured := ctx.Value(refusalKey{}).(*atomic.Pointer[error]); isMeasured && status.Code(err) == codes.Unavailable {
+		refusal.Store(&err)
+	}
 	if breaches := x.close(answer, err, p.now()); len(breaches) > 0 {
 		p.blame(record.MemberAt(fmt.Sprint(server.Addr)), breaches)
 	}

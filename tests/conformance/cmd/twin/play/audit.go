@@ -48,6 +48,7 @@ func (p *play) audit(morning state) {
 		p.breach(record.Whole, m.Name, err)
 	}
 	p.breach(record.LeasesEnd, "", within(patience, p.checkLeases))
+	p.breach(record.ShownExpiry, "", p.each(checkExpiry))
 	if p.day.Has(day.Backup) {
 		p.auditArchive(morning)
 	}

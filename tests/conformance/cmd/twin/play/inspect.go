@@ -95,14 +95,16 @@ func (p *play) doctor(comparesData bool) *record.Doctor {
 }
 
 // report runs a command of `stanchion ctl`. It returns nil if that prints no JSON.
-func report[T any](p *play, args ...string) *T {
+func report[T interface{ IsFailure() bool }](p *play, args ...string) *T {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	// The exit code repeats a part of the report.
-	output, _ := p.command(ctx, "", harness.Binary(), append([]string{"ctl", "--write-out=json"}, args...)...).Output()
+	output, err := p.command(ctx, "", harness.Binary(), append([]string{"ctl", "--write-out=json"}, args...)...).Output()
 	var result T
 	if json.Unmarshal(output, &result) != nil {
 		return nil
+	}
+	if result.IsFailure() != (err != nil) && ctx.Err() == nil {
+		p.note(func(r *record.Record) { r.WrongExitCodes = append(r.WrongExitCodes, args[0]) })
 	}
 	return &result
 }
@@ -119,8 +121,12 @@ func (p *play) probe(m *machine) (probes record.Probes) {
 	var parts sync.WaitGroup
 	parts.Go(func() { _, probes.Ready = p.fetch(ctx, m.Client+"/readyz") })
 	parts.Go(func() { probes.Serving = p.isServing(ctx, m) })
+	var isLive, isHealthy bool
+	parts.Go(func() { _, isLive = p.fetch(ctx, m.Client+"/livez") })
+	parts.Go(func() { _, isHealthy = p.fetch(ctx, m.Client+"/health") })
 	page, _ := p.fetch(ctx, m.Client+"/metrics")
 	parts.Wait()
+	probes.Paths = map[string]bool{"/livez": isLive, "/health": isHealthy}
 	probes.Metrics = map[string]float64{}
 	for _, sample := range sampleLine.FindAllStringSubmatch(page, -1) {
 		if value, err := strconv.ParseFloat(sample[2], 64); err == nil && record.IsJudged(sample[1]) {

@@ -71,7 +71,7 @@ func (p *play) supervise(m *machine) {
 			m.failedStarts.Add(1)
 		}
 		if !isOrdered {
-			exit := record.Exit{Member: m.Name, Time: p.now(), OutOfMemory: isOutOfMemory, Log: causeOfExit(m.log()[earlier:])}
+			exit := record.Exit{Member: m.Name, Time: p.now(), OutOfMemory: isOutOfMemory, Crashed: m.HasCrashed(), Log: causeOfExit(m.log()[earlier:])}
 			p.note(func(r *record.Record) { r.Exits = append(r.Exits, exit) })
 			time.Sleep(restartDelay)
 		}

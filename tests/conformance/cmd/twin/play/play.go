@@ -6,6 +6,7 @@ package play
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log"
 	"sync"
 	"sync/atomic"
@@ -177,12 +178,16 @@ func (p *play) blame(member string, breaches []record.Breach) {
 	}
 }
 
+// refusalKey finds the last refusal of a call in its context. The Go client repeats such a call, and then reports only its timeout.
+type refusalKey struct{}
+
 // measure makes a call with a time limit, and records its outcome.
 func (p *play) measure(parent context.Context, c record.Call, limit time.Duration, call func(context.Context) error) error {
 	c.From = p.now()
 	ctx, cancel := context.WithTimeout(parent, limit)
 	defer cancel()
-	err := call(ctx)
+	var refusal atomic.Pointer[error]
+	err := call(context.WithValue(ctx, refusalKey{}, &refusal))
 	c.To = p.now()
 	switch {
 	case err == nil:
@@ -191,6 +196,9 @@ func (p *play) measure(parent context.Context, c record.Call, limit time.Duratio
 		c.Outcome = record.Unfinished
 	case c.Length() >= timeout || errors.Is(err, context.DeadlineExceeded):
 		c.Outcome, c.Err = record.TimedOut, err.Error()
+		if last := refusal.Load(); last != nil {
+			c.Err += fmt.Sprint(", after: ", *last)
+		}
 	default:
 		c.Outcome, c.Err = record.Refused, err.Error()
 	}

@@ -2,6 +2,7 @@ package play
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -93,7 +94,21 @@ func (p *play) defragment() {
 func (p *play) snapshotFile() string { return filepath.Join(p.scratch, "snapshot.db") }
 
 func (p *play) saveSnapshot(ctx context.Context, m *machine) error {
-	return p.etcdctl(ctx, m, "snapshot", "save", p.snapshotFile())
+	if err := p.etcdctl(ctx, m, "snapshot", "save", p.snapshotFile()); err != nil {
+		return err
+	}
+	file, err := os.ReadFile(p.snapshotFile())
+	must("the snapshot", err)
+	p.breach(record.RightAnswers, m.Name, checkSnapshot(file))
+	return nil
+}
+
+// checkSnapshot compares a snapshot with the hash at its end. etcdctl looks only at its size.
+func checkSnapshot(file []byte) error {
+	if end := len(file) - sha256.Size; end < 0 || sha256.Sum256(file[:end]) != [sha256.Size]byte(file[end:]) {
+		return errors.New("a snapshot does not match its hash")
+	}
+	return nil
 }
 
 // restore locks the clients out, saves a snapshot, and restores it on all members. No client has seen a later state, so the

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -135,7 +136,7 @@ func locks(c *client) {
 		lock := concurrency.NewMutex(session, "/locks/lock")
 		c.play.every(time.Second, func() {
 			if c.doWithin(listTimeout, "lock", lock.Lock) {
-				c.raise(counter, lock)
+				c.do("raise", func(ctx context.Context) error { return c.raise(ctx, counter, lock) })
 			}
 			// A failed attempt may have left its key too.
 			for c.play.working.Err() == nil && !c.do("unlock", func(ctx context.Context) error {
@@ -149,26 +150,32 @@ func locks(c *client) {
 }
 
 // raise reads a key and writes it again. Nobody else may write it in between while the lock is held.
-func (c *client) raise(key string, lock *concurrency.Mutex) {
-	ctx, cancel := context.WithTimeout(c.play.working, timeout)
-	defer cancel()
+func (c *client) raise(ctx context.Context, key string, lock *concurrency.Mutex) error {
 	before, err := c.Get(ctx, key)
 	if err != nil {
-		return
+		return err
 	}
 	txn, err := c.Txn(ctx).If(lock.IsOwner()).Then(clientv3.OpPut(key, filler(8), clientv3.WithPrevKV())).Commit()
 	if err != nil || !txn.Succeeded || len(txn.Responses) == 0 {
-		return
+		return err
 	}
 	if last := txn.Responses[0].GetResponsePut().GetPrevKv(); last != nil && last.ModRevision > before.Header.Revision {
 		c.play.breach(record.ExclusiveLocks, c.at, fmt.Errorf("another holder has written %s at revision %d", key, last.ModRevision))
 	}
+	return nil
 }
 
 // leases is granted 2,000 leases of 6 s at once, and keeps them on one stream.
 func leases(c *client) {
 	const count, ttl = 2000, 6
 	lose := c.mustLast(record.KeepLeases)
+	var granted atomic.Int64
+	lack := c.mustLast("get all leases")
+	c.play.at(day.Length-time.Second, func() {
+		if n := granted.Load(); n < count {
+			lack(fmt.Errorf("%d of %d leases were granted", n, count))
+		}
+	})
 	keep := func() error {
 		var lease *clientv3.LeaseGrantResponse
 		if err := insist(c.play.working, func(ctx context.Context) (err error) {
@@ -177,6 +184,7 @@ func leases(c *client) {
 		}); err != nil {
 			return err
 		}
+		granted.Add(1)
 		renewals, err := c.KeepAlive(c.play.working, lease.ID)
 		if err != nil {
 			return err

@@ -23,6 +23,8 @@ type Record struct {
 	FoundDamage string
 	// Repaired has the end of the last repair of each member that has found no damage since.
 	Repaired map[string]time.Duration
+	// WrongExitCodes are the commands whose exit code has contradicted their report.
+	WrongExitCodes []string
 	// Stalls are the periods in which the judge has waited for a processor.
 	Stalls []Span
 }
@@ -143,6 +145,8 @@ type Exit struct {
 	Time   time.Duration
 	// OutOfMemory: the process has exceeded the memory of its machine.
 	OutOfMemory bool
+	// Crashed: a signal such as SIGSEGV has ended it.
+	Crashed bool
 	// Log is the line of its log that tells the cause.
 	Log string
 }
@@ -182,8 +186,16 @@ type Status struct {
 	Damage []struct{ Member string }
 }
 
+// IsFailure returns whether the exit code must be 1.
+func (s Status) IsFailure() bool { return !s.AcceptsWrites || len(s.SecondCluster) > 0 }
+
 // Doctor is the output of `ctl doctor`.
 type Doctor struct{ Findings []Advice }
+
+// IsFailure returns whether the exit code must be 1.
+func (d Doctor) IsFailure() bool {
+	return slices.ContainsFunc(d.Findings, func(a Advice) bool { return a.Severity == "error" })
+}
 
 // Advice is a finding of `ctl doctor`.
 type Advice struct{ Severity, Check, Subject, Fact, Remedy string }
@@ -206,6 +218,8 @@ func (a Advice) Names(member string) bool {
 type Probes struct {
 	// Ready is the result of /readyz, and Serving that of gRPC's health service.
 	Ready, Serving bool
+	// Paths has the results of /livez and /health.
+	Paths map[string]bool
 	// Metrics is empty if the member has not answered.
 	Metrics map[string]float64
 	// Hung is the time for which the judge had held a sync of its log or its database, when it asked.
@@ -258,6 +272,7 @@ const (
 	RightAnswers    Promise = "an answer fits its request"
 	PromptWatches   Promise = "a sound member delivers events before their compaction"
 	LeasesEnd       Promise = "a lease ends without renewals"
+	ShownExpiry     Promise = "a new watch shows a put, and the end of its lease in time"
 	TimedRestores   Promise = "a restore to a time has the writes until then"
 	CompleteWatches Promise = "watches are complete"
 	LeasesLast      Promise = "leases last as confirmed"

@@ -41,3 +41,20 @@ func (t Twins) hasForgotten() bool {
 			slices.ContainsFunc(t.amnesias(), func(period record.Span) bool { return b.Written <= period.To })
 	})
 }
+
+// stranded returns the members that were away while the cluster forgot a write, and have not served since. Such a member has
+// committed entries that the leader lacks, and accepts no others in their place. The same happens to etcd.
+func (t Twins) stranded() (members string) {
+	if !t.hasForgotten() {
+		return ""
+	}
+	for _, c := range t.Ours.Calls {
+		wasAway := func(period record.Span) bool {
+			return isIn(c.At, t.Ours.Hit(period.Widen(0, notice), day.EventKind.Silences))
+		}
+		if isLost(c) && !isIn(c.At, t.Day.Destroyed()) && slices.ContainsFunc(t.amnesias(), wasAway) {
+			members += c.At
+		}
+	}
+	return members
+}

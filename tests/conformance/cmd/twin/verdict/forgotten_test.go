@@ -57,3 +57,15 @@ func TestAnAmnesiaExcusesOnlyWhatFollowsFromAForgottenWrite(t *testing.T) {
 		require.Equal(t, c.rules, both.broken(false), name)
 	}
 }
+
+func TestOnlyAMemberThatWasAwayWithForgottenWritesMayStayLost(t *testing.T) {
+	for member, mayStay := range map[string]bool{"a": true, "b": false, "c": false} {
+		both := twins(t, "auto-join rollback@b:8s kill@a:8s-17s")
+		both.Ours.Calls = []record.Call{call(record.Recovery, member, 24, 49, record.TimedOut)}
+		both.Ours.Breaches = []record.Breach{{Promise: record.Whole, Member: member}}
+		require.Equal(t, []Rule{keeps(record.Whole), healsItself}, both.broken(false))
+		both.Ours.Breaches = append(both.Ours.Breaches, loss(4, 20))
+		require.Equal(t, mayStay, both.broken(false) == nil, member)
+		require.Equal(t, mayStay, len(both.Judge(false).Omitted) == 2, member)
+	}
+}

@@ -35,9 +35,9 @@ func keeps(promise record.Promise) Rule {
 func (t Twins) safe() (findings []Finding) {
 	// Whether a member of etcd returns is compared with the other twin. The others may need it for their quorum or their repair.
 	lacksEtcd := slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool { return isLost(c) && isIn(c.At, t.Day.Etcd) })
-	hasForgotten := t.hasForgotten()
+	hasForgotten, stranded := t.hasForgotten(), t.stranded()
 	for _, b := range t.Ours.Breaches {
-		if b.Promise == record.Whole && t.lacksEtcdAtTheEnd() || t.isEtcdsDamage(b) || hasForgotten && t.followsAmnesia(b) {
+		if b.Promise == record.Whole && (t.lacksEtcdAtTheEnd() || isIn(b.Member, stranded)) || t.isEtcdsDamage(b) || hasForgotten && t.followsAmnesia(b) {
 			continue
 		}
 		f := Finding{Rule: keeps(b.Promise), Member: b.Member, Span: moment(b.Time), Detail: b.Detail}
@@ -56,13 +56,15 @@ func (t Twins) safe() (findings []Finding) {
 			f.Rule = noPanic
 		case t.mayEnd(exit):
 			continue
+		case exit.Crashed:
+			f.Rule, f.Detail = noPanic, exit.Member+" has crashed with a signal after: "+exit.Log
 		default:
 			f.Rule = staysUp
 		}
 		findings = append(findings, f)
 	}
 	for _, call := range t.Ours.Calls {
-		if isLost(call) && !lacksEtcd && t.mustHealItself() {
+		if isLost(call) && !lacksEtcd && !isIn(call.At, stranded) && t.mustHealItself() {
 			findings = append(findings, Finding{Rule: healsItself, Member: call.At, Span: call.Span, Detail: call.Err})
 		}
 	}

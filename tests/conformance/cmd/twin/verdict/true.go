@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +24,7 @@ var (
 	metricsExist      = Rule{True, "a member that serves has its metrics", false}
 	metricsShowFault  = Rule{True, "the metrics show a fault", false}
 	metricsBlameRight = Rule{True, "the metrics of a sound member show no fault", false}
+	exitCodeFits      = Rule{True, "the exit code agrees with the report", false}
 	remedyHelps       = Rule{True, "a remedy helps", false}
 	remedySpares      = Rule{True, "a remedy removes no sound member", true}
 )
@@ -62,6 +64,9 @@ func (t Twins) truthful(comparesTimes bool) (findings []Finding) {
 			i.reports()
 		}
 		findings = append(findings, i.findings...)
+	}
+	for _, command := range t.Ours.WrongExitCodes {
+		findings = append(findings, Finding{Rule: exitCodeFits, Subject: command, Span: moment(day.Length), Detail: "only one of them has shown a failure"})
 	}
 	for _, treatment := range t.Ours.Treatments {
 		advice := treatment.Advice
@@ -228,14 +233,17 @@ func (i *inspection) probes(member string, probes record.Probes) {
 	// Like etcd's, these probes pass while a member only refuses writes.
 	reads, all := i.service(member, record.Read), i.service(member, record.Read, record.Write)
 	// Like etcd's, gRPC health passes without a quorum: no other member would be a better choice.
-	mustFail := map[string]bool{"/readyz": reads == none, "gRPC health": reads == none && i.knowsOthersServe(member)}
+	mustFail := map[string]bool{"/readyz": reads == none, "/health": reads == none, "gRPC health": reads == none && i.knowsOthersServe(member)}
 	// A member that hangs or is cut off fails its probes, although it forwards its calls.
 	mayFail := isIn(member, i.Day.Destroyed()+i.Ours.During(i.period, day.FullDisk, day.HungDisk, day.HungDB, day.Cut))
-	for name, passes := range map[string]bool{"/readyz": probes.Ready, "gRPC health": probes.Serving} {
+	results := map[string]bool{"/readyz": probes.Ready, "gRPC health": probes.Serving}
+	maps.Copy(results, probes.Paths)
+	for name, passes := range results {
 		if passes && mustFail[name] {
 			i.find(probesFail, name, member, "it passes at %s, where no read has succeeded for %s", member, notice)
 		}
-		if !passes && (all == prompt && !mayFail || isIn(member, i.sound())) {
+		mayShowAlarm := name == "/health" && i.hasCause("alarm", member)
+		if !passes && !mayShowAlarm && (all == prompt && !mayFail || isIn(member, i.sound())) {
 			i.find(probesPass, name, member, "it fails at %s, where all calls succeed", member)
 		}
 	}

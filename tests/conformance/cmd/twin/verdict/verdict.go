@@ -76,6 +76,9 @@ func (t Twins) Judge(comparesTimes bool) Result {
 	if t.hasForgotten() {
 		result.Omitted = append(result.Omitted, "the history after a voter has forgotten an acknowledged write")
 	}
+	if members := t.stranded(); members != "" {
+		result.Omitted = append(result.Omitted, "the recovery of "+members+" with the forgotten entries, and thus hashes, leases, restores and final reports")
+	}
 	if t.lacksEtcdAtTheEnd() {
 		result.Omitted = append(result.Omitted, "recovery, hashes, leases and final reports, because a member of etcd has not returned")
 	}

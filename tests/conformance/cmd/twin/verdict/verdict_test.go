@@ -375,3 +375,19 @@ func TestTheManualListsTheIntendedDifferences(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, strings.Contains(string(page), "\n\n"+table+"\n"), "docs/compatibility.md must have this table:\n\n%s", table)
 }
+
+func TestCrashesAndWrongExitCodesCount(t *testing.T) {
+	both := twins(t, "")
+	both.Ours.Exits, both.Ours.WrongExitCodes = []record.Exit{{Member: "a", Crashed: true}}, []string{"status"}
+	require.Equal(t, []Rule{noPanic, exitCodeFits}, both.broken(false))
+}
+
+func TestLivezAndHealthAreJudged(t *testing.T) {
+	for path, needsQuorum := range map[string]bool{"/livez": false, "/health": true} {
+		probes := soundProbes()
+		probes.Paths = map[string]bool{path: false}
+		require.Equal(t, []Rule{probesPass}, inspected(t, "", "abc", probes).broken(false))
+		probes.Ready, probes.Paths[path] = false, true
+		require.Equal(t, needsQuorum, inspected(t, "", "", probes).broken(false) != nil, path)
+	}
+}

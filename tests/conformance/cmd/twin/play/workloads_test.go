@@ -1,0 +1,97 @@
+package play
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"stanchion.invalid/conformance/cmd/twin/day"
+	"stanchion.invalid/conformance/cmd/twin/record"
+)
+
+// refusing is a server that refuses grants and reads.
+type refusing struct {
+	clientv3.Lease
+	clientv3.KV
+}
+
+func (refusing) Grant(ctx context.Context, _ int64) (*clientv3.LeaseGrantResponse, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func (refusing) Get(context.Context, string, ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func TestWorkloadsHideNoRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		working, dusk := context.WithTimeout(t.Context(), day.Length)
+		defer dusk()
+		p := &play{working: working, dawn: make(chan struct{})}
+		p.began.Store(new(time.Now()))
+		close(p.dawn)
+		c := &client{play: p, Client: &clientv3.Client{Lease: refusing{}, KV: refusing{}}}
+		require.Error(t, c.raise(working, "a", nil))
+		leases(c)
+		p.tasks.Wait()
+		require.True(t, slices.ContainsFunc(p.record.Calls, func(c record.Call) bool { return c.Outcome == record.Refused }))
+	})
+}
+
+func TestAWatchShowsAPutAndItsExpiry(t *testing.T) {
+	kv := pair("a", "new", 3)
+	check := func(events ...*clientv3.Event) error {
+		responses := make(chan clientv3.WatchResponse, 1)
+		responses <- clientv3.WatchResponse{Events: events}
+		close(responses)
+		return awaitExpiry(responses, kv)
+	}
+	put, deletion := &clientv3.Event{Kv: kv}, &clientv3.Event{Type: mvccpb.DELETE, PrevKv: kv}
+	require.NoError(t, check(put, deletion))
+	require.ErrorContains(t, check(), "lacks the PUT")
+	require.ErrorContains(t, check(put), "lacks the DELETE")
+	require.Error(t, check(&clientv3.Event{Kv: pair("a", "new", 4)}, deletion))
+	require.Error(t, check(put, &clientv3.Event{Type: mvccpb.DELETE}))
+}
+
+func TestASnapshotMustMatchItsHash(t *testing.T) {
+	hash := sha256.Sum256([]byte("data"))
+	require.NoError(t, checkSnapshot(append([]byte("data"), hash[:]...)))
+	require.Error(t, checkSnapshot(append([]byte("date"), hash[:]...)))
+	require.Error(t, checkSnapshot(nil))
+}
+
+func TestAnExitCodeIsComparedWithTheReport(t *testing.T) {
+	program := filepath.Join(t.TempDir(), "stanchion")
+	require.NoError(t, os.WriteFile(program, []byte("#!/bin/sh\necho {}\n"), 0o755))
+	t.Setenv("CONFORMANCE_BINARY", program)
+	p := &play{cluster: &cluster{}}
+	report[record.Status](p, "status")
+	report[record.Doctor](p, "doctor")
+	require.Equal(t, []string{"status"}, p.record.WrongExitCodes)
+}
+
+func TestATimeoutNamesTheRefusalBeforeIt(t *testing.T) {
+	p := &play{ledger: newLedger()}
+	_ = p.measure(t.Context(), record.Call{}, timeout, func(ctx context.Context) error {
+		_ = p.intercept(ctx, "", nil, nil, nil, func(context.Context, string, any, any, *grpc.ClientConn, ...grpc.CallOption) error {
+			return status.Error(codes.Unavailable, "the database is damaged")
+		})
+		return context.DeadlineExceeded
+	})
+	require.Contains(t, p.record.Calls[0].Err, "is damaged")
+}
