@@ -135,8 +135,8 @@ impl DiskTimer {
 /// Measures the links from periodic pings.
 #[derive(Debug, Default)]
 pub struct LinkTimers {
-    /// Time of each member's last answer, and its round trip.
-    answers: BTreeMap<u64, (Duration, Duration)>,
+    /// Time of each member's last answer, and its round trip. A connection alone has none.
+    answers: BTreeMap<u64, (Duration, Option<Duration>)>,
 }
 
 impl LinkTimers {
@@ -148,7 +148,7 @@ impl LinkTimers {
 
     /// Notes the answer to a ping.
     pub fn answered(&mut self, now: Duration, id: u64, round_trip: Duration) {
-        self.answers.insert(id, (now, round_trip));
+        self.answers.insert(id, (now, Some(round_trip)));
     }
 
     /// Notes a new connection. It proves the link while an earlier ping still waits.
@@ -160,6 +160,11 @@ impl LinkTimers {
     #[must_use]
     pub fn latencies(&self, now: Duration, interval: Duration, cluster: &Cluster) -> BTreeMap<u64, Duration> {
         let of_members = self.answers.iter().filter(|(id, _)| cluster.member(**id).is_some());
-        of_members.map(|(id, (time, trip))| (*id, now.saturating_sub(*time + interval).max(*trip))).collect()
+        let known = of_members.filter_map(|(id, (time, trip))| {
+            let overdue = now.saturating_sub(*time + interval);
+            // Before its first answer, a link must not look short.
+            (trip.is_some() || overdue >= interval).then(|| (*id, overdue.max(trip.unwrap_or_default())))
+        });
+        known.collect()
     }
 }

@@ -528,3 +528,11 @@ fn a_learner_with_a_hung_database_pauses_the_appends() {
         assert_eq!(model.machine(2).supervisor.pauses_appends(), takes == NEVER);
     }
 }
+
+#[test]
+fn a_new_connection_has_no_round_trip_before_its_first_ping() {
+    let (cluster, mut links) = (Model::new(3).cluster, LinkTimers::default());
+    links.connected(ms(0), 2);
+    let trips = [0, 600, 2_000].map(|now| links.latencies(ms(now), PING, &cluster).get(&2).copied());
+    assert_eq!(trips, [None, None, Some(ms(1_500))]);
+}
