@@ -185,8 +185,8 @@ impl Running {
         self.runtime.end_watches();
         let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
         if hands_over && let Some(transfer) = self.runtime.transfer_leadership() {
-            // After a timeout the other members elect a leader anyway, only later.
-            let handed = tokio::time::timeout(config.election_timeout, transfer).await;
+            // The successor catches up, and is then elected. After a timeout the other members elect a leader anyway, only later.
+            let handed = tokio::time::timeout(2 * config.election_timeout, transfer).await;
             if let Err(error) = handed.unwrap_or(Err(refusal::TRANSFER_TIMEOUT)) {
                 tracing::warn!(%error, "leadership could not be handed over");
             }

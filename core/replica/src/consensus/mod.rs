@@ -99,6 +99,8 @@ pub struct Consensus<R> {
     leadership: Leadership,
     /// This member has transferred its leadership, and has not heard the next leader yet.
     has_successor: bool,
+    /// The target of a transfer lacked entries at the last tick.
+    successor_lagged: bool,
     proposals: Proposals,
     reads: Reads<R>,
     confirmations: Confirmations,
@@ -160,6 +162,7 @@ impl<R> Consensus<R> {
             election_ticks: config.election_ticks,
             leadership: Leadership::default(),
             has_successor: false,
+            successor_lagged: false,
             proposals: Proposals::new(config.request_timeout),
             reads: Reads::new(member_id, config.start_id, config.read_retry_ticks),
             confirmations: Confirmations::new(config.election_timeout),
@@ -195,6 +198,7 @@ impl<R> Consensus<R> {
     /// deferred so far are part of the next outputs. `now` is the time since any fixed moment.
     pub fn handle_tick(&mut self, now: Duration) -> Result<(), ConsensusError> {
         self.stall.tick();
+        self.prolong_for_election()?;
         if !self.disk_hangs() && !self.awaits_own_vote() {
             self.node.tick()?;
         } else if self.node.is_leader() {
@@ -302,6 +306,17 @@ impl<R> Consensus<R> {
             // A transfer to the leader itself ends the running one.
             self.node.transfer_leader(self.member_id)?;
             self.node.transfer_leader(transferee)?;
+        }
+        Ok(())
+    }
+
+    /// Restarts the time of a transfer when its target has caught up and campaigns. With slow syncs, raft would give up and
+    /// append further entries. The target would then end this term, but lose its election.
+    fn prolong_for_election(&mut self) -> Result<(), ConsensusError> {
+        let status = self.node.status();
+        let lags = self.matched(status.transferee).is_some_and(|index| index < status.last_index);
+        if std::mem::replace(&mut self.successor_lagged, lags) && !lags {
+            self.prolong_transfer()?;
         }
         Ok(())
     }

@@ -214,3 +214,26 @@ fn a_cluster_whose_syncs_all_outlast_an_election_timeout_has_a_leader() {
         assert!(led[10].is_some() && led[10..].iter().all(|it| *it == led[10]), "{sync}: {led:?}");
     }
 }
+
+#[test]
+fn the_target_of_a_transfer_has_a_whole_timeout_for_its_election() {
+    let dirs = dirs();
+    let mut cluster = three(&dirs);
+    let leader = cluster.leader().id;
+    let at = (place(&cluster, leader) + 1) % 3;
+    let target = cluster.members[at].id;
+    cluster.members[at].hang();
+    cluster.leader().put("k", "1");
+    cluster.settle();
+    cluster.leader().raft.transfer_leader(target).unwrap();
+    cluster.tick(ELECTION - 3);
+    cluster.members[at].wake();
+    cluster.members[at].run();
+    // The next sync has its vote.
+    cluster.members[at].hang();
+    cluster.settle();
+    cluster.cut_off.push(target);
+    cluster.tick(ELECTION - 3);
+    let old = &cluster.members[place(&cluster, leader)];
+    assert_eq!(old.raft.status().transferee, target, "the leader appends nothing yet");
+}

@@ -56,7 +56,7 @@ impl Transfers {
         }))
     }
 
-    /// Transfers leadership to another member if `leaving` is the leader. If that takes longer than an election timeout,
+    /// Transfers leadership to another member if `leaving` is the leader. If that takes longer than two election timeouts,
     /// the removal can go on without it.
     ///
     /// # Errors
@@ -73,7 +73,7 @@ impl Transfers {
             tracing::info!(transferee = %format_args!("{successor:x}"), "leadership transfer starting");
             proposer.send(ToRaft::TransferLeader(successor));
             let succeeded = changes.wait_for(|now| now.leader != 0 && now.leader != leaving);
-            if timeout(proposer.config.peers.election, succeeded).await.is_err() {
+            if timeout(2 * proposer.config.peers.election, succeeded).await.is_err() {
                 tracing::warn!("the leader is removed without a transfer; writes wait for an election");
             }
             // The next leader refuses membership changes until it has applied the entries of its predecessors.
