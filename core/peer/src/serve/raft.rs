@@ -65,14 +65,13 @@ fn open_stream(
     };
     let invalid = |_| (StatusCode::NOT_FOUND, "invalid from".to_owned());
     let from = u64::from_str_radix(from, 16).map_err(invalid)?;
-    let handler = &transport.shared().handler;
-    let is_known =
-        |id| id == identity.member_id || handler.is_removed(id) || transport.peer_ids().contains(&id);
-    let to = headers.get(RAFT_TO).and_then(|to| u64::from_str_radix(to.to_str().ok()?, 16).ok());
-    if handler.is_removed(from) {
-        // A removed member knows only ids from before its removal. This one belongs to another side of a fork, and must not end.
-        if to.is_some_and(|to| !is_known(to)) {
-            return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch".to_owned()));
+    let own = format!("{:x}", identity.member_id);
+    let is_for_other = headers.get(RAFT_TO).is_none_or(|to| to.as_bytes() != own.as_bytes());
+    let mismatch = || (StatusCode::PRECONDITION_FAILED, "to field mismatch".to_owned());
+    if transport.shared().handler.is_removed(from) {
+        // Unlike etcd, a process ends only a member that has asked for it. Another one may belong to the other side of a fork.
+        if is_for_other {
+            return Err(mismatch());
         }
         return Err((StatusCode::GONE, "removed member".to_owned()));
     }
@@ -83,9 +82,8 @@ fn open_stream(
         }
         return Err(unknown());
     }
-    let own = format!("{:x}", identity.member_id);
-    if headers.get(RAFT_TO).is_none_or(|to| to.as_bytes() != own.as_bytes()) {
-        return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch".to_owned()));
+    if is_for_other {
+        return Err(mismatch());
     }
     let body = transport.attach(from, kind).ok_or_else(unknown)?;
     transport.shared().refusals.forget(from);

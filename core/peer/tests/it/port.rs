@@ -60,7 +60,7 @@ async fn streams_are_checked_in_etcds_order() {
         ("GET /raft/stream/message/dead", good.clone(), 410, "removed member\n"),
         (
             "GET /raft/stream/message/dead",
-            replaced(good.clone(), "X-Raft-To", "77"),
+            replaced(good.clone(), "X-Raft-To", "dead"),
             412,
             "to field mismatch\n",
         ),
