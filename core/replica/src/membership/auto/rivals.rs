@@ -127,11 +127,13 @@ impl Rivals {
         &self.removed_sides
     }
 
-    /// Tells the members of a side to join this one. Returns false if no rival belongs to it.
+    /// Tells all rivals to join this side, if one belongs to `side`. With several, they would otherwise join each other.
     pub(super) fn remove_side(&mut self, side: u64) -> bool {
         let exists = self.known.values().any(|rival| rival.running.side() == side);
-        if exists && !self.removed_sides.contains(&side) {
-            self.removed_sides.push(side);
+        if exists {
+            self.removed_sides.extend(self.known.values().map(|rival| rival.running.side()));
+            self.removed_sides.sort_unstable();
+            self.removed_sides.dedup();
         }
         exists
     }
