@@ -420,9 +420,11 @@ pub trait WatchControl: Send {
     /// them are up to date and have reached their start revisions.
     fn request_progress_all(&mut self);
 
-    /// Queues a [`WatchDelivery::Progress`] for each watcher that is up to date, also if others are not.
-    fn request_progress_each(&mut self) {
+    /// Queues a [`WatchDelivery::Progress`] for each watcher that is up to date, also if others are not. Returns false if
+    /// some remain for the next call, which must wait until the queue is empty.
+    fn request_progress_each(&mut self) -> bool {
         self.request_progress_all();
+        true
     }
 }
 

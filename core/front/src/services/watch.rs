@@ -191,10 +191,10 @@ impl Session {
     /// Requests a progress notification before a sick member ends the stream. A watcher of a quiet key would otherwise resume
     /// at its last event, which may be compacted. Returns whether it has done so.
     fn prepare_move(&mut self) -> bool {
-        let ends = &self.front.stream_ends;
-        let is_due = self.interruptions.take_if(|count| *count != ends.borrow().interruptions).is_some();
-        if is_due {
-            self.control.request_progress_each();
+        let is_due =
+            self.interruptions.is_some_and(|count| count != self.front.stream_ends.borrow().interruptions);
+        if is_due && self.control.request_progress_each() {
+            self.interruptions = None;
         }
         is_due
     }

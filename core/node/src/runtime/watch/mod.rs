@@ -154,7 +154,7 @@ impl WatchHub {
         };
         let deliveries =
             Stream { hub: self.clone(), stream, response_bytes, taken: VecDeque::new(), preparing: None };
-        (Box::new(Control { hub: self.clone(), stream }), Box::pin(deliveries))
+        (Box::new(Control { hub: self.clone(), stream, unnotified: Vec::new() }), Box::pin(deliveries))
     }
 
     /// Takes the next responses of a stream. If there are none, `waker` is woken when some arrive. Returns whether the
@@ -348,6 +348,8 @@ pub(crate) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
 struct Control {
     hub: Arc<WatchHub>,
     stream: StreamId,
+    /// The watchers that remain for [`WatchControl::request_progress_each`].
+    unnotified: Vec<i64>,
 }
 
 impl WatchControl for Control {
@@ -379,15 +381,17 @@ impl WatchControl for Control {
         self.hub.with(|state| state.hub.request_progress(self.stream));
     }
 
-    fn request_progress_each(&mut self) {
-        self.hub.with(|State { hub, .. }| {
-            // One notification for all of them also fits into the queue if they are thousands.
-            if !hub.request_progress(self.stream) {
-                for id in hub.watch_ids(self.stream) {
-                    hub.notify_progress(self.stream, id);
-                }
+    fn request_progress_each(&mut self) -> bool {
+        let Control { hub, stream, unnotified } = self;
+        hub.with(|State { hub, .. }| {
+            if unnotified.is_empty() && !hub.request_progress(*stream) {
+                *unnotified = hub.watch_ids(*stream);
+            }
+            for id in unnotified.drain(unnotified.len().saturating_sub(TAKEN)..) {
+                hub.notify_progress(*stream, id);
             }
         });
+        unnotified.is_empty()
     }
 }
 
@@ -485,9 +489,14 @@ mod tests {
     async fn a_watcher_of_the_future_keeps_no_other_one_from_its_last_notification() {
         let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
         let (mut control, mut deliveries) = hub.open(usize::MAX);
-        assert!([99, 0].into_iter().all(|start| control.create(watcher(start)).is_ok()));
-        control.request_progress_each();
-        assert_eq!(deliveries.next().await, Some(WatchDelivery::Progress { id: 1, revision: 6 }));
+        assert!([99].into_iter().chain([0; 2000]).all(|start| control.create(watcher(start)).is_ok()));
+        let mut drain =
+            || std::iter::from_fn(|| futures_util::FutureExt::now_or_never(deliveries.next())?).count();
+        let mut notified = drain();
+        while !control.request_progress_each() {
+            notified += drain();
+        }
+        assert_eq!(notified + drain(), 2000);
     }
 
     #[test]
