@@ -1,6 +1,6 @@
 //! The files that the configuration names, as the first start has read them.
 //!
-//! A member restarts within its process for a repair or a new id. Nobody has ordered that start, so it must neither fail for a
+//! A member restarts within its process for a repair or a new id. No operator has ordered that start, so it must neither fail for a
 //! file that is being replaced, nor put a changed key in force.
 
 use std::cell::Cell;
