@@ -37,15 +37,17 @@ func newTrial(j *harness.Judge) *trial {
 // try plays a day. It fails if a finding is certain or repeats.
 func (t *trial) try(d day.Day) {
 	result, dir := t.play(d, true)
-	if slices.ContainsFunc(result.New, func(f verdict.Finding) bool { return f.Rule == playable }) && !slices.ContainsFunc(result.New, isCertain) {
-		// Repetitions look only for the findings of the first play, so the day would pass unjudged.
+	// Repetitions look only for the findings of the first play, so the day would pass unjudged.
+	for n := 0; n <= *repeats && isUnplayed(result); n++ {
 		t.judge.Say("seed %d is played again:%s", d.Seed, list("", result.New))
 		discard(dir)
 		result, dir = t.play(d, true)
 	}
 	// A run without sick members looks for rare reactions, which would not repeat.
 	confirmed := slices.DeleteFunc(slices.Clone(result.New), func(f verdict.Finding) bool { return *sick || f.Rule != verdict.OnlySickReact })
-	if len(confirmed) == 0 {
+	if isUnplayed(result) {
+		confirmed = result.New
+	} else if len(confirmed) == 0 {
 		confirmed = verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding { return t.replay(d, open) })
 	}
 	if len(confirmed) == 0 {
@@ -115,6 +117,11 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		all.Wait()
 		return failed
 	})
+}
+
+// isUnplayed returns whether a play has failed without a finding that counts anyway.
+func isUnplayed(r verdict.Result) bool {
+	return slices.ContainsFunc(r.New, func(f verdict.Finding) bool { return f.Rule == playable }) && !slices.ContainsFunc(r.New, isCertain)
 }
 
 func isCertain(f verdict.Finding) bool { return f.Rule.IsCertain }

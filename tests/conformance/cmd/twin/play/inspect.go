@@ -103,7 +103,7 @@ func report[T interface{ IsFailure() bool }](p *play, args ...string) *T {
 	if json.Unmarshal(output, &result) != nil {
 		return nil
 	}
-	if result.IsFailure() != (err != nil) && ctx.Err() == nil {
+	if result.IsFailure() != hasFailed(err) && ctx.Err() == nil {
 		p.note(func(r *record.Record) { r.WrongExitCodes = append(r.WrongExitCodes, args[0]) })
 	}
 	return &result

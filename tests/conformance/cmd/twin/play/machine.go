@@ -70,11 +70,17 @@ func (p *play) supervise(m *machine) {
 		} else {
 			m.failedStarts.Add(1)
 		}
-		if !isOrdered {
-			exit := record.Exit{Member: m.Name, Time: p.now(), OutOfMemory: isOutOfMemory, Crashed: m.HasCrashed(), Log: causeOfExit(m.log()[earlier:])}
-			p.note(func(r *record.Record) { r.Exits = append(r.Exits, exit) })
+		exit := record.Exit{Member: m.Name, Time: p.now(), OutOfMemory: isOutOfMemory, Crashed: m.HasCrashed(), Log: causeOfExit(m.log()[earlier:])}
+		if p.noteExit(exit, isOrdered); !isOrdered {
 			time.Sleep(restartDelay)
 		}
+	}
+}
+
+// noteExit records an end that no event has ordered. An order to stop is no order to crash.
+func (p *play) noteExit(exit record.Exit, isOrdered bool) {
+	if !isOrdered || exit.Crashed {
+		p.note(func(r *record.Record) { r.Exits = append(r.Exits, exit) })
 	}
 }
 

@@ -13,6 +13,12 @@ func TestTheCauseOfAnExitNeedNotBeTheLastLine(t *testing.T) {
 	require.Equal(t, "stopped", causeOfExit("started\nstopped\n"))
 }
 
+func TestLateOutputIsNoFailureOfACommand(t *testing.T) {
+	p := &play{cluster: &cluster{}}
+	require.NoError(t, execute(p.command(t.Context(), "", "sh", "-c", "sleep 2 &")))
+	require.Error(t, execute(p.command(t.Context(), "", "sh", "-c", "exit 1")))
+}
+
 func TestAWatcherMustSeeEachWriteOnceAndInOrder(t *testing.T) {
 	first, second, third := write{2, "k", 1}, write{3, "k", 2}, write{4, "k", 3}
 	acknowledged := []entry{{write: first}, {write: third}}

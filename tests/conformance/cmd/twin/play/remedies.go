@@ -193,7 +193,7 @@ func (p *play) runScript(ctx context.Context, r remedy, subject string) (output,
 	for attempt := 0; ; attempt++ {
 		cmd := p.command(ctx, "", "sh", "-c", fmt.Sprintf("PATH=%s:$PATH\n%s", programs, r.script))
 		text, err := cmd.CombinedOutput()
-		if output = fmt.Sprintf("%.600s", strings.TrimSpace(string(text))); err == nil || attempt == 2 || !pause(ctx, timeout/2) {
+		if output = fmt.Sprintf("%.600s", strings.TrimSpace(string(text))); !hasFailed(err) || attempt == 2 || !pause(ctx, timeout/2) {
 			break
 		}
 	}

@@ -64,9 +64,12 @@ func (p *play) command(ctx context.Context, at, program string, args ...string) 
 	return cmd
 }
 
+// hasFailed takes the error of a command. On a busy machine, the judge may be late for the output of one that has succeeded.
+func hasFailed(err error) bool { return err != nil && !errors.Is(err, exec.ErrWaitDelay) }
+
 // execute runs a command. An error contains the last line of its output.
 func execute(cmd *exec.Cmd) error {
-	if output, err := cmd.CombinedOutput(); err != nil {
+	if output, err := cmd.CombinedOutput(); hasFailed(err) {
 		return fmt.Errorf("%w: %.400s", err, lastLine.FindString(strings.TrimSpace(string(output))))
 	}
 	return nil

@@ -1,7 +1,9 @@
 package play
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,9 +11,11 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"stanchion.invalid/conformance/cmd/twin/record"
+	"stanchion.invalid/conformance/internal/harness"
 )
 
 // watcher follows a prefix until the end of the play. After an error, it continues behind its last event.
@@ -38,17 +42,28 @@ func (g gap) has(w write) bool { return g.first <= w.revision && w.revision <= g
 func (c *client) watch(prefix string) *watcher {
 	w := &watcher{client: c, prefix: prefix, next: 1}
 	c.play.watchers = append(c.play.watchers, w)
+	lose := c.mustLast("keep the watch")
 	go func() {
 		for {
+			var cause error
 			ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
 			for response := range c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(w.position())) {
 				w.take(response)
+				cause = response.Err()
 			}
 			cancel()
+			if !mayEndWatch(cause) {
+				lose(cmp.Or(cause, errors.New("the member has cancelled it")))
+			}
 			time.Sleep(200 * time.Millisecond)
 		}
 	}()
 	return w
+}
+
+// mayEndWatch returns whether a correct client expects this end of a watch. The refusal of a token comes as a text.
+func mayEndWatch(err error) bool {
+	return harness.Transient(err) || errors.Is(err, rpctypes.ErrCompacted) || strings.Contains(fmt.Sprint(err), rpctypes.ErrInvalidAuthToken.Error())
 }
 
 func (w *watcher) take(response clientv3.WatchResponse) {

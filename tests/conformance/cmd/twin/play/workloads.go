@@ -156,8 +156,11 @@ func (c *client) raise(ctx context.Context, key string, lock *concurrency.Mutex)
 		return err
 	}
 	txn, err := c.Txn(ctx).If(lock.IsOwner()).Then(clientv3.OpPut(key, filler(8), clientv3.WithPrevKV())).Commit()
-	if err != nil || !txn.Succeeded || len(txn.Responses) == 0 {
+	if err != nil {
 		return err
+	}
+	if !txn.Succeeded || len(txn.Responses) == 0 {
+		return errors.New("the holder does not own its lock")
 	}
 	if last := txn.Responses[0].GetResponsePut().GetPrevKv(); last != nil && last.ModRevision > before.Header.Revision {
 		c.play.breach(record.ExclusiveLocks, c.at, fmt.Errorf("another holder has written %s at revision %d", key, last.ModRevision))
@@ -184,12 +187,15 @@ func leases(c *client) {
 		}); err != nil {
 			return err
 		}
-		granted.Add(1)
+		isSample := granted.Add(1)%100 == 0
 		renewals, err := c.KeepAlive(c.play.working, lease.ID)
 		if err != nil {
 			return err
 		}
 		for range renewals {
+			if isSample && c.hasEnded(lease.ID) {
+				return errors.New("a lease has ended despite its renewal")
+			}
 		}
 		return errors.New("a lease was not renewed in time")
 	}
@@ -200,6 +206,14 @@ func leases(c *client) {
 			}
 		})
 	})
+}
+
+// hasEnded returns false if the member does not answer.
+func (c *client) hasEnded(lease clientv3.LeaseID) bool {
+	ctx, cancel := context.WithTimeout(c.play.working, time.Second)
+	defer cancel()
+	left, err := c.TimeToLive(ctx, lease)
+	return err == nil && left.TTL < 0
 }
 
 // large has 24 watchers of a key that gets values of 1 MB. The pace is that of the watchers, and the writer is fast.

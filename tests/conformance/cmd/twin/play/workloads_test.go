@@ -13,7 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -94,4 +96,42 @@ func TestATimeoutNamesTheRefusalBeforeIt(t *testing.T) {
 		return context.DeadlineExceeded
 	})
 	require.Contains(t, p.record.Calls[0].Err, "is damaged")
+}
+
+// forgetting is a server that knows no lease, and fails each compare.
+type forgetting struct{ refusing }
+
+func (forgetting) TimeToLive(context.Context, clientv3.LeaseID, ...clientv3.LeaseOption) (*clientv3.LeaseTimeToLiveResponse, error) {
+	return &clientv3.LeaseTimeToLiveResponse{TTL: -1}, nil
+}
+
+func (forgetting) Get(context.Context, string, ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	return &clientv3.GetResponse{}, nil
+}
+
+func (f forgetting) Txn(context.Context) clientv3.Txn     { return f }
+func (f forgetting) If(...clientv3.Cmp) clientv3.Txn      { return f }
+func (f forgetting) Then(...clientv3.Op) clientv3.Txn     { return f }
+func (f forgetting) Else(...clientv3.Op) clientv3.Txn     { return f }
+func (forgetting) Commit() (*clientv3.TxnResponse, error) { return &clientv3.TxnResponse{}, nil }
+
+func TestLostLocksAndLeasesAreNoticed(t *testing.T) {
+	c := &client{play: &play{working: t.Context()}, Client: &clientv3.Client{Lease: forgetting{}, KV: forgetting{}}}
+	require.ErrorContains(t, c.raise(t.Context(), "a", concurrency.NewMutex(nil, "lock")), "does not own")
+	require.True(t, c.hasEnded(1))
+}
+
+func TestAWatchEndsOnlyWithAKnownCause(t *testing.T) {
+	for _, err := range []error{rpctypes.ErrNoLeader, rpctypes.ErrCompacted, errors.New(rpctypes.ErrGRPCInvalidAuthToken.Error())} {
+		require.True(t, mayEndWatch(err), err)
+	}
+	require.False(t, mayEndWatch(nil))
+	require.False(t, mayEndWatch(rpctypes.ErrTooManyRequests))
+}
+
+func TestACrashDuringAStopIsRecorded(t *testing.T) {
+	var p play
+	p.noteExit(record.Exit{}, true)
+	p.noteExit(record.Exit{Crashed: true}, true)
+	require.Equal(t, []record.Exit{{Crashed: true}}, p.record.Exits)
 }

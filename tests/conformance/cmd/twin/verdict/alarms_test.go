@@ -81,3 +81,41 @@ func TestDoctorMustNameAMemberThatRefusesItsDamagedValue(t *testing.T) {
 	both.Ours.Calls = append(both.Ours.Calls, calls(record.ReadCanary, "c", record.Refused)...)
 	require.Equal(t, []Rule{doctorNamesFault}, both.broken(false))
 }
+
+func TestReportsAreJudgedWhileAMemberIsDown(t *testing.T) {
+	silence := record.Advice{Severity: "error", Check: "endpoint", Subject: "cluster", Fact: "no endpoint answers"}
+	for rule, lie := range map[Rule]func(*record.Inspection){
+		statusAnswers:     func(i *record.Inspection) { i.Status = nil },
+		statusKnowsWrites: func(i *record.Inspection) { i.Status.AcceptsWrites = false },
+		statusNamesFault:  func(i *record.Inspection) { i.Status.Failed = nil },
+		doctorNamesFault:  func(i *record.Inspection) { i.Doctor.Findings[0] = silence },
+	} {
+		both := warns(t, "kill@b:2s-16s", "ac", "unreachable", "b")
+		require.Empty(t, both.broken(false))
+		lie(&both.Ours.Inspections[0])
+		require.Equal(t, []Rule{rule}, both.broken(false))
+	}
+}
+
+func TestStatusNeedsAQuorumOnlyToSignIn(t *testing.T) {
+	for setting, mustAnswer := range map[string]bool{"": true, "users": false} {
+		both := inspected(t, setting+" kill@a:2s-16s kill@b:2s-16s", "", record.Probes{Paths: map[string]bool{"/livez": true}})
+		both.Ours.Inspections[0].Status = nil
+		require.Equal(t, mustAnswer, slices.Contains(both.broken(false), statusAnswers), setting)
+	}
+}
+
+func TestDoctorMustNameAWrongClockAndASlowDisk(t *testing.T) {
+	for items, check := range map[string]string{"clock-ahead@b:2s-16s": "clocks", "slow-disk@b:2s-16s": "sick"} {
+		require.Contains(t, inspected(t, items, "abc", soundProbes()).broken(false), doctorNamesFault)
+		require.NotContains(t, warns(t, items, "abc", check, "b").broken(false), doctorNamesFault)
+		require.NotContains(t, inspected(t, "etcd=ac "+items, "abc", soundProbes()).broken(false), doctorNamesFault)
+	}
+}
+
+func TestASlowReportIsMentioned(t *testing.T) {
+	both := warns(t, "kill@b:2s-16s", "ac", "unreachable", "b")
+	require.Empty(t, both.Judge(false).Omitted)
+	both.Ours.Inspections[0].Span = span(8, 23)
+	require.Len(t, both.Judge(false).Omitted, 1)
+}

@@ -25,6 +25,7 @@ func inspected(t *testing.T, items, serving string, c record.Probes, advice ...r
 		Span: span(11, 12), Status: &record.Status{AcceptsWrites: serving != ""}, Doctor: &record.Doctor{Findings: advice},
 		Probes: map[string]record.Probes{"c": c},
 	}}
+	both.Ours.Inspections[0].Status.Failed = day.Each(both.Day.Hit(day.Kill, day.Stop))
 	if len(both.Day.Events) == 0 {
 		both.Ours.Inspections[0].Status.MayFail = 1
 	}

@@ -15,6 +15,7 @@ var (
 	statusAnswers     = Rule{True, "status prints a report", false}
 	statusKnowsWrites = Rule{True, "status tells whether writes work", false}
 	statusCountsRight = Rule{True, "status does not count on a broken member", false}
+	statusNamesFault  = Rule{True, "status names a broken member", false}
 	statusBlamesRight = Rule{True, "status reports only what is broken", false}
 	doctorAnswers     = Rule{True, "doctor prints a report", false}
 	doctorNamesFault  = Rule{True, "doctor names a broken member", false}
@@ -87,7 +88,7 @@ func (t Twins) truthful(comparesTimes bool) (findings []Finding) {
 func (i *inspection) reports() {
 	if i.Status != nil {
 		i.status()
-	} else if i.Final || i.service("", record.Write) == prompt {
+	} else if i.Final || i.service("", record.Write) == prompt || i.hasInformant() {
 		i.find(statusAnswers, "", "", "it has none after %.0f s", i.Length().Seconds())
 	}
 	if i.Doctor != nil {
@@ -101,6 +102,14 @@ func (i *inspection) reports() {
 			i.metrics(member, probes.Metrics)
 		}
 	}
+}
+
+// hasInformant returns whether a member can answer the tools. Only a sign-in needs a quorum.
+func (i *inspection) hasInformant() bool {
+	hit := i.Ours.Hit(record.Span{To: i.To}, func(day.EventKind) bool { return true })
+	isUntouched := func(member string) bool { return !isIn(member, hit) && i.Probes[member].Paths["/livez"] }
+	lacksQuorum := i.isSteady() && !i.hasMajority(i.period, "")
+	return i.sound() != "" || lacksQuorum && !i.Day.Has(day.Users) && slices.ContainsFunc(day.Each(i.Day.Members()), isUntouched)
 }
 
 func (i *inspection) find(rule Rule, subject, member, format string, args ...any) {
@@ -186,13 +195,17 @@ func (i *inspection) status() {
 	if writes == none && i.Status.AcceptsWrites {
 		i.find(statusKnowsWrites, tooHopeful, "", "it says that the cluster accepts writes, but none has succeeded for %s", notice)
 	}
-	if (writes == prompt || i.Final) && !i.Status.AcceptsWrites {
-		i.find(statusKnowsWrites, tooGloomy, "", "it says that the cluster refuses writes, but all succeed")
+	if (writes == prompt || i.Final || len(i.sound()) >= i.Day.Majority()) && !i.Status.AcceptsWrites {
+		i.find(statusKnowsWrites, tooGloomy, "", "it says that the cluster refuses writes, but they succeed")
 	}
 	broken := i.broken()
 	members := map[string]bool{}
 	for _, f := range broken {
 		members[f.At] = true
+		isListed := slices.Contains(slices.Concat(i.Status.Failed, i.Status.NotReached, i.Status.FullDisks), f.At)
+		if slices.Contains([]day.EventKind{day.Kill, day.Stop, day.FullDisk}, f.Kind) && !isListed && i.sound() != "" && f.At != day.StandbyName {
+			i.find(statusNamesFault, string(f.Kind), f.At, "it does not name %s, despite %s@%s", f.At, f.Kind, f.At)
+		}
 	}
 	if spare := max(0, i.Day.Size-len(members)-i.Day.Majority()); i.Status.MayFail > spare {
 		// The finding is about the faults that doctor has missed too, or else about all.
@@ -212,12 +225,22 @@ func (i *inspection) status() {
 // isNamed returns whether doctor has an error or a warning about a member.
 func (i *inspection) isNamed(member string) bool {
 	return i.Doctor != nil && slices.ContainsFunc(i.Doctor.Findings, func(a record.Advice) bool {
-		return a.Severity != "note" && a.Names(member) || strings.HasPrefix(a.Fact, "no endpoint answers")
+		return a.Severity != "note" && a.Names(member) || strings.HasPrefix(a.Fact, "no endpoint answers") && !i.hasInformant()
+	})
+}
+
+// outliers returns a wrong clock or a slow disk, if only one member has it, and another member of Stanchion is sound.
+func (i *inspection) outliers() []record.Fault {
+	return slices.DeleteFunc(slices.Clone(i.Ours.Faults), func(f record.Fault) bool {
+		isClock := (f.Kind == day.ClockAhead || f.Kind == day.ClockBehind) && i.soFar(day.ClockAhead, day.ClockBehind) == f.At
+		isDisk := f.Kind == day.SlowDisk && i.soFar(day.SlowDisk) == f.At && !isIn(f.At, i.Day.Etcd+i.destroyed()+i.soFar(restarts...))
+		shows := isClock && isIn(f.At, i.sound()) || isDisk && i.Day.Sync < 50*time.Millisecond && i.service(f.At, record.Write) == prompt
+		return !shows || !f.Covers(i.period) || strings.Trim(i.sound(), f.At+i.Day.Etcd) == ""
 	})
 }
 
 func (i *inspection) doctor() {
-	for _, f := range slices.Concat(i.broken(), i.cuts()) {
+	for _, f := range slices.Concat(i.broken(), i.cuts(), i.outliers()) {
 		if !slices.ContainsFunc(day.Each(f.At), i.isNamed) {
 			i.find(doctorNamesFault, string(f.Kind), f.At, "it does not name %s, despite %s@%s", f.At, f.Kind, f.At)
 		}

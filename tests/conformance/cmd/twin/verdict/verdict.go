@@ -82,6 +82,13 @@ func (t Twins) Judge(comparesTimes bool) Result {
 	if t.lacksEtcdAtTheEnd() {
 		result.Omitted = append(result.Omitted, "recovery, hashes, leases and final reports, because a member of etcd has not returned")
 	}
+	// Few faults outlast such a report and the time of notice.
+	isSlow := func(i record.Inspection) bool {
+		return !i.Final && i.Length() > notice && !t.isBusy(i.Widen(notice, 0))
+	}
+	if slices.ContainsFunc(t.Ours.Inspections, isSlow) {
+		result.Omitted = append(result.Omitted, fmt.Sprint("parts of the reports for which status or doctor has needed more than ", notice))
+	}
 	for from := time.Duration(0); from < day.Length; from += notice {
 		if t.isBusy(record.Span{From: from, To: from + notice}) {
 			result.Busy += notice
