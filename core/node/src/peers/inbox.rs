@@ -65,7 +65,8 @@ impl Handler for Inbox {
 
     fn removed_by(&self, peer_id: u64) {
         // Each peer reports the removal on each stream; only the first report is logged.
-        if !self.shared.removed.send_replace(true) {
+        // A peer that this member has removed may have been forced into a cluster of its own.
+        if !self.is_removed(peer_id) && !self.shared.removed.send_replace(true) {
             tracing::error!(
                 peer = %format_args!("{peer_id:x}"),
                 error = "the member has been permanently removed from the cluster",
