@@ -51,10 +51,8 @@ impl Reader {
                 pause = pause.min(self.report_end().await.unwrap_or(pause));
             }
             match failure {
-                PeerError::Removed => {
-                    self.shared.handler.removed_by(self.peer_id);
-                    return;
-                }
+                // The member may not believe the report, so the reader goes on.
+                PeerError::Removed => self.shared.handler.removed_by(self.peer_id),
                 PeerError::Garbled(_) => {
                     self.status.garbled(self.activity());
                     self.shared.observer.receive_failed(self.peer_id);

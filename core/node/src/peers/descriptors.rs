@@ -48,6 +48,19 @@ pub(crate) async fn ask_descriptors(asker: &Asker, urls: BTreeSet<String>, own: 
     join_all(urls.into_iter().map(ask)).await.into_iter().collect()
 }
 
+/// Asks the members without a descriptor for their cluster.
+pub(crate) async fn add_memberships(asker: &Asker, answers: &mut Answers) {
+    let ask = async |url: String| {
+        let report = probe(asker, &url).await?;
+        let (cluster_id, members, is_current) = (report.cluster_id, report.members, report.is_current);
+        Some((url, Membership { cluster_id, members, is_current }))
+    };
+    let urls: Vec<String> = answers.plain_urls().cloned().collect();
+    for (url, membership) in join_all(urls.into_iter().map(ask)).await.into_iter().flatten() {
+        answers.add_membership(url, membership);
+    }
+}
+
 /// Shows the waits of a process in the log and in the metrics.
 #[derive(Debug)]
 pub(crate) struct Waits {
@@ -146,7 +159,7 @@ impl Admission {
                     self.port.show(self.newcomer.descriptor(&list).to_json().into());
                     let mut answers = ask_descriptors(&self.asker, self.newcomer.urls(&list), &[]).await;
                     if self.newcomer.needs_operator(&list, &answers) {
-                        self.add_memberships(&mut answers).await;
+                        add_memberships(&self.asker, &mut answers).await;
                     }
                     let found = if self.newcomer.finds_all_empty(&list, &answers) {
                         traces.find(began.elapsed()).await
@@ -191,19 +204,6 @@ impl Admission {
                 }
             }
             tokio::time::sleep(NEWCOMER_PAUSE).await;
-        }
-    }
-
-    /// Asks the members without a descriptor for their cluster.
-    async fn add_memberships(&self, answers: &mut Answers) {
-        let ask = async |url: String| {
-            let report = probe(&self.asker, &url).await?;
-            let (cluster_id, members, is_current) = (report.cluster_id, report.members, report.is_current);
-            Some((url, Membership { cluster_id, members, is_current }))
-        };
-        let urls: Vec<String> = answers.plain_urls().cloned().collect();
-        for (url, membership) in join_all(urls.into_iter().map(ask)).await.into_iter().flatten() {
-            answers.add_membership(url, membership);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use stanchion_peer::{Handler, Refused, SnapshotOutcome, SnapshotSink};
@@ -19,11 +20,18 @@ pub(super) struct Inbox {
     to_raft: Arc<RaftInbox>,
     snapshots: Arc<Snapshotter>,
     waiting: Arc<Waiting>,
+    /// The member has `--auto-join`. A removal then moves its files, so only the supervisor decides it.
+    rejoins: bool,
 }
 
 impl Inbox {
-    pub(super) fn new(shared: Arc<Shared>, to_raft: Arc<RaftInbox>, snapshots: Arc<Snapshotter>) -> Inbox {
-        Inbox { shared, to_raft, snapshots, waiting: Arc::default() }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        to_raft: Arc<RaftInbox>,
+        snapshots: Arc<Snapshotter>,
+        rejoins: bool,
+    ) -> Inbox {
+        Inbox { shared, to_raft, snapshots, waiting: Arc::default(), rejoins }
     }
 }
 
@@ -64,6 +72,9 @@ impl Handler for Inbox {
     }
 
     fn removed_by(&self, peer_id: u64) {
+        if self.rejoins {
+            return self.shared.is_called_removed.store(true, Ordering::Relaxed);
+        }
         // Each peer reports the removal on each stream; only the first report is logged.
         // A peer that this member has removed may have been forced into a cluster of its own.
         if !self.is_removed(peer_id) && !self.shared.removed.send_replace(true) {

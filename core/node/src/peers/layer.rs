@@ -92,6 +92,7 @@ impl Peers {
         to_raft: Arc<RaftInbox>,
         snapshots: Arc<Snapshotter>,
         network: tokio::runtime::Handle,
+        rejoins: bool,
     ) -> Arc<Peers> {
         let tokio = tokio::runtime::Handle::current();
         let timing = timing(&config);
@@ -102,7 +103,7 @@ impl Peers {
             peer_urls: config.advertised,
         };
         let local = format!("{:x}", identity.member_id);
-        let inbox = Arc::new(inbox::Inbox::new(shared.clone(), to_raft.clone(), snapshots));
+        let inbox = Arc::new(inbox::Inbox::new(shared.clone(), to_raft.clone(), snapshots, rejoins));
         let observer = Arc::new(observe::Counts::new(local, shared.clone()));
         let dialler = config.dialler.clone();
         let transport = Transport::with_dialler(identity, timing, inbox, observer, network, dialler);

@@ -23,7 +23,7 @@ mod tunnels;
 
 pub use crate::inboxes::PeerMessage;
 pub use descriptors::{Admission, AdmissionError, MemberList};
-pub(crate) use descriptors::{Waits, ask_descriptors};
+pub(crate) use descriptors::{Waits, add_memberships, ask_descriptors};
 pub(crate) use endpoints::Questions;
 pub use join_error::{JoinError, Joinable};
 pub use joining::{Joined, check_new, join};

@@ -148,6 +148,8 @@ pub(crate) struct Shared {
     pub(crate) descriptor: Mutex<Option<bytes::Bytes>>,
     /// Becomes true when this member is removed from its cluster.
     pub(crate) removed: tokio::sync::watch::Sender<bool>,
+    /// A peer has called this member removed since the last round of `--auto-join`.
+    pub(crate) is_called_removed: AtomicBool,
     is_halted: AtomicBool,
     /// The error that has halted the member.
     pub(crate) failure: tokio::sync::watch::Sender<Option<Fatal>>,
@@ -228,6 +230,7 @@ impl Shared {
             elected: Mutex::default(),
             descriptor: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
+            is_called_removed: AtomicBool::new(false),
             is_halted: AtomicBool::new(false),
             failure: tokio::sync::watch::Sender::new(None),
             leader_changes: tokio::sync::watch::Sender::new(Leadership::default()),

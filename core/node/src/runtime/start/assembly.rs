@@ -61,6 +61,7 @@ pub(crate) fn assemble(
         inboxes.raft.clone(),
         booted.snapshots.clone(),
         network.handle().clone(),
+        config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()),
     );
     peers.update_members(&booted.committed_members());
 

@@ -1,6 +1,7 @@
 //! Executes the jobs of the supervisor.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 
 use super::Scrubber;
 use crate::inboxes::{ToCommitter, ToRaft};
-use crate::peers::{ask_descriptors, ask_hashes, ask_states, others};
+use crate::peers::{add_memberships, ask_descriptors, ask_hashes, ask_states, others};
 use crate::runtime::requests::handle::Handle;
 use crate::shared::Shared;
 use crate::unix_ms;
@@ -58,9 +59,14 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             on_disk(move || mark_verified(&member, generation)).await
         }
         Job::Defragment => member.defragment().await.into(),
-        Job::AskDescriptors(urls, limit) => Outcome::Descriptors(
-            ask_descriptors(&asker.within(limit), urls, &member.config.peers.advertised).await,
-        ),
+        Job::AskDescriptors(urls, limit) => {
+            let asker = asker.within(limit);
+            let mut answers = ask_descriptors(&asker, urls, &member.config.peers.advertised).await;
+            if shared.is_called_removed.swap(false, Ordering::Relaxed) {
+                add_memberships(&asker, &mut answers).await;
+            }
+            Outcome::Descriptors(answers)
+        }
         Job::AskReleases => Outcome::Releases(member.peers.ask_releases().await),
         Job::ReadStorageVersion => Outcome::of_storage_version(&shared.store.now()),
         Job::SetStorageVersion(version) => set_storage_version(member, version).await.into(),

@@ -211,7 +211,7 @@ impl Reconciler {
         let descriptors: BTreeMap<_, _> =
             descriptors.map(|(descriptor, running)| (running.member_id, (descriptor, running))).collect();
         self.waits.clear();
-        if descriptors.values().any(|(_, running)| running.removed.contains(&view.identity.member_id)) {
+        if self.is_removed(view, descriptors.values().copied(), answers) {
             return Some(Step::Leave);
         }
         let is_replaced = list.is_some_and(|list| self.rivals.update(&own, list, answers));
@@ -267,6 +267,34 @@ impl Reconciler {
         let step = changes.as_ref().and_then(|changes| changes.next(&mut self.waits));
         let stays = |member: &Member| changes.as_ref().is_none_or(|changes| changes.is_listed(member));
         step.or_else(|| self.placement.next(&round, stays, &mut self.waits))
+    }
+
+    /// Whether a member with a quorum says that this one is removed. One without a quorum may have its disk from before a
+    /// restore, which has used the same ids again.
+    fn is_removed<'a>(
+        &mut self,
+        view: &View,
+        members: impl Iterator<Item = (&'a Descriptor, &'a Running)>,
+        answers: &Answers,
+    ) -> bool {
+        let Identity { member_id, cluster_id } = view.identity;
+        for (other, running) in members.filter(|(_, running)| running.removed.contains(&member_id)) {
+            if running.is_current || running.member_id == member_id {
+                return true;
+            }
+            let reason = format!(
+                "its data lists {} as removed, but it has no quorum; if its directory is older than a restore, move that away",
+                self.settings.name
+            );
+            self.waits.push(Wait::new(&other.name, reason));
+        }
+        let mut plain =
+            answers.memberships().values().filter(|it| it.is_current && it.cluster_id == cluster_id);
+        plain.any(|it| {
+            it.members.member(member_id).is_none()
+            // A removed member may have been forced into a cluster of its own.
+            && !it.members.members().any(|member| view.cluster.is_removed(member.id))
+        })
     }
 
     /// Reports other processes with the id of the only voter, because each is a cluster of its own. This one yields to the

@@ -465,3 +465,23 @@ fn a_follower_acts_for_a_leader_that_runs_etcd() {
     cluster.start_empty(3);
     assert_eq!(cluster.change(), Change::Remove(3));
 }
+
+#[test]
+fn only_a_member_with_a_quorum_proves_a_removal() {
+    let mut old = Running::new(&[3, 4, 5]);
+    old.removed = vec![1, 2];
+    for is_current in [false, true] {
+        old.lagging = if is_current { vec![] } else { vec![3] };
+        let mut restored = Running::new(&[1, 2, 3]);
+        restored.silence(3);
+        restored.others.push((url(3), Answer::Descriptor(Box::new(old.descriptor(3)))));
+        match is_current {
+            false => assert!(restored.waits().contains("m3: its data lists m1 as removed")),
+            true => assert_eq!(restored.run(0), Some((Step::Leave, 0))),
+        }
+        let mut etcd: Answers = [(url(3), Answer::Plain)].into_iter().collect();
+        etcd.add_membership(url(3), Membership { cluster_id: 7, members: old.view(3).cluster, is_current });
+        let step = restored.reconciler.decide(restored.now, &restored.view(1), None, &etcd);
+        assert_eq!(step, is_current.then_some(Step::Leave));
+    }
+}
