@@ -26,6 +26,8 @@ pub struct Digest {
     pub leases: u64,
     /// Hash of the users, the roles, and whether access control is enabled.
     pub access: u64,
+    /// The revision of users and roles while access control is enabled. A member refuses the writes of one with a lower revision.
+    pub auth_revision: Option<u64>,
     /// Hash of the ids of the members, and of the alarms.
     pub members: u64,
     /// See [`Store::is_verified`](stanchion_mvcc::Store::is_verified).
@@ -100,6 +102,7 @@ impl Digests {
             revision: change.offset.wrapping_add_unsigned(index),
             leases: change.leases,
             access: access_hash(applier),
+            auth_revision: applier.auth().is_enabled().then(|| applier.auth().revision()),
             members: members_hash(applier),
             is_verified: applier.store().is_verified(),
         })

@@ -59,13 +59,20 @@ enum Subject {
     Revision,
     Keys,
     Access,
+    AuthRevision,
     Leases,
     Members,
 }
 
 impl Subject {
-    const ALL: [Subject; 5] =
-        [Subject::Revision, Subject::Keys, Subject::Access, Subject::Leases, Subject::Members];
+    const ALL: [Subject; 6] = [
+        Subject::Revision,
+        Subject::Keys,
+        Subject::Access,
+        Subject::AuthRevision,
+        Subject::Leases,
+        Subject::Members,
+    ];
 
     /// The peer's value minus the own one; `None` if the two are not comparable.
     fn difference(self, own: &OwnState<'_>, peer: &PeerState) -> Option<i128> {
@@ -87,6 +94,9 @@ impl Subject {
                 (is_at_same_place && (own.has_keys || difference == 0)).then_some(difference)
             }
             Subject::Access => hashes(|digest| digest.access),
+            Subject::AuthRevision => {
+                peer.digest?.auth_revision.and(hashes(|digest| digest.auth_revision.unwrap_or(0)))
+            }
             Subject::Leases => hashes(|digest| digest.leases),
             Subject::Members => hashes(|digest| digest.members),
         }
@@ -105,6 +115,7 @@ impl fmt::Display for Subject {
             Subject::Revision => "the revision",
             Subject::Keys => "keys",
             Subject::Access => "users and roles",
+            Subject::AuthRevision => "the auth revision",
             Subject::Leases => "leases",
             Subject::Members => "members and alarms",
         })
@@ -162,8 +173,15 @@ mod tests {
     use crate::membership::Member;
 
     const KEYS: KvHash = KvHash { hash: 7, compact_revision: 3, revision: 9 };
-    const DIGEST: Digest =
-        Digest { index: 20, revision: 10, leases: 1, access: 2, members: 3, is_verified: false };
+    const DIGEST: Digest = Digest {
+        index: 20,
+        revision: 10,
+        leases: 1,
+        access: 2,
+        auth_revision: Some(4),
+        members: 3,
+        is_verified: false,
+    };
     const SAME: PeerState = PeerState { member_id: 0, revision: 10, keys: KEYS, digest: Some(DIGEST) };
     const OTHER_KEYS: PeerState = PeerState { keys: KvHash { hash: 8, ..KEYS }, ..SAME };
     const OTHER_ROLE: PeerState = PeerState { digest: Some(Digest { access: 5, ..DIGEST }), ..SAME };
@@ -239,6 +257,7 @@ mod tests {
         for (digest, subject) in [
             (Digest { revision: 11, ..DIGEST }, "the revision"),
             (Digest { access: 9, ..DIGEST }, "users and roles"),
+            (Digest { auth_revision: Some(9), ..DIGEST }, "the auth revision"),
             (Digest { leases: 9, ..DIGEST }, "leases"),
             (Digest { members: 9, ..DIGEST }, "members and alarms"),
         ] {

@@ -80,6 +80,9 @@ fn items(from: &ReadTxn, revision: i64) -> stanchion_mvcc::Result<Items> {
         }
     }
     items.insert(("setting", b"auth enabled".to_vec()), schema::auth_enabled(from)?.to_string());
+    if schema::auth_enabled(from)? {
+        items.insert(("setting", b"auth revision".to_vec()), schema::auth_revision(from)?.to_string());
+    }
     for user in schema::users(from)? {
         items.insert(
             ("user", user.name.to_vec()),
