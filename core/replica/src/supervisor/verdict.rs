@@ -131,6 +131,7 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
         format!("this member differs from {} in {subject}", names.join(" and "))
     };
     let (mut is_confirmed, mut differences, mut yielding) = (false, Vec::new(), Vec::new());
+    let mut majorities = Vec::new();
     for subject in Subject::ALL {
         let select = |is_selected: &dyn Fn(&PeerState, i128) -> bool| -> Vec<u64> {
             let is_member = |peer: &&PeerState| cluster.member(peer.member_id).is_some();
@@ -144,7 +145,7 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
             });
             // A single vote does not show which of two members is wrong.
             if votes.len() > 1 && is_majority(&votes) {
-                return Verdict::Outvoted(describe(subject, &votes));
+                majorities.push((subject, votes));
             }
         }
         let agreeing = [select(&|_, it| it == 0), vec![own.member_id]].concat();
@@ -154,6 +155,15 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
             yielding.extend(select(&|peer, it| it != 0 && peer.digest.is_some_and(yields)));
         }
         differences.push((subject, select(&|_, it| it != 0)));
+    }
+    // If each of these voters is in the minority for another part, no member would serve.
+    if let Some((subject, votes)) =
+        majorities.iter().find(|(_, votes)| votes.iter().any(|id| !yielding.contains(id)))
+    {
+        return Verdict::Outvoted(describe(*subject, votes));
+    }
+    if let Some((subject, votes)) = majorities.first() {
+        return Verdict::Disputed(describe(*subject, votes));
     }
     for (subject, mut ids) in differences {
         ids.retain(|id| !yielding.contains(id));
@@ -266,6 +276,15 @@ mod tests {
             assert_eq!(verdict(3, false, &[SAME, verified(peer)]), Verdict::Confirmed);
         }
         assert_eq!(verdict(3, false, &[etcd(SAME), OTHER_ROLE]), disputed("m3", "users and roles"));
+    }
+
+    #[test]
+    fn members_that_differ_in_three_parts_all_serve() {
+        let other_keys = PeerState { keys: OTHER_KEYS.keys, ..OTHER_ROLE };
+        let other_lease =
+            PeerState { digest: OTHER_ROLE.digest.map(|it| Digest { leases: 9, ..it }), ..SAME };
+        assert_eq!(verdict(3, false, &[other_keys, other_lease]), disputed("m2 and m3", "users and roles"));
+        assert_eq!(verdict(3, false, &[other_keys, OTHER_ROLE]), outvoted("users and roles"));
     }
 
     #[test]
