@@ -40,6 +40,22 @@ pub(super) struct OwnState<'a> {
     pub(super) digests: &'a [Digest],
 }
 
+impl OwnState<'_> {
+    /// Number of revisions by which this member is ahead of a peer at the same index; 0 if that is unknown.
+    fn lead(&self, peer: &PeerState) -> i64 {
+        let at_same_index = |theirs: Digest| {
+            Some(
+                self.digests
+                    .iter()
+                    .find(|ours| ours.index == theirs.index)?
+                    .revision
+                    .saturating_sub(theirs.revision),
+            )
+        };
+        peer.digest.and_then(at_same_index).unwrap_or(0)
+    }
+}
+
 /// The result of a comparison. The texts name the members and the parts that differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -104,8 +120,10 @@ impl Subject {
 
     /// Whether a member accepts the vote of a peer about this part. Checksums prove that the keys are those that a majority
     /// has once confirmed. They prove nothing about the other parts, because etcd cannot confirm those.
-    fn accepts_vote(self, is_verified: bool, peer_has_digest: bool) -> bool {
-        !is_verified || self != Subject::Keys && peer_has_digest || is_mutant!(VoteOverrulesChecksums)
+    ///
+    /// A witness has a digest, and either checksums or at least the member's revision. Otherwise it may come from an old snapshot.
+    fn accepts_vote(self, is_verified: bool, is_witness: bool) -> bool {
+        !is_verified || self != Subject::Keys && is_witness || is_mutant!(VoteOverrulesChecksums)
     }
 }
 
@@ -141,7 +159,11 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
         };
         for other in peers.iter().filter_map(|peer| subject.difference(own, peer)).filter(|it| *it != 0) {
             let votes = select(&|peer, it| {
-                it == other && subject.accepts_vote(own.is_verified, peer.digest.is_some())
+                it == other
+                    && subject.accepts_vote(
+                        own.is_verified,
+                        peer.digest.is_some_and(|it| it.is_verified || own.lead(peer) <= 0),
+                    )
             });
             // A single vote does not show which of two members is wrong.
             if votes.len() > 1 && is_majority(&votes) {
@@ -151,8 +173,12 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
         let agreeing = [select(&|_, it| it == 0), vec![own.member_id]].concat();
         if agreeing.len() > 1 && is_majority(&agreeing) {
             is_confirmed |= subject == Subject::Keys;
-            let yields = |digest: Digest| subject.accepts_vote(digest.is_verified, true);
-            yielding.extend(select(&|peer, it| it != 0 && peer.digest.is_some_and(yields)));
+            let yields = |peer: &PeerState| {
+                peer.digest.is_some_and(|it| {
+                    subject.accepts_vote(it.is_verified, own.is_verified || own.lead(peer) >= 0)
+                })
+            };
+            yielding.extend(select(&|peer, it| it != 0 && yields(peer)));
         }
         differences.push((subject, select(&|_, it| it != 0)));
     }
@@ -265,14 +291,14 @@ mod tests {
     #[test]
     fn each_part_of_a_digest_counts() {
         for (digest, subject) in [
-            (Digest { revision: 11, ..DIGEST }, "the revision"),
+            (Digest { revision: 9, ..DIGEST }, "the revision"),
             (Digest { access: 9, ..DIGEST }, "users and roles"),
             (Digest { auth_revision: Some(9), ..DIGEST }, "the auth revision"),
             (Digest { leases: 9, ..DIGEST }, "leases"),
             (Digest { members: 9, ..DIGEST }, "members and alarms"),
         ] {
             let peer = PeerState { digest: Some(digest), ..SAME };
-            assert_eq!(verdict(3, true, &[peer; 2]), outvoted(subject));
+            assert_eq!(verdict(3, true, &[verified(peer); 2]), outvoted(subject));
             assert_eq!(verdict(3, false, &[SAME, verified(peer)]), Verdict::Confirmed);
         }
         assert_eq!(verdict(3, false, &[etcd(SAME), OTHER_ROLE]), disputed("m3", "users and roles"));
@@ -285,6 +311,15 @@ mod tests {
             PeerState { digest: OTHER_ROLE.digest.map(|it| Digest { leases: 9, ..it }), ..SAME };
         assert_eq!(verdict(3, false, &[other_keys, other_lease]), disputed("m2 and m3", "users and roles"));
         assert_eq!(verdict(3, false, &[other_keys, OTHER_ROLE]), outvoted("users and roles"));
+    }
+
+    #[test]
+    fn two_members_from_an_old_snapshot_do_not_overrule_checksums() {
+        let at = |revision| PeerState { digest: Some(Digest { revision, leases: 9, ..DIGEST }), ..SAME };
+        assert_eq!(verdict(3, true, &[at(11); 2]), outvoted("the revision"));
+        assert_eq!(verdict(3, true, &[OTHER_ROLE; 2]), outvoted("users and roles"));
+        assert_eq!(verdict(3, true, &[at(9); 2]), disputed("m2 and m3", "the revision"));
+        assert_eq!(verdict(3, false, &[SAME, verified(at(11))]), disputed("m3", "the revision"));
     }
 
     #[test]
