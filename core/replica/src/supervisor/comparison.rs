@@ -66,7 +66,7 @@ struct Evidence {
 impl Task for Comparison {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.state.findings.has_damaged_database() {
-            self.allows_start = true;
+            (self.allows_start, cx.state.lacks_states) = (true, false);
             return Next::Idle;
         }
         self.allows_start |= cx.local.database.is_verified && !self.was_outvoted;
@@ -151,11 +151,12 @@ impl Comparison {
         }
         let (is_verified, revision) = (database.is_verified, database.revision);
         let own = OwnState { member_id: cx.id(), is_verified, keys, has_keys, revision, digests };
-        match judge(cluster, &own, peers) {
-            // The peer that differs may be the one that has not answered.
-            Verdict::Confirmed if cx.state.is_disputed && peers.len() + 1 < cluster.members().count() => {
-                self.retry()
-            }
+        let verdict = judge(cluster, &own, peers);
+        // The peer that differs may be the one that has not answered.
+        cx.state.lacks_states =
+            verdict == Verdict::Confirmed && cx.state.is_disputed && !has_all_answers(cx, peers);
+        match verdict {
+            Verdict::Confirmed if cx.state.lacks_states => self.retry(),
             Verdict::Confirmed => {
                 let without_digest = peers.iter().filter(|peer| peer.digest.is_none()).count();
                 if without_digest > 0 {
@@ -194,6 +195,7 @@ impl Comparison {
     fn confirm(&mut self, cx: &mut Context<'_>) -> Next {
         let (generation, scrubs) = self.subject;
         self.confirmed_scrubs = Some(scrubs);
+        cx.state.lacks_states = false;
         if std::mem::take(&mut cx.state.is_disputed) {
             tracing::info!("the members have the same data again");
         } else if cx.local.database.is_verified && !self.was_outvoted {
@@ -229,6 +231,17 @@ impl Comparison {
         }
         Next::Sleep(FIRST_PAUSE.saturating_mul(4u32.saturating_pow(self.failures - 1)).min(PAUSE_MAX))
     }
+}
+
+/// Whether each peer has sent its state, or cannot do so before its repair. That repair waits for the end of the dispute.
+fn has_all_answers(cx: &Context<'_>, states: &[PeerState]) -> bool {
+    let peers = &cx.state.peers;
+    peers.others(&cx.local.cluster).all(|peer| {
+        states.iter().any(|state| state.member_id == peer.id)
+            || peers.report(peer).is_some_and(|report| {
+                report.says(|it| matches!(it.damage, Some(Damage::Rows | Damage::Stalled)))
+            })
+    })
 }
 
 /// Whether no write has followed the last compaction. For that revision, a peer answers with the hash from before the

@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) laggards: Laggards,
     /// A comparison has shown that members differ. The own database may then be the last right one.
     pub(super) is_disputed: bool,
+    /// Only the missing state of a peer keeps that dispute open.
+    pub(super) lacks_states: bool,
     /// A volume covers the member's files now.
     pub(super) is_covered: bool,
     /// The member id of a log on that volume.
@@ -91,6 +93,7 @@ impl State {
             findings,
             laggards: Laggards::default(),
             is_disputed: false,
+            lacks_states: false,
             is_covered: false,
             covering_log: None,
             scrubs: 0,

@@ -689,7 +689,20 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
     driver.wait(SECOND);
     driver.compare(&[7, 7]);
     assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    driver.wait(SECOND);
     assert_eq!((driver.condition(), driver.supervisor.deadline()), (Condition::default(), None));
+}
+
+#[test]
+fn a_dispute_ends_without_a_damaged_peer_but_not_without_a_silent_one() {
+    for (third, damage) in [(Peer::Damaged, None), (Peer::Silent, Some(Damage::Disputed))] {
+        let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+        driver.compare(&[7]);
+        driver.answer(&[Peer::Leads, third]);
+        driver.wait(SECOND);
+        driver.compare(&[7]);
+        assert_eq!(driver.condition().damage, damage);
+    }
 }
 
 #[test]
