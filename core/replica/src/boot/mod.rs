@@ -23,8 +23,8 @@ use stanchion_wal::{
 use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
 use crate::older;
-use crate::repair::read_log_end;
-use crate::snapshot::{conf_state, keep_checked_rows, of_image};
+use crate::repair::{Journal, read_log_end};
+use crate::snapshot::{conf_state, keep_checked_rows, keep_disputed, of_image};
 
 mod base;
 mod error;
@@ -404,7 +404,12 @@ impl Boot<'_> {
                     &snapshots.database(newest.index)?,
                 )?;
             }
-            // The old database is closed here, before it is replaced.
+            drop(store);
+            let journal = Journal::open(self.disk.clone(), self.layout);
+            if journal.was_disputed() || journal.was_outvoted() {
+                keep_disputed(&*self.disk, &self.layout.db, newest.index)
+                    .map_err(|source| BootError::Io { path: self.layout.db.clone(), source })?;
+            }
         } else if !received {
             let (db, wal) = (self.layout.db.clone(), self.layout.wal.clone());
             let mark = base(0)?.ok_or(BootError::MissingDatabase { db, wal })?;
