@@ -72,6 +72,10 @@ impl Checkpoints {
     /// Reports deleted files, or a volume over them. Returns whether there is such a volume.
     fn look_at_files(&self, was_covered: bool) -> bool {
         let (DatabaseFiles { disk, layout, .. }, supervision) = (&self.files, &self.shared.supervision);
+        if let Ok(names) = disk.list(&layout.snap) {
+            let disputed = names.iter().filter(|name| name.starts_with("db.disputed")).count();
+            self.shared.metrics.server.disputed_databases.set(disputed as i64);
+        }
         // Covered files look deleted, so they count only between two looks without a volume.
         let deleted: Vec<Finding> = deleted_files(&**disk, layout).collect();
         let (covers_database, covers_log) = self.directories.covered(layout);

@@ -64,6 +64,8 @@ families! {
         disk_free: gauge("stanchion_disk_free_bytes");
         /// When a part of the data directory was last found damaged and got this repair, in seconds since 1970
         damage: gauges("stanchion_damage_timestamp_seconds", &["part", "repair"]);
+        /// Number of files db.disputed, which may have the last right data
+        disputed_databases: gauge("stanchion_disputed_databases");
         /// 1 if the database has valid checksums
         database_verified: gauge("stanchion_database_verified");
         /// Seconds since the scrubber has last read all files, or since the start

@@ -65,7 +65,17 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         let fact = format!("members have different data, and serve it; noticed by {}", witnesses.join(", "));
         Finding::new(Severity::Error, "data", "cluster", fact, DIFFERENT_DATA)
     });
-    damage.into_iter().map(finding).chain(dispute).collect()
+    damage.into_iter().map(finding).chain(dispute).chain(kept_databases(cluster)).collect()
+}
+
+/// The members that have set a database aside while members had different data.
+fn kept_databases(cluster: &Cluster) -> impl Iterator<Item = Finding> {
+    cluster.members.iter().filter_map(|seen| {
+        let fact = "it had other data than the leader, and has kept it as member/snap/db.disputed";
+        let remedy = "compare that file with a new snapshot by `util snapshot diff`; delete it if the cluster has the right data";
+        let has_file = seen.metrics()?.value("stanchion_disputed_databases")? > 0.0;
+        has_file.then(|| Finding::new(Severity::Warning, "data", seen.name(), fact, remedy))
+    })
 }
 
 /// The remedy if the member's disk cannot take the largest database of its peers.
