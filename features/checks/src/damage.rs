@@ -17,6 +17,9 @@ const SHOWN_SECONDS: u64 = 7 * 24 * 3600;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The metric with the time of each finding.
 const METRIC: &str = "stanchion_damage_timestamp_seconds";
+/// The state of damage without a repair that the member does not find at present.
+const UNDETECTED: &str =
+    "has not met it since its start; without valid checksums at that start, it may serve wrong rows";
 
 fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
@@ -61,6 +64,10 @@ impl Damage {
                 .map(|((part, at), (repair, _))| damage(part, repair, at));
             let has_finding = effect.is_some_and(|effect| effect != condition::Damage::Disputed);
             let mut own: Vec<Damage> = recorded
+                .map(|it| match !it.is_repaired && !has_finding && it.repair != PENDING {
+                    true => Damage { is_repaired: true, repair: UNDETECTED.to_owned(), ..it },
+                    false => it,
+                })
                 .filter(|it| if it.is_repaired { it.age_seconds < SHOWN_SECONDS } else { has_finding })
                 .collect();
             // A dispute is not in the journal, and the metrics may be out of reach.
