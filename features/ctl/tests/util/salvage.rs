@@ -96,6 +96,24 @@ fn a_zeroed_root_page_names_the_way_to_the_commit_before() {
 }
 
 #[test]
+fn the_keys_survive_the_loss_of_both_root_pages() {
+    let place = with_keys();
+    let (file, mut bytes) = (RawFile::open(&RealDisk, place.path("db"), false).unwrap(), place.read("db"));
+    for number in [0, 1] {
+        bytes[file.meta(number).unwrap().root as usize * PAGE..][..PAGE].fill(0);
+    }
+    fs::write(place.path("rootless"), &bytes).unwrap();
+    let done = place.run("snapshot restore rootless --skip-hash-check --accept-damage --data-dir data");
+    assert!(done.code == Some(0) && done.err.contains("access control is off"), "{done:?}");
+    let opened =
+        Store::open(Arc::new(RealDisk), &place.path("data/member/snap/db"), &StoreOptions::default());
+    let (store, _) = opened.unwrap();
+    let lost: Vec<_> =
+        (0..KEYS).filter(|n| store.get(format!("{n:03}").as_bytes(), 0).unwrap().is_none()).collect();
+    assert_eq!(lost, [1], "only the deleted key");
+}
+
+#[test]
 fn the_differences_of_two_databases_are_listed() {
     let place = with_keys();
     let mut bytes = place.read("db");

@@ -171,7 +171,11 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     let padded = if restore.accept_damage { pad(context, Path::new(file), &plan.data_dir)? } else { None };
     if restore.accept_damage {
         plan.damaged = Some(file.into());
-        plan.source = damaged_source(context, padded.as_ref().map_or(file.into(), |draft| draft.path("db")))?;
+        plan.source = damaged_source(
+            context,
+            Path::new(file),
+            padded.as_ref().map_or(file.into(), |draft| draft.path("db")),
+        )?;
     } else {
         check_is_store(context, Path::new(file))?;
     }
@@ -210,10 +214,16 @@ fn pad(context: &Context, file: &Path, data_dir: &Path) -> Result<Option<Draft>,
     Ok(Some(draft))
 }
 
-/// Reads a database that may be damaged, and warns about its contents.
-fn damaged_source(context: &Context, file: PathBuf) -> Result<Source, Failure> {
-    check_root_page(context, &file)?;
-    check_is_store(context, &file)?;
+/// Reads a database that may be damaged, and warns about its contents. `file` is `original` or its padded copy.
+fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<Source, Failure> {
+    if has_root_page(context, original, &file)? {
+        check_is_store(context, &file)?;
+    } else {
+        log::warn(
+            "only keys can be salvaged: all leases, users and roles are lost, access control is off, and deleted keys may return",
+            &[("remedy", "check the keys, and create the users again before clients connect".into())],
+        );
+    }
     if let Some(cause) = damage_of_rows(context, &file) {
         let remedy = "leases and permissions may be wrong too: check `auth status`, `user get` and `role get` before clients connect";
         log::warn(
@@ -237,18 +247,31 @@ fn damage_of_rows(context: &Context, path: &Path) -> Option<stanchion_mvcc::Erro
     Store::open_with(context.disk.clone(), path, &settings).err().filter(stanchion_mvcc::Error::is_damage)
 }
 
-/// Rejects a database with a damaged list of buckets, and names the way to the list of the commit before.
-fn check_root_page(context: &Context, path: &Path) -> Result<(), Failure> {
+/// Whether the list of buckets is readable. The error names the way to the list of the commit before, if only that one is.
+fn has_root_page(context: &Context, original: &Path, path: &Path) -> Result<bool, Failure> {
     let db = open_for_reading(context, path)?;
     let key = stanchion_mvcc::schema::Table::Key.name();
-    match db.begin_read().and_then(|tx| tx.bucket(key).map(drop)) {
-        Err(cause @ stanchion_bolt::Error::Corrupt { .. }) => Err(error(format_args!(
-            "{0} is damaged: {cause}; each commit has its own root page, so run `stanchion util bbolt surgery revert-meta-page \
-             {0} --output previous.db`, and restore that file. It lacks only the last commit",
-            path.display()
-        ))),
-        _ => Ok(()),
+    let Err(cause @ stanchion_bolt::Error::Corrupt { .. }) =
+        db.begin_read().and_then(|tx| tx.bucket(key).map(drop))
+    else {
+        return Ok(true);
+    };
+    let has_previous = || {
+        let file = stanchion_bolt::RawFile::open(&*context.disk, path, false)?;
+        let (number, newest) = file.newest_meta()?;
+        let root = file.meta(1 - number)?.root;
+        Ok::<_, stanchion_bolt::Error>(
+            root != newest.root && file.page(root)?.elements()?.iter().any(|it| it.key == key.as_bytes()),
+        )
+    };
+    if !has_previous().unwrap_or(false) {
+        return Ok(false);
     }
+    Err(error(format_args!(
+        "{0} is damaged: {cause}; each commit has its own root page, so run `stanchion util bbolt surgery revert-meta-page \
+         {0} --output previous.db`, and restore that file. It lacks only the last commit",
+        original.display()
+    )))
 }
 
 fn plan(member: &NewMember, source: Source, bump_revision: u64) -> Result<Plan, Failure> {

@@ -44,7 +44,7 @@ impl Salvage {
     pub(super) fn read(disk: &dyn Disk, path: &Path, db: &Db) -> Result<Option<Salvage>> {
         let (tx, file) = (db.begin_read()?, RawFile::open(disk, path, false)?);
         let mut salvage = Salvage { tx, file, newest: HashMap::new(), gaps: Vec::new() };
-        salvage.walk()?;
+        salvage.walk();
         if salvage.gaps.is_empty() {
             return Ok((!salvage.tx.check().is_empty()).then_some(salvage));
         }
@@ -62,8 +62,11 @@ impl Salvage {
     }
 
     /// Visits the tree of rows in the order of the revisions.
-    fn walk(&mut self) -> Result<()> {
-        let root = self.tx.bucket(Table::Key.name())?.map_or(INLINE, |bucket| bucket.root_page());
+    fn walk(&mut self) {
+        let root = match self.tx.bucket(Table::Key.name()) {
+            Ok(bucket) => bucket.map_or(INLINE, |bucket| bucket.root_page()),
+            Err(cause) => return self.gaps.push((REVISIONS, cause.to_string())),
+        };
         let (mut todo, mut seen) = (vec![(root, REVISIONS)], BTreeSet::new());
         while let Some((page, revisions)) = todo.pop() {
             let visited = match seen.insert(page) {
@@ -75,7 +78,6 @@ impl Salvage {
                 Err(cause) => self.gaps.push((revisions, cause.to_string())),
             }
         }
-        Ok(())
     }
 
     /// Takes the rows of a leaf, or returns the children of a branch with their revisions.
