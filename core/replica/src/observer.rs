@@ -13,6 +13,10 @@ pub trait AppliedObserver: fmt::Debug + Send + Sync {
     /// At start, the member passes the applied entries of its log in one call. After a snapshot of the leader, the indexes
     /// have a gap.
     fn applied(&self, entries: &[Entry], revision: i64);
+
+    /// Takes each new commit index, before other members learn it from this one. They may apply and acknowledge these entries
+    /// long before this member. It must not block.
+    fn committed(&self, _index: u64) {}
 }
 
 /// Passes applied entries on to two observers.
@@ -23,5 +27,10 @@ impl AppliedObserver for Both {
     fn applied(&self, entries: &[Entry], revision: i64) {
         self.0.applied(entries, revision);
         self.1.applied(entries, revision);
+    }
+
+    fn committed(&self, index: u64) {
+        self.0.committed(index);
+        self.1.committed(index);
     }
 }

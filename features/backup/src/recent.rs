@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use stanchion_raft::{Entry, EntryType};
 
 use crate::archive::JUMP_MS;
+use crate::archiver::PRECISION_MS;
 use crate::format::Batch;
 use crate::name::Position;
 
@@ -22,13 +23,25 @@ const MERGED_BYTES: usize = 1 << 20;
 const MERGED_MS: u64 = 1000;
 /// Maximum number of forgotten batches.
 const MAX_FORGOTTEN: usize = 10_000;
+/// Maximum number of commits that keep their own time while their entries wait.
+const MAX_COMMITS: usize = 10_000;
 
 /// Queue of applied entries. Adding to it never waits for the archive: if the queue is full, it forgets its oldest
 /// entries.
 #[derive(Debug)]
 pub struct Recent {
     queue: Mutex<Queue>,
+    /// The commits with entries that are not applied yet, oldest first.
+    commits: Mutex<VecDeque<Commit>>,
     max_bytes: usize,
+}
+
+/// The entries up to `index` were committed between two times, in milliseconds since 1970.
+#[derive(Debug)]
+struct Commit {
+    index: u64,
+    from_ms: u64,
+    to_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -74,15 +87,39 @@ impl Recent {
     /// Creates an empty queue for entries of at most `max_bytes`.
     #[must_use]
     pub fn new(max_bytes: usize) -> Recent {
-        Recent { queue: Mutex::default(), max_bytes }
+        Recent { queue: Mutex::default(), commits: Mutex::default(), max_bytes }
     }
 
-    /// Adds entries that were applied together. `revision` is the store's one after them.
-    pub fn add(&self, time_ms: u64, revision: i64, entries: &[Entry]) {
-        let entries = self.newest(entries);
-        if entries.is_empty() {
-            return;
+    /// Notes the time at which the entries up to `index` were committed.
+    pub fn commit(&self, time_ms: u64, index: u64) {
+        let mut commits = self.commits.lock();
+        let is_full = commits.len() >= MAX_COMMITS;
+        match commits.back_mut().filter(|last| is_full || last.to_ms == time_ms) {
+            Some(last) => (last.index, last.to_ms) = (index, time_ms),
+            None => commits.push_back(Commit { index, from_ms: time_ms, to_ms: time_ms }),
         }
+    }
+
+    /// Whether committed entries wait to be applied. Other members may have acknowledged them.
+    pub(crate) fn lags(&self) -> bool {
+        !self.commits.lock().is_empty()
+    }
+
+    /// Returns the times between which these entries were committed, and forgets them.
+    fn take_commits(&self, first: u64, last: u64) -> Option<(u64, u64)> {
+        let mut commits = self.commits.lock();
+        let of = |index| commits.iter().find(|commit| commit.index >= index);
+        let span = of(first).zip(of(last)).map(|(first, last)| (first.from_ms, last.to_ms));
+        while commits.pop_front_if(|commit| commit.index <= last).is_some() {}
+        span
+    }
+
+    /// Adds entries that were applied together at `now_ms`. `revision` is the store's one after them. They get the time of
+    /// their last [commit](Self::commit), if that is known.
+    pub fn add(&self, now_ms: u64, revision: i64, entries: &[Entry]) {
+        let entries = self.newest(entries);
+        let Some((first, last)) = entries.first().zip(entries.last()) else { return };
+        let (from_ms, time_ms) = self.take_commits(first.index, last.index).unwrap_or((now_ms, now_ms));
         let batch = Batch { time_ms, revision, entries: entries.to_vec() };
         let mut queue = self.queue.lock();
         // A snapshot of the leader has replaced the entries in between.
@@ -95,6 +132,9 @@ impl Recent {
             let earlier = batch.entries.partition_point(|entry| entry.term < end.term);
             queue.term_index = batch.first() + earlier as u64;
             queue.untimed = last.filter(|_| earlier == 0).or(Some(end));
+        }
+        if from_ms + PRECISION_MS < time_ms {
+            queue.untimed = Some(end);
         }
         if let Some(change) = entries.iter().rfind(|entry| entry.entry_type != EntryType::Normal) {
             queue.changed_term = change.term;
@@ -298,6 +338,20 @@ mod tests {
         assert_eq!(ends(26), []);
         recent.release(24);
         assert_eq!(ends(20), [(26, 26, 10_400)]);
+    }
+
+    #[test]
+    fn entries_that_are_applied_late_have_the_time_of_their_commit() {
+        let recent = Recent::default();
+        recent.add(0, 1, &entries(1, 1));
+        [(100, 3), (200, 4), (5000, 5)]
+            .into_iter()
+            .for_each(|(time_ms, index)| recent.commit(time_ms, index));
+        let state = || (recent.last().unwrap().time_ms, recent.untimed().unwrap().index, recent.lags());
+        recent.add(9000, 2, &entries(2, 2));
+        assert_eq!(state(), (100, 1, true));
+        recent.add(9000, 5, &entries(3, 5));
+        assert_eq!(state(), (5000, 5, false), "one batch has no state between its commits");
     }
 
     #[test]

@@ -88,6 +88,10 @@ impl AppliedObserver for Observer {
     fn applied(&self, entries: &[Entry], revision: i64) {
         self.0.add(unix_ms(), revision, entries);
     }
+
+    fn committed(&self, index: u64) {
+        self.0.commit(unix_ms(), index);
+    }
 }
 
 /// A backup that waits for its member.

@@ -209,7 +209,13 @@ impl RaftLoop {
         self.tick_if_due(now)?;
         self.consensus.set_time(now - self.shared.clock);
         let outputs = self.consensus.take_outputs()?;
-        self.shared.committed.store(self.consensus.committed(), Ordering::Relaxed);
+        let committed = self.consensus.committed();
+        if let Some(observer) = &self.config.observer
+            && committed > self.shared.committed.load(Ordering::Relaxed)
+        {
+            observer.committed(committed);
+        }
+        self.shared.committed.store(committed, Ordering::Relaxed);
         if self.reads_are_free != outputs.reads_are_free {
             self.reads_are_free = outputs.reads_are_free;
             self.shared.reads_are_free.store(outputs.reads_are_free, Ordering::SeqCst);
