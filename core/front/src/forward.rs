@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::{is_go_client, token_caller};
+use crate::calls::admission::{is_go_client, token_caller, uses_grpc_go};
 use crate::calls::diversion::{has_simple_token, is_probe};
 use crate::calls::route::Route;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
@@ -54,7 +54,7 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
     // A simple token expires at each member that does not see it in use. The Go client then logs in again.
     let may_lose_login = has_simple_token(&caller) && (route.is_endless || !is_go_client(headers));
     // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
-    let may_lose_stream = route.is_endless && !is_go_client(headers);
+    let may_lose_stream = route.is_endless && !uses_grpc_go(headers);
     if front.diverted.keeps(route, may_lose_login || may_lose_stream) {
         return None;
     }
@@ -233,6 +233,17 @@ mod tests {
     fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
         let window = |millis| stream_window(64 << 20, Duration::from_millis(millis));
         assert_eq!([0, 10, 500].map(window), [64 << 10, 500_000, 1 << 20]);
+    }
+
+    #[test]
+    fn the_user_agent_names_a_go_client_without_a_version() {
+        let is_go = |agent: &str| {
+            uses_grpc_go(&[(http::header::USER_AGENT, agent.parse().unwrap())].into_iter().collect())
+        };
+        assert_eq!(
+            ["grpc-go/1.79", "app grpc-go/1.79", "grpc-java-netty/1.60"].map(is_go),
+            [true, true, false]
+        );
     }
 
     #[tokio::test]
