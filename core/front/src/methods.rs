@@ -148,8 +148,16 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
         let Some(tunnel) = forward::tunnel(&front, &client.origin, substitute).await else {
             return execute_grpc(front, method, request, client).await;
         };
-        let response =
-            forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await;
+        let mut request = request.map(Body::new);
+        let may_read = front.diverted.is_only_slow() && method.route.path.ends_with("/Range");
+        let local = if may_read { forward::local_range(&mut request).await } else { None };
+        let mut response = forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc).await;
+        if let (Some(local), Ok(forwarded), Handler::Unary(handler)) = (local, &mut response, &method.handler)
+            && forward::is_large(forwarded).await
+        {
+            drop(response);
+            return grpc::unary(front, local, client, method.route, handler.decode).await;
+        }
         response.map_or_else(|status| refused(&status), |response| response.map(Answer::Any))
     })
 }

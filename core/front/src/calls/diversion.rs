@@ -39,10 +39,16 @@ impl Diverted {
     }
 
     /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
-    /// client could lose its lease, or `is_at_risk` in another way.
+    /// client could lose its lease, or `is_at_risk` in another way. A streamed range may be too large for the link.
     pub(crate) fn keeps(&self, route: Route, is_at_risk: bool) -> bool {
         !self.is_blocked.load(Ordering::Relaxed)
             && (is_at_risk || route.renews_leases() || route.path.ends_with("/Authenticate"))
+            || self.is_only_slow() && route.path.ends_with("/RangeStream")
+    }
+
+    /// Whether a member with a substitute could still answer each call itself.
+    pub(crate) fn is_only_slow(&self) -> bool {
+        !self.is_unready.load(Ordering::Relaxed) && !self.is_blocked.load(Ordering::Relaxed)
     }
 
     /// Resolves when the member has no substitute.

@@ -162,7 +162,7 @@ fn joined(whole: Bytes, data: Bytes) -> Bytes {
 }
 
 /// Returns the length in the message prefix, or `None` if the prefix is incomplete.
-fn announced(whole: &[u8]) -> Option<usize> {
+pub(crate) fn announced(whole: &[u8]) -> Option<usize> {
     let length: [u8; 4] = whole.get(1..PREFIX_LEN)?.try_into().ok()?;
     usize::try_from(u32::from_be_bytes(length)).ok()
 }

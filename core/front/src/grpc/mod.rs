@@ -43,7 +43,7 @@ pub(crate) type Serving = Pin<Box<dyn Future<Output = GrpcResponse> + Send>>;
 /// Serves a call with one request and one response.
 pub(crate) async fn unary(
     front: Arc<Front>,
-    request: GrpcRequest,
+    request: http::Request<impl http_body::Body<Data = Bytes, Error: std::fmt::Display> + Unpin>,
     client: Arc<ClientInfo>,
     route: Route,
     decode: Decode<Encoded<()>>,
