@@ -22,6 +22,8 @@ pub(super) struct Handover {
     /// Since this time, each check has found a better leader.
     due_since: Option<Duration>,
     last: Option<Attempt>,
+    /// The term that this member has led at the last check.
+    led_term: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +79,11 @@ impl Handover {
         let is_far = is_far(cx, own);
         // A priority must not bring the leadership back to the link that has moved it.
         let keeps_link = has_slow_link(cx, own) && self.last.is_some_and(|it| it.cause == Cause::Reach);
-        if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
+        // A transfer begins another term. Only a leader that has lost its majority steps down within its own.
+        let term = cx.local.leadership.term;
+        let was_cut_off =
+            std::mem::replace(&mut self.led_term, cx.leads().then_some(term)) == Some(term) && !cx.leads();
+        if has_bad_disk || was_cut_off || (is_far || keeps_link) && now < cx.state.health.unfit_until {
             cx.state.health.unfit_until = now + PAUSE;
         }
         if !cx.leads() {
