@@ -14,7 +14,7 @@ use tokio::io::{copy, sink};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Sleep, timeout};
+use tokio::time::timeout;
 use tonic::body::Body;
 
 use crate::connection::accept::{Client, ClientInfo, CommonName, Listener, Security, Socket, Stream, accept};
@@ -76,7 +76,7 @@ impl Servers {
 
     /// Waits until the calls in progress have ended, at most until `limit`. Connections that keep moving data get up to a
     /// request timeout more. Call [`begin_stop`](Self::begin_stop) first.
-    pub async fn finish(&mut self, limit: Sleep) {
+    pub async fn finish(&mut self, limit: impl Future<Output = ()>) {
         let limit = async {
             limit.await;
             // A connection drops its receiver when it pauses.

@@ -26,6 +26,8 @@ use crate::{peers, refusal};
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
+/// Further election timeouts for writes that it has proposed.
+const WRITES_LEAVE: u32 = 5;
 /// Interval at which a member that starts checks whether it only votes.
 const STALL_CHECK: Duration = Duration::from_millis(200);
 
@@ -191,7 +193,16 @@ impl Running {
                 tracing::warn!(%error, "leadership could not be handed over");
             }
         }
-        self.for_clients.finish(clients_leave).await;
+        let runtime = &self.runtime;
+        let writes_end = async {
+            clients_leave.await;
+            // Slow disks and links need longer, and a client cannot repeat a write with an unknown result.
+            let limit = tokio::time::Instant::now() + WRITES_LEAVE * config.election_timeout;
+            while hands_over && runtime.awaits_writes() && tokio::time::Instant::now() < limit {
+                tokio::time::sleep(CLIENTS_LEAVE).await;
+            }
+        };
+        self.for_clients.finish(writes_end).await;
         if let Some(exporter) = self.exporter.take() {
             exporter.stop().await;
         }

@@ -128,6 +128,12 @@ impl Runtime {
         self.handle.transfers.transfer_before_stop()
     }
 
+    /// Whether writes of its clients wait for their results, and a leader may still commit them.
+    #[must_use]
+    pub fn awaits_writes(&self) -> bool {
+        self.handle.shared.waiters.len() > 0 && self.handle.shared.leader() != 0
+    }
+
     /// Resolves when this member has been removed from its cluster.
     pub fn removed(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut removed = self.handle.shared.removed.subscribe();
