@@ -145,7 +145,8 @@ impl World {
         let Ok(before) = place.disk.read(&path).map(without_empty_end) else { return };
         let former = place.health.former.insert(path.clone(), before.clone()).unwrap_or_default();
         let (kind, after) = spoil(&before, &former, &mut random);
-        if before == after {
+        // The medium may have a third state of this unsynced file. The flips would forge an end with a valid CRC there.
+        if before == after || place.disk_failing && kind == "lost writes" && path == layout().log_end {
             return;
         }
         // Single bits are slow, but need no working disk.
@@ -357,6 +358,10 @@ impl World {
         }
         (place.health.has_bad_end, place.health.found_at) = (false, None);
         (place.health.has_left, place.health.lacks_donor, place.health.should_vote) = (false, false, false);
+        if node.applier().applied().index == 0 {
+            // A lost write of a new file cannot bring back the pages of its predecessor.
+            place.health.former.remove(&layout().db);
+        }
         let events = journal(&place.disk).events().to_vec();
         if let Some(last) = events.last().filter(|last| last.remedy == Some(Remedy::DroppedEntries)) {
             self.expect_damage(slot, Part::Log, &last.what)?;
