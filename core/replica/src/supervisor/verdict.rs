@@ -170,7 +170,11 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
                 majorities.push((subject, votes));
             }
         }
-        let agreeing = [select(&|_, it| it == 0), vec![own.member_id]].concat();
+        // During writes, the revision of etcd can fit those of both sides.
+        let is_exact = |peer: &PeerState| {
+            subject != Subject::Revision || peer.digest.is_some() || own.keys.revision == own.revision
+        };
+        let agreeing = [select(&|peer, it| it == 0 && is_exact(peer)), vec![own.member_id]].concat();
         if agreeing.len() > 1 && is_majority(&agreeing) {
             is_confirmed |= subject == Subject::Keys;
             let yields = |peer: &PeerState| {
@@ -326,6 +330,8 @@ mod tests {
     fn the_revision_of_etcd_lies_between_the_own_ones() {
         let at = |revision| etcd(PeerState { revision, ..SAME });
         assert_eq!(verdict(3, false, &[at(9), at(11)]), Verdict::Confirmed);
+        let ahead = PeerState { digest: Some(Digest { revision: 11, ..DIGEST }), ..SAME };
+        assert_eq!(verdict(3, false, &[at(10), ahead]), disputed("m3", "the revision"));
         assert_eq!(verdict(3, false, &[at(12), at(12)]), outvoted("the revision"));
         assert_eq!(verdict(3, false, &[at(8), at(12)]), disputed("m2 and m3", "the revision"));
         assert_eq!(verdict(3, true, &[at(8), at(8)]), disputed("m2 and m3", "the revision"));
