@@ -188,7 +188,7 @@ flags! {
         keyed("socket-reuse-address", Bool, "false", "socket-options.reuse-address");
         /// Read deadline on peer connections (at least 5s).
         unkeyed("raft-read-timeout", Duration, "5s");
-        /// Write deadline on peer connections (at least 5s).
+        /// Write deadline on peer connections (at least 5s; sixfold for streams).
         unkeyed("raft-write-timeout", Duration, "5s");
         /// Serve the JSON gateway.
         flag("enable-grpc-gateway", Bool, "true");

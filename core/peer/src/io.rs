@@ -25,6 +25,10 @@ pub(crate) fn limit_unsent(stream: &TcpStream) {
     let _ = stream;
 }
 
+/// Factor for the write timeout of streams. With [`limit_unsent`], a write blocks megabytes sooner than in etcd. A stream that
+/// closes on a full link sends its entries again, which keeps the link full.
+pub(crate) const UNSENT_FACTOR: u32 = 6;
+
 /// Limits the time of a blocked write. Reads have limits of their own.
 #[derive(Debug)]
 pub(crate) struct WriteTimeout<S> {

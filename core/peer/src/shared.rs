@@ -20,7 +20,7 @@ pub struct Timing {
     pub dial: Duration,
     /// Longest silence before a stream is closed.
     pub read: Duration,
-    /// Longest time of a blocked write.
+    /// Longest time of a blocked write. Responses, and so streams, get six times as long.
     pub write: Duration,
     /// Interval of heartbeats on a stream.
     pub heartbeat: Duration,

@@ -169,7 +169,7 @@ impl PeerServer {
                 }
             },
         };
-        let write = self.transport.shared().timing.write;
+        let write = self.transport.shared().timing.write * crate::io::UNSENT_FACTOR;
         let stream = TokioIo::new(WriteTimeout::new(stream, write));
         let (network, workers) = (self.transport.runtime().clone(), Handle::current());
         let service = service_fn(move |request| {
