@@ -4,6 +4,8 @@
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
 //! After the member has recovered, a tunnel closes with its last call. Only streams of renewals are ended for this.
 
+pub(crate) mod lists;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http_body::{Body as _, Frame};
-use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -40,8 +42,6 @@ const UNREAD_STREAMS: usize = 1024;
 const RATE: f64 = 50e6;
 /// Largest factor of that growth.
 const GROWTH: usize = 16;
-/// Size of a range in bytes from which a slow member reads it itself. The link to the substitute may be slower than the disk.
-const LARGE_RANGE: usize = 512 << 10;
 
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,20 +162,12 @@ pub(crate) async fn call(
         .map(|body| if is_plain { Body::new(body) } else { endless(front, tunnel, body, route, encoding) }))
 }
 
-/// Returns the data of the first frame, which stays in the body.
-async fn peek(body: &mut Body) -> Option<Bytes> {
-    if body.is_end_stream() {
-        return None;
-    }
+/// Decodes the request of a `Range` if its first frame has the whole message, without compression. The frame stays in the body.
+async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
     let first = body.frame().await;
     let data = first.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().cloned());
     *body = Body::new(StreamBody::new(stream::iter(first).chain(BodyStream::new(std::mem::take(body)))));
-    data
-}
-
-/// Decodes the request of a `Range` if its first frame has the whole message, without compression.
-async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
-    let data = peek(body).await?;
+    let data = data?;
     let message = data.get(PREFIX_LEN..).filter(|it| data[0] == 0 && announced(&data) == Some(it.len()))?;
     RangeRequest::decode(message).ok()
 }
@@ -183,20 +175,6 @@ async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
 /// Returns the body of a `Range`, unless it is a probe. The substitute would answer for its own health.
 async fn unless_probe(mut body: Body) -> Option<Body> {
     peek_range(&mut body).await.is_none_or(|range| !is_probe(&range)).then_some(body)
-}
-
-/// Returns a request with which this member can answer a `Range` itself. It is linearizable, so it has the forwarded writes.
-pub(crate) async fn local_range(request: &mut HttpRequest) -> Option<HttpRequest> {
-    let range = RangeRequest { serializable: false, ..peek_range(request.body_mut()).await? }.encode_to_vec();
-    let framed = [&[0][..], &(range.len() as u32).to_be_bytes(), &range].concat();
-    let mut local = HttpRequest::new(Body::new(Full::new(Bytes::from(framed))));
-    local.headers_mut().clone_from(request.headers());
-    Some(local)
-}
-
-/// Whether a response announces a [large range](LARGE_RANGE).
-pub(crate) async fn is_large(response: &mut HttpResponse) -> bool {
-    peek(response.body_mut()).await.and_then(|data| announced(&data)).is_some_and(|len| len >= LARGE_RANGE)
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
@@ -276,22 +254,12 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_probe_is_kept_back() {
-        let body = |bytes: &'static [u8]| Body::new(Full::new(Bytes::from(bytes)));
+        let body = |bytes: &'static [u8]| Body::new(http_body_util::Full::new(Bytes::from(bytes)));
         assert!(unless_probe(body(b"\0\0\0\0\x08\x0a\x06health")).await.is_none());
         for other in [&b"\0\0\0\0\x08\x0a\x06wealth"[..], b"\0", b""] {
             let passed = unless_probe(body(other)).await.unwrap();
             assert_eq!(passed.collect().await.unwrap().to_bytes(), other);
         }
-    }
-
-    #[tokio::test]
-    async fn a_large_range_is_repeated_as_a_linearizable_one() {
-        let body = |bytes: &'static [u8]| Body::new(Full::new(Bytes::from(bytes)));
-        assert!(is_large(&mut HttpResponse::new(body(b"\0\0\x08\0\0"))).await);
-        assert!(!is_large(&mut HttpResponse::new(body(b"\0\0\x07\0\0"))).await);
-        let local = local_range(&mut HttpRequest::new(body(b"\0\0\0\0\x05\x0a\x01k\x38\x01"))).await.unwrap();
-        assert_eq!(local.collect().await.unwrap().to_bytes(), b"\0\0\0\0\x03\x0a\x01k"[..]);
-        assert!(local_range(&mut HttpRequest::new(body(b"\0\0\0\0\x05\x0a\x01k"))).await.is_none(), "a part");
     }
 
     #[tokio::test]

@@ -191,6 +191,7 @@ pub struct Front {
     reserved: calls::reserved::Reserved,
     request_counters: calls::admission::RequestCounters,
     diverted: calls::diversion::Diverted,
+    link: crate::forward::lists::Link,
     stream_ends: tokio::sync::watch::Sender<StreamEnds>,
 }
 
@@ -246,6 +247,7 @@ impl Front {
             services,
             request_counters: calls::admission::RequestCounters::default(),
             diverted: calls::diversion::Diverted::default(),
+            link: Default::default(),
             stream_ends: tokio::sync::watch::Sender::default(),
         })
     }

@@ -149,16 +149,22 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
             return execute_grpc(front, method, request, client).await;
         };
         let mut request = request.map(Body::new);
-        let may_read = front.diverted.is_only_slow() && method.route.path.ends_with("/Range");
-        let local = if may_read { forward::local_range(&mut request).await } else { None };
-        let mut response = forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc).await;
-        if let (Some(local), Ok(forwarded), Handler::Unary(handler)) = (local, &mut response, &method.handler)
-            && forward::is_large(forwarded).await
-        {
-            drop(response);
-            return grpc::unary(front, local, client, method.route, handler.decode).await;
+        let may_read = front.diverted.is_only_slow() && method.route.path.contains("/Range");
+        let local = if may_read { forward::lists::local_list(&mut request).await } else { None };
+        let forwarded = forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
+        match (local, &method.handler) {
+            (Some(local), Handler::Unary(handler)) => {
+                match front.link.try_list(front.limits.election_timeout / 2, forwarded).await {
+                    Some(response) => response.map(Answer::Any),
+                    None => grpc::unary(front, local, client, method.route, handler.decode).await,
+                }
+            }
+            // A stream does not announce its size.
+            (Some(local), Handler::ServerStream(handler)) => {
+                grpc::server_stream(front, local, client, method.route, handler.decode).await
+            }
+            _ => forwarded.await.map_or_else(|status| refused(&status), |response| response.map(Answer::Any)),
         }
-        response.map_or_else(|status| refused(&status), |response| response.map(Answer::Any))
     })
 }
 

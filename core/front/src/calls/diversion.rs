@@ -39,11 +39,10 @@ impl Diverted {
     }
 
     /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
-    /// client could lose its lease, or `is_at_risk` in another way. A streamed range may be too large for the link.
+    /// client could lose its lease, or `is_at_risk` in another way.
     pub(crate) fn keeps(&self, route: Route, is_at_risk: bool) -> bool {
         !self.is_blocked.load(Ordering::Relaxed)
             && (is_at_risk || route.renews_leases() || route.path.ends_with("/Authenticate"))
-            || self.is_only_slow() && route.path.ends_with("/RangeStream")
     }
 
     /// Whether a member with a substitute could still answer each call itself.

@@ -71,7 +71,7 @@ pub(crate) async fn unary(
 /// Serves a call with one request and a stream of responses.
 pub(crate) async fn server_stream(
     front: Arc<Front>,
-    request: GrpcRequest,
+    request: http::Request<impl http_body::Body<Data = Bytes, Error: std::fmt::Display> + Unpin>,
     client: Arc<ClientInfo>,
     route: Route,
     decode: Decode<Outbound<()>>,

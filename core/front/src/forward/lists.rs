@@ -1,0 +1,114 @@
+//! Chooses where a member with a slow log reads a list. The link to its substitute may be slower than its disk.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http_body::Body as _;
+use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
+use prost::Message as _;
+use stanchion_api::etcdserverpb::RangeRequest;
+use stanchion_sync::Mutex;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::{STREAM_WINDOW, peek_range};
+use crate::grpc::message::announced;
+use crate::{HttpRequest, HttpResponse};
+
+/// Bytes of a response that show the speed of the link. They fit into each window.
+const SAMPLE: usize = STREAM_WINDOW.0;
+/// Time limits for which lists stay local after a slow one. Each attempt puts up to a window on the link.
+const PAUSE: u32 = 20;
+
+/// If a `Range` is a list, returns a request with which this member can answer it. That is linearizable, so it has the
+/// forwarded writes.
+pub(crate) async fn local_list(request: &mut HttpRequest) -> Option<HttpRequest> {
+    let is_list = |it: &RangeRequest| !it.range_end.is_empty() && it.limit != 1 && !it.count_only;
+    let range = RangeRequest { serializable: false, ..peek_range(request.body_mut()).await.filter(is_list)? }
+        .encode_to_vec();
+    let framed = [&[0][..], &(range.len() as u32).to_be_bytes(), &range].concat();
+    let mut local = HttpRequest::new(Body::new(Full::new(Bytes::from(framed))));
+    local.headers_mut().clone_from(request.headers());
+    Some(local)
+}
+
+/// The link to the substitute, with the time until which it counts as too slow for lists.
+#[derive(Debug, Default)]
+pub(crate) struct Link(Mutex<Option<Instant>>);
+
+impl Link {
+    /// Returns the response of `call` if it begins within `limit`, and its speed promises the rest within the same time.
+    pub(crate) async fn try_list(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = Result<HttpResponse, Status>>,
+    ) -> Option<HttpResponse> {
+        if self.0.lock().is_some_and(|until| Instant::now() < until) {
+            return None;
+        }
+        let response = timeout(limit, async { sample(call.await.ok()?, limit).await }).await.ok().flatten();
+        if response.is_none() {
+            *self.0.lock() = Some(Instant::now() + limit * PAUSE);
+        }
+        response
+    }
+}
+
+/// Reads the beginning of a response. Returns the whole one unless it would take longer than `limit`.
+async fn sample(mut response: HttpResponse, limit: Duration) -> Option<HttpResponse> {
+    if response.body().is_end_stream() {
+        return Some(response);
+    }
+    let first = response.frame().await?.ok()?;
+    let (mut read, len) = first.data_ref().map_or((0, 0), |data| (data.len(), announced(data).unwrap_or(0)));
+    let (mut frames, began) = (vec![Ok(first)], Instant::now());
+    while read < len.min(SAMPLE) {
+        let frame = response.frame().await?.ok()?;
+        read += frame.data_ref()?.len();
+        frames.push(Ok(frame));
+    }
+    let is_fast = began.elapsed().mul_f64(len as f64 / read.max(1) as f64) <= limit;
+    is_fast.then(|| {
+        response.map(|rest| Body::new(StreamBody::new(stream::iter(frames).chain(BodyStream::new(rest)))))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body::Frame;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lists_stay_local_after_a_slow_one() {
+        let link = Link::default();
+        let list = async |announced: u32| {
+            let data = Bytes::from([&[0][..], &announced.to_be_bytes(), &[0; (16 << 10) - 5]].concat());
+            let frames = stream::repeat(data).take(8).then(async |data| {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                Ok::<_, Status>(Frame::data(data))
+            });
+            let call = async { Ok(HttpResponse::new(Body::new(StreamBody::new(frames)))) };
+            Some(
+                link.try_list(Duration::from_secs(60), call).await?.collect().await.unwrap().to_bytes().len(),
+            )
+        };
+        assert_eq!(
+            [list(128 << 10).await, list(u32::MAX).await, list(1).await],
+            [Some(128 << 10), None, None]
+        );
+    }
+
+    #[tokio::test]
+    async fn a_local_list_is_linearizable() {
+        let local = async |bytes: &'static [u8]| {
+            local_list(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes))))).await
+        };
+        let list = local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await.unwrap();
+        assert_eq!(list.collect().await.unwrap().to_bytes(), b"\0\0\0\0\x06\x0a\x01k\x12\x01l"[..]);
+        assert!(local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l").await.is_none(), "a part");
+        assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none(), "one key");
+    }
+}
