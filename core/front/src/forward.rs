@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::{is_go_client, token_caller, uses_grpc_go};
+use crate::calls::admission::{is_go_client, is_go_stream, token_caller};
 use crate::calls::diversion::{has_simple_token, is_probe};
 use crate::calls::route::Route;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
@@ -57,7 +57,7 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
     // A simple token expires at each member that does not see it in use. The Go client then logs in again.
     let may_lose_login = has_simple_token(&caller) && (route.is_endless || !is_go_client(headers));
     // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
-    let may_lose_stream = route.is_endless && !uses_grpc_go(headers);
+    let may_lose_stream = route.is_endless && !is_go_stream(headers);
     if front.diverted.keeps(route, may_lose_login || may_lose_stream) {
         return None;
     }
@@ -244,12 +244,19 @@ mod tests {
     #[test]
     fn the_user_agent_names_a_go_client_without_a_version() {
         let is_go = |agent: &str| {
-            uses_grpc_go(&[(http::header::USER_AGENT, agent.parse().unwrap())].into_iter().collect())
+            is_go_stream(&[(http::header::USER_AGENT, agent.parse().unwrap())].into_iter().collect())
         };
         assert_eq!(
             ["grpc-go/1.79", "app grpc-go/1.79", "grpc-java-netty/1.60"].map(is_go),
             [true, true, false]
         );
+        let with_token = [("user-agent", "grpc-go/1.79"), ("token", "letters.7")];
+        assert!(!is_go_stream(
+            &with_token
+                .into_iter()
+                .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+                .collect()
+        ));
     }
 
     #[tokio::test]

@@ -44,7 +44,7 @@ impl CallInfo<'_> {
 
     /// Whether the client is known to open a stream again after its end.
     pub(crate) fn reopens_streams(&self) -> bool {
-        uses_grpc_go(self.metadata) || is_patroni(self.metadata)
+        is_go_stream(self.metadata) || is_patroni(self.metadata)
     }
 
     /// Prepares the call for another server, which decides on its admission.
@@ -100,12 +100,13 @@ pub(crate) fn is_go_client(metadata: &HeaderMap) -> bool {
     metadata.contains_key(CLIENT_API_VERSION)
 }
 
-/// Whether a stream may come from etcd's Go client. An application's own stream interceptor removes the version.
-pub(crate) fn uses_grpc_go(metadata: &HeaderMap) -> bool {
+/// Whether a stream may come from etcd's Go client, which can open it again. An application's own stream interceptor removes
+/// the version. It also removes the login, so its token may have expired.
+pub(crate) fn is_go_stream(metadata: &HeaderMap) -> bool {
+    let agent = || metadata.get(USER_AGENT)?.to_str().ok();
     is_go_client(metadata)
-        || metadata
-            .get(USER_AGENT)
-            .is_some_and(|agent| agent.to_str().is_ok_and(|it| it.contains("grpc-go/")))
+        || agent().is_some_and(|it| it.contains("grpc-go/"))
+            && matches!(token_caller(metadata), Caller::Anonymous)
 }
 
 /// Patroni reads only from its watch, and leaves a member only after a failed call. Forwarded calls do not fail.
