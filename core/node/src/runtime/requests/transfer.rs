@@ -48,6 +48,13 @@ impl Transfers {
         tracing::info!(transferee = %format_args!("{successor:x}"), "leadership transfer starting");
         let mut connected = self.shared.active_peers.subscribe();
         let transferred = self.transfer_leadership(successor);
+        let proposer = self.proposer.clone();
+        let transferred = async move {
+            transferred.await?;
+            // The request follows the writes that this member has held during the transfer, so they have left with its answer.
+            let _ = timeout(proposer.config.peers.election / 2, proposer.barrier()).await;
+            Ok(())
+        };
         Some(Box::pin(async move {
             tokio::select! {
                 transferred = transferred => transferred,
