@@ -156,9 +156,10 @@ impl Endpoints for Questions {
     }
 
     fn digest(&self) -> Option<Answer<Bytes, String>> {
-        let leases = self.leases.clone();
+        let (leases, refuses_keys) = (self.leases.clone(), self.shared.supervision.refuses_keys());
         Some(Box::pin(async move {
-            let digest = leases.digest(None).await.ok_or_else(|| refusal::STOPPED.to_string())?;
+            let mut digest = leases.digest(None).await.ok_or_else(|| refusal::STOPPED.to_string())?;
+            digest.refuses_keys = refuses_keys;
             Ok(digest.to_json().into())
         }))
     }

@@ -32,6 +32,9 @@ pub struct Digest {
     pub members: u64,
     /// See [`Store::is_verified`](stanchion_mvcc::Store::is_verified).
     pub is_verified: bool,
+    /// Whether the member refuses all keys. Its driver sets this for a peer.
+    #[serde(default)]
+    pub refuses_keys: bool,
 }
 
 impl Digest {
@@ -105,6 +108,7 @@ impl Digests {
             auth_revision: applier.auth().is_enabled().then(|| applier.auth().revision()),
             members: members_hash(applier),
             is_verified: applier.store().is_verified(),
+            refuses_keys: false,
         })
     }
 }

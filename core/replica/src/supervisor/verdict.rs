@@ -195,8 +195,12 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
     if let Some((subject, votes)) = majorities.first() {
         return Verdict::Disputed(describe(*subject, votes));
     }
+    // A peer with checksums compares itself only after the next pass of its scrubber.
+    let is_unaware = |peer: &PeerState| peer.digest.is_some_and(|it| it.is_verified && !it.refuses_keys);
     for (subject, mut ids) in differences {
-        ids.retain(|id| !yielding.contains(id));
+        ids.retain(|id| {
+            !yielding.contains(id) || peers.iter().any(|peer| peer.member_id == *id && is_unaware(peer))
+        });
         if !ids.is_empty() {
             return Verdict::Disputed(describe(subject, &ids));
         }
@@ -221,6 +225,7 @@ mod tests {
         auth_revision: Some(4),
         members: 3,
         is_verified: false,
+        refuses_keys: false,
     };
     const SAME: PeerState = PeerState { member_id: 0, revision: 10, keys: KEYS, digest: Some(DIGEST) };
     const OTHER_KEYS: PeerState = PeerState { keys: KvHash { hash: 8, ..KEYS }, ..SAME };
@@ -303,6 +308,8 @@ mod tests {
         ] {
             let peer = PeerState { digest: Some(digest), ..SAME };
             assert_eq!(verdict(3, true, &[verified(peer); 2]), outvoted(subject));
+            assert_eq!(verdict(3, false, &[SAME, verified(peer)]), disputed("m3", subject));
+            let peer = PeerState { digest: Some(Digest { refuses_keys: true, ..digest }), ..SAME };
             assert_eq!(verdict(3, false, &[SAME, verified(peer)]), Verdict::Confirmed);
         }
         assert_eq!(verdict(3, false, &[etcd(SAME), OTHER_ROLE]), disputed("m3", "users and roles"));
