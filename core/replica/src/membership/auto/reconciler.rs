@@ -87,6 +87,8 @@ pub struct Reconciler {
     is_forked: bool,
     /// Whether it runs on a copy of the only voter's directory. Silence of the original does not end this.
     is_copy: bool,
+    /// The last report of its removal from a member without a quorum, with its time.
+    doubt: Option<(Duration, Wait)>,
     waits: Vec<Wait>,
 }
 
@@ -106,6 +108,7 @@ impl Reconciler {
             rivals,
             is_forked,
             is_copy: false,
+            doubt: None,
             waits,
         }
     }
@@ -172,7 +175,7 @@ impl Reconciler {
     /// Whether this member must refuse all keys, because a second cluster serves the same clients.
     #[must_use]
     pub fn yields(&self) -> bool {
-        self.is_forked || self.is_copy || self.rivals.yields()
+        self.is_forked || self.is_copy || self.doubt.is_some() || self.rivals.yields()
     }
 
     /// Whether a start must wait for more rounds. Any listed process may have a cluster of its own.
@@ -211,7 +214,7 @@ impl Reconciler {
         let descriptors: BTreeMap<_, _> =
             descriptors.map(|(descriptor, running)| (running.member_id, (descriptor, running))).collect();
         self.waits.clear();
-        if self.is_removed(view, descriptors.values().copied(), answers) {
+        if self.is_removed(now, view, descriptors.values().copied(), answers) {
             return Some(Step::Leave);
         }
         let is_replaced = list.is_some_and(|list| self.rivals.update(&own, list, answers));
@@ -269,32 +272,39 @@ impl Reconciler {
         step.or_else(|| self.placement.next(&round, stays, &mut self.waits))
     }
 
-    /// Whether a member with a quorum says that this one is removed. One without a quorum may have its disk from before a
-    /// restore, which has used the same ids again.
+    /// Whether a member with a quorum says that this one is removed. One without a quorum may have the newest data, or a disk
+    /// from before a restore that has used the same ids again. This member then keeps its files, and yields while that one answers.
     fn is_removed<'a>(
         &mut self,
+        now: Duration,
         view: &View,
         members: impl Iterator<Item = (&'a Descriptor, &'a Running)>,
-        answers: &Answers,
+        answers: &'a Answers,
     ) -> bool {
         let Identity { member_id, cluster_id } = view.identity;
-        for (other, running) in members.filter(|(_, running)| running.removed.contains(&member_id)) {
-            if running.is_current || running.member_id == member_id {
+        let reports = members
+            .filter(|(_, it)| it.removed.contains(&member_id))
+            .map(|(other, it)| (&other.name, it.is_current || it.member_id == member_id));
+        let plain = answers.memberships().iter().filter(|(_, it)| {
+            // A removed member may have been forced into a cluster of its own.
+            let is_fork = it.members.members().any(|member| view.cluster.is_removed(member.id));
+            it.cluster_id == cluster_id && it.members.member(member_id).is_none() && !is_fork
+        });
+        self.doubt.take_if(|(time, _)| now >= *time + STEADY);
+        for (name, is_proof) in reports.chain(plain.map(|(url, it)| (url, it.is_current))) {
+            if is_proof {
                 return true;
             }
             let reason = format!(
-                "its data lists {} as removed, but it has no quorum; if its directory is older than a restore, move that away",
+                "it has no quorum, and its data lists {0} as removed, so {0} refuses all keys. If {name} has the right data, stop \
+                 {0} and give {name} a quorum. If {0} has it, as after a restore, stop {name}. Keep both directories until you are sure",
                 self.settings.name
             );
-            self.waits.push(Wait::new(&other.name, reason));
+            self.doubt =
+                Some((now, Wait { is_for_second_cluster: view.is_current, ..Wait::new(name, reason) }));
         }
-        let mut plain =
-            answers.memberships().values().filter(|it| it.is_current && it.cluster_id == cluster_id);
-        plain.any(|it| {
-            it.members.member(member_id).is_none()
-            // A removed member may have been forced into a cluster of its own.
-            && !it.members.members().any(|member| view.cluster.is_removed(member.id))
-        })
+        self.waits.extend(self.doubt.iter().map(|(_, wait)| wait.clone()));
+        false
     }
 
     /// Reports other processes with the id of the only voter, because each is a cluster of its own. This one yields to the

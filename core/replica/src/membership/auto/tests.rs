@@ -476,12 +476,16 @@ fn only_a_member_with_a_quorum_proves_a_removal() {
         restored.silence(3);
         restored.others.push((url(3), Answer::Descriptor(Box::new(old.descriptor(3)))));
         match is_current {
-            false => assert!(restored.waits().contains("m3: its data lists m1 as removed")),
+            false => assert!(
+                restored.waits().contains("its data lists m1 as removed") && restored.reconciler.yields()
+            ),
             true => assert_eq!(restored.run(0), Some((Step::Leave, 0))),
         }
         let mut etcd: Answers = [(url(3), Answer::Plain)].into_iter().collect();
         etcd.add_membership(url(3), Membership { cluster_id: 7, members: old.view(3).cluster, is_current });
         let step = restored.reconciler.decide(restored.now, &restored.view(1), None, &etcd);
         assert_eq!(step, is_current.then_some(Step::Leave));
+        restored.others.clear();
+        assert!(restored.run(5).is_none() && !restored.reconciler.yields(), "the operator has stopped m3");
     }
 }
