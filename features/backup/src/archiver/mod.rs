@@ -277,7 +277,7 @@ impl Archiver {
             }
         }
         match &mut self.writing {
-            Some(Writing { segments, .. }) if segments.is_complete(&self.recent) => {
+            Some(Writing { segments, .. }) if segments.is_complete(&self.recent) && !self.recent.lags() => {
                 segments.write_heartbeat(&self.objects, Kind::Stopped, now_ms)
             }
             None if self.admission.waits() => Err(Failure::Waiting),
@@ -526,6 +526,7 @@ impl Writing {
         upload.complete(objects)?;
         tracing::info!(history = %self.history, revision = at.revision, "the backup has a new base");
         self.segments.at.time_ms = archived.time_ms.max(at.time_ms);
+        self.segments.base_ms = at.time_ms;
         (self.base_ms, self.upload, self.hashes) = (Some(at.time_ms), None, Hashes::default());
         self.upkeep.verdict = None;
         self.upkeep.look_again();

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::logged::Logged;
-use super::{Failure, Next, Source};
+use super::{Failure, Next, PRECISION_MS, Source};
 use crate::archive::JUMP_MS;
 use crate::format::{Batch, encode};
 use crate::name::{History, Position, Segment};
@@ -47,11 +47,22 @@ pub(super) struct Segments {
     pub(super) due_ms: u64,
     /// Time of the last one that was written, in milliseconds since 1970.
     pub(super) written_ms: u64,
+    /// Time of the last base of this writer, in milliseconds since 1970.
+    pub(super) base_ms: u64,
 }
 
 impl Segments {
     pub(super) fn new(history: History, at: Position) -> Segments {
-        Segments { history, at, logged: None, draft: None, uncertain: Vec::new(), due_ms: 0, written_ms: 0 }
+        Segments {
+            history,
+            at,
+            logged: None,
+            draft: None,
+            uncertain: Vec::new(),
+            due_ms: 0,
+            written_ms: 0,
+            base_ms: 0,
+        }
     }
 
     /// Writes the entries that the archive lacks, or a heartbeat.
@@ -153,6 +164,16 @@ impl Segments {
         let (history, known) = (self.history, self.at);
         let (mut earliest_ms, mut untimed) = (known.time_ms + 1, recent.untimed());
         let last = batches.last()?.end();
+        // A base has taken a later time while these writes waited to be applied.
+        let overtaken = batches
+            .iter()
+            .find(|batch| batch.revision > known.revision)
+            .map(|batch| batch.time_ms)
+            .filter(|time_ms| {
+                known.time_ms == self.base_ms
+                    && (PRECISION_MS..JUMP_MS).contains(&known.time_ms.saturating_sub(*time_ms))
+            })
+            .map(|time_ms| Note { history, at: known, kind: Kind::Untimed(time_ms) });
         for batch in &mut batches {
             // The clock was behind when the member applied these entries.
             if batch.time_ms + JUMP_MS < earliest_ms {
@@ -167,8 +188,11 @@ impl Segments {
                 batches.iter().map(Batch::end).find(|end| end.index >= last.index).unwrap_or(segment.last);
             Note { history, at, kind: Kind::Untimed(known.time_ms) }
         });
-        let notes =
-            untimed.into_iter().chain(self.silence(batches.iter().map(|batch| batch.time_ms))).collect();
+        let notes = untimed
+            .into_iter()
+            .chain(overtaken)
+            .chain(self.silence(batches.iter().map(|batch| batch.time_ms)))
+            .collect();
         Some(Draft { segment, object: objects.pack(&segment.to_string(), &encode(&batches)), notes })
     }
 
