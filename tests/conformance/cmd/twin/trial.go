@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/play"
@@ -75,7 +76,8 @@ func (t *trial) play(d day.Day, withEtcd bool) (verdict.Result, string) {
 	defer func() { <-t.lanes }()
 	dir := t.judge.Temp(fmt.Sprintf("%d-%d", d.Seed, t.plays.Add(1)))
 	if *keeps {
-		dir, _ = filepath.Abs("twin-" + filepath.Base(dir))
+		// Members append to their logs, so an earlier run needs another directory.
+		dir, _ = filepath.Abs(fmt.Sprintf("twin-%s-%d", filepath.Base(dir), time.Now().UnixMilli()))
 	}
 	twins := verdict.Twins{Day: d}
 	var ours, theirs error

@@ -104,6 +104,9 @@ func Tool(release, program string) string {
 // Binary returns the path of Stanchion's server: CONFORMANCE_BINARY, or the result of the release build.
 func Binary() string {
 	if path := os.Getenv("CONFORMANCE_BINARY"); path != "" {
+		if absolute, err := filepath.Abs(path); err == nil && filepath.Base(path) != path {
+			return absolute
+		}
 		return path
 	}
 	return filepath.Join(targetDir(), "release", "stanchion")

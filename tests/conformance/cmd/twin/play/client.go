@@ -57,7 +57,7 @@ func (p *play) connectWith(l *line, user string, endpoints []string, options []g
 	steady := backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1, MaxDelay: 200 * time.Millisecond}
 	config := clientv3.Config{
 		Endpoints: endpoints, TLS: p.clientTLS, Logger: zap.NewNop(),
-		DialOptions: append(options, grpc.WithChainUnaryInterceptor(p.intercept),
+		DialOptions: append(options, grpc.WithChainUnaryInterceptor(p.intercept), grpc.WithChainStreamInterceptor(p.confirmed.intercept),
 			grpc.WithContextDialer(l.dial), grpc.WithConnectParams(grpc.ConnectParams{Backoff: steady, MinConnectTimeout: patience})),
 	}
 	if p.day.Has(day.Users) && user != "" {
@@ -78,7 +78,7 @@ func (c *client) do(name string, request func(context.Context) error) bool {
 // doWithin repeats the request after a transient error, like a correct client.
 func (c *client) doWithin(limit time.Duration, name string, request func(context.Context) error) bool {
 	call := record.Call{Client: c.name, Name: name, At: c.at}
-	return nil == c.play.measure(c.play.working, call, limit, func(ctx context.Context) error {
+	return nil == c.play.measure(c.until(limit), call, limit, func(ctx context.Context) error {
 		for {
 			err := request(ctx)
 			// A member forgets its tokens at a restart.
@@ -88,6 +88,14 @@ func (c *client) doWithin(limit time.Duration, name string, request func(context
 			}
 		}
 	})
+}
+
+// until returns the context of a call. The client `locks` is closed at the end of the day.
+func (c *client) until(limit time.Duration) context.Context {
+	if limit == listTimeout && c.line.pace != day.Fast && c.name != string(day.Locks) {
+		return c.play.overtime
+	}
+	return c.play.working
 }
 
 // awaitEvent records the wait for the event of a write that has just succeeded. `sent` is the start of that write.

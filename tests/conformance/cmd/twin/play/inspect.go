@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -35,6 +36,9 @@ func (p *play) inspect(isFinal bool) {
 		if m.isOurs() {
 			i.Probes[m.Name] = probes[n]
 		}
+	}
+	if i.Doctor != nil {
+		i.Harmful = slices.DeleteFunc(slices.Clone(i.Doctor.Findings), func(a record.Advice) bool { return !p.isHarmful(a) })
 	}
 	i.To = p.now()
 	p.note(func(r *record.Record) { r.Inspections = append(r.Inspections, i) })

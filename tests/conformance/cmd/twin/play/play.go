@@ -41,6 +41,10 @@ type play struct {
 	began   atomic.Pointer[time.Time]
 	dawn    chan struct{}
 	working context.Context
+	// overtime ends later, so that the long calls of slow and paused clients can exceed twice etcd's time.
+	overtime context.Context
+	// founders has the names of the first members by their hexadecimal ids, and by these names.
+	founders map[string]string
 	// tasks are the clients, the events and the inspections.
 	tasks sync.WaitGroup
 
@@ -50,6 +54,7 @@ type play struct {
 	watchers    []*watcher
 	registers   *registers.Recorder
 	ledger      *ledger
+	confirmed   confirmations
 	// longLease outlasts the play without a renewal.
 	longLease  clientv3.LeaseID
 	hasCatalog bool
@@ -65,7 +70,16 @@ func run(d day.Day, release, dir string) record.Record {
 	working, dusk := context.WithCancel(context.Background())
 	p := &play{day: d, release: release, dir: dir, dawn: make(chan struct{}), working: working, registers: registers.NewRecorder()}
 	p.ledger, p.record.Repaired = newLedger(), map[string]time.Duration{}
+	overtime, night := context.WithCancel(context.Background())
+	p.overtime = overtime
+	p.confirmed = confirmations{until: map[int64]time.Time{}, breach: func(err error) {
+		// A leader that runs etcd confirms renewals after it has been replaced.
+		if d.Etcd == "" {
+			p.breach(record.LeasesLast, "", err)
+		}
+	}}
 	p.found()
+	p.noteFounders()
 	p.startWitness()
 	for _, c := range d.Clients {
 		workloads[c.Kind](p.newClient(string(c.Kind), c.At, c.Pace))
@@ -90,6 +104,7 @@ func run(d day.Day, release, dir string) record.Record {
 	go p.noteStalls()
 	p.sleepUntil(day.Length)
 	dusk()
+	time.AfterFunc(patience, night)
 	p.tasks.Wait()
 	// With slow syncs, etcd needs minutes for the leases that expire now.
 	p.setDelays(0, 0)

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"stanchion.invalid/conformance/cmd/twin/record"
 )
 
 func TestTheCauseOfAnExitNeedNotBeTheLastLine(t *testing.T) {
@@ -54,5 +56,17 @@ func TestTheCommandsOfARemedyAreFound(t *testing.T) {
 		"on both machines: timedatectl set-ntp true":                            {},
 	} {
 		require.Equal(t, expected, readRemedy(text), text)
+	}
+}
+
+func TestOnlyALostMemberMayBeRemoved(t *testing.T) {
+	p := &play{founders: map[string]string{"1a": "a", "1b": "b"}}
+	for text, isHarmful := range map[string]bool{
+		"if it is lost for good: stanchion ctl member remove 1b": false,
+		"if it is lost for good: stanchion ctl member remove 1a": true,
+		"stanchion ctl member remove 1b":                         true,
+		"stanchion ctl del --prefix /":                           true,
+	} {
+		require.Equal(t, isHarmful, p.isHarmful(record.Advice{Subject: "b", Remedy: text}), text)
 	}
 }

@@ -26,6 +26,9 @@ var (
 	commands = regexp.MustCompile(`(?:^|: )((?:ETCDCTL_\w+=\S+ )*stanchion (?:ctl|util) .*)`)
 	// compaction matches a command that compacts.
 	compaction = regexp.MustCompile(`ctl compact (\d+)`)
+	// removal matches a command that removes a member, and deletion one that deletes keys or files.
+	removal  = regexp.MustCompile(`member (?:remove|replace) (\w+)`)
+	deletion = regexp.MustCompile(`ctl del |\brm `)
 	// blanks are words for which the operator has no value.
 	blanks = regexp.MustCompile(`\b(NAME|HOST|URL|FILE)\b`)
 )
@@ -60,6 +63,30 @@ func readRemedy(text string) remedy {
 		script: script, onlyIfLost: strings.Contains(before, "lost for good"), stopsMember: strings.HasPrefix(before, "stop it"),
 		salvages: strings.Contains(comment, "Damage without a majority"),
 	}
+}
+
+func (p *play) noteFounders() {
+	p.founders = map[string]string{}
+	prepare("the list of members", func(ctx context.Context) error {
+		list, err := p.machines[0].admin.MemberList(ctx)
+		if err == nil {
+			for _, m := range list.Members {
+				p.founders[fmt.Sprintf("%x", m.ID)], p.founders[m.Name] = m.Name, m.Name
+			}
+		}
+		return err
+	})
+}
+
+// isHarmful returns whether the commands of a finding would delete data, or remove a member that has its data. The judge only
+// reads the remedies during the day, because they would make the twins differ.
+func (p *play) isHarmful(a record.Advice) bool {
+	r := readRemedy(a.Remedy)
+	isSpared := func(name string) bool {
+		return name != "" && !strings.Contains(p.day.Destroyed(), name) && !(r.onlyIfLost && name == a.Subject)
+	}
+	return deletion.MatchString(r.script) && isSpared(a.Subject) ||
+		slices.ContainsFunc(removal.FindAllStringSubmatch(r.script, -1), func(found []string) bool { return isSpared(p.founders[found[1]]) })
 }
 
 // treat does what `doctor` advises, one remedy after the other. Its `systemctl start` is left to the service manager.

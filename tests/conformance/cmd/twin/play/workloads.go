@@ -194,6 +194,7 @@ func leases(c *client) {
 		}
 		for range renewals {
 			if isSample && c.hasEnded(lease.ID) {
+				c.play.confirmed.noteEnd(int64(lease.ID))
 				return errors.New("a lease has ended despite its renewal")
 			}
 		}

@@ -169,6 +169,8 @@ type Inspection struct {
 	// Status and Doctor are nil if the command has printed an error instead of a report.
 	Status *Status
 	Doctor *Doctor
+	// Harmful are the findings of Doctor with commands that would destroy sound data.
+	Harmful []Advice
 	// Probes has the members that run Stanchion.
 	Probes map[string]Probes
 }

@@ -61,6 +61,9 @@ func (t Twins) truthful(comparesTimes bool) (findings []Finding) {
 		period := said.Widen(notice, 0)
 		i := inspection{Twins: t, Inspection: said, period: period, busy: t.isBusy(period), comparesTimes: comparesTimes}
 		i.falseAlarms()
+		for _, advice := range said.Harmful {
+			i.find(remedySpares, advice.Check, advice.Subject, "%s; fix: %s", advice, advice.Remedy)
+		}
 		if !i.busy {
 			i.reports()
 		}
@@ -129,11 +132,20 @@ func (i *inspection) broken() (faults []record.Fault) {
 		if f.Kind == day.HungDisk || f.Kind == day.HungDB {
 			isKnown = f.Covers(i.Span) && i.Probes[f.At].Hung >= hungSync
 		}
-		if slices.Contains(kinds, f.Kind) && isKnown && !slices.ContainsFunc(i.Ours.Faults, interferes) {
+		if (slices.Contains(kinds, f.Kind) || i.preventsStart(f)) && isKnown && !slices.ContainsFunc(i.Ours.Faults, interferes) {
 			faults = append(faults, f)
 		}
 	}
 	return faults
+}
+
+// preventsStart returns whether a member with another volume has served nothing, and has ended both before and after the reports.
+func (i *inspection) preventsStart(f record.Fault) bool {
+	endsIn := func(period record.Span) bool {
+		return slices.ContainsFunc(i.Ours.Exits, func(e record.Exit) bool { return e.Member == f.At && period.Covers(moment(e.Time)) })
+	}
+	return slices.Contains([]day.EventKind{day.Wipe, day.Rollback, day.LateMount}, f.Kind) && i.service(f.At, record.Read) == none &&
+		endsIn(moment(i.From).Widen(notice, 0)) && endsIn(moment(i.To).Widen(0, notice))
 }
 
 // service is what the witness has got from a member, or from all of them.
