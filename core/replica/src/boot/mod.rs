@@ -24,7 +24,7 @@ use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
 use crate::older;
 use crate::repair::{Journal, read_log_end};
-use crate::snapshot::{conf_state, keep_checked_rows, keep_disputed, of_image};
+use crate::snapshot::{UNLISTED, conf_state, keep_checked_rows, keep_disputed, of_image};
 
 mod base;
 mod error;
@@ -381,7 +381,7 @@ impl Boot<'_> {
         snapshots: &Snapshotter,
         newest: &SnapshotMark,
     ) -> Result<(Store, Recovered, SnapshotMark), BootError> {
-        let received = snapshots.database(newest.index).is_ok();
+        let received = newest.index != UNLISTED && snapshots.database(newest.index).is_ok();
         let base = |applied| {
             let marks = valid_snapshots(self.disk.clone(), &self.layout.wal)?;
             Ok::<_, BootError>(base::for_replay(self.disk.clone(), &self.layout.wal, &marks, applied))
@@ -618,6 +618,19 @@ mod tests {
         drop(running);
         drop(start(dir.path()).unwrap());
         assert!(!arriving.exists(), "what nobody is writing any more is removed");
+    }
+
+    #[test]
+    fn the_download_of_an_interrupted_repair_is_not_installed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut booted = start(dir.path()).unwrap();
+        let mut receiver = booted.snapshots.receive_database(UNLISTED).unwrap();
+        receiver.write(b"unchecked").unwrap();
+        receiver.finish(9).unwrap();
+        apply_all(&mut booted);
+        drop(booted);
+        std::fs::remove_file(Layout::new(dir.path(), None).db).unwrap();
+        assert_eq!(start(dir.path()).unwrap().rebuilt_after, Some(0));
     }
 
     #[test]
