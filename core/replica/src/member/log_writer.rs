@@ -217,7 +217,8 @@ impl LogWriter {
 
     /// Writes a snapshot file in place of a damaged one, with its record. `snapshot` describes the committed database.
     pub fn renew_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), LogError> {
-        if snapshot.metadata.index < self.snapshot_index {
+        // The database may be ahead of the log, which raft continues at its own end.
+        if !(self.snapshot_index..=self.wal.last_index()).contains(&snapshot.metadata.index) {
             return Ok(());
         }
         self.record_commit(snapshot.metadata.index)?;
