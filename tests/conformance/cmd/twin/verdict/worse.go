@@ -49,12 +49,25 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 			f.Rule = inTime
 		case call.Outcome != record.Succeeded && took > stuck*slowest+grace:
 			f.Rule = succeeds
+		case comparesTimes && call.Outcome == record.TimedOut && took > slowest+grace && t.alwaysTimesOut(call.Series()):
+			f.Rule = succeeds
 		default:
 			continue
 		}
 		findings = append(findings, f)
 	}
 	return findings
+}
+
+// alwaysTimesOut returns whether a series has several timeouts and no success. Its limit may be less than twice etcd's time.
+func (t Twins) alwaysTimesOut(series string) bool {
+	outcomes := map[record.Outcome]int{}
+	for _, c := range t.Ours.Calls {
+		if c.Series() == series {
+			outcomes[c.Outcome]++
+		}
+	}
+	return outcomes[record.Succeeded] == 0 && outcomes[record.TimedOut] >= 3
 }
 
 // isBusy returns whether the machine was so busy in a period that any member can look broken.
