@@ -46,6 +46,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const QUIET_ERRORS: u32 = 60;
 /// Time for the last entries when the member stops.
 const LAST_ENTRIES: Duration = Duration::from_secs(3);
+/// Time for a read barrier. It is shorter, so that a stop without a quorum still archives them.
+const BARRIER: Duration = Duration::from_secs(2);
 /// Time without an answer after which the log names a target.
 const SILENCE: Duration = Duration::from_secs(10);
 /// Time without errors after which a target counts as repaired, and after which a new leader speaks for the archive alone.
@@ -353,6 +355,12 @@ impl Source for Leader {
         standing.leader == standing.member_id
             && standing.raft_term == self.member.raft_status().term
             && !self.may_yield()
+    }
+
+    fn is_current(&self) -> bool {
+        let ((sender, result), member) = (unbounded(), self.member.clone());
+        self.tokio.spawn(async move { sender.send(member.read_barrier().await.is_ok()) });
+        result.recv_timeout(BARRIER) == Ok(true)
     }
 
     fn image(&self) -> Result<Image, String> {

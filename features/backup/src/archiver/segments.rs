@@ -99,7 +99,8 @@ impl Segments {
         // The archive's time can be ahead of the clock, and must not look silent then.
         let is_idle = self.at.time_ms + HEARTBEAT_AFTER_MS <= now_ms
             || now_ms.abs_diff(self.written_ms) >= HEARTBEAT_AFTER_MS;
-        if is_complete && is_idle && !recent.lags() {
+        // A leader that was paused may not know of its successor yet.
+        if is_complete && is_idle && source.is_current() && self.is_complete(recent) {
             self.write_heartbeat(objects, Kind::Alive, now_ms)?;
         }
         // More than one segment may be waiting after a pause of the target.

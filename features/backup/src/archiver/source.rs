@@ -15,6 +15,10 @@ pub trait Source {
     fn cluster_id(&self) -> u64;
     /// Whether the member is the leader and has applied the first entry of its term. It then has all archived entries.
     fn leads(&self) -> bool;
+    /// Waits briefly for a read barrier. Returns whether the member has applied all writes that were acknowledged before the call.
+    fn is_current(&self) -> bool {
+        self.leads()
+    }
     /// Whether the member knows a leader.
     fn has_leader(&self) -> bool;
     /// Opens the database as of now. It contains all entries that were applied before the call.
