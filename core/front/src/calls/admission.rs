@@ -14,7 +14,7 @@ use crate::calls::route::{Route, ServedBy};
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
-use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, RpcError};
+use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, NOT_SERVING_YET, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 use stanchion_observe::metrics::{IntCounter, Metrics};
 
@@ -183,6 +183,9 @@ impl Front {
         self.request_counters.count(&self.metrics, kind, version);
         if needs_leader && standing.leader == 0 {
             return Err(NO_LEADER);
+        }
+        if self.diverted.refuses_write(route) && is_go_client(metadata) {
+            return Err(NOT_SERVING_YET);
         }
         self.permit(route.need, &caller).await?;
         Ok(Call {

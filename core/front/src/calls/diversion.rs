@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use stanchion_api::etcdserverpb::RangeRequest;
 use stanchion_member::Caller;
-use stanchion_member::condition::Diversion;
+use stanchion_member::condition::{Damage, Diversion};
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
 use tokio::sync::Notify;
 
@@ -26,6 +26,8 @@ pub(crate) struct Diverted {
     is_unready: AtomicBool,
     /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
     is_enabled: AtomicBool,
+    /// The member refuses all keys for its damage, and no alarm stops the others.
+    is_untrusted: AtomicBool,
     blocking: Notify,
     changed: Notify,
 }
@@ -88,6 +90,13 @@ impl Diverted {
         }
     }
 
+    /// Whether the member would refuse this write for its damage. The Go client repeats only reads after that refusal.
+    pub(crate) fn refuses_write(&self, route: Route) -> bool {
+        const WRITES: [&str; 7] =
+            ["/Put", "/Txn", "/DeleteRange", "/LeaseGrant", "/LeaseRevoke", "/Lock", "/Unlock"];
+        self.is_untrusted.load(Ordering::Relaxed) && WRITES.iter().any(|name| route.path.ends_with(name))
+    }
+
     /// Resolves when a unary call of this method must stop waiting.
     pub(crate) async fn interruption(&self, route: Route) {
         if !self.is_enabled.load(Ordering::Relaxed) {
@@ -120,6 +129,9 @@ impl Front {
             let condition = conditions.borrow_and_update().clone();
             let Diversion { substitute, is_blocked } = condition.diversion.unwrap_or_default();
             self.diverted.is_unready.store(condition.unready_for().is_some(), Ordering::Relaxed);
+            let is_untrusted =
+                condition.damage.is_some_and(Damage::affects_all_keys) && condition.alarms.is_empty();
+            self.diverted.is_untrusted.store(is_untrusted, Ordering::Relaxed);
             self.diverted.set_substitute(substitute);
             if !self.diverted.is_blocked.swap(is_blocked, Ordering::Relaxed) && is_blocked {
                 self.diverted.blocking.notify_waiters();
@@ -187,6 +199,16 @@ mod tests {
         assert!(admits("health"));
         diverted.is_unready.store(true, Ordering::Relaxed);
         assert_eq!(["health", "healthy"].map(admits), [false, true]);
+    }
+
+    #[test]
+    fn only_the_writes_of_an_untrusted_member_are_turned_away() {
+        let diverted = Diverted::default();
+        let paths = ["/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Snapshot"];
+        let refused = || paths.map(|path| diverted.refuses_write(route_of(path)));
+        assert_eq!(refused(), [false; 3]);
+        diverted.is_untrusted.store(true, Ordering::Relaxed);
+        assert_eq!(refused(), [true, false, false]);
     }
 
     #[test]
