@@ -175,6 +175,13 @@ impl Task for Repair {
             };
         }
         if !wants_repair(cx) {
+            if cx.state.is_disputed
+                && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled))
+            {
+                let reason = "members had different data before the damage, so this database may be the last right one; if the \
+                              others have the right data, stop this member, move member/snap/db away, and start it";
+                self.waits.note(cx.now, Part::Database, reason);
+            }
             self.pass_leadership(cx);
             return Next::Idle;
         }
