@@ -20,7 +20,7 @@ use crate::inboxes::{CommitterInbox, Inboxes, ToCommitter, ToWriter};
 use crate::runtime::committer::steps::Steps;
 use crate::runtime::config::RuntimeConfig;
 use crate::runtime::disk_space::{self, DiskSpace};
-use crate::shared::{Fatal, Shared};
+use crate::shared::{Fatal, Shared, damaged};
 
 /// Number of rows that the first compaction step removes, as in etcd.
 const COMPACTION_ROWS: usize = 1000;
@@ -277,6 +277,11 @@ impl Committer {
     }
 
     fn begin_defragmentation(&mut self, reply: oneshot::Sender<Result<(), RpcError>>) {
+        // etcd would write a new file, so an operator could take a success for a rescue.
+        if self.shared.supervision.has_damaged_database() && !self.shared.store.now().path().exists() {
+            let cause = "its file is deleted, and a defragmentation does not write it again; save a snapshot before the member stops";
+            return drop(reply.send(Err(damaged(&cause))));
+        }
         let size_before = self.shared.store.now().size();
         let defragmentation = self.defragmentation.get_or_insert_with(|| {
             self.shared.set_defragmenting(true);
