@@ -70,6 +70,15 @@ impl Damage {
                 })
                 .filter(|it| if it.is_repaired { it.age_seconds < SHOWN_SECONDS } else { has_finding })
                 .collect();
+            let replaced = own
+                .iter()
+                .filter(|it| it.is_repaired && it.repair != UNDETECTED)
+                .map(|it| (it.part.clone(), it.age_seconds))
+                .collect::<Vec<_>>();
+            own.retain(|it| {
+                it.repair != UNDETECTED
+                    || !replaced.iter().any(|(part, age)| *part == it.part && *age <= it.age_seconds)
+            });
             // A dispute is not in the journal, and the metrics may be out of reach.
             if let Some(effect) = effect.filter(|_| own.iter().all(|it| it.is_repaired)) {
                 own.push(damage(
