@@ -21,6 +21,8 @@ pub(crate) struct LostProposals {
     term: u64,
     /// Ticks since this member applied the first entry of the current leader.
     ticks: u32,
+    /// The end of the log after the last of these ticks. With slow syncs, its entries are applied much later.
+    last_index: u64,
     /// Newest term whose leader's process has ended.
     ended_term: u64,
 }
@@ -41,6 +43,15 @@ impl LostProposals {
     /// Whether the next ticks end proposals whose leader's process has ended. They should then follow soon.
     pub(crate) fn are_known(&self) -> bool {
         self.leader_lost.is_some() && self.ended_term >= self.term
+    }
+
+    /// Takes the indexes of the log before a tick. Returns whether the tick must wait, because forwarded proposals may be among
+    /// the entries that are not applied.
+    pub(crate) fn awaits_log(&mut self, applied: u64, last_index: u64) -> bool {
+        if self.ticks < FORWARDING_TICKS {
+            self.last_index = last_index;
+        }
+        self.ticks == FORWARDING_TICKS && applied < self.last_index.min(last_index)
     }
 
     /// Processes a tick. Returns a time if all proposals before it that have no result are lost.
@@ -81,8 +92,10 @@ mod tests {
             assert_eq!(lost.handle_tick(leadership(2, 6), 5), None, "earlier entries may follow");
         }
         for _ in 0..FORWARDING_TICKS {
+            assert!(!lost.awaits_log(10, 20));
             assert_eq!(lost.handle_tick(leadership(2, 6), 6), None, "forwarded proposals may follow");
         }
+        assert!(lost.awaits_log(19, 30) && !lost.awaits_log(20, 30));
         assert_eq!(lost.handle_tick(leadership(2, 6), 6), Some(failed));
         assert_eq!(lost.handle_tick(leadership(2, 6), 6), None);
     }

@@ -131,7 +131,9 @@ impl RaftLoop {
             self.shared.waiters.remove_before(time);
         }
         let applied_term = self.shared.applied_term.load(Ordering::Relaxed);
-        if let Some(time) = self.lost_proposals.handle_tick(*self.shared.leadership.read(), applied_term) {
+        if !self.lost_proposals.awaits_log(self.consensus.applied(), self.consensus.status().last_index)
+            && let Some(time) = self.lost_proposals.handle_tick(*self.shared.leadership.read(), applied_term)
+        {
             self.shared.waiters.fail_before(time, &refusal::TIMEOUT_LEADER_LOSS);
         } else if self.lost_proposals.are_known() && applied_term == self.shared.leadership.read().term {
             self.tick_within(EARLY_TICK);
