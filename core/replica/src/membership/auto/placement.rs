@@ -17,10 +17,19 @@ const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Time after the last transfer at which failures are forgotten.
 const MEMORY: Duration = Duration::from_secs(900);
+/// Time without a transfer to a member that has lost the leadership twice. Each new leader restarts all leases.
+const REST: Duration = Duration::from_secs(60);
 
-/// Recent transfers for which this member has asked, by target.
 #[derive(Debug, Default)]
-pub(super) struct Placement(BTreeMap<u64, Attempts>);
+pub(super) struct Placement {
+    /// Recent transfers for which this member has asked, by target.
+    attempts: BTreeMap<u64, Attempts>,
+    /// The leader of the last round, and its priority.
+    leader: (u64, u32),
+    /// The last time at which each member has lost the leadership to a lower priority, and whether that was a repetition.
+    /// Followers note it too, because any of them may be the successor.
+    losses: BTreeMap<u64, (Duration, bool)>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
@@ -38,8 +47,9 @@ impl Placement {
         waits: &mut Vec<Wait>,
     ) -> Option<Step> {
         let (now, view) = (round.now, round.view);
-        self.0.retain(|_, attempts| now < attempts.last + MEMORY);
+        self.attempts.retain(|_, attempts| now < attempts.last + MEMORY);
         let (own, leader) = (view.identity.member_id, view.cluster.member(view.leadership.leader)?);
+        self.note_leader(now, (leader.id, round.priority(leader.id)));
         let is_better =
             |voter: &&Member| round.priority(voter.id) > round.priority(leader.id) && stays(voter);
         let better = view.cluster.voters().filter(is_better);
@@ -51,7 +61,18 @@ impl Placement {
             better.retain(|(voter, _)| voter.id == own && round.answers.is_plain(&leader.peer_urls));
         }
         for (voter, since) in better {
-            let pause = match self.0.get(&voter.id) {
+            if self
+                .losses
+                .get(&voter.id)
+                .is_some_and(|(time, is_repeated)| *is_repeated && now < *time + REST)
+            {
+                waits.push(Wait::new(
+                    called(voter),
+                    "it has lost the leadership again, and leads after a minute",
+                ));
+                continue;
+            }
+            let pause = match self.attempts.get(&voter.id) {
                 Some(Attempts { last, pause }) if now < since.max(*last) + *pause => {
                     let reason = format!("it leads again when it has been current for {} s", pause.as_secs());
                     waits.push(Wait::new(called(voter), reason));
@@ -65,10 +86,20 @@ impl Placement {
                 waits.push(Wait::new(called(voter), format!("it leads when it reaches {}", called(lost))));
                 continue;
             }
-            self.0.insert(voter.id, Attempts { last: now, pause });
+            self.attempts.insert(voter.id, Attempts { last: now, pause });
             return Some(Step::Transfer { to: voter.id, reason: "it has a higher priority" });
         }
         None
+    }
+
+    fn note_leader(&mut self, now: Duration, (id, priority): (u64, u32)) {
+        self.losses.retain(|_, (time, _)| now < *time + MEMORY);
+        let (former, its_priority) = self.leader;
+        if former != id && its_priority > priority {
+            self.losses.insert(former, (now, self.losses.contains_key(&former)));
+        }
+        // A leader that has just ended has no descriptor.
+        self.leader = (id, if former == id { priority.max(its_priority) } else { priority });
     }
 }
 

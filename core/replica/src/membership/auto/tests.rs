@@ -440,6 +440,18 @@ fn leadership_moves_to_the_highest_priority_and_each_failure_doubles_the_pause()
 }
 
 #[test]
+fn a_member_that_loses_the_leadership_twice_waits_for_a_minute() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.priorities = vec![(3, 10)];
+    for leader in [3, 2, 3] {
+        cluster.leadership.leader = leader;
+        assert_eq!(cluster.run(5), None);
+    }
+    cluster.leadership.leader = 1;
+    assert!(matches!(cluster.run(100), Some((Step::Transfer { to: 3, .. }, 60))));
+}
+
+#[test]
 fn a_priority_cuts_off_no_voter() {
     let mut cluster = Running::new(&[1, 2, 3]);
     (cluster.priorities, cluster.connected, cluster.cuts) = (vec![(3, 10)], vec![1, 2, 3], vec![[2, 3]]);

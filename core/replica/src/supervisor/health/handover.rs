@@ -22,10 +22,6 @@ pub(super) struct Handover {
     /// Since this time, each check has found a better leader.
     due_since: Option<Duration>,
     last: Option<Attempt>,
-    /// The term and the time of the last check, if this member has led then.
-    led: Option<(u64, Duration)>,
-    /// The last time at which this member has run again after a pause as the leader.
-    woke: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,19 +63,6 @@ impl Handover {
         }
     }
 
-    /// Whether the leadership has just ended without a transfer: within its own term, or after a pause of the process.
-    fn has_lost_majority(&mut self, cx: &Context<'_>) -> bool {
-        let (term, election) = (cx.local.leadership.term, cx.config.election_timeout);
-        let Some((led, checked)) = std::mem::replace(&mut self.led, cx.leads().then_some((term, cx.now)))
-        else {
-            return false;
-        };
-        if cx.now >= checked + election {
-            self.woke = Some(cx.now);
-        }
-        !cx.leads() && (led == term || self.woke.is_some_and(|woke| cx.now < woke + election))
-    }
-
     /// Starts a transfer if one is due. Returns whether the member leads with links that need a comparison.
     pub(super) fn check(
         &mut self,
@@ -94,8 +77,7 @@ impl Handover {
         let is_far = is_far(cx, own);
         // A priority must not bring the leadership back to the link that has moved it.
         let keeps_link = has_slow_link(cx, own) && self.last.is_some_and(|it| it.cause == Cause::Reach);
-        let was_cut_off = self.has_lost_majority(cx);
-        if has_bad_disk || was_cut_off || (is_far || keeps_link) && now < cx.state.health.unfit_until {
+        if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
             cx.state.health.unfit_until = now + PAUSE;
         }
         if !cx.leads() {

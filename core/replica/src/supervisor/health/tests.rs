@@ -536,20 +536,3 @@ fn a_new_connection_has_no_round_trip_before_its_first_ping() {
     let trips = [0, 600, 2_000].map(|now| links.latencies(ms(now), PING, &cluster).get(&2).copied());
     assert_eq!(trips, [None, None, Some(ms(1_500))]);
 }
-
-#[test]
-fn a_leader_loses_its_priority_after_a_cut_or_a_freeze_but_not_after_a_transfer() {
-    for (is_cut, freeze, is_unfit) in [(true, 0, true), (false, 3_000, true), (false, 0, false)] {
-        let mut model = Model::new(3);
-        model.now += ms(freeze);
-        model.run(20);
-        if is_cut {
-            model.set_links(&[[1, 2], [1, 3]], NEVER);
-        } else {
-            model.transfers.push(model.now);
-            model.leader = 2;
-        }
-        model.run(500);
-        assert_eq!(model.now < model.machines[&1].supervisor.state.health.unfit_until, is_unfit);
-    }
-}
