@@ -24,6 +24,8 @@ const OVERLAP_FROM: Duration = Duration::from_millis(1);
 const ROUNDS_PER_TRIP: u32 = 8;
 /// Maximum number of running rounds. It limits the requests while no peer responds.
 const RUNNING_MAX: usize = 2 * ROUNDS_PER_TRIP as usize;
+/// Bytes of requests in one message to the leader. On a narrow link, it replicates the first ones while it receives the next.
+const FORWARDED_BYTES: usize = 256 << 10;
 /// Length of a period of [`RoundTrip`].
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -69,8 +71,17 @@ impl Proposals {
         only_requests
     }
 
-    /// Proposes everything that waits. Raft accepts either all requests or none. Requests that it cannot accept now are
-    /// kept.
+    /// Number of requests for the next message to the leader.
+    fn next_to_forward(&self) -> usize {
+        let mut bytes = 0;
+        let fitting = self.requests.iter().take_while(|(_, request)| {
+            bytes += request.len();
+            bytes <= FORWARDED_BYTES
+        });
+        fitting.count().max(1)
+    }
+
+    /// Proposes everything that waits. Requests that raft cannot accept now are kept.
     pub(super) fn offer_to(&mut self, node: &mut RawNode<MemStorage>) -> Result<(), Error> {
         self.decisions.retain(|(term, _)| node.is_leader() && node.term() == *term);
         if !self.decisions.is_empty() {
@@ -81,13 +92,15 @@ impl Proposals {
                 Err(error) => return Err(error),
             }
         }
-        if !self.requests.is_empty() {
-            let entries = self.requests.iter().map(|(_, request)| Entry::normal(request.clone())).collect();
+        while !self.requests.is_empty() {
+            let count = if node.is_leader() { self.requests.len() } else { self.next_to_forward() };
+            let entries =
+                self.requests[..count].iter().map(|(_, request)| Entry::normal(request.clone())).collect();
             match node.propose_batch(entries) {
                 #[cfg(feature = "mutants")]
-                Ok(()) if crate::mutant::active(crate::mutant::Mutant::ProposalRepeated) => {}
-                Ok(()) => self.requests.clear(),
-                Err(Error::ProposalDropped(_)) => {}
+                Ok(()) if crate::mutant::active(crate::mutant::Mutant::ProposalRepeated) => break,
+                Ok(()) => _ = self.requests.drain(..count),
+                Err(Error::ProposalDropped(_)) => break,
                 Err(error) => return Err(error),
             }
         }
