@@ -16,6 +16,8 @@ const RATE_MAX: f64 = (256 << 20) as f64;
 const DELAY_FACTOR: f64 = 3.0;
 /// Length of a period in seconds.
 const PERIOD: u64 = 4;
+/// Base delays between two drains, if that is longer than a period. Each leaves the link idle for about two of them.
+const DRAIN_SPACING: u32 = 32;
 
 /// A write that has ended.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +53,11 @@ impl Window {
     /// Takes a write that has ended `unix_seconds` after 1970.
     pub(super) fn measure(&mut self, unix_seconds: u64, write: Sample) {
         let is_new_period = std::mem::replace(&mut self.period, unix_seconds / PERIOD) != self.period;
+        // Powers of two keep the members together.
+        let spacing = ((self.base * DRAIN_SPACING).as_secs() / PERIOD).next_power_of_two();
+        let is_due = is_new_period && self.period.is_multiple_of(spacing);
         let was_draining = self.is_draining;
-        self.is_draining = !write.began_alone && (was_draining || is_new_period && write.has_waited);
+        self.is_draining = !write.began_alone && (was_draining || is_due && write.has_waited);
         let Some(delay) = write.delay else { return };
         self.base = if write.began_alone { delay } else { self.base.min(delay) };
         // A window that runs empty shows no queue.
@@ -89,6 +94,18 @@ mod tests {
         assert!((7..=10).contains(&saturated(window, 200, 20.0)), "a narrow link gets a short queue");
         assert_eq!(saturated(window, 500, 200.0), 60, "the memory limits it");
         assert_eq!(saturated(window, 1, 200.0), 2);
+    }
+
+    #[test]
+    fn a_long_delay_makes_drains_rare() {
+        let (mut window, delay) = (Window::new(usize::MAX), Some(Duration::from_secs(1)));
+        let write = Sample { window: WINDOW_MIN, began_alone: false, has_waited: true, delay };
+        let drains = (1..=16).filter(|period| {
+            window.measure(period * PERIOD - 1, Sample { began_alone: true, ..write });
+            window.measure(period * PERIOD, write);
+            window.is_draining
+        });
+        assert_eq!(drains.collect::<Vec<_>>(), [8, 16]);
     }
 
     #[test]
