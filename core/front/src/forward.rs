@@ -77,12 +77,15 @@ pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64)
         _ => {}
     }
     let election = front.limits.election_timeout;
-    let opened = timeout(2 * election, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
+    // Calls wait for each attempt, although a member that is only slow could answer them.
+    let is_optional = front.diverted.is_only_slow();
+    let (limit, pause) = if is_optional { (election / 3, 5 * election) } else { (2 * election, election) };
+    let opened = timeout(limit, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
     *outlet = match &opened {
         Ok(open) => Outlet::Open(substitute, open.clone()),
         Err(error) => {
             tracing::warn!(%error, remote = origin.address(), "failed to forward a client to another member");
-            Outlet::Failed(substitute, Instant::now() + election)
+            Outlet::Failed(substitute, Instant::now() + pause)
         }
     };
     opened.ok()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::select_ok;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Duplex, Tunnel, TunnelClient};
 use stanchion_peer::TunnelSink;
@@ -13,7 +14,7 @@ const REMOTE: &str = "remote";
 const COMMON_NAME: &str = "common-name";
 
 impl Peers {
-    /// Opens a tunnel to another member, at its URLs in turn.
+    /// Opens a tunnel to another member, at all its URLs at once.
     pub(crate) async fn open_tunnel(
         self: Arc<Self>,
         id: u64,
@@ -21,14 +22,14 @@ impl Peers {
     ) -> Result<Box<dyn Duplex>, RpcError> {
         let urls = self.known.lock().get(&id).cloned().unwrap_or_default();
         let (asker, query) = (self.asker.within(self.request_timeout), to_query(&client));
-        let mut failure = refusal::MEMBER_NOT_FOUND;
-        for url in urls {
-            match asker.tunnel(&url, self.shared.identity.cluster_id, id, &query).await {
-                Ok(tunnel) => return Ok(Box::new(tunnel)),
-                Err(error) => failure = RpcError::unknown(error),
-            }
+        if urls.is_empty() {
+            return Err(refusal::MEMBER_NOT_FOUND);
         }
-        Err(failure)
+        let attempts =
+            urls.iter().map(|url| Box::pin(asker.tunnel(url, self.shared.identity.cluster_id, id, &query)));
+        let attempts: Vec<_> = attempts.collect();
+        let (tunnel, _) = select_ok(attempts).await.map_err(RpcError::unknown)?;
+        Ok(Box::new(tunnel))
     }
 
     /// Admits the tunnel of another member if this one serves clients and has room for it.
