@@ -70,11 +70,24 @@ pub(crate) async fn status(
     Ok(status.followed_by(FlowsResponse { report: Some(report) }.encode_to_vec().into()))
 }
 
+/// Lets a slow member apply the writes and compactions that its substitute has acknowledged.
+async fn catch_up(front: &Front) -> Result<(), RpcError> {
+    if front.diverted.is_only_slow() && has_substitute(front) {
+        front.backend.reader()?.read_barrier().await?;
+    }
+    Ok(())
+}
+
+fn has_substitute(front: &Front) -> bool {
+    front.backend.condition().diversion.is_some_and(|it| it.substitute.is_some())
+}
+
 pub(crate) async fn defragment(
     front: Arc<Front>,
     _: Call,
     _: Raw<pb::DefragmentRequest>,
 ) -> Result<Encoded<pb::DefragmentResponse>, RpcError> {
+    catch_up(&front).await?;
     // Runs in its own task, so that the health status is restored even if the caller disconnects.
     let defragmenting = tokio::spawn(async move {
         let defragmented = front.backend.member()?.defragment();
@@ -101,6 +114,7 @@ pub(crate) async fn hash_kv(
     _: Call,
     request: Raw<pb::HashKvRequest>,
 ) -> Result<Encoded<pb::HashKvResponse>, RpcError> {
+    catch_up(&front).await?;
     let mut hashed = front.backend.reader()?.hash_kv(request.message.revision).await?;
     hashed.header = Some(front.header());
     Ok(hashed.into())
@@ -123,8 +137,7 @@ pub(crate) async fn snapshot(
     _: Raw<pb::SnapshotRequest>,
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
     // The substitute may have acknowledged writes of this member's clients that it has not applied yet.
-    let is_diverted = front.backend.condition().diversion.is_some_and(|it| it.substitute.is_some());
-    if is_diverted {
+    if has_substitute(&front) {
         front.backend.reader()?.read_barrier().await?;
     }
     let image = front.backend.reader()?.image().await?;
