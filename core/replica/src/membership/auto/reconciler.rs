@@ -87,8 +87,8 @@ pub struct Reconciler {
     is_forked: bool,
     /// Whether it runs on a copy of the only voter's directory. Silence of the original does not end this.
     is_copy: bool,
-    /// The last report of its removal from a member without a quorum, with its time.
-    doubt: Option<(Duration, Wait)>,
+    /// The report of its removal from a member without a quorum. Silence of that member does not end this.
+    doubt: Option<Wait>,
     waits: Vec<Wait>,
 }
 
@@ -214,7 +214,7 @@ impl Reconciler {
         let descriptors: BTreeMap<_, _> =
             descriptors.map(|(descriptor, running)| (running.member_id, (descriptor, running))).collect();
         self.waits.clear();
-        if self.is_removed(now, view, descriptors.values().copied(), answers) {
+        if self.is_removed(view, descriptors.values().copied(), answers) {
             return Some(Step::Leave);
         }
         let is_replaced = list.is_some_and(|list| self.rivals.update(&own, list, answers));
@@ -273,10 +273,9 @@ impl Reconciler {
     }
 
     /// Whether a member with a quorum says that this one is removed. One without a quorum may have the newest data, or a disk
-    /// from before a restore that has used the same ids again. This member then keeps its files, and yields while that one answers.
+    /// from before a restore that has used the same ids again. This member then keeps its files, and yields.
     fn is_removed<'a>(
         &mut self,
-        now: Duration,
         view: &View,
         members: impl Iterator<Item = (&'a Descriptor, &'a Running)>,
         answers: &'a Answers,
@@ -290,20 +289,20 @@ impl Reconciler {
             let is_fork = it.members.members().any(|member| view.cluster.is_removed(member.id));
             it.cluster_id == cluster_id && it.members.member(member_id).is_none() && !is_fork
         });
-        self.doubt.take_if(|(time, _)| now >= *time + STEADY);
+        self.doubt.take_if(|wait| answers.running().any(|(other, _)| other.name == wait.member));
         for (name, is_proof) in reports.chain(plain.map(|(url, it)| (url, it.is_current))) {
             if is_proof {
                 return true;
             }
             let reason = format!(
                 "it has no quorum, and its data lists {0} as removed, so {0} refuses all keys. If {name} has the right data, stop \
-                 {0} and give {name} a quorum. If {0} has it, as after a restore, stop {name}. Keep both directories until you are sure",
+                 {0} and give {name} a quorum. If {0} has it, as after a restore, stop {name} and restart {0}. \
+                 Keep both directories until you are sure",
                 self.settings.name
             );
-            self.doubt =
-                Some((now, Wait { is_for_second_cluster: view.is_current, ..Wait::new(name, reason) }));
+            self.doubt = Some(Wait { is_for_second_cluster: view.is_current, ..Wait::new(name, reason) });
         }
-        self.waits.extend(self.doubt.iter().map(|(_, wait)| wait.clone()));
+        self.waits.extend(self.doubt.clone());
         false
     }
 

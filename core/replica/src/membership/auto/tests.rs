@@ -498,6 +498,9 @@ fn only_a_member_with_a_quorum_proves_a_removal() {
         let step = restored.reconciler.decide(restored.now, &restored.view(1), None, &etcd);
         assert_eq!(step, is_current.then_some(Step::Leave));
         restored.others.clear();
-        assert!(restored.run(5).is_none() && !restored.reconciler.yields(), "the operator has stopped m3");
+        assert!(
+            restored.run(60).is_none() && restored.reconciler.yields() != is_current,
+            "silence decides nothing"
+        );
     }
 }
