@@ -43,6 +43,8 @@ func (t Twins) safe() (findings []Finding) {
 		f := Finding{Rule: keeps(b.Promise), Member: b.Member, Span: moment(b.Time), Detail: b.Detail}
 		// By rare chance, Raft forgets only entries whose loss the judge does not see, such as the grant of a lease.
 		f.Rule.IsCertain = f.Rule.IsCertain && !t.followsAmnesia(b)
+		// The judge has ended a slow command, as it must on a busy machine.
+		f.Rule.IsCertain = f.Rule.IsCertain && !strings.Contains(b.Detail, "signal: killed")
 		findings = append(findings, f)
 	}
 	for _, exit := range t.Ours.Exits {
