@@ -48,9 +48,11 @@ impl World {
             return self.refused(op);
         }
         if self.is_like_etcd(slot) {
-            // etcd relies on the time in which a leader notices the loss of its quorum. These faults prolong it.
+            // etcd relies on the time in which a leader notices the loss of its quorum. These faults prolong it, and each transfer
+            // restarts it.
             let is_timely =
-                ![Fault::Delay, Fault::Pause, Fault::Membership].iter().any(|f| self.scenario.has(*f));
+                ![Fault::Delay, Fault::Pause, Fault::Membership].iter().any(|f| self.scenario.has(*f))
+                    && node.transferred_in != node.machine.leads();
             if let Some(ttl) = self.renew_at(node, renew.lease).filter(|_| is_timely) {
                 self.promise(renew.lease, renew.sent, ttl)?;
             }

@@ -168,6 +168,7 @@ impl World {
 
     /// Requests a transfer of leadership.
     pub(super) fn transfer(&mut self, node: &mut Node, to: u64) -> Result<(), Trouble> {
+        node.transferred_in = node.machine.leads();
         or_stop!(node.consensus.transfer_leader(to), "raft");
         Ok(())
     }

@@ -143,6 +143,8 @@ pub(crate) struct Node {
     pub(crate) truncate_before: Option<u64>,
     /// Linearizable reads run at once.
     pub(crate) reads_are_free: bool,
+    /// The last term in which it has begun a transfer as the leader.
+    pub(crate) transferred_in: Option<u64>,
     pub(crate) confirmation: Confirmation,
     pub(crate) leases: LeaseClock,
     pub(crate) caught_up: Option<CaughtUp>,
@@ -269,6 +271,7 @@ impl Node {
             applying: false,
             truncate_before: None,
             reads_are_free: false,
+            transferred_in: None,
             confirmation: Confirmation::default(),
             leases: LeaseClock::default(),
             caught_up: None,
