@@ -26,8 +26,10 @@ use crate::{peers, refusal};
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
-/// Further election timeouts for writes that it has proposed.
+/// Election timeouts for writes that it has proposed.
 const WRITES_LEAVE: u32 = 5;
+/// Interval at which it looks for their end.
+const WRITES_CHECK: Duration = Duration::from_millis(2);
 /// Interval at which a member that starts checks whether it only votes.
 const STALL_CHECK: Duration = Duration::from_millis(200);
 
@@ -186,6 +188,16 @@ impl Running {
         self.for_clients.begin_stop();
         self.runtime.end_watches();
         let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
+        let (runtime, limit) =
+            (&self.runtime, tokio::time::Instant::now() + WRITES_LEAVE * config.election_timeout);
+        // Slow disks and links need longer, and a client cannot repeat a write with an unknown result.
+        let finish_writes = async || {
+            while hands_over && runtime.awaits_writes() && tokio::time::Instant::now() < limit {
+                tokio::time::sleep(WRITES_CHECK).await;
+            }
+        };
+        // After a transfer, these writes would cross the network twice.
+        finish_writes().await;
         if hands_over && let Some(transfer) = self.runtime.transfer_leadership() {
             // The successor catches up, and is then elected. After a timeout the other members elect a leader anyway, only later.
             let handed = tokio::time::timeout(2 * config.election_timeout, transfer).await;
@@ -193,16 +205,12 @@ impl Running {
                 tracing::warn!(%error, "leadership could not be handed over");
             }
         }
-        let runtime = &self.runtime;
-        let writes_end = async {
-            clients_leave.await;
-            // Slow disks and links need longer, and a client cannot repeat a write with an unknown result.
-            let limit = tokio::time::Instant::now() + WRITES_LEAVE * config.election_timeout;
-            while hands_over && runtime.awaits_writes() && tokio::time::Instant::now() < limit {
-                tokio::time::sleep(CLIENTS_LEAVE).await;
-            }
-        };
-        self.for_clients.finish(writes_end).await;
+        self.for_clients
+            .finish(async {
+                clients_leave.await;
+                finish_writes().await
+            })
+            .await;
         if let Some(exporter) = self.exporter.take() {
             exporter.stop().await;
         }
