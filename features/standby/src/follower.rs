@@ -149,6 +149,8 @@ struct State {
     stuck: Option<Stuck>,
     /// The first damage that a reader of the store has found.
     damage: Arc<OnceLock<String>>,
+    /// The readers do not have this state yet. After a repair, they must not go back to the time of the base.
+    is_hidden: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -276,7 +278,7 @@ impl Follower {
     fn reopen(&mut self, origin: Origin, readers: &mut dyn Readers) -> Result<(), Error> {
         let database = self.places.layout.db.clone();
         let resumed = match self.disk.exists(&database).map_err(file(&database))? {
-            true => self.resume(origin, None, readers),
+            true => self.resume(origin, None, Some(readers)),
             false => Err(Error::Damaged(format!("{} has been deleted", database.display()))),
         };
         let damage = match resumed {
@@ -293,7 +295,7 @@ impl Follower {
         &mut self,
         origin: Origin,
         base: Option<&Base>,
-        readers: &mut dyn Readers,
+        readers: Option<&mut dyn Readers>,
     ) -> Result<(), Error> {
         let (disk, path) = (self.disk.clone(), &self.places.layout.db);
         let damage = Arc::new(OnceLock::new());
@@ -313,7 +315,10 @@ impl Follower {
             // The source had no checksums, and the standby has no peers for a comparison.
             replay.applier().store().mark_verified().map_err(replay::Error::from)?;
         }
-        readers.begin(replay.applier()).map_err(file(&self.places.layout.db))?;
+        let is_hidden = readers.is_none();
+        if let Some(readers) = readers {
+            readers.begin(replay.applier()).map_err(file(&self.places.layout.db))?;
+        }
         let committed = replay.at();
         let (history, after, descent) = (origin.history(), origin.after, origin.relatives.map(Descent::from));
         self.state = Some(State {
@@ -327,6 +332,7 @@ impl Follower {
             committed,
             stuck: None,
             damage,
+            is_hidden,
         });
         Ok(())
     }
@@ -514,10 +520,14 @@ impl Follower {
         let Some(state) = &mut self.state else { return Ok(Next::Now) };
         let next: Vec<Segment> = self.waiting.iter().take(SEGMENTS).copied().collect();
         let applied = self.objects.segments(next, |segment, batches| {
-            let done = state
-                .replay
-                .apply(batches?, Point::Newest, |applier, effect| readers.notify(applier, effect));
-            readers.publish(state.replay.applier());
+            let done = state.replay.apply(batches?, Point::Newest, |applier, effect| {
+                if !state.is_hidden {
+                    readers.notify(applier, effect);
+                }
+            });
+            if !state.is_hidden {
+                readers.publish(state.replay.applier());
+            }
             done.inspect_err(|error| state.stuck = Some(Stuck::new(error)))?;
             state.after = segment.first.saturating_sub(1);
             self.waiting.pop_front();
@@ -525,6 +535,9 @@ impl Follower {
         });
         if state.stuck.is_some() {
             self.waiting.clear();
+        } else if state.is_hidden && self.waiting.is_empty() {
+            readers.begin(state.replay.applier()).map_err(file(&self.places.layout.db))?;
+            state.is_hidden = false;
         }
         self.commit()?;
         applied?;
@@ -560,11 +573,13 @@ impl Follower {
         let after =
             plan.segments.first().map_or(plan.base.at.index, |segment| segment.first.saturating_sub(1));
         let origin = Origin::new(plan.base.history, descent, after, plan.base.at.time_ms);
+        let is_repair =
+            self.state.as_ref().map_or(self.record.is_some(), |it| it.is_hidden || it.damage.get().is_some());
         self.write(Record::Installing(origin))?;
         // Its file is replaced. The readers still have the store.
         self.state = None;
         self.install(origin)?;
-        self.resume(origin, Some(&plan.base), readers)?;
+        self.resume(origin, Some(&plan.base), (!is_repair || plan.segments.is_empty()).then_some(readers))?;
         self.waiting = plan.segments.into();
         Ok(())
     }

@@ -230,6 +230,18 @@ fn a_base_replaces_a_deleted_database() {
 }
 
 #[test]
+fn readers_do_not_go_back_to_the_base_during_a_repair() {
+    let (cluster, mut standby) = run(20);
+    let (newest, begun) = (standby.seen.state.clone(), standby.seen.begun);
+    standby.disk.remove_file(&places().layout.db).unwrap();
+    for _ in 0..10 {
+        standby.step(&cluster).unwrap();
+        assert_eq!(standby.seen.state, newest);
+    }
+    assert_eq!(standby.seen.begun, begun + 1);
+}
+
+#[test]
 fn a_promotion_can_skip_revisions() {
     let (cluster, mut standby) = run(20);
     let promotion = standby.follower.take().unwrap().promote(1000, cluster.now_ms).unwrap();
