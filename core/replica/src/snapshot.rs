@@ -15,6 +15,8 @@ use crate::membership::{Cluster, to_v2_json};
 
 /// The beginning of the data of a snapshot with a damaged database. Readers of the v2 store ignore the field.
 const DAMAGED: &[u8] = br#"{"Damaged":true,"#;
+/// The same for a database that differs from that of another member.
+const DISPUTED: &[u8] = br#"{"Disputed":true,"#;
 /// The index under which a database is received that no start may install. No snapshot has it.
 pub(crate) const UNLISTED: u64 = 0;
 
@@ -49,8 +51,23 @@ pub fn conf_state(cluster: &Cluster) -> ConfState {
 
 /// Marks a result of [`of_image`] with a damaged database. The receiver takes its place in the log, and applies no more entries.
 pub fn mark_damaged(snapshot: &mut Snapshot) {
+    mark(snapshot, DAMAGED);
+}
+
+/// Marks a result of [`of_image`] while members differ. The receiver keeps its former database, and joins the dispute.
+pub fn mark_disputed(snapshot: &mut Snapshot) {
+    mark(snapshot, DISPUTED);
+}
+
+/// Whether the sender has called [`mark_disputed`].
+#[must_use]
+pub fn is_disputed(snapshot: &Snapshot) -> bool {
+    snapshot.data.starts_with(DISPUTED)
+}
+
+fn mark(snapshot: &mut Snapshot, beginning: &[u8]) {
     let fields = snapshot.data.strip_prefix(b"{").expect("the v2 store is an object");
-    snapshot.data = [DAMAGED, fields].concat().into();
+    snapshot.data = [beginning, fields].concat().into();
 }
 
 /// Whether the sender has called [`mark_damaged`].

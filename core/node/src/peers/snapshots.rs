@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stanchion_peer::OutgoingSnapshot;
 use stanchion_raft::Message;
-use stanchion_replica::snapshot::{mark_damaged, of_image};
+use stanchion_replica::snapshot::{mark_damaged, mark_disputed, of_image};
 use stanchion_replica::supervisor::{Damage, SnapshotPlan};
 
 use super::layer::Peers;
@@ -51,6 +51,9 @@ impl Peers {
                 "sending the damaged database, because the majority needs this voter"
             );
         } else {
+            if self.shared.supervision.with(|supervisor| supervisor.is_disputed()) {
+                mark_disputed(&mut snapshot);
+            }
             tracing::info!(peer, index, "sending database snapshot");
         }
         message.snapshot = Some(Box::new(snapshot));

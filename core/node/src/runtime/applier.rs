@@ -340,7 +340,12 @@ impl ApplierLoop {
         self.shared.metrics.server.snapshot_apply_in_progress.set(1);
         let now_ms = self.now_ms();
         self.shared.arrivals.lock().begin();
-        let is_disputed = self.shared.supervision.with(|supervisor| supervisor.is_disputed());
+        if snapshot::is_disputed(received) {
+            self.shared.supervision.join_dispute();
+        }
+        // A new member has nothing to keep.
+        let is_disputed = self.shared.supervision.with(|supervisor| supervisor.is_disputed())
+            && self.machine.applier().applied().index > 0;
         let installed = self.machine.install(now_ms, &self.files, index, is_disputed);
         self.shared.arrivals.lock().end(Instant::now(), installed.is_ok());
         let store = match installed {

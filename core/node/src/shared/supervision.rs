@@ -100,6 +100,18 @@ impl Supervision {
         }
     }
 
+    /// Records that the leader's database differs from that of another member, before it replaces the own one.
+    pub(crate) fn join_dispute(&self) {
+        tracing::error!("the members have different data, and this one gets that of the leader");
+        self.with(Supervisor::handle_disputed_copy);
+        if let Err(error) = self
+            .journal
+            .change(|journal| journal.record_finding(0, &Finding::new(Damage::Disputed, ""), false))
+        {
+            tracing::warn!(%error, "the dispute could not be recorded");
+        }
+    }
+
     pub(crate) fn has_damaged_database(&self) -> bool {
         let damage = self.supervisor.get().and_then(|supervisor| supervisor.lock().damage());
         damage.is_some_and(Damage::is_in_database)

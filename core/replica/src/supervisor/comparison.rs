@@ -119,6 +119,11 @@ impl Comparison {
         Comparison { confirmed_scrubs, was_outvoted: memory.was_outvoted, ..Comparison::default() }
     }
 
+    /// Makes a comparison due.
+    pub(super) fn doubt(&mut self) {
+        self.confirmed_scrubs = None;
+    }
+
     /// Whether the start may go on.
     pub(super) fn allows_start(&self) -> bool {
         self.allows_start

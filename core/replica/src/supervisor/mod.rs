@@ -251,6 +251,12 @@ impl Supervisor {
         successor.map(|voter| voter.id)
     }
 
+    /// Notes that the member installs a [disputed](crate::snapshot::is_disputed) database. Only a comparison ends that dispute.
+    pub fn handle_disputed_copy(&mut self) {
+        self.state.is_disputed = true;
+        self.tasks.comparison.doubt();
+    }
+
     /// Whether a comparison has shown that members differ.
     #[must_use]
     pub fn is_disputed(&self) -> bool {

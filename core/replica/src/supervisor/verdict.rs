@@ -149,6 +149,8 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
         format!("this member differs from {} in {subject}", names.join(" and "))
     };
     let (mut is_confirmed, mut differences, mut yielding) = (false, Vec::new(), Vec::new());
+    // An outvoted member and its copy must not become a majority.
+    let may_vote = |peer: &PeerState| !peer.digest.is_some_and(|it| it.refuses_keys);
     let mut majorities = Vec::new();
     for subject in Subject::ALL {
         let select = |is_selected: &dyn Fn(&PeerState, i128) -> bool| -> Vec<u64> {
@@ -160,6 +162,7 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
         for other in peers.iter().filter_map(|peer| subject.difference(own, peer)).filter(|it| *it != 0) {
             let votes = select(&|peer, it| {
                 it == other
+                    && may_vote(peer)
                     && subject.accepts_vote(
                         own.is_verified,
                         peer.digest.is_some_and(|it| it.is_verified || own.lead(peer) <= 0),
@@ -174,7 +177,8 @@ pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) 
         let is_exact = |peer: &PeerState| {
             subject != Subject::Revision || peer.digest.is_some() || own.keys.revision == own.revision
         };
-        let agreeing = [select(&|peer, it| it == 0 && is_exact(peer)), vec![own.member_id]].concat();
+        let agreeing =
+            [select(&|peer, it| it == 0 && is_exact(peer) && may_vote(peer)), vec![own.member_id]].concat();
         if agreeing.len() > 1 && is_majority(&agreeing) {
             is_confirmed |= subject == Subject::Keys;
             let yields = |peer: &PeerState| {
@@ -331,6 +335,19 @@ mod tests {
         assert_eq!(verdict(3, true, &[OTHER_ROLE; 2]), outvoted("users and roles"));
         assert_eq!(verdict(3, true, &[at(9); 2]), disputed("m2 and m3", "the revision"));
         assert_eq!(verdict(3, false, &[SAME, verified(at(11))]), disputed("m3", "the revision"));
+    }
+
+    #[test]
+    fn an_outvoted_member_has_no_vote() {
+        let refusing = |peer: PeerState| PeerState {
+            digest: peer.digest.map(|it| Digest { refuses_keys: true, ..it }),
+            ..peer
+        };
+        assert_eq!(verdict(3, false, &[refusing(SAME)]), Verdict::Unknown);
+        assert_eq!(
+            verdict(3, true, &[refusing(OTHER_ROLE), OTHER_ROLE]),
+            disputed("m2 and m3", "users and roles")
+        );
     }
 
     #[test]
