@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, anyhow};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use stanchion_disk::RealDisk;
 use stanchion_member::MemberHandle;
-use stanchion_member::condition::Phase;
+use stanchion_member::condition::{Damage, Phase};
 use stanchion_observe::metrics::Metrics;
 use stanchion_raft::Entry;
 use stanchion_replica::boot::Layout;
@@ -364,6 +364,10 @@ impl Source for Leader {
     }
 
     fn image(&self) -> Result<Image, String> {
+        // Each later restore would have the wrong data, also after the repair of this member.
+        if matches!(self.member.condition().damage, Some(Damage::Disputed | Damage::Diverged)) {
+            return Err("the members have different data; see `stanchion ctl doctor`".to_owned());
+        }
         let image = self.tokio.block_on(self.member.image()).map_err(|refusal| refusal.to_string())?;
         base_of(&self.tokio, image, self.member.standing().revision)
     }
