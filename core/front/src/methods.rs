@@ -144,28 +144,56 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
     else {
         return execute_grpc(front, method, request, client);
     };
+    if method.route.path.contains("/Range") {
+        return Box::pin(divert_range(front, method, request.map(Body::new), client, substitute));
+    }
     Box::pin(async move {
         let Some(tunnel) = forward::tunnel(&front, &client.origin, substitute).await else {
             return execute_grpc(front, method, request, client).await;
         };
-        let mut request = request.map(Body::new);
-        let may_read = front.diverted.is_only_slow() && method.route.path.contains("/Range");
-        let local = if may_read { forward::lists::local_list(&mut request).await } else { None };
-        let forwarded = forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
-        match (local, &method.handler) {
-            (Some(local), Handler::Unary(handler)) => {
-                match front.link.try_list(front.limits.election_timeout / 2, forwarded).await {
-                    Some(response) => response.map(Answer::Any),
-                    None => grpc::unary(front, local, client, method.route, handler.decode).await,
-                }
-            }
-            // A stream does not announce its size.
-            (Some(local), Handler::ServerStream(handler)) => {
-                grpc::server_stream(front, local, client, method.route, handler.decode).await
-            }
-            _ => forwarded.await.map_or_else(|status| refused(&status), |response| response.map(Answer::Any)),
-        }
+        relayed(forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await)
     })
+}
+
+fn relayed(response: Result<HttpResponse, Status>) -> GrpcResponse {
+    response.map_or_else(|status| refused(&status), |response| response.map(Answer::Any))
+}
+
+/// Serves `Range` or `RangeStream` at a sick member, which may answer sooner than its substitute.
+async fn divert_range(
+    front: Arc<Front>,
+    method: &Method,
+    mut request: HttpRequest,
+    client: Arc<ClientInfo>,
+    substitute: u64,
+) -> GrpcResponse {
+    let is_stream = matches!(method.handler, Handler::ServerStream(_));
+    let tunnel = forward::tunnel(&front, &client.origin, substitute);
+    let call = |tunnel, request| forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
+    let local = match forward::lists::local_read(&mut request, front.diverted.is_only_slow(), is_stream).await
+    {
+        // A stream does not announce its size.
+        Some(local) if is_stream => local,
+        Some(local) => {
+            let forwarded = async { call(tunnel.await?, request).await.ok() };
+            match front.link.try_read(front.limits.election_timeout / 3, forwarded).await {
+                Some(response) => return relayed(Ok(response)),
+                None => local,
+            }
+        }
+        None => match tunnel.await {
+            Some(tunnel) => return relayed(call(tunnel, request).await),
+            None => request,
+        },
+    };
+    let (front, client) = (front.clone(), client.clone());
+    match &method.handler {
+        Handler::Unary(handler) => grpc::unary(front, local, client, method.route, handler.decode).await,
+        Handler::ServerStream(handler) => {
+            grpc::server_stream(front, local, client, method.route, handler.decode).await
+        }
+        Handler::BothStreams(_) => unreachable!("a range has one request"),
+    }
 }
 
 fn execute_grpc(

@@ -1,4 +1,4 @@
-//! Chooses where a member with a slow log reads a list. The link to its substitute may be slower than its disk.
+//! Chooses where a sick member reads a list or a serializable range. The link to its substitute may be narrow or cut.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb::RangeRequest;
 use stanchion_sync::Mutex;
 use tokio::time::{Instant, timeout};
-use tonic::Status;
 use tonic::body::Body;
 
 use super::{STREAM_WINDOW, peek_range};
@@ -20,14 +19,20 @@ use crate::{HttpRequest, HttpResponse};
 /// Bytes of a response that show the speed of the link. They fit into each window.
 const SAMPLE: usize = STREAM_WINDOW.0;
 /// Time limits for which lists stay local after a slow one. Each attempt puts up to a window on the link.
-const PAUSE: u32 = 20;
+const PAUSE: u32 = 30;
 
-/// If a `Range` is a list, returns a request with which this member can answer it. That is linearizable, so it has the
-/// forwarded writes.
-pub(crate) async fn local_list(request: &mut HttpRequest) -> Option<HttpRequest> {
-    let is_list = |it: &RangeRequest| !it.range_end.is_empty() && it.limit != 1 && !it.count_only;
-    let range = RangeRequest { serializable: false, ..peek_range(request.body_mut()).await.filter(is_list)? }
-        .encode_to_vec();
+/// Returns a request with which this member can answer a range, if that may be faster. A stream always stays here, so it
+/// becomes linearizable and has the forwarded writes.
+pub(crate) async fn local_read(
+    request: &mut HttpRequest,
+    is_only_slow: bool,
+    is_stream: bool,
+) -> Option<HttpRequest> {
+    let range = peek_range(request.body_mut()).await?;
+    let is_list = !range.range_end.is_empty() && range.limit != 1 && !range.count_only;
+    let serializable = range.serializable && !is_stream;
+    let range = (serializable || is_list && is_only_slow)
+        .then(|| RangeRequest { serializable, ..range }.encode_to_vec())?;
     let framed = [&[0][..], &(range.len() as u32).to_be_bytes(), &range].concat();
     let mut local = HttpRequest::new(Body::new(Full::new(Bytes::from(framed))));
     local.headers_mut().clone_from(request.headers());
@@ -40,15 +45,15 @@ pub(crate) struct Link(Mutex<Option<Instant>>);
 
 impl Link {
     /// Returns the response of `call` if it begins within `limit`, and its speed promises the rest within the same time.
-    pub(crate) async fn try_list(
+    pub(crate) async fn try_read(
         &self,
         limit: Duration,
-        call: impl Future<Output = Result<HttpResponse, Status>>,
+        call: impl Future<Output = Option<HttpResponse>>,
     ) -> Option<HttpResponse> {
         if self.0.lock().is_some_and(|until| Instant::now() < until) {
             return None;
         }
-        let response = timeout(limit, async { sample(call.await.ok()?, limit).await }).await.ok().flatten();
+        let response = timeout(limit, async { sample(call.await?, limit).await }).await.ok().flatten();
         if response.is_none() {
             *self.0.lock() = Some(Instant::now() + limit * PAUSE);
         }
@@ -78,6 +83,7 @@ async fn sample(mut response: HttpResponse, limit: Duration) -> Option<HttpRespo
 #[cfg(test)]
 mod tests {
     use http_body::Frame;
+    use tonic::Status;
 
     use super::*;
 
@@ -90,9 +96,9 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 Ok::<_, Status>(Frame::data(data))
             });
-            let call = async { Ok(HttpResponse::new(Body::new(StreamBody::new(frames)))) };
+            let call = async { Some(HttpResponse::new(Body::new(StreamBody::new(frames)))) };
             Some(
-                link.try_list(Duration::from_secs(60), call).await?.collect().await.unwrap().to_bytes().len(),
+                link.try_read(Duration::from_secs(60), call).await?.collect().await.unwrap().to_bytes().len(),
             )
         };
         assert_eq!(
@@ -102,9 +108,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_local_list_is_linearizable() {
+    async fn a_local_stream_is_linearizable() {
         let local = async |bytes: &'static [u8]| {
-            local_list(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes))))).await
+            local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true, true).await
         };
         let list = local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await.unwrap();
         assert_eq!(list.collect().await.unwrap().to_bytes(), b"\0\0\0\0\x06\x0a\x01k\x12\x01l"[..]);
