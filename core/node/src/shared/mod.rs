@@ -148,6 +148,8 @@ pub(crate) struct Shared {
     pub(crate) descriptor: Mutex<Option<bytes::Bytes>>,
     /// Becomes true when this member is removed from its cluster.
     pub(crate) removed: tokio::sync::watch::Sender<bool>,
+    /// Number of entries that each follower has lacked at the last tick of this member as the leader.
+    pub(crate) lags: Mutex<BTreeMap<u64, u64>>,
     /// A peer has called this member removed since the last round of `--auto-join`.
     pub(crate) is_called_removed: AtomicBool,
     is_halted: AtomicBool,
@@ -230,6 +232,7 @@ impl Shared {
             elected: Mutex::default(),
             descriptor: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
+            lags: Mutex::default(),
             is_called_removed: AtomicBool::new(false),
             is_halted: AtomicBool::new(false),
             failure: tokio::sync::watch::Sender::new(None),

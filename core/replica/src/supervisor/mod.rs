@@ -232,7 +232,7 @@ impl Supervisor {
     }
 
     /// Chooses the voter that takes over from the leader `leaving`, which stops or is removed. `connected` has the other
-    /// members with a connection, the longest connected first.
+    /// members with a connection, the best first.
     ///
     /// This member comes before them. Voters with known damage, a sickness, a full disk or an alarm come last.
     #[must_use]

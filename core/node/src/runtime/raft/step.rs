@@ -123,6 +123,7 @@ impl RaftLoop {
         self.metrics.record_tick(now - self.next_tick, self.config.tick, self.shared.is_leader());
         self.consensus.handle_tick(now - self.shared.clock)?;
         self.metrics.record_state(&self.consensus);
+        *self.shared.lags.lock() = self.consensus.lags().collect();
         self.next_tick = (self.next_tick + self.config.tick).max(now + self.config.tick / 2);
         let follows = self.shared.leader() != 0 && !self.shared.is_leader();
         self.hears_leader = std::mem::take(&mut self.heard) && follows;

@@ -92,7 +92,8 @@ impl Transfers {
     fn successor(&self, leaving: u64) -> Option<u64> {
         let since = self.shared.connected_since.lock().clone();
         let mut connected: Vec<u64> = since.keys().copied().collect();
-        connected.sort_by_key(|id| since[id]);
+        let lags = self.shared.lags.lock().clone();
+        connected.sort_by_key(|id| (lags.get(id), since[id]));
         let local = self.reports.local();
         self.shared.supervision.with(|supervisor| supervisor.successor(&local, leaving, &connected))
     }
