@@ -105,6 +105,8 @@ pub struct Consensus<R> {
     reads: Reads<R>,
     confirmations: Confirmations,
     stall: Stall,
+    /// Ticks since the last append or heartbeat of a leader.
+    leader_silence: u32,
     /// Log writes that no acknowledgement depends on, such as a new commit index.
     deferred: Vec<AppendWork>,
     acknowledged: Acknowledged,
@@ -167,6 +169,7 @@ impl<R> Consensus<R> {
             reads: Reads::new(member_id, config.start_id, config.read_retry_ticks),
             confirmations: Confirmations::new(config.election_timeout),
             stall: Stall::default(),
+            leader_silence: 0,
             deferred: Vec::new(),
             acknowledged: Acknowledged::default(),
             writes_are_due: false,
@@ -205,7 +208,11 @@ impl<R> Consensus<R> {
             self.give_up_leadership()?;
             // Without heartbeats there are no responses, so raft's quorum check ends this leadership.
             self.node.tick()?;
+        } else if self.leader_silence >= self.election_ticks.saturating_mul(2) {
+            // Without ticks, raft would keep a leader that is out of reach.
+            self.node.forget_leader();
         }
+        self.leader_silence = self.leader_silence.saturating_add(1);
         for (member_id, laggard) in &mut self.catching_up {
             let heard = self.node.peer(*member_id).is_some_and(|peer| peer.recent_active);
             laggard.silent = if heard { 0 } else { laggard.silent.saturating_add(1) };
@@ -251,6 +258,9 @@ impl<R> Consensus<R> {
         }
         use stanchion_raft::Error;
         let (leader, term) = (message.from, message.term);
+        if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
+            self.leader_silence = 0;
+        }
         match self.node.step(message) {
             Ok(()) => Ok(None),
             Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {

@@ -409,6 +409,8 @@ fn a_disk_hangs_after_an_election_timeout_and_eight_usual_writes() {
         assert!(!raft.disk_hangs(), "{earlier:?}");
         tick(&mut raft, 1);
         assert!(raft.disk_hangs(), "{earlier:?}");
+        tick(&mut raft, 20);
+        assert_eq!(raft.status().soft_state.leader, 0, "the leader has been silent");
     }
 }
 
