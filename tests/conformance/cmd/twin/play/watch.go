@@ -47,6 +47,12 @@ func (c *client) watch(prefix string) *watcher {
 		for {
 			var cause error
 			ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
+			go func() {
+				// Like kube-apiserver. A member need not answer.
+				for pause(ctx, time.Second) {
+					_ = c.RequestProgress(ctx)
+				}
+			}()
 			for response := range c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(w.position())) {
 				w.take(response)
 				cause = response.Err()
@@ -70,7 +76,13 @@ func (w *watcher) take(response clientv3.WatchResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	p := w.client.play
+	if response.IsProgressNotify() {
+		w.next = max(w.next, response.Header.Revision+1)
+	}
 	for _, e := range response.Events {
+		if e.Kv.ModRevision < w.next {
+			p.breach(record.CompleteWatches, w.client.at, fmt.Errorf("the event of %s follows the progress to %d", writeOf(e.Kv), w.next-1))
+		}
 		w.events, w.next = append(w.events, w.client.checkEvent(w.prefix, e)), e.Kv.ModRevision+1
 	}
 	if response.CompactRevision > 0 && p.ledger.compactionsFrom(response.CompactRevision) == 0 {
