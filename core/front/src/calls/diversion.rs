@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use stanchion_api::etcdserverpb::RangeRequest;
+use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
 use stanchion_member::Caller;
 use stanchion_member::condition::{Damage, Diversion};
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
@@ -129,8 +129,8 @@ impl Front {
             let condition = conditions.borrow_and_update().clone();
             let Diversion { substitute, is_blocked } = condition.diversion.unwrap_or_default();
             self.diverted.is_unready.store(condition.unready_for().is_some(), Ordering::Relaxed);
-            let is_untrusted =
-                condition.damage.is_some_and(Damage::affects_all_keys) && condition.alarms.is_empty();
+            let is_untrusted = condition.damage.is_some_and(Damage::affects_all_keys)
+                && !condition.has_alarm(AlarmType::Corrupt);
             self.diverted.is_untrusted.store(is_untrusted, Ordering::Relaxed);
             self.diverted.set_substitute(substitute);
             if !self.diverted.is_blocked.swap(is_blocked, Ordering::Relaxed) && is_blocked {
