@@ -18,6 +18,8 @@ use crate::{HttpRequest, HttpResponse};
 
 /// Bytes of a response that show the speed of the link. They fit into each window.
 const SAMPLE: usize = STREAM_WINDOW.0;
+/// Largest response as a multiple of that. A rate limiter passes a short burst, so the sample can be wrong.
+const SAMPLES_MAX: usize = 32;
 /// Time limits for which lists stay local after a slow one. Each attempt puts up to a window on the link.
 const PAUSE: u32 = 30;
 
@@ -74,7 +76,8 @@ async fn sample(mut response: HttpResponse, limit: Duration) -> Option<HttpRespo
         read += frame.data_ref()?.len();
         frames.push(Ok(frame));
     }
-    let is_fast = began.elapsed().mul_f64(len as f64 / read.max(1) as f64) <= limit;
+    let is_fast =
+        len <= SAMPLE * SAMPLES_MAX && began.elapsed().mul_f64(len as f64 / read.max(1) as f64) <= limit;
     is_fast.then(|| {
         response.map(|rest| Body::new(StreamBody::new(stream::iter(frames).chain(BodyStream::new(rest)))))
     })
