@@ -17,7 +17,8 @@ const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Time after the last transfer at which failures are forgotten.
 const MEMORY: Duration = Duration::from_secs(900);
-/// Time without a transfer to a member that has lost the leadership twice. Each new leader restarts all leases.
+/// Time for which a member must be current after its second loss of the leadership. It doubles with each further one, because
+/// each new leader restarts all leases.
 const REST: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -26,9 +27,9 @@ pub(super) struct Placement {
     attempts: BTreeMap<u64, Attempts>,
     /// The leader of the last round, and its priority.
     leader: (u64, u32),
-    /// The last time at which each member has lost the leadership to a lower priority, and whether that was a repetition.
+    /// The last time at which each member has lost the leadership to a lower priority, and its rest after that.
     /// Followers note it too, because any of them may be the successor.
-    losses: BTreeMap<u64, (Duration, bool)>,
+    losses: BTreeMap<u64, (Duration, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,21 +62,15 @@ impl Placement {
             better.retain(|(voter, _)| voter.id == own && round.answers.is_plain(&leader.peer_urls));
         }
         for (voter, since) in better {
-            if self
-                .losses
-                .get(&voter.id)
-                .is_some_and(|(time, is_repeated)| *is_repeated && now < *time + REST)
+            if let Some((_, rest)) =
+                self.losses.get(&voter.id).filter(|(time, rest)| now < since.max(*time) + *rest)
             {
-                waits.push(Wait::new(
-                    called(voter),
-                    "it has lost the leadership again, and leads after a minute",
-                ));
+                waits.push(resting(voter, *rest));
                 continue;
             }
             let pause = match self.attempts.get(&voter.id) {
                 Some(Attempts { last, pause }) if now < since.max(*last) + *pause => {
-                    let reason = format!("it leads again when it has been current for {} s", pause.as_secs());
-                    waits.push(Wait::new(called(voter), reason));
+                    waits.push(resting(voter, *pause));
                     continue;
                 }
                 Some(attempts) => (attempts.pause * 2).min(PAUSE_MAX),
@@ -93,14 +88,19 @@ impl Placement {
     }
 
     fn note_leader(&mut self, now: Duration, (id, priority): (u64, u32)) {
-        self.losses.retain(|_, (time, _)| now < *time + MEMORY);
+        self.losses.retain(|_, (time, rest)| now < *time + *rest + MEMORY);
         let (former, its_priority) = self.leader;
         if former != id && its_priority > priority {
-            self.losses.insert(former, (now, self.losses.contains_key(&former)));
+            let rest = self.losses.get(&former).map_or(Duration::ZERO, |(_, rest)| REST.max(*rest * 2));
+            self.losses.insert(former, (now, rest.min(MEMORY)));
         }
         // A leader that has just ended has no descriptor.
         self.leader = (id, if former == id { priority.max(its_priority) } else { priority });
     }
+}
+
+fn resting(voter: &Member, time: Duration) -> Wait {
+    Wait::new(called(voter), format!("it leads again when it has been current for {} s", time.as_secs()))
 }
 
 /// A voter that has the present leader, and would have none under `successor`.

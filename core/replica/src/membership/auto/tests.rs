@@ -449,6 +449,12 @@ fn a_member_that_loses_the_leadership_twice_waits_for_a_minute() {
     }
     cluster.leadership.leader = 1;
     assert!(matches!(cluster.run(100), Some((Step::Transfer { to: 3, .. }, 60))));
+    cluster.leadership.leader = 3;
+    assert_eq!(cluster.run(5), None);
+    (cluster.leadership.leader, cluster.lagging) = (1, vec![3]);
+    assert_eq!(cluster.run(100), None);
+    cluster.lagging.clear();
+    assert!(matches!(cluster.run(200), Some((Step::Transfer { to: 3, .. }, 120))));
 }
 
 #[test]
