@@ -357,6 +357,10 @@ impl Source for Leader {
             && !self.may_yield()
     }
 
+    fn is_disputed(&self) -> bool {
+        matches!(self.member.condition().damage, Some(Damage::Disputed | Damage::Diverged))
+    }
+
     fn is_current(&self) -> bool {
         let ((sender, result), member) = (unbounded(), self.member.clone());
         self.tokio.spawn(async move { sender.send(member.read_barrier().await.is_ok()) });
@@ -365,7 +369,7 @@ impl Source for Leader {
 
     fn image(&self) -> Result<Image, String> {
         // Each later restore would have the wrong data, also after the repair of this member.
-        if matches!(self.member.condition().damage, Some(Damage::Disputed | Damage::Diverged)) {
+        if self.is_disputed() {
             return Err("the members have different data; see `stanchion ctl doctor`".to_owned());
         }
         let image = self.tokio.block_on(self.member.image()).map_err(|refusal| refusal.to_string())?;

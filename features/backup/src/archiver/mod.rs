@@ -153,6 +153,8 @@ pub struct Archiver {
     learned: Option<(u64, u64, u64)>,
     /// Number of these looks in a row that have not found the leader's writes.
     misses: u32,
+    /// The last time at which members had different data. A base from before it may have that of the wrong one.
+    disputed_ms: Option<u64>,
 }
 
 impl Archiver {
@@ -178,6 +180,7 @@ impl Archiver {
             is_displaced: false,
             learned: None,
             misses: 0,
+            disputed_ms: None,
         }
     }
 
@@ -212,6 +215,9 @@ impl Archiver {
     /// [`Failure`]. Nothing is lost, unless the member truncates its log before a step succeeds.
     pub fn step(&mut self, now_ms: u64, source: &dyn Source) -> Result<Next, Failure> {
         self.recent.expire(now_ms);
+        if source.is_disputed() {
+            self.disputed_ms = Some(now_ms);
+        }
         // A new leader has applied at least the first entry of its term.
         let Some(newest) = self.recent.last() else { return Ok(Next::Later) };
         if !source.leads() {
@@ -225,7 +231,9 @@ impl Archiver {
         }
         let logging = self.write_log(now_ms, source)?;
         let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
-        let base_every_ms = BASE_EVERY_MS.min(self.retention_ms / 2);
+        let is_doubtful =
+            self.disputed_ms.is_some_and(|time_ms| writing.base_ms <= Some(time_ms) && time_ms < now_ms);
+        let base_every_ms = if is_doubtful { 0 } else { BASE_EVERY_MS.min(self.retention_ms / 2) };
         let uploading = writing.write_base(&self.objects, newest, base_every_ms, now_ms, source);
         // An upload that fails must not hide the result of a round.
         let expected = Expected {

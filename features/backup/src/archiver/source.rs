@@ -19,6 +19,10 @@ pub trait Source {
     fn is_current(&self) -> bool {
         self.leads()
     }
+    /// Whether the member knows that members have different data.
+    fn is_disputed(&self) -> bool {
+        false
+    }
     /// Whether the member knows a leader.
     fn has_leader(&self) -> bool;
     /// Opens the database as of now. It contains all entries that were applied before the call.
