@@ -128,7 +128,10 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
                 connection::specific_remedy(reason).map_or_else(|| format!(
                     "{start}. If its machine or data is lost for good: {}",
                     removal(seen).unwrap_or_else(|| {
-                        "restore a backup, see \"No quorum\" in docs/troubleshooting.md".to_owned()
+                        match committed {
+                            Some(_) => "first see \"Members with different data\" in docs/emergencies.md",
+                            None => "restore a backup, see \"No quorum\" in docs/troubleshooting.md",
+                        }.to_owned()
                     })
                 ), str::to_owned),
             )),
