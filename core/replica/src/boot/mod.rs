@@ -296,9 +296,12 @@ impl Boot<'_> {
                 } =>
             {
                 short_log = Some(error.to_string());
-                let (mut wal, recovery) = open_log(&mark)?.finish()?;
-                if applied > recovery.last_index {
-                    // The database was copied after the log.
+                let (mut wal, recovery, entries) = open_log(&mark)?.read_all()?;
+                let is_replaced = |it: &Entry| it.index == applied && it.term < recovered.applied.term;
+                if applied > recovery.last_index
+                    || applied > recovery.hard_state.commit && entries.iter().any(is_replaced)
+                {
+                    // The database was copied after the log, or has entries that have replaced the log's last ones.
                     let snapshot = of_image(&store.read())?;
                     record_snapshot(&mut wal, &snapshots, &snapshot)?;
                     mark = SnapshotMark::from(&snapshot.metadata);
