@@ -159,6 +159,12 @@ impl World {
         let (layout, health) = (layout(), &mut place.health);
         health.has_bad_database |= path == layout.db || path == layout.checkpoint;
         health.has_bad_log |= path.starts_with(&layout.wal);
+        // An earlier state of the journal orders a finished repair again.
+        if path == layout.repairs
+            && let Some(earlier) = journal(&place.disk).pending()
+        {
+            health.has_bad_database |= earlier.part == Part::Database;
+        }
         health.has_bad_end |= path == layout.log_end;
         health.is_doubtful = true;
         self.trace.add(self.now, Some(slot), What::Spoiled(kind, file_name(&path)));
