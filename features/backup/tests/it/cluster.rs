@@ -105,6 +105,8 @@ struct View<'a> {
     /// The member's log begins after this index.
     truncated: u64,
     leads: bool,
+    is_disputed: bool,
+    is_deposed: bool,
     now_ms: u64,
 }
 
@@ -119,6 +121,14 @@ impl Source for View<'_> {
 
     fn leads(&self) -> bool {
         self.leads
+    }
+
+    fn is_disputed(&self) -> bool {
+        self.is_disputed
+    }
+
+    fn is_current(&self) -> bool {
+        self.leads && !self.is_deposed
     }
 
     fn image(&self) -> Result<Image, String> {
@@ -169,6 +179,10 @@ pub(crate) struct Cluster {
     pub(crate) leader: usize,
     /// A follower that applies nothing while time passes.
     pub(crate) cut_off: Option<usize>,
+    /// The members know that they have different data.
+    pub(crate) is_disputed: bool,
+    /// The leader passes no read barrier.
+    pub(crate) is_deposed: bool,
     term: u64,
     /// Ids of all processes that have run.
     pub(crate) writers: Vec<u64>,
@@ -216,6 +230,8 @@ impl Cluster {
             truncated: 0,
             leader: 0,
             cut_off: None,
+            is_disputed: false,
+            is_deposed: false,
             term: 1,
             writers: vec![Xoshiro256PlusPlus::seed_from_u64(!seed).next_u64() >> 1],
             states: BTreeMap::new(),
@@ -440,6 +456,8 @@ impl Cluster {
         let mut next = Next::Later;
         for (n, member) in self.members.iter_mut().enumerate() {
             let view = View {
+                is_disputed: self.is_disputed,
+                is_deposed: self.is_deposed,
                 cluster_id: self.id,
                 applier: &member.applier,
                 log: &self.log,

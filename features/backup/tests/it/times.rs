@@ -220,3 +220,24 @@ fn a_reader_notices_a_leader_whose_clock_is_ahead() {
     assert_eq!(archive.check_time(now_ms - 5000, cluster.now_ms), Ok(()));
     assert!(archive.silence_at(archive.head().unwrap(), now_ms - 5000).is_some());
 }
+
+#[test]
+fn a_leader_without_a_read_barrier_confirms_no_time() {
+    let mut cluster = Cluster::new(1, Keys::default());
+    cluster.pass(5, true);
+    cluster.is_deposed = true;
+    cluster.pass(20, false);
+    let refused = archive(&cluster).plan(Point::Time(cluster.now_ms - 10_000));
+    assert!(matches!(refused, Err(Unreachable::TooNew { .. })), "{refused:?}");
+}
+
+#[test]
+fn the_time_after_a_dispute_has_one_new_base() {
+    let mut cluster = Cluster::new(1, Keys::default());
+    let bases = [false, true, false].map(|is_disputed| {
+        cluster.is_disputed = is_disputed;
+        cluster.pass(5, true);
+        cluster.target.names("/complete").len()
+    });
+    assert_eq!(bases, [1, 1, 2]);
+}
