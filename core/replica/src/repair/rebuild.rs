@@ -5,12 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::{Applied, DamageHandler, RecordEditor, Store, StoreOptions, StoreSettings};
+use stanchion_mvcc::{Applied, DamageHandler, Store, StoreOptions, StoreSettings};
 use stanchion_raft::Entry;
 use stanchion_wal::{Options, Prepare, Wal, newest_snapshot, read_entry};
 
 use super::{Event, Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, ignore_missing, set_database_aside};
-use crate::apply::stored_cluster;
 use crate::boot::{BootError, Identity, Layout, identity, log_continues};
 
 /// A stopped member that gets another database. It holds the lock of the log.
@@ -63,21 +62,6 @@ impl Rebuild {
         Ok(read_entry(self.disk.clone(), &self.layout.wal, index)?.as_ref().map(Entry::from))
     }
 
-    /// Index of the last entry of the log.
-    #[must_use]
-    pub fn last_index(&self) -> u64 {
-        self.log[self.log.len() - 1].index
-    }
-
-    /// Whether the new database names other voters.
-    ///
-    /// # Errors
-    /// It cannot be read.
-    pub fn has_peers(&self) -> stanchion_mvcc::Result<bool> {
-        let records = RecordEditor::open(self.disk.clone(), &self.path(), None)?;
-        Ok(stored_cluster(&records)?.voters().any(|voter| voter.id != self.identity.member_id))
-    }
-
     /// Whether the log has all entries after `applied`.
     ///
     /// # Errors
@@ -95,12 +79,13 @@ impl Rebuild {
     /// # Errors
     /// After [`RepairError::Unfit`], the member is unchanged.
     pub fn install(self, applied: Applied, now: Now) -> Result<u64, RepairError> {
-        let Self { disk, layout, .. } = &self;
+        let Self { disk, layout, log, .. } = &self;
         if !self.continues(applied)? {
             let _ = disk.remove_file(&self.path());
             let Applied { index, term } = applied;
             return Err(RepairError::Unfit(format!(
-                "the log does not continue its entry {index} of term {term}"
+                "the log does not continue its entry {index} of term {term}; if other members have gone on, stop all, \
+                 and rebuild the one that has stopped last"
             )));
         }
         self.add_checksums().map_err(BootError::from)?;
@@ -111,7 +96,7 @@ impl Rebuild {
         let renamed = disk.rename(&self.path(), &layout.db).and_then(|()| disk.sync_dir(&layout.snap));
         renamed.map_err(|source| self.failed(source))?;
         journal.close(Part::Database, Remedy::Restored)?;
-        Ok(self.last_index() - applied.index)
+        Ok(log[log.len() - 1].index - applied.index)
     }
 
     /// Only a database with checksums repairs other members. If all of them are damaged, no comparison could confirm this one.

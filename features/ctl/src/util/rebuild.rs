@@ -103,13 +103,7 @@ fn write(
 ) -> Result<Position, AnyError> {
     let (disk, path) = (&context.disk, member.path());
     let newest = restore_state(objects, archive, (Some(history), Point::Newest), disk, &path, |_| {})?.at;
-    let mut whole = archive.plan_in(Some(history), Point::Newest)?;
-    // The other members have gone on since this one has stopped, and will send it the later entries.
-    let lags = newest.index > member.last_index() && member.has_peers()?;
-    if lags {
-        whole.segments.retain(|segment| segment.last.index <= member.last_index());
-    }
-    for plan in before_learners(objects, &whole)? {
+    for plan in before_learners(objects, &archive.plan_in(Some(history), Point::Newest)?)? {
         if member.continues(applied(plan.end()))? {
             disk.remove_file(&path)?;
             return Ok(restore(objects, &plan, Point::Newest, disk, &path, |_| {})?);
@@ -118,10 +112,6 @@ fn write(
             "the log no longer has a request to add a learner, which counts as accepted; check `ctl member list` after the start",
             &[("after-index", plan.end().index.into())],
         );
-    }
-    if lags {
-        disk.remove_file(&path)?;
-        return Ok(restore(objects, &whole, Point::Newest, disk, &path, |_| {})?);
     }
     Ok(newest)
 }
