@@ -59,14 +59,15 @@ impl Link {
         if response.is_none() {
             *self.0.lock() = Some(Instant::now() + limit * PAUSE);
         }
-        response
+        // The size of one response says nothing about the link.
+        response.filter(|(_, len)| *len <= SAMPLE * SAMPLES_MAX).map(|(response, _)| response)
     }
 }
 
-/// Reads the beginning of a response. Returns the whole one unless it would take longer than `limit`.
-async fn sample(mut response: HttpResponse, limit: Duration) -> Option<HttpResponse> {
+/// Reads the beginning of a response. Returns the whole one and its size, unless it would take longer than `limit`.
+async fn sample(mut response: HttpResponse, limit: Duration) -> Option<(HttpResponse, usize)> {
     if response.body().is_end_stream() {
-        return Some(response);
+        return Some((response, 0));
     }
     let first = response.frame().await?.ok()?;
     let (mut read, len) = first.data_ref().map_or((0, 0), |data| (data.len(), announced(data).unwrap_or(0)));
@@ -76,11 +77,10 @@ async fn sample(mut response: HttpResponse, limit: Duration) -> Option<HttpRespo
         read += frame.data_ref()?.len();
         frames.push(Ok(frame));
     }
-    let is_fast =
-        len <= SAMPLE * SAMPLES_MAX && began.elapsed().mul_f64(len as f64 / read.max(1) as f64) <= limit;
-    is_fast.then(|| {
-        response.map(|rest| Body::new(StreamBody::new(stream::iter(frames).chain(BodyStream::new(rest)))))
-    })
+    let is_fast = began.elapsed().mul_f64(len.min(SAMPLE * SAMPLES_MAX) as f64 / read.max(1) as f64) <= limit;
+    let whole =
+        response.map(|rest| Body::new(StreamBody::new(stream::iter(frames).chain(BodyStream::new(rest)))));
+    is_fast.then_some((whole, len))
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lists_stay_local_after_a_slow_one() {
+    async fn lists_stay_local_after_a_failed_one_but_not_after_a_large_one() {
         let link = Link::default();
         let list = async |announced: u32| {
             let data = Bytes::from([&[0][..], &announced.to_be_bytes(), &[0; (16 << 10) - 5]].concat());
@@ -106,8 +106,10 @@ mod tests {
         };
         assert_eq!(
             [list(128 << 10).await, list(u32::MAX).await, list(1).await],
-            [Some(128 << 10), None, None]
+            [Some(128 << 10), None, Some(128 << 10)]
         );
+        assert!(link.try_read(Duration::from_secs(60), async { None }).await.is_none());
+        assert_eq!(list(1).await, None);
     }
 
     #[tokio::test]
