@@ -576,6 +576,16 @@ impl Follower {
         let is_repair =
             self.state.as_ref().map_or(self.record.is_some(), |it| it.is_hidden || it.damage.get().is_some());
         self.write(Record::Installing(origin))?;
+        let database = &self.places.layout.db;
+        if is_repair
+            && self.state.as_ref().is_none_or(|it| !it.is_hidden)
+            && self.disk.exists(database).map_err(file(database))?
+        {
+            // The archive may turn out to lack states that only this file has.
+            let kept = database.with_extension("broken");
+            self.disk.rename(database, &kept).map_err(file(&kept))?;
+            tracing::warn!(kept = %kept.display(), "delete the damaged database when the standby has caught up");
+        }
         // Its file is replaced. The readers still have the store.
         self.state = None;
         self.install(origin)?;

@@ -207,7 +207,9 @@ fn a_base_replaces_a_damaged_database_and_only_a_sound_one_is_promoted() {
     // The damage is found by a start, and then by the check before a promotion.
     standby.follower = None;
     damage_a_value(&standby);
+    let damaged = standby.disk.read(&places().layout.db).unwrap();
     standby.catch_up(&cluster);
+    assert!(standby.disk.read(&places().layout.db.with_extension("broken")).unwrap() == damaged);
     damage_a_value(&standby);
     let mut follower = standby.follower.take().unwrap();
     follower.scrub();
