@@ -203,6 +203,12 @@ impl Start {
                 continue;
             };
             if repaired.contains(&part) {
+                if part == Part::Database
+                    && journal.events().iter().rev().find_map(|it| it.remedy) == Some(Remedy::None)
+                {
+                    // The database has opened once despite its damage, so nothing has replaced it.
+                    return Err(RepairError::Alone { what, data_dir: self.layout.data_dir.clone() });
+                }
                 return Err(RepairError::BadDisk {
                     what,
                     repairs: journal.repairs_within_a_day(now.seconds),
