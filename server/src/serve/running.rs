@@ -26,9 +26,7 @@ use crate::{peers, refusal};
 
 /// Time in which a stopping member answers the requests that are under way.
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
-/// Election timeouts for writes that it has proposed.
-const WRITES_LEAVE: u32 = 5;
-/// Interval at which it looks for their end.
+/// Interval at which it looks for the end of the writes that it has proposed.
 const WRITES_CHECK: Duration = Duration::from_millis(2);
 /// Interval at which a member that starts checks whether it only votes.
 const STALL_CHECK: Duration = Duration::from_millis(200);
@@ -188,8 +186,7 @@ impl Running {
         self.for_clients.begin_stop();
         self.runtime.end_watches();
         let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
-        let (runtime, limit) =
-            (&self.runtime, tokio::time::Instant::now() + WRITES_LEAVE * config.election_timeout);
+        let (runtime, limit) = (&self.runtime, tokio::time::Instant::now() + config.request_timeout());
         // Slow disks and links need longer, and a client cannot repeat a write with an unknown result.
         let finish_writes = async || {
             while hands_over && runtime.awaits_writes() && tokio::time::Instant::now() < limit {
