@@ -17,6 +17,7 @@ use crate::calls::route::{Route, ServedBy};
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
 use crate::connection::unread;
+use crate::forward::lists::{LocalRead, local_read};
 use crate::forward::{self, Encoding};
 use crate::gateway::{self, Json};
 use crate::grpc::message::{Answer, refused};
@@ -170,13 +171,19 @@ async fn divert_range(
     let is_stream = matches!(method.handler, Handler::ServerStream(_));
     let tunnel = forward::tunnel(&front, &client.origin, substitute);
     let call = |tunnel, request| forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
-    let local = match forward::lists::local_read(&mut request, front.diverted.is_only_slow(), is_stream).await
-    {
+    let limit = front.limits.election_timeout / 3;
+    let local = match local_read(&mut request, front.diverted.is_only_slow()).await {
         // A stream does not announce its size.
-        Some(local) if is_stream => local,
-        Some(local) => {
+        Some(LocalRead::List(local)) if is_stream => local,
+        Some(read) => {
             let forwarded = async { call(tunnel.await?, request).await.ok() };
-            match front.link.try_read(front.limits.election_timeout / 3, forwarded).await {
+            let (response, local) = match read {
+                LocalRead::List(local) => (front.link.try_read(limit, forwarded).await, local),
+                LocalRead::Stale(local) => {
+                    (tokio::time::timeout(limit, forwarded).await.ok().flatten(), local)
+                }
+            };
+            match response {
                 Some(response) => return relayed(Ok(response)),
                 None => local,
             }

@@ -23,22 +23,29 @@ const SAMPLES_MAX: usize = 32;
 /// Time limits for which lists stay local after a slow one. Each attempt puts up to a window on the link.
 const PAUSE: u32 = 30;
 
-/// Returns a request with which this member can answer a range, if that may be faster. A stream always stays here, so it
-/// becomes linearizable and has the forwarded writes.
-pub(crate) async fn local_read(
-    request: &mut HttpRequest,
-    is_only_slow: bool,
-    is_stream: bool,
-) -> Option<HttpRequest> {
+/// A request with which this member can answer a range in place of its substitute.
+pub(crate) enum LocalRead {
+    /// A list at a slow member. It is linearizable, so it has the forwarded writes.
+    List(HttpRequest),
+    /// A serializable read. It may lack them, so it is only for a substitute that does not answer.
+    Stale(HttpRequest),
+}
+
+/// Returns the local form of a range, if it has one.
+pub(crate) async fn local_read(request: &mut HttpRequest, is_only_slow: bool) -> Option<LocalRead> {
     let range = peek_range(request.body_mut()).await?;
-    let is_list = !range.range_end.is_empty() && range.limit != 1 && !range.count_only;
-    let serializable = range.serializable && !is_stream;
-    let range = (serializable || is_list && is_only_slow)
-        .then(|| RangeRequest { serializable, ..range }.encode_to_vec())?;
+    if is_only_slow && !range.range_end.is_empty() && range.limit != 1 && !range.count_only {
+        return Some(LocalRead::List(with_range(request, &RangeRequest { serializable: false, ..range })));
+    }
+    (range.serializable && range.revision == 0).then(|| LocalRead::Stale(with_range(request, &range)))
+}
+
+fn with_range(request: &HttpRequest, range: &RangeRequest) -> HttpRequest {
+    let range = range.encode_to_vec();
     let framed = [&[0][..], &(range.len() as u32).to_be_bytes(), &range].concat();
     let mut local = HttpRequest::new(Body::new(Full::new(Bytes::from(framed))));
     local.headers_mut().clone_from(request.headers());
-    Some(local)
+    local
 }
 
 /// The link to the substitute, with the time until which it counts as too slow for lists.
@@ -113,11 +120,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_local_stream_is_linearizable() {
+    async fn a_local_list_is_linearizable() {
         let local = async |bytes: &'static [u8]| {
-            local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true, true).await
+            local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true).await
         };
-        let list = local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await.unwrap();
+        let Some(LocalRead::List(list)) = local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await else {
+            panic!("no list")
+        };
+        assert!(matches!(local(b"\0\0\0\0\x05\x0a\x01k\x38\x01").await, Some(LocalRead::Stale(_))));
+        assert!(local(b"\0\0\0\0\x07\x0a\x01k\x20\x09\x38\x01").await.is_none(), "it may lack that revision");
         assert_eq!(list.collect().await.unwrap().to_bytes(), b"\0\0\0\0\x06\x0a\x01k\x12\x01l"[..]);
         assert!(local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l").await.is_none(), "a part");
         assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none(), "one key");
