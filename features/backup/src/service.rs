@@ -354,6 +354,8 @@ impl Source for Leader {
         let standing = self.member.standing();
         standing.leader == standing.member_id
             && standing.raft_term == self.member.raft_status().term
+            // Its revisions would not fit the archived ones.
+            && self.member.condition().damage != Some(Damage::Diverged)
             && !self.may_yield()
     }
 
