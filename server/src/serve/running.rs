@@ -2,7 +2,7 @@
 
 use std::mem::take;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use stanchion_api::membershippb::Attributes;
@@ -28,6 +28,8 @@ use crate::{peers, refusal};
 const CLIENTS_LEAVE: Duration = Duration::from_millis(400);
 /// Interval at which it looks for the end of the writes that it has proposed.
 const WRITES_CHECK: Duration = Duration::from_millis(2);
+/// Time without them after which none follows. The window of writes runs empty now and then, although further ones wait.
+const WRITES_GAP: Duration = Duration::from_millis(40);
 /// Interval at which a member that starts checks whether it only votes.
 const STALL_CHECK: Duration = Duration::from_millis(200);
 
@@ -186,15 +188,21 @@ impl Running {
         self.for_clients.begin_stop();
         self.runtime.end_watches();
         let clients_leave = tokio::time::sleep(CLIENTS_LEAVE);
-        let (runtime, limit) = (&self.runtime, tokio::time::Instant::now() + config.request_timeout());
+        let (runtime, limit) = (&self.runtime, Instant::now() + config.request_timeout());
         // Slow disks and links need longer, and a client cannot repeat a write with an unknown result.
-        let finish_writes = async || {
-            while hands_over && runtime.awaits_writes() && tokio::time::Instant::now() < limit {
+        let finish_writes = async |quiet: Duration| {
+            let mut end = Instant::now() + quiet;
+            while hands_over && Instant::now() < limit {
+                if runtime.awaits_writes() {
+                    end = Instant::now() + quiet;
+                } else if Instant::now() >= end {
+                    return;
+                }
                 tokio::time::sleep(WRITES_CHECK).await;
             }
         };
         // After a transfer, these writes would cross the network twice.
-        finish_writes().await;
+        finish_writes(Duration::ZERO).await;
         if hands_over && let Some(transfer) = self.runtime.transfer_leadership() {
             // The successor catches up, and is then elected. After a timeout the other members elect a leader anyway, only later.
             let handed = tokio::time::timeout(2 * config.election_timeout, transfer).await;
@@ -205,7 +213,7 @@ impl Running {
         self.for_clients
             .finish(async {
                 clients_leave.await;
-                finish_writes().await
+                finish_writes(WRITES_GAP).await
             })
             .await;
         if let Some(exporter) = self.exporter.take() {
