@@ -183,7 +183,7 @@ impl Running {
         ending
     }
 
-    /// Ends the streams of clients, and finishes their other calls. With `hands_over`, a leader transfers its leadership meanwhile.
+    /// Ends the streams of clients, and finishes their other calls. With `hands_over`, a leader transfers its leadership after their writes.
     async fn leave(&mut self, config: &Config, hands_over: bool) {
         self.for_clients.begin_stop();
         self.runtime.end_watches();

@@ -24,7 +24,7 @@ pub enum LogState {
     Forked,
 }
 
-/// The `leader` of `term` has committed `index` with the acknowledgement of this member, whose log ends before it.
+/// The `leader` of `term` has committed `index` with the acknowledgement of this member. The own log ends before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
     pub(super) leader: u64,

@@ -186,7 +186,7 @@ impl LogWriter {
         self.wal.tail()
     }
 
-    /// Writes the snapshot record, then removes log segments that are no longer needed. Call [`Retention::purge_snapshots`] and
+    /// Writes the snapshot record, then removes obsolete log segments. Call [`Retention::purge_snapshots`] and
     /// [`Consensus::handle_truncated`](crate::consensus::Consensus::handle_truncated) afterwards.
     ///
     /// A truncation that a leader's snapshot has overtaken is ignored. A start would otherwise take its record

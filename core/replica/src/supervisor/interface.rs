@@ -123,7 +123,7 @@ pub enum Action {
 pub enum Exit {
     /// Its next start repairs this part. If both are damaged, it is the log.
     Repair(Part),
-    /// Its id has ended: its cluster has removed it, or it is a learner whose log has gone back in time.
+    /// Its id has ended: its cluster has removed it, or it is a learner with a log that has gone back in time.
     Removed,
     /// It is the only voter, and this damage keeps it from applying entries.
     Failed(String),

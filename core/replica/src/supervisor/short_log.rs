@@ -1,4 +1,4 @@
-//! The recovery of a member whose log lacks entries that it has acknowledged.
+//! The recovery of a member that has lost acknowledged entries of its log.
 //!
 //! Its leader never sends them again, so a voter asks for another leader. It keeps its id and its vote. A learner has no vote to
 //! lose, and its cluster may have only one voter, so it takes a new id.
