@@ -336,6 +336,37 @@ fn a_rebuild_adds_no_refused_learner() {
 }
 
 #[test]
+fn a_rebuild_refuses_the_longer_archive_of_a_copy_that_has_added_a_learner() {
+    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let archive = original.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let start = || Server::start(original.path(), &["--backup-to=archive"]);
+    let server = start();
+    server.line("the backup has a new base");
+    server.stop(Signal::TERM);
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(original.path().join("data"))
+            .arg(copy.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    for (server, side) in [(start(), "original"), (Server::start(copy.path(), &[]), "copy")] {
+        run(&server, &format!("put side {side}"));
+        server.stop(Signal::TERM);
+    }
+    let server = start();
+    run(&server, "member add m --learner --peer-urls http://127.0.0.1:1");
+    server.stop(Signal::TERM);
+    let refused =
+        util(copy.path(), &format!("rebuild --data-dir data --from {}", archive.display())).unwrap_err();
+    assert!(refused.contains("the log does not continue"), "{refused}");
+    assert_eq!(run(&Server::start(copy.path(), &[]), "get side"), "side\ncopy\n");
+}
+
+#[test]
 fn the_list_omits_deletions_whose_revisions_the_cluster_has_used_again() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("archive");

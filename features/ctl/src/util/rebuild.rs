@@ -103,6 +103,10 @@ fn write(
 ) -> Result<Position, AnyError> {
     let (disk, path) = (&context.disk, member.path());
     let newest = restore_state(objects, archive, (Some(history), Point::Newest), disk, &path, |_| {})?.at;
+    // The proof of descent needs the end of the archive. A copy of the cluster has the same entries before a cut.
+    if !member.continues(applied(newest))? {
+        return Ok(newest);
+    }
     for plan in before_learners(objects, &archive.plan_in(Some(history), Point::Newest)?)? {
         if member.continues(applied(plan.end()))? {
             disk.remove_file(&path)?;
