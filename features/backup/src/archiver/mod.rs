@@ -153,7 +153,7 @@ pub struct Archiver {
     learned: Option<(u64, u64, u64)>,
     /// Number of these looks in a row that have not found the leader's writes.
     misses: u32,
-    /// The last time at which members had different data. A base from before it may have that of the wrong one.
+    /// The last time at which members had different data. A history from before it may have that of the wrong one.
     disputed_ms: Option<u64>,
 }
 
@@ -231,9 +231,15 @@ impl Archiver {
         }
         let logging = self.write_log(now_ms, source)?;
         let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
-        let is_doubtful =
-            self.disputed_ms.is_some_and(|time_ms| writing.base_ms <= Some(time_ms) && time_ms < now_ms);
-        let base_every_ms = if is_doubtful { 0 } else { BASE_EVERY_MS.min(self.retention_ms / 2) };
+        // A standby keeps its base until another history begins.
+        let settled_ms = self.disputed_ms.take_if(|_| !source.is_disputed());
+        if settled_ms.is_some_and(|time_ms| writing.history.began_ms <= time_ms) {
+            tracing::warn!("the backup begins with a new base, because members have had different data");
+            let beginning = writing.gap();
+            self.begin(beginning, newest, now_ms, source);
+            return Ok(Next::Now);
+        }
+        let base_every_ms = BASE_EVERY_MS.min(self.retention_ms / 2);
         let uploading = writing.write_base(&self.objects, newest, base_every_ms, now_ms, source);
         // An upload that fails must not hide the result of a round.
         let expected = Expected {
@@ -349,16 +355,8 @@ impl Archiver {
                     error,
                     "the backup has missed writes that the log no longer has; it begins with a new base"
                 );
-                let Writing { history, descent, cause, after, base_ms, .. } = *writing;
-                let (cause, after) =
-                    if base_ms.is_some() { (Cause::Gap, Some(history)) } else { (cause, after) };
-                let (root, timeline) = (Some(descent.root), Some(descent.timeline));
-                self.begin(
-                    Beginning { cause, root, timeline, after, last: Some(history) },
-                    newest,
-                    now_ms,
-                    source,
-                );
+                let beginning = writing.gap();
+                self.begin(beginning, newest, now_ms, source);
                 self.write_log(now_ms, source)
             }
             written => written,
@@ -451,6 +449,19 @@ impl Archiver {
 }
 
 impl Writing {
+    /// The beginning of the next history of this timeline. It takes the place of one without a base.
+    fn gap(&self) -> Beginning {
+        let Writing { history, descent, cause, after, base_ms, .. } = *self;
+        let (cause, after) = if base_ms.is_some() { (Cause::Gap, Some(history)) } else { (cause, after) };
+        Beginning {
+            cause,
+            root: Some(descent.root),
+            timeline: Some(descent.timeline),
+            after,
+            last: Some(history),
+        }
+    }
+
     /// Finds the times that the clock shows twice, or has skipped. `revision` is the member's newest one.
     fn read_clock(&mut self, now_ms: u64, revision: i64) {
         let archived = self.segments.at;

@@ -232,7 +232,7 @@ fn a_leader_without_a_read_barrier_confirms_no_time() {
 }
 
 #[test]
-fn the_time_after_a_dispute_has_one_new_base() {
+fn the_time_after_a_dispute_has_one_new_history() {
     let mut cluster = Cluster::new(1, Keys::default());
     let bases = [false, true, false].map(|is_disputed| {
         cluster.is_disputed = is_disputed;
@@ -240,4 +240,5 @@ fn the_time_after_a_dispute_has_one_new_base() {
         cluster.target.names("/complete").len()
     });
     assert_eq!(bases, [1, 1, 2]);
+    assert_eq!(archive(&cluster).histories().count(), 2);
 }
