@@ -157,9 +157,9 @@ impl Comparison {
         let (is_verified, revision) = (database.is_verified, database.revision);
         let own = OwnState { member_id: cx.id(), is_verified, keys, has_keys, revision, digests };
         let verdict = judge(cluster, &own, peers);
-        // The peer that differs may be the one that has not answered.
-        cx.state.lacks_states =
-            verdict == Verdict::Confirmed && cx.state.is_disputed && !has_all_answers(cx, peers);
+        // The peer that differs may be the one that has not answered, and one that agrees may have a copy of this database.
+        let has_differed = cx.state.is_disputed || self.was_outvoted;
+        cx.state.lacks_states = verdict == Verdict::Confirmed && has_differed && !has_all_answers(cx, peers);
         match verdict {
             Verdict::Confirmed if cx.state.lacks_states => self.retry(),
             Verdict::Confirmed => {

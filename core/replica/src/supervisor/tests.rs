@@ -671,6 +671,9 @@ fn a_restart_does_not_end_an_outvote() {
 
     let mut driver = Driver::published(3, true, memory);
     driver.compare(&[7]);
+    assert_eq!(driver.condition().phase, Phase::Starting, "this peer may have a copy");
+    driver.wait(SECOND);
+    driver.compare(&[7, 7]);
     assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
     assert_eq!(driver.condition(), Condition::default());
 }
