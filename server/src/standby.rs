@@ -25,6 +25,7 @@ use stanchion_startup::auto_join::turn_clients_away;
 use stanchion_startup::log::{start_audit_log, start_log};
 use stanchion_startup::settings::{budget, limits, limits_file, token_provider};
 use stanchion_startup::tls::Tls;
+use stanchion_system::mapped::read_errors_as_zeros;
 use stanchion_wal::{Options, Prepare};
 use tokio::task::JoinSet;
 
@@ -65,6 +66,7 @@ pub fn run(from: &str, config: &Config, notices: &[Notice]) -> Result<Stop> {
     let logging = start_log(config, notices)?;
     let settings = settings(from, config, places, &cluster)?;
     let max_connections = raise_limit()?;
+    read_errors_as_zeros().context("SIGBUS cannot be handled")?;
     if config.memory_mlock {
         lock_memory()?;
     }
