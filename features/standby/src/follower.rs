@@ -357,6 +357,12 @@ impl Follower {
             .max(at.time_ms)
     }
 
+    /// Whether the readers have a damaged database.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.state.as_ref().map_or(self.record.is_some(), |it| it.is_hidden || it.damage.get().is_some())
+    }
+
     /// Reads the whole database and checks it. The next step replaces it if it is damaged.
     pub fn scrub(&mut self) {
         if let Some(state) = &self.state {
@@ -573,8 +579,7 @@ impl Follower {
         let after =
             plan.segments.first().map_or(plan.base.at.index, |segment| segment.first.saturating_sub(1));
         let origin = Origin::new(plan.base.history, descent, after, plan.base.at.time_ms);
-        let is_repair =
-            self.state.as_ref().map_or(self.record.is_some(), |it| it.is_hidden || it.damage.get().is_some());
+        let is_repair = self.is_damaged();
         self.write(Record::Installing(origin))?;
         let database = &self.places.layout.db;
         if is_repair

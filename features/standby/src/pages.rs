@@ -12,7 +12,7 @@ use stanchion_front::{Entrance, HttpAnswer, HttpRequest, HttpResponse, HttpServi
 use stanchion_node::runtime::ReadReplica;
 use stanchion_observe::audit::{Effect, Facts};
 
-use crate::service::Standby;
+use crate::service::{Condition, Standby};
 
 /// Path of the request that promotes a standby.
 pub const PROMOTE: &str = "/standby/promote";
@@ -41,10 +41,16 @@ pub struct Health {
 impl Health {
     fn check(&self) -> HttpResponse {
         let lag = self.member.lag_seconds();
-        let is_healthy = self.member.is_current();
-        let error = self.standby.condition.borrow().error.clone();
-        let error = error.as_deref().unwrap_or("the cluster writes nothing to the archive");
-        let reason = if is_healthy { String::new() } else { format!("STANDBY {lag} s BEHIND: {error}") };
+        let Condition { error, is_damaged, .. } = self.standby.condition.borrow().clone();
+        let reason = if is_damaged {
+            format!("STANDBY DAMAGED: {}", error.as_deref().unwrap_or("it is reading the archive"))
+        } else if self.member.is_current() {
+            String::new()
+        } else {
+            let error = error.as_deref().unwrap_or("the cluster writes nothing to the archive");
+            format!("STANDBY {lag} s BEHIND: {error}")
+        };
+        let is_healthy = reason.is_empty();
         let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         response(status, &json!({ "health": is_healthy.to_string(), "reason": reason }))
     }

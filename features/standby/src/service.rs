@@ -61,6 +61,8 @@ struct Promote {
 pub struct Condition {
     /// The last error, until a step succeeds.
     pub error: Option<String>,
+    /// The database is damaged, and its repair is not complete.
+    pub is_damaged: bool,
     /// The decision that ends the standby.
     pub promotion: Option<Promotion>,
 }
@@ -270,7 +272,7 @@ impl Worker {
             }
             _ => {}
         }
-        self.condition.send_modify(|condition| condition.error = error);
+        self.condition.send_modify(|it| (it.error, it.is_damaged) = (error, follower.is_damaged()));
         if let Some(member) = self.serving.member() {
             member.set_current_until(self.confirmed.update(
                 follower.current_until_ms(),
