@@ -27,9 +27,9 @@ pub(super) struct Placement {
     attempts: BTreeMap<u64, Attempts>,
     /// The leader of the last round, and its priority.
     leader: (u64, u32),
-    /// The last time at which each member has lost the leadership to a lower priority, and its rest after that.
-    /// Followers note it too, because any of them may be the successor.
-    losses: BTreeMap<u64, (Duration, Duration)>,
+    /// The last time at which each priority has lost the leadership to a lower one, and its rest after that. The members of a site
+    /// share their priority and their outages. Followers note it too, because any of them may be the successor.
+    losses: BTreeMap<u32, (Duration, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,8 +62,10 @@ impl Placement {
             better.retain(|(voter, _)| voter.id == own && round.answers.is_plain(&leader.peer_urls));
         }
         for (voter, since) in better {
-            if let Some((_, rest)) =
-                self.losses.get(&voter.id).filter(|(time, rest)| now < since.max(*time) + *rest)
+            if let Some((_, rest)) = self
+                .losses
+                .get(&round.priority(voter.id))
+                .filter(|(time, rest)| now < since.max(*time) + *rest)
             {
                 waits.push(resting(voter, *rest));
                 continue;
@@ -91,8 +93,8 @@ impl Placement {
         self.losses.retain(|_, (time, rest)| now < *time + *rest + MEMORY);
         let (former, its_priority) = self.leader;
         if former != id && its_priority > priority {
-            let rest = self.losses.get(&former).map_or(Duration::ZERO, |(_, rest)| REST.max(*rest * 2));
-            self.losses.insert(former, (now, rest.min(MEMORY)));
+            let rest = self.losses.get(&its_priority).map_or(Duration::ZERO, |(_, rest)| REST.max(*rest * 2));
+            self.losses.insert(its_priority, (now, rest.min(MEMORY)));
         }
         // A leader that has just ended has no descriptor.
         self.leader = (id, if former == id { priority.max(its_priority) } else { priority });

@@ -458,6 +458,18 @@ fn a_member_that_loses_the_leadership_twice_waits_for_a_minute() {
 }
 
 #[test]
+fn members_with_one_priority_share_their_losses() {
+    let mut cluster = Running::new(&[1, 2, 3, 4, 5]);
+    cluster.priorities = vec![(3, 10), (4, 10)];
+    for leader in [3, 2, 4] {
+        cluster.leadership.leader = leader;
+        assert_eq!(cluster.run(5), None);
+    }
+    cluster.leadership.leader = 1;
+    assert!(matches!(cluster.run(100), Some((Step::Transfer { .. }, 60))));
+}
+
+#[test]
 fn a_priority_cuts_off_no_voter() {
     let mut cluster = Running::new(&[1, 2, 3]);
     (cluster.priorities, cluster.connected, cluster.cuts) = (vec![(3, 10)], vec![1, 2, 3], vec![[2, 3]]);
