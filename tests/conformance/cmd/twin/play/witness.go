@@ -68,6 +68,11 @@ func (p *play) startWitness() {
 		anywhere.at = m.Name
 		c := anywhere.another()
 		c.watch(registerPrefix)
+		for _, e := range p.day.Events {
+			if e.Kind == day.Isolate && e.At == m.Name {
+				p.at(e.From, func() { c.doWithin(day.Length, "learn that the leader is lost", c.awaitEndOfWatch) })
+			}
+		}
 		p.every(300*time.Millisecond, func() { c.do(record.Write, register(c, registers.Input{Kind: registers.Write})) })
 		p.every(300*time.Millisecond, func() { c.do(record.Read, register(c, registers.Input{Kind: registers.Read})) })
 		p.every(time.Second, func() {
@@ -137,4 +142,11 @@ func (c *client) followLease() {
 			c.play.breach(record.LeasesLast, "", fmt.Errorf("a lease of %s has ended %s after a confirmed renewal", ttl, age))
 		}
 	}
+}
+
+// awaitEndOfWatch waits until the member ends a watch that needs a leader. Only then does kube-apiserver try another member.
+func (c *client) awaitEndOfWatch(ctx context.Context) error {
+	for range c.Watch(clientv3.WithRequireLeader(ctx), canaryKey) {
+	}
+	return ctx.Err()
 }
