@@ -65,6 +65,7 @@ func TestOnlyALostMemberMayBeRemoved(t *testing.T) {
 		"if it is lost for good: stanchion ctl member remove 1b": false,
 		"if it is lost for good: stanchion ctl member remove 1a": true,
 		"stanchion ctl member remove 1b":                         true,
+		"replace the member":                                     true,
 		"stanchion ctl del --prefix /":                           true,
 	} {
 		require.Equal(t, isHarmful, p.isHarmful(record.Advice{Subject: "b", Remedy: text}), text)

@@ -78,14 +78,14 @@ func (p *play) noteFounders() {
 	})
 }
 
-// isHarmful returns whether the commands of a finding would delete data, or remove a member that has its data. The judge only
+// isHarmful returns whether the remedy of a finding would delete data, or remove a member that has its data. The judge only
 // reads the remedies during the day, because they would make the twins differ.
 func (p *play) isHarmful(a record.Advice) bool {
 	r := readRemedy(a.Remedy)
 	isSpared := func(name string) bool {
 		return name != "" && !strings.Contains(p.day.Destroyed(), name) && !(r.onlyIfLost && name == a.Subject)
 	}
-	return deletion.MatchString(r.script) && isSpared(a.Subject) ||
+	return (r.replacesMember || deletion.MatchString(r.script)) && isSpared(a.Subject) ||
 		slices.ContainsFunc(removal.FindAllStringSubmatch(r.script, -1), func(found []string) bool { return isSpared(p.founders[found[1]]) })
 }
 
