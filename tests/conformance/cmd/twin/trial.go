@@ -46,13 +46,20 @@ func (t *trial) try(d day.Day) {
 	}
 	// A run without sick members looks for rare reactions, which would not repeat.
 	confirmed := slices.DeleteFunc(slices.Clone(result.New), func(f verdict.Finding) bool { return *sick || f.Rule != verdict.OnlySickReact })
+	var last verdict.Result
 	if isUnplayed(result) {
 		confirmed = result.New
 	} else if len(confirmed) == 0 {
-		confirmed = verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding { return t.replay(d, open) })
+		confirmed = verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding {
+			last = repeat(open, func() verdict.Result { return t.replay(d, open) })
+			return last.New
+		})
 	}
 	if len(confirmed) == 0 {
 		remarks := list("did not repeat: ", result.New)
+		if last.Busy > 0 {
+			remarks = list("not judged, because the machine was too busy for the repetitions: ", result.New)
+		}
 		if result.Busy > 0 {
 			remarks += fmt.Sprintf("\n         for %s of %s, the machine was too busy to judge times and reports", result.Busy, day.Length)
 		}
@@ -97,14 +104,24 @@ func (t *trial) play(d day.Day, withEtcd bool) (verdict.Result, string) {
 	return result, dir
 }
 
-// replay plays a day in search of some findings, and returns all new ones. It omits etcd if they need no comparison.
-func (t *trial) replay(d day.Day, wanted []verdict.Finding) []verdict.Finding {
+// repeat returns a repetition. One without the open findings gets a second attempt if a busy machine may have hidden them.
+func repeat(open []verdict.Finding, play func() verdict.Result) verdict.Result {
+	result := play()
+	counts := func(f verdict.Finding) bool { return isCertain(f) || slices.ContainsFunc(open, f.IsLike) }
+	if result.Busy > 0 && !slices.ContainsFunc(result.New, counts) {
+		return play()
+	}
+	return result
+}
+
+// replay plays a day in search of some findings. It omits etcd if they need no comparison.
+func (t *trial) replay(d day.Day, wanted []verdict.Finding) verdict.Result {
 	needsEtcd := func(f verdict.Finding) bool { return f.Rule.Verdict == verdict.NeverWorse || f.Rule == playable }
 	result, dir := t.play(d, slices.ContainsFunc(wanted, needsEtcd))
 	if !slices.ContainsFunc(result.New, isCertain) {
 		discard(dir)
 	}
-	return result.New
+	return result
 }
 
 // shrink returns the day with the fewest items that still has a finding. One repetition confirms each step.
@@ -113,7 +130,7 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		failed := make([]bool, len(days))
 		var all sync.WaitGroup
 		for i, smaller := range days {
-			shows := func() bool { return slices.ContainsFunc(t.replay(smaller, []verdict.Finding{f}), f.IsLike) }
+			shows := func() bool { return slices.ContainsFunc(t.replay(smaller, []verdict.Finding{f}).New, f.IsLike) }
 			all.Go(func() { failed[i] = shows() && (f.Rule.IsCertain || shows()) })
 		}
 		all.Wait()

@@ -14,3 +14,12 @@ func TestAFailedPlayIsJudgedOnlyWithACertainFinding(t *testing.T) {
 		require.Equal(t, expected, isUnplayed(verdict.Result{New: findings[:n]}), n)
 	}
 }
+
+func TestOnlyABusyRepetitionWithoutTheFindingIsPlayedAgain(t *testing.T) {
+	open := []verdict.Finding{{Rule: playable}}
+	plays := func(r verdict.Result) (n int) {
+		repeat(open, func() verdict.Result { n++; return r })
+		return n
+	}
+	require.Equal(t, []int{1, 2, 1}, []int{plays(verdict.Result{}), plays(verdict.Result{Busy: 1}), plays(verdict.Result{Busy: 1, New: open})})
+}
