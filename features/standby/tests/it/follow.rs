@@ -214,8 +214,9 @@ fn a_base_replaces_a_damaged_database_and_only_a_sound_one_is_promoted() {
     let mut follower = standby.follower.take().unwrap();
     follower.scrub();
     let (mut follower, refusal) = follower.promote(0, cluster.now_ms).unwrap_err();
-    assert!(matches!(refusal, Error::Damaged(_)), "{refusal}");
+    assert!(matches!(refusal, Error::Damaged(_)) && follower.is_damaged(), "{refusal}");
     follower.catch_up(cluster.now_ms, &mut standby.seen).unwrap();
+    assert!(!follower.is_damaged());
     follower.promote(0, cluster.now_ms).unwrap();
     assert_eq!((Some(finish_with_kills(&mut standby)), standby.seen.begun), (newest, begun + 2));
 }
