@@ -148,7 +148,6 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
     if method.route.path.contains("/Range") {
         return Box::pin(divert_range(front, method, request.map(Body::new), client, substitute));
     }
-    client.origin.expect_current();
     Box::pin(async move {
         let Some(tunnel) = forward::tunnel(&front, &client.origin, substitute).await else {
             return execute_grpc(front, method, request, client).await;
@@ -173,7 +172,7 @@ async fn divert_range(
     let tunnel = forward::tunnel(&front, &client.origin, substitute);
     let call = |tunnel, request| forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
     let limit = front.limits.election_timeout / 3;
-    let local = match local_read(&mut request, &client.origin, front.diverted.is_only_slow()).await {
+    let local = match local_read(&mut request, front.diverted.is_only_slow()).await {
         // A stream does not announce its size.
         Some(LocalRead::List(local)) if is_stream => local,
         Some(read) => {

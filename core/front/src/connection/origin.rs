@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
@@ -32,7 +31,6 @@ struct Connection {
     /// The connection is the tunnel of a sick member.
     is_tunnel: bool,
     outlet: Arc<tokio::sync::Mutex<Outlet>>,
-    expects_current: AtomicBool,
 }
 
 /// The tunnel in which this member forwards the calls of a connection.
@@ -71,7 +69,6 @@ impl Origin {
             verified,
             is_tunnel,
             outlet: Arc::default(),
-            expects_current: AtomicBool::new(false),
         }))
     }
 
@@ -114,15 +111,6 @@ impl Origin {
 
     pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Outlet>> {
         &self.0.outlet
-    }
-
-    /// Whether a substitute has served a call other than a serializable range. Later reads must then not be older than that call.
-    pub(crate) fn expects_current(&self) -> bool {
-        self.0.expects_current.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn expect_current(&self) {
-        self.0.expects_current.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn account(&self) -> &Account {

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 
 use super::{STREAM_WINDOW, peek_range};
-use crate::connection::origin::Origin;
 use crate::grpc::message::announced;
 use crate::{HttpRequest, HttpResponse};
 
@@ -26,32 +25,19 @@ const PAUSE: u32 = 30;
 
 /// A request with which this member can answer a range in place of its substitute.
 pub(crate) enum LocalRead {
-    /// A list that has the forwarded writes of its connection: it is linearizable, or there are none.
+    /// A list at a slow member. It is linearizable, so it has the forwarded writes.
     List(HttpRequest),
     /// A serializable read. It may lack them, so it is only for a substitute that does not answer.
     Stale(HttpRequest),
 }
 
 /// Returns the local form of a range, if it has one.
-pub(crate) async fn local_read(
-    request: &mut HttpRequest,
-    origin: &Origin,
-    is_only_slow: bool,
-) -> Option<LocalRead> {
-    let range = peek_range(request.body_mut()).await;
-    if range.as_ref().is_none_or(|range| !range.serializable) {
-        origin.expect_current();
+pub(crate) async fn local_read(request: &mut HttpRequest, is_only_slow: bool) -> Option<LocalRead> {
+    let range = peek_range(request.body_mut()).await?;
+    if is_only_slow && !range.range_end.is_empty() && range.limit != 1 && !range.count_only {
+        return Some(LocalRead::List(with_range(request, &RangeRequest { serializable: false, ..range })));
     }
-    let range = range?;
-    let is_list = !range.range_end.is_empty() && range.limit != 1 && !range.count_only;
-    let may_be_stale = range.serializable && range.revision == 0;
-    if is_list && may_be_stale && !origin.expects_current() {
-        Some(LocalRead::List(with_range(request, &range)))
-    } else if is_list && is_only_slow {
-        Some(LocalRead::List(with_range(request, &RangeRequest { serializable: false, ..range })))
-    } else {
-        may_be_stale.then(|| LocalRead::Stale(with_range(request, &range)))
-    }
+    (range.serializable && range.revision == 0).then(|| LocalRead::Stale(with_range(request, &range)))
 }
 
 fn with_range(request: &HttpRequest, range: &RangeRequest) -> HttpRequest {
@@ -134,25 +120,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hung_member_may_read_serializable_lists_until_it_forwards_another_call() {
-        const LIST: &[u8] = b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01";
-        let origin = Origin::new(None, None);
-        let local = async |bytes| local_read(&mut request(bytes), &origin, false).await;
-        let Some(LocalRead::List(list)) = local(LIST).await else { panic!("no list") };
-        assert_eq!(list.collect().await.unwrap().to_bytes(), LIST);
-        assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none());
-        assert!(matches!(local(LIST).await, Some(LocalRead::Stale(_))));
-    }
-
-    fn request(bytes: &'static [u8]) -> HttpRequest {
-        HttpRequest::new(Body::new(Full::new(Bytes::from(bytes))))
-    }
-
-    #[tokio::test]
-    async fn a_local_list_is_linearizable_after_a_forwarded_write() {
-        let origin = Origin::new(None, None);
-        origin.expect_current();
-        let local = async |bytes| local_read(&mut request(bytes), &origin, true).await;
+    async fn a_local_list_is_linearizable() {
+        let local = async |bytes: &'static [u8]| {
+            local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true).await
+        };
         let Some(LocalRead::List(list)) = local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await else {
             panic!("no list")
         };
