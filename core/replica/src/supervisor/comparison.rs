@@ -157,11 +157,20 @@ impl Comparison {
         let (is_verified, revision) = (database.is_verified, database.revision);
         let own = OwnState { member_id: cx.id(), is_verified, keys, has_keys, revision, digests };
         let verdict = judge(cluster, &own, peers);
-        // The peer that differs may be the one that has not answered, and one that agrees may have a copy of this database.
-        let has_differed = cx.state.is_disputed || self.was_outvoted;
-        cx.state.lacks_states = verdict == Verdict::Confirmed && has_differed && !has_all_answers(cx, peers);
+        // The peer that differs may be the one that has not answered.
+        let is_partial = verdict == Verdict::Confirmed && !has_all_answers(cx, peers);
+        cx.state.lacks_states = is_partial && cx.state.is_disputed && !self.was_outvoted;
+        // A peer without checksums may have a copy of this database.
+        let needs_copies = || {
+            let witnesses = peers.iter().filter(|peer| peer.digest.is_none_or(|it| it.is_verified));
+            judge(cluster, &own, &witnesses.copied().collect::<Vec<_>>()) != Verdict::Confirmed
+        };
         match verdict {
             Verdict::Confirmed if cx.state.lacks_states => self.retry(),
+            Verdict::Confirmed if is_partial && self.was_outvoted && needs_copies() => self.refuse_keys(
+                cx,
+                "the peers that agree may have a copy of this database; start the missing members, and restart this one",
+            ),
             Verdict::Confirmed => {
                 let without_digest = peers.iter().filter(|peer| peer.digest.is_none()).count();
                 if without_digest > 0 {
@@ -238,11 +247,13 @@ impl Comparison {
     }
 }
 
-/// Whether each peer has sent its state, or cannot do so before its repair. That repair waits for the end of the dispute.
+/// Whether each peer has sent its state, has none yet, or cannot send it before its repair. That repair waits for the end of
+/// the dispute.
 fn has_all_answers(cx: &Context<'_>, states: &[PeerState]) -> bool {
     let peers = &cx.state.peers;
     peers.others(&cx.local.cluster).all(|peer| {
         states.iter().any(|state| state.member_id == peer.id)
+            || peer.is_learner && peer.name.is_empty()
             || peers.report(peer).is_some_and(|report| {
                 report.says(|it| matches!(it.damage, Some(Damage::Rows | Damage::Stalled)))
             })

@@ -199,12 +199,16 @@ impl Driver {
 
     /// Runs a comparison in which the own hash is 7.
     fn compare(&mut self, hashes: &[u32]) {
+        self.compare_with(hashes, Digest::default());
+    }
+
+    fn compare_with(&mut self, hashes: &[u32], digest: Digest) {
         let hash = KvHash { hash: 7, compact_revision: 3, revision: 9 };
         let peer = |(member_id, &other)| PeerState {
             member_id,
             revision: 9,
             keys: KvHash { hash: other, ..hash },
-            digest: Some(Digest::default()),
+            digest: Some(digest),
         };
         assert!(matches!(self.finish(Outcome::Done), Job::Barrier(_)));
         assert_eq!(self.finish(Outcome::Hash { hash, has_keys: true }), Job::Hash);
@@ -671,11 +675,14 @@ fn a_restart_does_not_end_an_outvote() {
 
     let mut driver = Driver::published(3, true, memory);
     driver.compare(&[7]);
-    assert_eq!(driver.condition().phase, Phase::Starting, "this peer may have a copy");
-    driver.wait(SECOND);
-    driver.compare(&[7, 7]);
-    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
-    assert_eq!(driver.condition(), Condition::default());
+    assert_eq!(driver.condition().damage, Some(Damage::Diverged), "this peer may have a copy");
+
+    for (hashes, is_verified) in [(&[7, 7][..], false), (&[7], true)] {
+        let mut driver = Driver::published(3, true, memory);
+        driver.compare_with(hashes, Digest { is_verified, ..Digest::default() });
+        assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+        assert_eq!(driver.condition(), Condition::default());
+    }
 }
 
 #[test]
