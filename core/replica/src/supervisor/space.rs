@@ -63,7 +63,9 @@ impl DiskAlarmTask {
             }
             AlarmStep::Disarm => {
                 tracing::info!("a majority has space on its disks again; disarming the alarm NOSPACE");
-                OwnRequest::disarm(NO_SPACE, own)
+                // A removed member cannot disarm its alarm. The own one is the last, because this duty ends with it.
+                let removed = cx.local.cluster.removed().find(|id| cx.local.has_alarm(*id, NO_SPACE));
+                OwnRequest::disarm(NO_SPACE, removed.unwrap_or(own))
             }
         })
     }

@@ -822,6 +822,19 @@ fn a_full_disk_has_an_alarm_only_while_no_majority_has_space() {
 }
 
 #[test]
+fn the_alarm_of_a_removed_member_ends_with_that_of_the_own_disk() {
+    let mut driver = Driver::published(3, true, Memory { has_disk_alarm: true, ..Memory::default() });
+    driver.local.cluster = Cluster::new(driver.local.cluster.members().cloned(), [9]);
+    driver.local.alarms = [2, 1, 9].map(|member_id| AlarmMember { member_id, alarm: NO_SPACE }).into();
+    for id in [9, 1] {
+        driver.finish(Outcome::Done);
+        assert_eq!(driver.finish(Outcome::Done), Job::Propose(OwnRequest::disarm(NO_SPACE, id)));
+        driver.local.alarms.pop();
+        driver.wait(SECOND);
+    }
+}
+
+#[test]
 fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
     use Peer::{Damaged, Etcd, Follows, Leads, Silent, Stalled};
     let fetch = |donor| Plan::Fetch { donor, url: url(donor) };
