@@ -21,6 +21,7 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_raft::Entry;
 use stanchion_replica::boot::Layout;
 use stanchion_replica::observer::AppliedObserver;
+use stanchion_replica::repair::Journal;
 use stanchion_text::shell_word;
 use stanchion_wal::{Replay, read_entry};
 use tokio::runtime::Handle;
@@ -107,6 +108,8 @@ pub struct Backup {
     access: String,
     keys: Keys,
     retention: Duration,
+    /// Whether members had different data before this start, which may end that.
+    was_disputed: bool,
 }
 
 impl Backup {
@@ -114,7 +117,15 @@ impl Backup {
     /// without it.
     pub fn new(target: Arc<dyn Target>, to: &str, keys: Keys, retention: Duration) -> Backup {
         let target = Arc::new(Watched::new(target));
-        Backup { recent: Arc::default(), target, to: to.to_owned(), access: String::new(), keys, retention }
+        Backup {
+            recent: Arc::default(),
+            target,
+            to: to.to_owned(),
+            access: String::new(),
+            keys,
+            retention,
+            was_disputed: false,
+        }
     }
 
     /// Sets the files that the commands in messages name.
@@ -164,8 +175,15 @@ impl Backup {
     }
 
     /// Starts the backup of a member with these files. Must be called within a tokio runtime.
-    pub fn start(self, member: MemberHandle, layout: Layout, metrics: Arc<Metrics>) -> io::Result<Running> {
+    pub fn start(
+        mut self,
+        member: MemberHandle,
+        layout: Layout,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Running> {
         let lineage = LineageFile::new(Arc::new(RealDisk), &layout);
+        let journal = Journal::open(Arc::new(RealDisk), &layout);
+        self.was_disputed = journal.was_disputed() || journal.was_outvoted();
         self.run(Leader { member, wal: layout.wal, tokio: Handle::current() }, lineage, metrics)
     }
 
@@ -176,13 +194,16 @@ impl Backup {
         metrics: Arc<Metrics>,
     ) -> io::Result<Running> {
         let retention_ms = u64::try_from(self.retention.as_millis()).unwrap_or(u64::MAX);
-        let archiver = Archiver::new(
+        let mut archiver = Archiver::new(
             Objects::new(self.target.clone(), self.keys),
             self.recent.clone(),
             lineage,
             retention_ms,
             RandomState::new().hash_one(unix_ms()),
         );
+        if self.was_disputed {
+            archiver.note_dispute(unix_ms());
+        }
         publish(&metrics, Condition::Incomplete);
         let (stop, stopped) = unbounded();
         let (done, is_done) = unbounded();

@@ -209,6 +209,11 @@ impl Archiver {
         }
     }
 
+    /// Notes that members have different data. A new history begins after the end of this dispute.
+    pub fn note_dispute(&mut self, now_ms: u64) {
+        self.disputed_ms = Some(now_ms);
+    }
+
     /// Does the next pieces of work.
     ///
     /// # Errors
@@ -216,7 +221,7 @@ impl Archiver {
     pub fn step(&mut self, now_ms: u64, source: &dyn Source) -> Result<Next, Failure> {
         self.recent.expire(now_ms);
         if source.is_disputed() {
-            self.disputed_ms = Some(now_ms);
+            self.note_dispute(now_ms);
         }
         // A new leader has applied at least the first entry of its term.
         let Some(newest) = self.recent.last() else { return Ok(Next::Later) };
