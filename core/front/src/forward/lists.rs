@@ -26,7 +26,11 @@ const PAUSE: u32 = 30;
 /// A request with which this member can answer a range in place of its substitute.
 pub(crate) enum LocalRead {
     /// A list at a slow member. It is linearizable, so it has the forwarded writes.
-    List(HttpRequest),
+    List {
+        request: HttpRequest,
+        /// Size of the largest response to forward, in bytes.
+        max_len: usize,
+    },
     /// A serializable read. It may lack them, so it is only for a substitute that does not answer.
     Stale(HttpRequest),
 }
@@ -35,7 +39,10 @@ pub(crate) enum LocalRead {
 pub(crate) async fn local_read(request: &mut HttpRequest, is_only_slow: bool) -> Option<LocalRead> {
     let range = peek_range(request.body_mut()).await?;
     if is_only_slow && !range.range_end.is_empty() && range.limit != 1 && !range.count_only {
-        return Some(LocalRead::List(with_range(request, &RangeRequest { serializable: false, ..range })));
+        // The client of a serializable list does not expect to wait for a disk.
+        let max_len = if range.serializable { usize::MAX } else { SAMPLE * SAMPLES_MAX };
+        let request = with_range(request, &RangeRequest { serializable: false, ..range });
+        return Some(LocalRead::List { request, max_len });
     }
     (range.serializable && range.revision == 0).then(|| LocalRead::Stale(with_range(request, &range)))
 }
@@ -57,6 +64,7 @@ impl Link {
     pub(crate) async fn try_read(
         &self,
         limit: Duration,
+        max_len: usize,
         call: impl Future<Output = Option<HttpResponse>>,
     ) -> Option<HttpResponse> {
         if self.0.lock().is_some_and(|until| Instant::now() < until) {
@@ -67,7 +75,7 @@ impl Link {
             *self.0.lock() = Some(Instant::now() + limit * PAUSE);
         }
         // The size of one response says nothing about the link.
-        response.filter(|(_, len)| *len <= SAMPLE * SAMPLES_MAX).map(|(response, _)| response)
+        response.filter(|(_, len)| *len <= max_len).map(|(response, _)| response)
     }
 }
 
@@ -108,14 +116,20 @@ mod tests {
             });
             let call = async { Some(HttpResponse::new(Body::new(StreamBody::new(frames)))) };
             Some(
-                link.try_read(Duration::from_secs(60), call).await?.collect().await.unwrap().to_bytes().len(),
+                link.try_read(Duration::from_secs(60), 1 << 20, call)
+                    .await?
+                    .collect()
+                    .await
+                    .unwrap()
+                    .to_bytes()
+                    .len(),
             )
         };
         assert_eq!(
             [list(128 << 10).await, list(u32::MAX).await, list(1).await],
             [Some(128 << 10), None, Some(128 << 10)]
         );
-        assert!(link.try_read(Duration::from_secs(60), async { None }).await.is_none());
+        assert!(link.try_read(Duration::from_secs(60), 1 << 20, async { None }).await.is_none());
         assert_eq!(list(1).await, None);
     }
 
@@ -124,7 +138,9 @@ mod tests {
         let local = async |bytes: &'static [u8]| {
             local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true).await
         };
-        let Some(LocalRead::List(list)) = local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await else {
+        let Some(LocalRead::List { request: list, max_len: usize::MAX }) =
+            local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await
+        else {
             panic!("no list")
         };
         assert!(matches!(local(b"\0\0\0\0\x05\x0a\x01k\x38\x01").await, Some(LocalRead::Stale(_))));
