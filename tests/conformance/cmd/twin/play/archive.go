@@ -231,6 +231,16 @@ func (p *play) restoreAt(at string) (state, error) {
 		return s, err
 	}
 	err = db.View(func(tx *bbolt.Tx) error {
+		has := func(bucket string, name []byte) bool {
+			b := tx.Bucket([]byte(bucket))
+			return b != nil && b.Get(name) != nil
+		}
+		if !has("lease", binary.BigEndian.AppendUint64(nil, uint64(p.longLease))) {
+			return errors.New("it lacks the lease of the witness")
+		}
+		if p.day.Has(day.Users) && !(has("auth", []byte("authEnabled")) && has("authUsers", []byte(record.Witness)) && has("authRoles", []byte("clients"))) {
+			return errors.New("it lacks the access control")
+		}
 		// The name of a row is its revision. That of a deletion has one more byte.
 		const revisionSize = 17
 		return tx.Bucket([]byte("key")).ForEach(func(name, row []byte) error {

@@ -89,8 +89,11 @@ func kubernetes(c *client) {
 	var listed int64
 	p.every(3*time.Second, func() {
 		c.doWithin(listTimeout, "list", func(ctx context.Context) error {
-			for from, revision := prefix, int64(0); ; {
+			for from, revision, left := prefix, int64(0), int64(0); ; {
 				got, err := c.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(prefix)), clientv3.WithLimit(page), clientv3.WithRev(revision))
+				if err == nil && revision > 0 && got.Count != left {
+					p.breach(record.Linearizable, c.at, fmt.Errorf("a page counts %d keys, but the former one has left %d", got.Count, left))
+				}
 				if err != nil || !got.More || len(got.Kvs) == 0 {
 					listed = revision
 					return err
@@ -98,6 +101,7 @@ func kubernetes(c *client) {
 				if revision == 0 {
 					revision = got.Header.Revision
 				}
+				left = got.Count - int64(len(got.Kvs))
 				from = string(got.Kvs[len(got.Kvs)-1].Key) + "\x00"
 			}
 		})
@@ -278,6 +282,14 @@ func reloader(c *client) {
 	p.fill(prefix+"items/", items, 20)
 	// In most languages, gRPC has a fixed window, and the client library has no buffer for events.
 	c = c.another(grpc.WithStaticStreamWindowSize(64 << 10))
+	// Without an event, there is no list to compare.
+	var hasEvent atomic.Bool
+	lack := c.mustLast("get an event")
+	p.at(day.Length-time.Second, func() {
+		if !hasEvent.Load() {
+			lack(errors.New("the watch has had none"))
+		}
+	})
 	p.every(time.Second, func() {
 		ctx, cancel := context.WithCancel(p.working)
 		defer cancel()
@@ -290,6 +302,7 @@ func reloader(c *client) {
 			response, err = stream.Recv()
 			for _, e := range response.GetEvents() {
 				c.checkEvent(bundle, e)
+				hasEvent.Store(true)
 			}
 			if len(response.GetEvents()) > 0 && pause(ctx, time.Second) {
 				c.doWithin(listTimeout, "list", c.list(prefix+"items/"))

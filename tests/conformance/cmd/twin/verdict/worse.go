@@ -34,6 +34,10 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		if !isServed {
 			continue
 		}
+		if call.Name == "learn that the leader is lost" {
+			// etcd needs this time, unless another event has taken its leader earlier.
+			slowest = max(slowest, 4*time.Second)
+		}
 		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call}
 		f.Detail = fmt.Sprintf("the call %s after %.1f s; etcd needs %.1f s", call.Outcome, call.Length().Seconds(), slowest.Seconds())
 		if call.Err != "" {
