@@ -125,7 +125,9 @@ func (i *inspection) broken() (faults []record.Fault) {
 	kinds := []day.EventKind{day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.HungDB, day.FullDisk, day.DeleteDB, day.DeleteLog}
 	for _, f := range i.Ours.Faults {
 		interferes := func(other record.Fault) bool {
-			return other != f && isIn(f.At, other.At) && slices.Contains(restarts, other.Kind) && other.From < i.To
+			// A paused process notices nothing.
+			hasResumed := other.Kind == day.Pause && i.period.Covers(moment(other.To))
+			return other != f && isIn(f.At, other.At) && (hasResumed || slices.Contains(restarts, other.Kind) && other.From < i.To)
 		}
 		// A member of etcd does not tell the state of its disk, and has no probes.
 		isKnown := f.Covers(i.period) && !(f.Kind == day.FullDisk && isIn(f.At, i.Day.Etcd))
