@@ -35,6 +35,23 @@ var Intended = []Difference{
 		},
 	},
 	{
+		"A snapshot from that time has the alarm `NOSPACE`, and a restore keeps it.",
+		"Snapshots keep all alarms, as with etcd. `doctor` advises `alarm disarm`.",
+		func(t Twins, f Finding) bool {
+			return strings.Contains(f.Call.Err, "database space exceeded") && slices.ContainsFunc(t.Ours.Faults, func(fault record.Fault) bool {
+				return fault.Kind == day.Restore && fault.From < f.To && t.Ours.During(fault.Widen(notice, 0), day.FullDisk) != ""
+			})
+		},
+	},
+	{
+		"A call that waits at a hung or cut-off member fails after 5 s.",
+		"Its client is then free to use another member. etcd waits for 7 s.",
+		func(t Twins, f Finding) bool {
+			isEnded := strings.Contains(f.Call.Err, "request timed out") && f.Call.Length().Truncate(time.Second) == 5*time.Second
+			return isEnded && t.Ours.During(f.Span, day.HungDisk, day.HungDB, day.Cut) != ""
+		},
+	},
+	{
 		"Without `--auto-join`, a member ends if the leader notices its lost entries.",
 		"Its vote could undo writes. etcd ends too, unless its leader has changed.",
 		func(t Twins, f Finding) bool {
