@@ -113,6 +113,12 @@ fn damage_without_a_donor_breaks_no_invariant() {
     }
 }
 
+#[test]
+fn a_database_without_checksums_and_with_a_wrong_term_stays_out() {
+    let run = run(&Scenario::of_seed(910_003_385, 12_000).with_auto_join().with_damage(), false);
+    assert!(!matches!(run.outcome, Outcome::Failed(_)), "{}", run.story);
+}
+
 /// Drawn scenarios rarely reach this state. Any change moves the seeds, so the test searches for one.
 #[test]
 fn a_laggard_votes_with_the_snapshot_of_a_damaged_leader() {

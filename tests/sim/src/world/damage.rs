@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use stanchion_disk::{Disk, OpenOptions, SimDisk};
 use stanchion_mvcc::{CheckpointExtent, DamageHandler};
-use stanchion_replica::boot::Booted;
+use stanchion_replica::boot::{BootError, Booted};
 use stanchion_replica::repair::{
     Journal, Now, Opened, Part, Recipient, Remedy, RepairError, Start, read_log_end,
 };
@@ -98,6 +98,9 @@ pub(super) fn open(
         }
         Ok(Opened::Damaged(recipient)) => Err(Trouble::Damaged(Some(recipient))),
         Err(RepairError::NeedsNewId { .. }) => Err(Trouble::Damaged(None)),
+        Err(RepairError::Boot(error @ BootError::ForeignDatabase { .. })) => {
+            Err(Trouble::Foreign(error.to_string()))
+        }
         Err(RepairError::Alone { .. }) => match start.open_to_vote() {
             Ok(Some(booted)) => Ok((booted, true)),
             Ok(None) => Err(Trouble::Damaged(None)),
@@ -324,7 +327,7 @@ impl World {
         }
         let before = hard_state(&disk);
         let mut install = || -> Result<(), RepairError> {
-            let boot_error = stanchion_replica::boot::BootError::from;
+            let boot_error = BootError::from;
             let mut receiver = recipient.receive(bytes.len() as u64, Now { free: 100 << 20, ..NOW })?;
             receiver.write(&bytes).map_err(boot_error)?;
             receiver.finish(bytes.len() as u64).map_err(boot_error)?;

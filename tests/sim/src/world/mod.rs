@@ -443,7 +443,7 @@ impl World {
             Ok(()) if self.slots[slot].state == State::Up => self.slots[slot].node = Some(node),
             Ok(()) => {}
             Err(Trouble::Broken(what)) => return Err(what),
-            Err(Trouble::Damaged(_)) => unreachable!("only a start ends so"),
+            Err(Trouble::Damaged(_) | Trouble::Foreign(_)) => unreachable!("only a start ends so"),
             Err(Trouble::Stopped(what)) => {
                 drop(node);
                 return self.stopped(slot, &what, false);
@@ -518,6 +518,10 @@ impl World {
         let node = match Node::start(&with) {
             Ok(node) => node,
             Err(Trouble::Broken(what)) => return Err(what),
+            Err(Trouble::Foreign(why)) => {
+                self.slots[slot].damaged |= self.slots[slot].health.has_bad_database;
+                return self.stopped(slot, &why, true);
+            }
             Err(Trouble::Stopped(why)) => return self.stopped(slot, &why, true),
             Err(Trouble::Damaged(recipient)) => return self.repair(slot, recipient),
         };

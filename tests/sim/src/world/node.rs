@@ -46,6 +46,8 @@ pub(crate) enum Trouble {
     Broken(String),
     /// The member cannot start without the database of a peer or, without a recipient, a new id.
     Damaged(Option<Box<Recipient>>),
+    /// The member refuses a database that contradicts its log. Without checksums, damage can look like this.
+    Foreign(String),
 }
 
 impl From<String> for Trouble {
