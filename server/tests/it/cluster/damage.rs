@@ -116,6 +116,37 @@ async fn a_database_without_checksums_is_compared_before_it_is_served() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_minority_begins_a_history_with_its_own_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("backup-to", archive.to_str().unwrap())])).await;
+    eventually("a backup", async || {
+        ctl(&members[0], "status").1.contains("newest restorable state").then_some(())
+    })
+    .await;
+    members[0].stop().await;
+    let db = file(&members[0], "member/snap/db");
+    super::corruption::void_checksums(&db);
+    flip(&db, BALANCE).await;
+    agreed_leader(&members).await;
+    members[0].start();
+    members[0].until_said("the majority of the members has other data").await;
+    let (journal, lineage) = (file(&members[0], "member/repairs"), file(&members[0], "member/lineage"));
+    eventually("its files", async || (journal.exists() && lineage.exists()).then_some(())).await;
+    members[1..].iter_mut().for_each(Member::kill);
+    members[0].stop().await;
+
+    let bases = |member: &Member| member.lines(&["the backup has a new base"]);
+    let before = bases(&members[0]);
+    members[0].set("force-new-cluster", "true");
+    members[0].start();
+    eventually("the new history", async || (bases(&members[0]) > before).then_some(())).await;
+    super::backup::done(dir.path(), &["restore", "--from", "archive", "--data-dir", "restored"]);
+    assert_eq!(super::backup::keys_of(dir.path(), "restored").await["account"], "balance=9000");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three(dir.path())).await;
