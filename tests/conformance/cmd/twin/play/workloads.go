@@ -283,10 +283,10 @@ func reloader(c *client) {
 	// In most languages, gRPC has a fixed window, and the client library has no buffer for events.
 	c = c.another(grpc.WithStaticStreamWindowSize(64 << 10))
 	// Without an event, there is no list to compare.
-	var hasEvent atomic.Bool
+	var isDue, hasEvent atomic.Bool
 	lack := c.mustLast("get an event")
 	p.at(day.Length-time.Second, func() {
-		if !hasEvent.Load() {
+		if isDue.Load() && !hasEvent.Load() {
 			lack(errors.New("the watch has had none"))
 		}
 	})
@@ -311,7 +311,11 @@ func reloader(c *client) {
 	})
 	writer := p.newClient("reloader-writer", c.at, day.Fast)
 	p.everyFrom(rush, 8*time.Second, func() {
-		writer.put("put", bundle, filler(MB))
-		writer.put("put", bundle, filler(MB))
+		for range 2 {
+			// A put that fails or is late has its own verdict.
+			if writer.put("put", bundle, filler(MB)) > 0 && p.now() < day.Length-timeout {
+				isDue.Store(true)
+			}
+		}
 	})
 }

@@ -39,17 +39,17 @@ var Intended = []Difference{
 		"Snapshots keep all alarms, as with etcd. `doctor` advises `alarm disarm`.",
 		func(t Twins, f Finding) bool {
 			return strings.Contains(f.Call.Err, "database space exceeded") && slices.ContainsFunc(t.Ours.Faults, func(fault record.Fault) bool {
-				return fault.Kind == day.Restore && fault.From < f.To && t.Ours.During(fault.Widen(notice, 0), day.FullDisk) != ""
+				period := fault.Widen(notice, 0)
+				return fault.Kind == day.Restore && fault.From < f.To && t.Ours.During(period, day.FullDisk) != "" &&
+					!t.hasMajority(period, "", day.Restore)
 			})
 		},
 	},
 	{
 		"A call that waits at a hung or cut-off member fails after 5 s.",
 		"Its client is then free to use another member. etcd waits for 7 s.",
-		func(t Twins, f Finding) bool {
-			isEnded := strings.Contains(f.Call.Err, "request timed out") && f.Call.Length().Truncate(time.Second) == 5*time.Second
-			return isEnded && t.Ours.During(f.Span, day.HungDisk, day.HungDB, day.Cut) != ""
-		},
+		// A timeout after 5 s is no finding if etcd needs even longer.
+		func(Twins, Finding) bool { return false },
 	},
 	{
 		"Without `--auto-join`, a member ends if the leader notices its lost entries.",
@@ -185,11 +185,11 @@ func (t Twins) needsNewSlowDisk(member string, period record.Span) bool {
 	return t.Day.Size-1-len(strings.ReplaceAll(slow, member, "")) < t.Day.Majority() && slices.ContainsFunc(t.Ours.Faults, isNew)
 }
 
-// hasMajority returns whether a majority can store entries throughout a period, without the given member.
-func (t Twins) hasMajority(period record.Span, without string) bool {
+// hasMajority returns whether a majority can store entries throughout a period, without the given member. Some events can be ignored.
+func (t Twins) hasMajority(period record.Span, without string, ignored ...day.EventKind) bool {
 	isAway := func(member string) bool {
 		return member == without || slices.ContainsFunc(t.Ours.Faults, func(f record.Fault) bool {
-			return f.Kind.Silences() && f.Kind != day.SlowDisk && isIn(member, f.At) && f.Overlaps(period)
+			return f.Kind.Silences() && f.Kind != day.SlowDisk && !slices.Contains(ignored, f.Kind) && isIn(member, f.At) && f.Overlaps(period)
 		})
 	}
 	return len(slices.DeleteFunc(day.Each(t.Day.Members()), isAway)) >= t.Day.Majority()

@@ -391,3 +391,23 @@ func TestLivezAndHealthAreJudged(t *testing.T) {
 		require.Equal(t, needsQuorum, inspected(t, "", "", probes).broken(false) != nil, path)
 	}
 }
+
+func TestATimeoutNextToAHungDiskCountsUnlessEtcdWaitsToo(t *testing.T) {
+	for etcdsEnd, rules := range map[float64][]Rule{10.1: {inTime}, 16: nil} {
+		both := twins(t, "hung-disk@b:2s-16s")
+		ours := call(record.Write, "b", 10, 15, record.TimedOut)
+		ours.Err = "etcdserver: request timed out"
+		both.Ours.Calls, both.Etcd.Calls = []record.Call{ours}, []record.Call{call(record.Write, "b", 10, etcdsEnd, record.Succeeded)}
+		require.Equal(t, rules, both.broken(true), etcdsEnd)
+	}
+}
+
+func TestARestoreKeepsOnlyAnAlarmThatHadACause(t *testing.T) {
+	for full, rules := range map[string][]Rule{"c": {succeeds}, "abc": nil} {
+		both := twins(t, "restore@abc:7s full-disk@"+full+":4s-13s")
+		ours := call(record.Write, "a", 22, 22, record.Refused)
+		ours.Err = "database space exceeded"
+		both.Ours.Calls, both.Etcd.Calls = []record.Call{ours}, calls(record.Write, "a", record.Succeeded)
+		require.Equal(t, rules, both.broken(true), full)
+	}
+}
