@@ -4,9 +4,7 @@ use std::any::Any;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
 use stanchion_member::Caller;
 use stanchion_member::condition::{Damage, Diversion};
@@ -14,13 +12,10 @@ use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
 use tokio::sync::Notify;
 
 use crate::Front;
-use crate::calls::admission::is_go_client;
 use crate::calls::route::Route;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
-/// Time for which a call may wait at a blocked member, because a short stall must fail no call. It is the default of `etcdctl`.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct Diverted {
@@ -102,22 +97,15 @@ impl Diverted {
         self.is_untrusted.load(Ordering::Relaxed) && WRITES.iter().any(|name| route.path.ends_with(name))
     }
 
-    /// Resolves when a unary call of this method must stop waiting. The Go client repeats a range at no cost.
-    pub(crate) async fn interruption(&self, route: Route, began: Instant, metadata: &HeaderMap) {
+    /// Resolves when a unary call of this method must stop waiting.
+    pub(crate) async fn interruption(&self, route: Route) {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return pending().await;
         }
         self.blocking.notified().await;
         // A waiter that leaves deletes its key. Here, that could happen after its client has got the lock elsewhere.
         if !route.concerns_cluster() || route.queues() {
-            return pending().await;
-        }
-        if !(route.path.ends_with("/Range") && is_go_client(metadata)) {
-            // The box keeps this timer out of the future of each call.
-            Box::pin(tokio::time::sleep_until((began + PATIENCE).into())).await;
-            if !self.is_blocked.load(Ordering::Relaxed) {
-                pending().await
-            }
+            pending().await
         }
     }
 }
@@ -183,30 +171,6 @@ mod tests {
         diverted.set_substitute(Some(1));
         let paths = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3lockpb.Lock/Unlock"];
         assert_eq!(paths.map(|path| diverted.substitute(route_of(path))), [None, None, Some(1)]);
-    }
-
-    #[tokio::test]
-    async fn a_short_stall_ends_only_the_ranges_of_go_clients() {
-        let go = HeaderMap::from_iter([("client-api-version".parse().unwrap(), "3.7".parse().unwrap())]);
-        let (new, old) = (Instant::now() + 100 * PATIENCE, Instant::now() - 2 * PATIENCE);
-        for (path, metadata, began, stays_blocked, ends) in [
-            ("/etcdserverpb.KV/Range", &go, new, true, true),
-            ("/etcdserverpb.KV/Range", &HeaderMap::new(), new, true, false),
-            ("/etcdserverpb.KV/Put", &go, new, true, false),
-            ("/etcdserverpb.KV/Put", &go, old, true, true),
-            ("/etcdserverpb.KV/Put", &go, old, false, false),
-        ] {
-            let diverted =
-                Diverted { is_enabled: true.into(), is_blocked: stays_blocked.into(), ..Diverted::default() };
-            let mut interruption = pin!(diverted.interruption(route_of(path), began, metadata));
-            assert_eq!(interruption.as_mut().now_or_never(), None);
-            diverted.blocking.notify_waiters();
-            assert_eq!(
-                tokio::time::timeout(Duration::from_millis(20), interruption).await.is_ok(),
-                ends,
-                "{path}"
-            );
-        }
     }
 
     #[test]

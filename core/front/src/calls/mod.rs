@@ -207,7 +207,6 @@ pub(crate) async fn unary(
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.is_unary = true;
     counted.received(request.bytes().len());
-    let (began, metadata) = (counted.began, call_info.metadata);
     let answer = {
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
@@ -229,7 +228,7 @@ pub(crate) async fn unary(
         tokio::select! {
             biased;
             answer = within(deadline, answer) => answer,
-            () = front.diverted.interruption(route, began, metadata) => Err(TIMEOUT),
+            () = front.diverted.interruption(route) => Err(TIMEOUT),
         }
     };
     match &answer {
