@@ -160,9 +160,9 @@ impl Comparison {
         // The peer that differs may be the one that has not answered.
         let is_partial = verdict == Verdict::Confirmed && !has_all_answers(cx, peers);
         cx.state.lacks_states = is_partial && cx.state.is_disputed && !self.was_outvoted;
-        // A peer without checksums may have a copy of this database.
+        // A peer without checksums, such as etcd, may have a copy of this database.
         let needs_copies = || {
-            let witnesses = peers.iter().filter(|peer| peer.digest.is_none_or(|it| it.is_verified));
+            let witnesses = peers.iter().filter(|peer| peer.digest.is_some_and(|it| it.is_verified));
             judge(cluster, &own, &witnesses.copied().collect::<Vec<_>>()) != Verdict::Confirmed
         };
         match verdict {

@@ -199,16 +199,16 @@ impl Driver {
 
     /// Runs a comparison in which the own hash is 7.
     fn compare(&mut self, hashes: &[u32]) {
-        self.compare_with(hashes, Digest::default());
+        self.compare_with(hashes, Some(Digest::default()));
     }
 
-    fn compare_with(&mut self, hashes: &[u32], digest: Digest) {
+    fn compare_with(&mut self, hashes: &[u32], digest: Option<Digest>) {
         let hash = KvHash { hash: 7, compact_revision: 3, revision: 9 };
         let peer = |(member_id, &other)| PeerState {
             member_id,
             revision: 9,
             keys: KvHash { hash: other, ..hash },
-            digest: Some(digest),
+            digest,
         };
         assert!(matches!(self.finish(Outcome::Done), Job::Barrier(_)));
         assert_eq!(self.finish(Outcome::Hash { hash, has_keys: true }), Job::Hash);
@@ -217,7 +217,7 @@ impl Driver {
         assert!(matches!(self.finish(Outcome::Done), Job::Barrier(_)));
         assert_eq!(
             self.finish(Outcome::Digests(vec![Digest::default()])),
-            Job::Digests(vec![0; hashes.len()])
+            Job::Digests(vec![0; digest.map_or(0, |_| hashes.len())])
         );
     }
 
@@ -673,13 +673,15 @@ fn a_restart_does_not_end_an_outvote() {
     driver.compare(&[8]);
     assert_eq!(driver.condition().damage, Some(Damage::Diverged));
 
-    let mut driver = Driver::published(3, true, memory);
-    driver.compare(&[7]);
-    assert_eq!(driver.condition().damage, Some(Damage::Diverged), "this peer may have a copy");
+    for digest in [Some(Digest::default()), None] {
+        let mut driver = Driver::published(3, true, memory);
+        driver.compare_with(&[7], digest);
+        assert_eq!(driver.condition().damage, Some(Damage::Diverged), "this peer may have a copy");
+    }
 
     for (hashes, is_verified) in [(&[7, 7][..], false), (&[7], true)] {
         let mut driver = Driver::published(3, true, memory);
-        driver.compare_with(hashes, Digest { is_verified, ..Digest::default() });
+        driver.compare_with(hashes, Some(Digest { is_verified, ..Digest::default() }));
         assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
         assert_eq!(driver.condition(), Condition::default());
     }
