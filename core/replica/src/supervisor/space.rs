@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use stanchion_api::etcdserverpb::AlarmMember;
 use stanchion_condition::{Condition, Disk};
 
 use super::duty::{Context, Next, Task};
@@ -27,6 +28,16 @@ pub(super) struct DiskAlarmTask {
 
 impl Task for DiskAlarmTask {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
+        // A removed member cannot disarm its alarm, and its disk no longer matters.
+        let is_orphan = |it: &&AlarmMember| it.alarm == NO_SPACE && cx.local.cluster.is_removed(it.member_id);
+        if let Some(orphan) = cx.local.alarms.iter().find(is_orphan).filter(|_| cx.leads()) {
+            tracing::info!(
+                alarmed_member = format!("{:x}", orphan.member_id),
+                "disarming the alarm NOSPACE of a removed member"
+            );
+            self.is_proposing = true;
+            return Next::Run(Job::Propose(OwnRequest::disarm(NO_SPACE, orphan.member_id)));
+        }
         // After a start, the alarm may be in entries that are not applied yet.
         if self.alarm.is_raised || cx.local.disk != Disk::Usable { cx.barrier() } else { Next::Idle }
     }
@@ -63,9 +74,7 @@ impl DiskAlarmTask {
             }
             AlarmStep::Disarm => {
                 tracing::info!("a majority has space on its disks again; disarming the alarm NOSPACE");
-                // A removed member cannot disarm its alarm. The own one is the last, because this duty ends with it.
-                let removed = cx.local.cluster.removed().find(|id| cx.local.has_alarm(*id, NO_SPACE));
-                OwnRequest::disarm(NO_SPACE, removed.unwrap_or(own))
+                OwnRequest::disarm(NO_SPACE, own)
             }
         })
     }

@@ -824,15 +824,15 @@ fn a_full_disk_has_an_alarm_only_while_no_majority_has_space() {
 }
 
 #[test]
-fn the_alarm_of_a_removed_member_ends_with_that_of_the_own_disk() {
-    let mut driver = Driver::published(3, true, Memory { has_disk_alarm: true, ..Memory::default() });
+fn the_leader_disarms_only_the_alarm_of_a_removed_member() {
+    let mut driver = Driver::serving(3);
     driver.local.cluster = Cluster::new(driver.local.cluster.members().cloned(), [9]);
-    driver.local.alarms = [2, 1, 9].map(|member_id| AlarmMember { member_id, alarm: NO_SPACE }).into();
-    for id in [9, 1] {
-        driver.finish(Outcome::Done);
-        assert_eq!(driver.finish(Outcome::Done), Job::Propose(OwnRequest::disarm(NO_SPACE, id)));
-        driver.local.alarms.pop();
-        driver.wait(SECOND);
+    driver.local.alarms = [2, 8, 9].map(|member_id| AlarmMember { member_id, alarm: NO_SPACE }).into();
+    let disarm = Action::Run(Duty::DiskAlarm, Job::Propose(OwnRequest::disarm(NO_SPACE, 9)));
+    for (leader, role) in [(2, Role::Follower), (1, Role::Leader)] {
+        driver.local.leadership = Leadership { leader, role, ..driver.local.leadership };
+        driver.wait(Duration::ZERO);
+        assert_eq!(driver.take().contains(&disarm), role == Role::Leader);
     }
 }
 
