@@ -9,7 +9,7 @@ use stanchion_condition::Disk;
 use super::duty::{Context, Next, Task};
 use super::short_log::{ShortLog, has_short_log};
 use super::{Action, Exit, Job, Local, Outcome};
-use crate::apply::CORRUPT;
+use crate::apply::{CORRUPT, NO_SPACE};
 use crate::consensus::LogState;
 use crate::membership::Change;
 use crate::membership::auto::{
@@ -169,11 +169,13 @@ fn known(list: &Listing) -> Option<&List> {
 fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
     let local = cx.local;
     let is_sound = !local.has_alarm(cx.id(), CORRUPT) && !cx.state.findings.has_damaged_database();
+    // With this alarm, the disk fills no further, and only new members may bring space.
+    let is_held = local.disk == Disk::Full && local.has_alarm(cx.id(), NO_SPACE);
     View {
         identity: cx.state.identity,
         cluster: local.cluster.clone(),
         leadership: local.leadership,
-        is_current: has_passed_barrier && is_sound && local.disk == Disk::Usable,
+        is_current: has_passed_barrier && is_sound && (local.disk == Disk::Usable || is_held),
         is_damaged: cx.state.is_disputed || cx.state.findings.worst().is_some(),
         is_unfit_to_lead: cx.now < cx.state.health.unfit_until,
         connected: local.connected.clone(),
