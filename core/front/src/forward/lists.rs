@@ -70,7 +70,9 @@ impl Link {
         if self.0.lock().is_some_and(|until| Instant::now() < until) {
             return None;
         }
-        let response = timeout(limit, async { sample(call.await?, limit).await }).await.ok().flatten();
+        // A substitute that restarts or pauses says nothing about the link.
+        let response = timeout(limit, call).await.ok()??;
+        let response = timeout(limit, sample(response, limit)).await.ok().flatten();
         if response.is_none() {
             *self.0.lock() = Some(Instant::now() + limit * PAUSE);
         }
@@ -87,7 +89,8 @@ async fn sample(mut response: HttpResponse, limit: Duration) -> Option<(HttpResp
     let first = response.frame().await?.ok()?;
     let (mut read, len) = first.data_ref().map_or((0, 0), |data| (data.len(), announced(data).unwrap_or(0)));
     let (mut frames, began) = (vec![Ok(first)], Instant::now());
-    while read < len.min(SAMPLE) {
+    // A narrow link may pass a short burst at full speed.
+    while read < len.min((len / 8).clamp(SAMPLE, 8 * SAMPLE)) {
         let frame = response.frame().await?.ok()?;
         read += frame.data_ref()?.len();
         frames.push(Ok(frame));
@@ -106,11 +109,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lists_stay_local_after_a_failed_one_but_not_after_a_large_one() {
+    async fn lists_stay_local_after_a_slow_one_but_not_after_a_large_or_unanswered_one() {
         let link = Link::default();
         let list = async |announced: u32| {
             let data = Bytes::from([&[0][..], &announced.to_be_bytes(), &[0; (16 << 10) - 5]].concat());
-            let frames = stream::repeat(data).take(8).then(async |data| {
+            let frames = stream::repeat(data).take(32).then(async |data| {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 Ok::<_, Status>(Frame::data(data))
             });
@@ -127,9 +130,13 @@ mod tests {
         };
         assert_eq!(
             [list(128 << 10).await, list(u32::MAX).await, list(1).await],
-            [Some(128 << 10), None, Some(128 << 10)]
+            [Some(512 << 10), None, Some(512 << 10)]
         );
         assert!(link.try_read(Duration::from_secs(60), 1 << 20, async { None }).await.is_none());
+        assert!(list(1).await.is_some());
+        let silent = Body::new(StreamBody::new(stream::pending::<Result<Frame<Bytes>, Status>>()));
+        let call = async { Some(HttpResponse::new(silent)) };
+        assert!(link.try_read(Duration::from_secs(1), 1 << 20, call).await.is_none());
         assert_eq!(list(1).await, None);
     }
 
