@@ -127,7 +127,9 @@ impl World {
         if is_known && (lacks_quorum || self.has_lost_all_logs()) {
             return Ok(Some(Outcome::NoQuorum));
         }
-        let is_impaired = self.scenario.overlaps && passed > RESTART_US && self.is_impaired();
+        // A damaged leader's snapshots can reach all voters, as they would without the repair.
+        let overlaps = self.scenario.overlaps || self.sick_slots().len() >= self.voter_slots().len().max(2);
+        let is_impaired = overlaps && passed > RESTART_US && self.is_impaired();
         if is_impaired && let Some(outcome) = self.end_impaired()? {
             (0..self.slots.len()).try_for_each(|slot| self.examine(slot, false))?;
             return Ok(Some(outcome));
