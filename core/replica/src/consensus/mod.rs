@@ -97,8 +97,8 @@ pub struct Consensus<R> {
     member_id: u64,
     election_ticks: u32,
     leadership: Leadership,
-    /// This member has transferred its leadership, and has not heard the next leader yet.
-    has_successor: bool,
+    /// Ticks for which proposals still wait after a pause.
+    held_ticks: u32,
     /// The target of a transfer lacked entries at the last tick.
     successor_lagged: bool,
     proposals: Proposals,
@@ -163,7 +163,7 @@ impl<R> Consensus<R> {
             member_id,
             election_ticks: config.election_ticks,
             leadership: Leadership::default(),
-            has_successor: false,
+            held_ticks: 0,
             successor_lagged: false,
             proposals: Proposals::new(config.request_timeout),
             reads: Reads::new(member_id, config.start_id, config.read_retry_ticks),
@@ -224,12 +224,21 @@ impl<R> Consensus<R> {
         }
         self.request_confirmation(now)?;
         self.proposals.handle_tick(now);
+        self.held_ticks = self.held_ticks.saturating_sub(1);
         self.writes_are_due = true;
         if self.rejoins {
             self.rollback.tick();
             self.notice_leadership();
         }
         Ok(())
+    }
+
+    /// Processes a pause of this process that may have caused an election. Entries of a former term would be lost, so a leader
+    /// reads its waiting messages first: it holds proposals during the overdue tick, and until the next one.
+    pub fn handle_pause(&mut self) {
+        if self.node.is_leader() && !self.node.is_only_voter() {
+            self.held_ticks = 2;
+        }
     }
 
     /// Advances the election timer by `ticks` if no leader is known. A starting member thus need not wait for
@@ -248,7 +257,10 @@ impl<R> Consensus<R> {
         if self.rejoins && self.ignores(&message) {
             return Ok(None);
         }
-        if message.msg_type == MessageType::Prop && self.is_transferring() && self.proposals.keep(&message) {
+        if message.msg_type == MessageType::Prop
+            && self.must_keep_proposals()
+            && self.proposals.keep(&message)
+        {
             return Ok(None);
         }
         if message.msg_type == MessageType::TimeoutNow && self.disk_hangs() {
@@ -305,7 +317,6 @@ impl<R> Consensus<R> {
             self.outputs.messages.push(Message { from: member_id, term, ..request });
             return Ok(());
         }
-        self.has_successor = self.node.is_leader();
         Ok(self.node.transfer_leader(member_id)?)
     }
 
@@ -373,7 +384,9 @@ impl<R> Consensus<R> {
 
     /// Passes waiting proposals to raft and returns all results since the last call.
     pub fn take_outputs(&mut self) -> Result<Outputs<R>, ConsensusError> {
-        self.proposals.offer_to(&mut self.node)?;
+        if self.held_ticks == 0 {
+            self.proposals.offer_to(&mut self.node)?;
+        }
         self.begin_reads()?;
         while self.node.has_ready() {
             let ready = self.node.ready()?;
@@ -445,7 +458,6 @@ impl<R> Consensus<R> {
         if now == self.leadership {
             return;
         }
-        self.has_successor &= [0, self.member_id].contains(&now.leader);
         let led = self.leadership.leader;
         if led != 0 && led != now.leader {
             self.outputs.interrupted.extend(self.reads.abort());
@@ -454,10 +466,14 @@ impl<R> Consensus<R> {
         self.outputs.leadership = Some(now);
     }
 
-    /// Whether this member refuses proposals because it transfers its leadership, until it knows the next leader.
+    /// Whether this member transfers its leadership.
     fn is_transferring(&self) -> bool {
-        let status = self.node.status();
-        status.transferee != 0 || self.has_successor && status.soft_state.leader == 0
+        self.node.status().transferee != 0
+    }
+
+    /// Whether raft would drop or lose a proposal now.
+    fn must_keep_proposals(&self) -> bool {
+        self.node.leader() == 0 || self.is_transferring() || self.held_ticks > 0
     }
 
     /// Whether the cluster has no other member, learners included.

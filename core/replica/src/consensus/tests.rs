@@ -270,6 +270,28 @@ fn a_forwarded_proposal_waits_for_the_end_of_a_transfer() {
     assert_eq!(entries.collect::<Vec<_>>(), [b"a", b"b"]);
 }
 
+#[test]
+fn forwarded_proposals_outlast_a_pause_and_a_time_without_a_leader() {
+    for is_paused in [false, true] {
+        let mut raft = if is_paused { leader_of_two() } else { first_of(vec![1, 2]) };
+        raft.handle_pause();
+        let entries = vec![Entry::normal("a")];
+        raft.handle_message(Message { from: 2, entries, ..Message::new(MessageType::Prop, 1) }).unwrap();
+        raft.handle_tick(Duration::ZERO).unwrap();
+        settle(&mut raft);
+        raft.handle_message(Message { from: 2, term: 9, ..Message::new(MessageType::Heartbeat, 1) }).unwrap();
+        raft.handle_tick(Duration::ZERO).unwrap();
+        let Outputs { messages, writes, .. } = outputs(&mut raft);
+        raft.handle_written(writes).unwrap();
+        let sent = messages.into_iter().chain(outputs(&mut raft).messages);
+        assert_eq!(
+            sent.filter(|it| it.msg_type == MessageType::Prop && it.to == 2).count(),
+            1,
+            "{is_paused}"
+        );
+    }
+}
+
 /// Member 1 as the leader of two voters, after it has applied its first entry.
 fn leader_of_two() -> Consensus<u32> {
     let mut raft = first_of(vec![1, 2]);

@@ -120,6 +120,7 @@ impl RaftLoop {
         if now < self.next_tick {
             return Ok(());
         }
+        self.notice_pause(now);
         self.metrics.record_tick(now - self.next_tick, self.config.tick, self.shared.is_leader());
         self.consensus.handle_tick(now - self.shared.clock)?;
         self.metrics.record_state(&self.consensus);
@@ -143,6 +144,17 @@ impl RaftLoop {
         Ok(())
     }
 
+    /// Tells raft if no tick has run for an election timeout.
+    fn notice_pause(&mut self, now: Instant) {
+        if now + self.config.tick > self.next_tick + self.election_timeout() {
+            self.consensus.handle_pause();
+        }
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.config.tick * self.config.election_ticks
+    }
+
     /// Moves the next tick forward if it is further away.
     fn tick_within(&mut self, delay: Duration) {
         self.next_tick = self.next_tick.min(Instant::now() + delay);
@@ -161,7 +173,10 @@ impl RaftLoop {
                 if message.msg_type == MessageType::App && self.shared.supervision.pauses_appends() {
                     return Ok(());
                 }
-                if let Some(error) = raft.handle_message(message)? {
+                if message.msg_type == MessageType::Prop {
+                    self.notice_pause(Instant::now());
+                }
+                if let Some(error) = self.consensus.handle_message(message)? {
                     tracing::debug!(%error, "a peer's message was refused");
                 }
             }
