@@ -82,6 +82,11 @@ impl Waiters {
         }
     }
 
+    /// The time at which the longest wait has begun.
+    pub(crate) fn oldest(&self) -> Option<Instant> {
+        self.waiting.lock().as_ref()?.values().map(|waiter| waiter.since).min()
+    }
+
     /// Removes the waiters that have waited since before `time`.
     pub(crate) fn remove_before(&self, time: Instant) {
         if let Some(waiting) = self.waiting.lock().as_mut() {

@@ -3,15 +3,17 @@
 //! A leader can fail before it has replicated a proposal. All entries that survive it come before the first entry of
 //! the next leader. So a member knows the lost proposals when it has applied that entry, long before their timeout.
 //!
-//! A former leader that still runs forwards late proposals to the next leader. They get a few ticks to arrive. If its
-//! process has ended, there are none.
+//! A former leader that still runs forwards late proposals to the next leader. It may be paused or cut off, so they get
+//! some election timeouts to arrive. If its process has ended, there are none.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use stanchion_replica::consensus::Leadership;
 
 /// Ticks that a forwarded proposal may take. A tick is longer than the way to another member and back.
 const FORWARDING_TICKS: u32 = 3;
+/// Election timeouts for which a proposal waits for a silent leader. With the defaults, its client is free within 5 s.
+const PATIENCE: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct LostProposals {
@@ -45,6 +47,19 @@ impl LostProposals {
         self.leader_lost.is_some() && self.ended_term >= self.term
     }
 
+    /// Returns whether a tick must wait, because the former leader may return. `oldest` is the time of the first open proposal.
+    pub(crate) fn awaits_leader(
+        &self,
+        now: Instant,
+        election_timeout: Duration,
+        oldest: impl FnOnce() -> Option<Instant>,
+    ) -> bool {
+        let silent_since = self.leader_lost.filter(|_| !self.are_known());
+        silent_since.is_some_and(|lost| {
+            oldest().is_some_and(|it| it < lost && now < it + election_timeout * PATIENCE)
+        })
+    }
+
     /// Takes the indexes of the log before a tick. Returns whether the tick must wait, because forwarded proposals may be among
     /// the entries that are not applied.
     pub(crate) fn awaits_log(&mut self, applied: u64, last_index: u64) -> bool {
@@ -69,8 +84,6 @@ impl LostProposals {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn leadership(leader: u64, term: u64) -> Leadership {
@@ -98,6 +111,18 @@ mod tests {
         assert!(lost.awaits_log(19, 30) && !lost.awaits_log(20, 30));
         assert_eq!(lost.handle_tick(leadership(2, 6), 6), Some(failed));
         assert_eq!(lost.handle_tick(leadership(2, 6), 6), None);
+    }
+
+    #[test]
+    fn a_silent_leader_gets_four_election_timeouts() {
+        let (mut lost, began, second) = (LostProposals::default(), Instant::now(), Duration::from_secs(1));
+        lost.handle_leadership(began + second, leadership(1, 5), leadership(2, 6));
+        let waits = |lost: &LostProposals, seconds| {
+            lost.awaits_leader(began + second * seconds, second, || Some(began))
+        };
+        assert!(waits(&lost, 3) && !waits(&lost, 4));
+        lost.handle_leader_ended(5);
+        assert!(!waits(&lost, 3));
     }
 
     #[test]

@@ -133,7 +133,9 @@ impl RaftLoop {
             self.shared.waiters.remove_before(time);
         }
         let applied_term = self.shared.applied_term.load(Ordering::Relaxed);
-        if !self.lost_proposals.awaits_log(self.consensus.applied(), self.consensus.status().last_index)
+        let election_timeout = self.election_timeout();
+        if !self.lost_proposals.awaits_leader(now, election_timeout, || self.shared.waiters.oldest())
+            && !self.lost_proposals.awaits_log(self.consensus.applied(), self.consensus.status().last_index)
             && let Some(time) = self.lost_proposals.handle_tick(*self.shared.leadership.read(), applied_term)
         {
             self.shared.waiters.fail_before(time, &refusal::TIMEOUT_LEADER_LOSS);
