@@ -16,7 +16,7 @@ use super::{STREAM_WINDOW, peek_range};
 use crate::grpc::message::announced;
 use crate::{HttpRequest, HttpResponse};
 
-/// Bytes of a response that show the speed of the link. They fit into each window.
+/// Least bytes of a response that show the speed of the link. They fit into each window.
 const SAMPLE: usize = STREAM_WINDOW.0;
 /// Largest response as a multiple of that. A rate limiter passes a short burst, so the sample can be wrong.
 const SAMPLES_MAX: usize = 32;
