@@ -174,13 +174,11 @@ async fn divert_range(
     let limit = front.limits.election_timeout / 3;
     let local = match local_read(&mut request, front.diverted.is_only_slow()).await {
         // A stream does not announce its size.
-        Some(LocalRead::List { request, .. }) if is_stream => request,
+        Some(LocalRead::List(local)) if is_stream => local,
         Some(read) => {
             let forwarded = async { call(tunnel.await?, request).await.ok() };
             let (response, local) = match read {
-                LocalRead::List { request, max_len } => {
-                    (front.link.try_read(limit, max_len, forwarded).await, request)
-                }
+                LocalRead::List(local) => (front.link.try_read(limit, forwarded).await, local),
                 LocalRead::Stale(local) => {
                     (tokio::time::timeout(limit, forwarded).await.ok().flatten(), local)
                 }

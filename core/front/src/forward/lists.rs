@@ -16,7 +16,7 @@ use super::{STREAM_WINDOW, peek_range};
 use crate::grpc::message::announced;
 use crate::{HttpRequest, HttpResponse};
 
-/// Least bytes of a response that show the speed of the link. They fit into each window.
+/// Bytes of a response that show the speed of the link. They fit into each window.
 const SAMPLE: usize = STREAM_WINDOW.0;
 /// Largest response as a multiple of that. A rate limiter passes a short burst, so the sample can be wrong.
 const SAMPLES_MAX: usize = 32;
@@ -26,11 +26,7 @@ const PAUSE: u32 = 30;
 /// A request with which this member can answer a range in place of its substitute.
 pub(crate) enum LocalRead {
     /// A list at a slow member. It is linearizable, so it has the forwarded writes.
-    List {
-        request: HttpRequest,
-        /// Size of the largest response to forward, in bytes.
-        max_len: usize,
-    },
+    List(HttpRequest),
     /// A serializable read. It may lack them, so it is only for a substitute that does not answer.
     Stale(HttpRequest),
 }
@@ -38,13 +34,11 @@ pub(crate) enum LocalRead {
 /// Returns the local form of a range, if it has one.
 pub(crate) async fn local_read(request: &mut HttpRequest, is_only_slow: bool) -> Option<LocalRead> {
     let range = peek_range(request.body_mut()).await?;
-    if is_only_slow && !range.range_end.is_empty() && range.limit != 1 && !range.count_only {
-        // The client of a serializable list does not expect to wait for a disk.
-        let max_len = if range.serializable { usize::MAX } else { SAMPLE * SAMPLES_MAX };
-        let request = with_range(request, &RangeRequest { serializable: false, ..range });
-        return Some(LocalRead::List { request, max_len });
+    if range.serializable {
+        return (range.revision == 0).then(|| LocalRead::Stale(with_range(request, &range)));
     }
-    (range.serializable && range.revision == 0).then(|| LocalRead::Stale(with_range(request, &range)))
+    let is_list = !range.range_end.is_empty() && range.limit != 1 && !range.count_only;
+    (is_only_slow && is_list).then(|| LocalRead::List(with_range(request, &range)))
 }
 
 fn with_range(request: &HttpRequest, range: &RangeRequest) -> HttpRequest {
@@ -64,7 +58,6 @@ impl Link {
     pub(crate) async fn try_read(
         &self,
         limit: Duration,
-        max_len: usize,
         call: impl Future<Output = Option<HttpResponse>>,
     ) -> Option<HttpResponse> {
         if self.0.lock().is_some_and(|until| Instant::now() < until) {
@@ -77,7 +70,7 @@ impl Link {
             *self.0.lock() = Some(Instant::now() + limit * PAUSE);
         }
         // The size of one response says nothing about the link.
-        response.filter(|(_, len)| *len <= max_len).map(|(response, _)| response)
+        response.filter(|(_, len)| *len <= SAMPLE * SAMPLES_MAX).map(|(response, _)| response)
     }
 }
 
@@ -89,8 +82,7 @@ async fn sample(mut response: HttpResponse, limit: Duration) -> Option<(HttpResp
     let first = response.frame().await?.ok()?;
     let (mut read, len) = first.data_ref().map_or((0, 0), |data| (data.len(), announced(data).unwrap_or(0)));
     let (mut frames, began) = (vec![Ok(first)], Instant::now());
-    // A narrow link may pass a short burst at full speed.
-    while read < len.min((len / 8).clamp(SAMPLE, 8 * SAMPLE)) {
+    while read < len.min(SAMPLE) {
         let frame = response.frame().await?.ok()?;
         read += frame.data_ref()?.len();
         frames.push(Ok(frame));
@@ -119,41 +111,35 @@ mod tests {
             });
             let call = async { Some(HttpResponse::new(Body::new(StreamBody::new(frames)))) };
             Some(
-                link.try_read(Duration::from_secs(60), 1 << 20, call)
-                    .await?
-                    .collect()
-                    .await
-                    .unwrap()
-                    .to_bytes()
-                    .len(),
+                link.try_read(Duration::from_secs(60), call).await?.collect().await.unwrap().to_bytes().len(),
             )
         };
         assert_eq!(
             [list(128 << 10).await, list(u32::MAX).await, list(1).await],
             [Some(512 << 10), None, Some(512 << 10)]
         );
-        assert!(link.try_read(Duration::from_secs(60), 1 << 20, async { None }).await.is_none());
+        assert!(link.try_read(Duration::from_secs(60), async { None }).await.is_none());
         assert!(list(1).await.is_some());
         let silent = Body::new(StreamBody::new(stream::pending::<Result<Frame<Bytes>, Status>>()));
         let call = async { Some(HttpResponse::new(silent)) };
-        assert!(link.try_read(Duration::from_secs(1), 1 << 20, call).await.is_none());
+        assert!(link.try_read(Duration::from_secs(1), call).await.is_none());
         assert_eq!(list(1).await, None);
     }
 
     #[tokio::test]
-    async fn a_local_list_is_linearizable() {
+    async fn only_a_linearizable_list_may_wait_for_the_disk() {
+        const LIST: &[u8] = b"\0\0\0\0\x06\x0a\x01k\x12\x01l";
         let local = async |bytes: &'static [u8]| {
             local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true).await
         };
-        let Some(LocalRead::List { request: list, max_len: usize::MAX }) =
-            local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await
-        else {
-            panic!("no list")
-        };
+        let Some(LocalRead::List(list)) = local(LIST).await else { panic!("no list") };
+        assert_eq!(list.collect().await.unwrap().to_bytes(), LIST);
+        assert!(matches!(local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l\x38\x01").await, Some(LocalRead::Stale(_))));
         assert!(matches!(local(b"\0\0\0\0\x05\x0a\x01k\x38\x01").await, Some(LocalRead::Stale(_))));
-        assert!(local(b"\0\0\0\0\x07\x0a\x01k\x20\x09\x38\x01").await.is_none(), "it may lack that revision");
-        assert_eq!(list.collect().await.unwrap().to_bytes(), b"\0\0\0\0\x06\x0a\x01k\x12\x01l"[..]);
-        assert!(local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l").await.is_none(), "a part");
-        assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none(), "one key");
+        assert!(
+            local(b"\0\0\0\0\x07\x0a\x01k\x20\x05\x38\x01").await.is_none(),
+            "this member may lack the revision"
+        );
+        assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none());
     }
 }
