@@ -234,10 +234,10 @@ impl<R> Consensus<R> {
     }
 
     /// Processes a pause of this process that may have caused an election. Entries of a former term would be lost, so a leader
-    /// reads its waiting messages first: it holds proposals during the overdue tick, and until the next one.
+    /// reads its waiting messages first: it holds proposals until the second tick after the overdue one.
     pub fn handle_pause(&mut self) {
         if self.node.is_leader() && !self.node.is_only_voter() {
-            self.held_ticks = 2;
+            self.held_ticks = 3;
         }
     }
 

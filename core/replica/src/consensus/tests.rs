@@ -277,7 +277,7 @@ fn forwarded_proposals_outlast_a_pause_and_a_time_without_a_leader() {
         raft.handle_pause();
         let entries = vec![Entry::normal("a")];
         raft.handle_message(Message { from: 2, entries, ..Message::new(MessageType::Prop, 1) }).unwrap();
-        raft.handle_tick(Duration::ZERO).unwrap();
+        (0..2).for_each(|_| raft.handle_tick(Duration::ZERO).unwrap());
         settle(&mut raft);
         raft.handle_message(Message { from: 2, term: 9, ..Message::new(MessageType::Heartbeat, 1) }).unwrap();
         raft.handle_tick(Duration::ZERO).unwrap();
