@@ -46,6 +46,25 @@ var Intended = []Difference{
 		},
 	},
 	{
+		"That alarm also stays while its member is absent.",
+		"The others cannot tell it from the alarm of a quota. `doctor` advises `alarm disarm`.",
+		func(t Twins, f Finding) bool {
+			absent := t.Ours.During(f.Widen(notice, 0), day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.LateMount)
+			return strings.Contains(f.Call.Err, "database space exceeded") && slices.ContainsFunc(t.Ours.Faults, func(full record.Fault) bool {
+				return full.Kind == day.FullDisk && full.From < f.To && strings.ContainsAny(full.At, absent) &&
+					anyMoment(full.Span, func(at record.Span) bool { return !t.hasMajority(at, "") })
+			})
+		},
+	},
+	{
+		"With `--auto-join`, a member whose volume comes late can need 10 s more to serve.",
+		"It joins with a new id, and again on the volume. With etcd, it serves nothing before the mount.",
+		func(t Twins, f Finding) bool {
+			hasRecovered := t.Day.Has(day.AutoJoin) && f.Call.Name == record.Recovery && f.Call.Outcome == record.Succeeded
+			return hasRecovered && isIn(f.Member, t.Ours.During(moment(f.To).Widen(10*time.Second, 0), day.LateMount))
+		},
+	},
+	{
 		"A call that waits for a hung, silent or cut-off member fails after about 4 s.",
 		"Its client must be free for another member within 5 s. etcd waits for 7 s, and answers if the fault ends by then.",
 		// Such a timeout is not a finding if etcd needs even longer.
