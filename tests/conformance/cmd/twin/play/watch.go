@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
 	"stanchion.invalid/conformance/internal/harness"
 )
@@ -58,7 +59,9 @@ func (c *client) watch(prefix string) *watcher {
 				cause = response.Err()
 			}
 			cancel()
-			if !mayEndWatch(cause) {
+			// The learners of both twins refuse watches. It is chance whether a client meets one before the day ends.
+			meetsLearner := c.play.day.Hit(day.Replace) != "" && strings.Contains(fmt.Sprint(cause), "rpc not supported for learner")
+			if !mayEndWatch(cause) && !meetsLearner {
 				lose(cmp.Or(cause, errors.New("the member has cancelled it")))
 			}
 			time.Sleep(200 * time.Millisecond)
