@@ -117,6 +117,16 @@ var Intended = []Difference{
 		},
 	},
 	{
+		"A member that stops sends no events of the last writes that it answers.",
+		"It ends its watches first, so that they continue elsewhere. etcd keeps them for up to 7 s.",
+		func(t Twins, f Finding) bool {
+			return f.Call.WriteTime > 0 && slices.ContainsFunc(t.Ours.Faults, func(fault record.Fault) bool {
+				isStopped := (fault.Kind == day.Stop || fault.Kind == day.Replace) && fault.At == f.Member
+				return isStopped && moment(fault.From).Widen(nearby, nearby).Covers(moment(f.From)) && fault.From < f.To
+			})
+		},
+	},
+	{
 		"Calls wait while a sick leader hands over, or if its successor fails.",
 		"etcd keeps that leader.",
 		func(t Twins, f Finding) bool {
