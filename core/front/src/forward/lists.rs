@@ -140,6 +140,7 @@ mod tests {
             local(b"\0\0\0\0\x07\x0a\x01k\x20\x05\x38\x01").await.is_none(),
             "this member may lack the revision"
         );
-        assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none());
+        assert!(local(b"\0\0\0\0\x03\x0a\x01k").await.is_none(), "one key");
+        assert!(local(b"\0\0\0\0\x08\x0a\x01k\x12\x01l").await.is_none(), "a part");
     }
 }
