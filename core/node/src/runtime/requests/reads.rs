@@ -138,7 +138,7 @@ pub(crate) fn seems_to_fail(store: &Store, request: &pb::TxnRequest) -> bool {
     reads && fails(&mut store.read(), &request.compare)
 }
 
-/// Runs a transaction without its success branch after `barrier`. Returns `None` if its compares hold.
+/// Runs a transaction without its success branch after `barrier`. Returns `None` if it must be proposed.
 pub(crate) fn failed_txn(
     shared: Arc<Shared>,
     barrier: impl Future<Output = Result<(), RpcError>> + Send + 'static,
@@ -146,8 +146,11 @@ pub(crate) fn failed_txn(
     request: pb::TxnRequest,
 ) -> Answer<Option<Encoded<pb::TxnResponse>>> {
     Box::pin(async move {
-        let (answer, succeeded) = run_txn(&shared, Some(barrier), &caller, &request).await?;
-        Ok((!succeeded).then_some(answer))
+        match run_txn(&shared, Some(barrier), &caller, &request).await {
+            // A proposal waits for the next leader, and clients do not repeat a write.
+            Err(error) if error == refusal::LEADER_CHANGED => Ok(None),
+            result => result.map(|(answer, succeeded)| (!succeeded).then_some(answer)),
+        }
     })
 }
 
