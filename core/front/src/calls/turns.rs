@@ -167,7 +167,7 @@ impl Front {
 }
 
 /// A proposal with the resources that it holds until its result. They stay in use if the call is cancelled, because the log
-/// still processes the entry.
+/// still processes the entry, unless there is no leader.
 struct Proposal<'a> {
     front: &'a Arc<Front>,
     held: Option<(Answer<Encoded<()>>, WriteTurn, Vec<Claim>)>,
@@ -188,10 +188,12 @@ impl Future for Proposal<'_> {
 
 impl Drop for Proposal<'_> {
     fn drop(&mut self) {
-        // The runtime ends before the process.
-        if let Some((result, turn, claims)) = self.held.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
+        let Some((result, turn, claims)) = self.held.take() else { return };
+        if self.front.backend.standing().leader == 0 {
+            // Dropping the result withdraws the proposal.
+            self.front.end_write(turn, false);
+        } else if let Ok(runtime) = Handle::try_current() {
+            // The runtime ends before the process.
             let front = self.front.clone();
             runtime.spawn(async move {
                 front.end_write(turn, result.await.is_ok());

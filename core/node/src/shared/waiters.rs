@@ -2,7 +2,7 @@
 //!
 //! Callers have no timers. Raft's ticks remove those that have timed out.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
@@ -25,6 +25,8 @@ pub(crate) struct Waiters {
     waiting: Mutex<Option<HashMap<u64, Waiter>>>,
     /// Most waiters at the same time since the last call of [`Waiters::take_most`].
     most: AtomicUsize,
+    /// Ids of the requests whose callers have given up while no leader was known.
+    pub(crate) abandoned: Mutex<BTreeSet<u64>>,
 }
 
 #[derive(Debug)]
@@ -35,7 +37,11 @@ struct Waiter {
 
 impl Waiters {
     pub(crate) fn new() -> Waiters {
-        Waiters { waiting: Mutex::new(Some(HashMap::new())), most: AtomicUsize::new(0) }
+        Waiters {
+            waiting: Mutex::new(Some(HashMap::new())),
+            most: AtomicUsize::new(0),
+            abandoned: Mutex::default(),
+        }
     }
 
     /// Registers a waiter for a request that is about to be proposed. Returns its receiver and the number of

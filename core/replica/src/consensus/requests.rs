@@ -10,10 +10,11 @@
 //! On a slow network, rounds overlap, so that a read does not wait for the round before its own. The clock only decides
 //! when a round begins. It has no part in a confirmation.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use stanchion_api::raft_request::RaftRequest;
 use stanchion_raft::{ConfChange, Entry, EntryType, Error, MemStorage, Message, RawNode, Role};
 
 use super::{Consensus, ConsensusError, Leadership};
@@ -280,6 +281,17 @@ impl<R> Consensus<R> {
     /// Queues a membership change.
     pub fn propose_change(&mut self, change: ConfChange) {
         self.proposals.changes.push(change);
+    }
+
+    /// Drops the queued requests and changes with these request ids.
+    pub fn withdraw(&mut self, ids: &BTreeSet<u64>) {
+        if ids.is_empty() {
+            return;
+        }
+        let is_listed =
+            |request: &Bytes| RaftRequest::parse(request.clone()).is_ok_and(|it| ids.contains(&it.id()));
+        self.proposals.requests.retain(|(_, request)| !is_listed(request));
+        self.proposals.changes.retain(|change| !ids.contains(&change.id));
     }
 
     /// Queues a linearizable read.

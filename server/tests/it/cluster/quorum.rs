@@ -21,3 +21,25 @@ async fn a_lost_quorum_and_its_return_are_one_line_each() {
     put(&members[0], "k", "again with two members").await;
     assert_eq!((members[0].lines(&[LOST]), members[0].lines(&[BACK])), (1, 1));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_is_abandoned_without_a_leader_has_no_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    put(&members[0], "key", "kept").await;
+    members[1..].iter_mut().for_each(Member::kill);
+    let shows = async |name, value| {
+        eventually(name, async || (super::backup::metric(&members[0], name) == Some(value)).then_some(()))
+            .await;
+    };
+    shows("etcd_server_has_leader", 0.0).await;
+    let (mut kv, late) = (members[0].kv(), pb::PutRequest { key: "key".into(), ..Default::default() });
+    let client = tokio::spawn(async move { kv.put(late).await });
+    shows("etcd_server_proposals_pending", 1.0).await;
+    client.abort();
+    shows("etcd_server_proposals_pending", 0.0).await;
+
+    members[1].start();
+    put(&members[0], "other", "").await;
+    assert_eq!(get(&members[0], "key").await.as_deref(), Some("kept"));
+}

@@ -28,6 +28,8 @@ pub(crate) struct Proposer {
 struct Waiting {
     shared: Arc<Shared>,
     id: u64,
+    /// The caller has awaited the result. Otherwise it wants only the effect.
+    is_awaited: bool,
     ended: bool,
 }
 
@@ -35,6 +37,16 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         if !self.ended {
             self.shared.waiters.remove(self.id);
+            self.abandon();
+        }
+    }
+}
+
+impl Waiting {
+    /// Keeps the request from the next leader. Its client may have written a newer value through another member by then.
+    fn abandon(&self) {
+        if self.is_awaited && self.shared.leader() == 0 {
+            self.shared.waiters.abandoned.lock().insert(self.id);
         }
     }
 }
@@ -75,7 +87,7 @@ impl Proposer {
     ) -> impl Future<Output = Result<Reply, RpcError>> + Send + use<> {
         let began = Instant::now();
         let (ending, all) = self.shared.waiters.add(id, began);
-        let mut waiting = Waiting { shared: self.shared.clone(), id, ended: false };
+        let mut waiting = Waiting { shared: self.shared.clone(), id, is_awaited: false, ended: false };
         let span = trace::current().filter(|_| matches!(input, ToRaft::Propose(_)));
         let traced = span.map(|span| self.shared.traced_writes.begin(id, span));
         if all == 1 {
@@ -86,6 +98,7 @@ impl Proposer {
         }
         let election = self.config.peers.election;
         async move {
+            waiting.is_awaited = true;
             let ending = ending.await;
             waiting.ended = true;
             if let (Some(traced), Ok(Ok(_))) = (traced, &ending) {
@@ -97,6 +110,7 @@ impl Proposer {
                 Err(_) if waiting.shared.waiters.are_closed() => refusal::STOPPED,
                 Err(_) => waiting.shared.timeout_error(began, election),
             };
+            waiting.abandon();
             waiting.shared.metrics.server.proposals_failed.inc();
             Err(error)
         }
