@@ -9,7 +9,7 @@ use stanchion_condition::Damage;
 use stanchion_mvcc::KvHash;
 
 use super::duty::{Context, Next, Task};
-use super::verdict::{OwnState, PeerState, Verdict, judge};
+use super::verdict::{OwnState, PeerState, Verdict, is_contradicted, judge};
 use super::{Finding, Job, Local, Memory, Outcome};
 use crate::is_mutant;
 use crate::member::Digest;
@@ -167,9 +167,9 @@ impl Comparison {
         };
         match verdict {
             Verdict::Confirmed if cx.state.lacks_states => self.retry(),
-            Verdict::Confirmed if is_partial && self.was_outvoted && needs_copies() => self.refuse_keys(
+            Verdict::Confirmed if self.was_outvoted && (is_partial || is_contradicted(&own, peers)) && needs_copies() => self.refuse_keys(
                 cx,
-                "the peers that agree may have a copy of this database; start the missing members, and restart this one",
+                "the peers that agree may have a copy of this database; restart this member when all others run and agree",
             ),
             Verdict::Confirmed => {
                 let without_digest = peers.iter().filter(|peer| peer.digest.is_none()).count();

@@ -673,9 +673,11 @@ fn a_restart_does_not_end_an_outvote() {
     driver.compare(&[8]);
     assert_eq!(driver.condition().damage, Some(Damage::Diverged));
 
-    for digest in [Some(Digest::default()), None] {
+    for (hashes, digest) in
+        [(&[7][..], Some(Digest::default())), (&[7], None), (&[7, 8], Some(Digest::default()))]
+    {
         let mut driver = Driver::published(3, true, memory);
-        driver.compare_with(&[7], digest);
+        driver.compare_with(hashes, digest);
         assert_eq!(driver.condition().damage, Some(Damage::Diverged), "this peer may have a copy");
     }
 

@@ -140,6 +140,14 @@ impl fmt::Display for Subject {
     }
 }
 
+/// Whether a peer that serves keys has another state.
+pub(super) fn is_contradicted(own: &OwnState<'_>, peers: &[PeerState]) -> bool {
+    let mut serving = peers.iter().filter(|peer| !peer.digest.is_some_and(|it| it.refuses_keys));
+    serving.any(|peer| {
+        Subject::ALL.iter().any(|subject| subject.difference(own, peer).is_some_and(|it| it != 0))
+    })
+}
+
 /// Compares each part of the state.
 pub(super) fn judge(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) -> Verdict {
     let is_majority =
