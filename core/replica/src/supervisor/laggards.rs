@@ -102,5 +102,8 @@ fn may_strand_donor(cx: &Context<'_>) -> bool {
     };
     let may_be_sound =
         |voter: &Member| !only_votes(voter) && !says(cx, voter, Condition::has_damaged_database);
-    other_voters(cx).any(only_votes) && other_voters(cx).any(may_be_sound)
+    // After a start, the voter that completes the majority is not known yet.
+    let answering = other_voters(cx).filter(|voter| cx.state.peers.report(voter).is_some()).count();
+    let lacks_majority = !cx.local.cluster.is_majority(1 + answering);
+    (lacks_majority || other_voters(cx).any(only_votes)) && other_voters(cx).any(may_be_sound)
 }

@@ -541,6 +541,7 @@ fn only_the_laggards_that_the_majority_needs_get_a_damaged_database() {
     use Peer::{Damaged, Etcd, Follows, Lags, Silent, Stalled};
     for (peers, laggards, expected, keeps_log) in [
         (&[Lags, Silent][..], &[2][..], &[2][..], true),
+        (&[Silent, Silent], &[], &[], true),
         (&[Lags], &[2], &[2], false),
         (&[Lags, Follows], &[2], &[], false),
         (&[Lags, Damaged], &[2], &[], false),
