@@ -72,8 +72,9 @@ impl Refusal {
     pub fn remedy(self) -> &'static str {
         match self {
             Refusal::Foreign => {
-                "to get the archived data back, run `stanchion util restore`; to keep the present data, set --backup-to to an \
-                 empty folder. If this cluster was restored already, only start the restored member"
+                "if the cluster has its data, check the space and permissions of the target: a new member needs a note of an older \
+                 one there. Otherwise, to get the archived data back, run `stanchion util restore`; to keep the present data, set \
+                 --backup-to to an empty folder. If this cluster was restored already, only start the restored member"
             }
             Refusal::Replaced => {
                 "stop the cluster with the wrong data; if this one stays, set its --backup-to to an empty folder"
