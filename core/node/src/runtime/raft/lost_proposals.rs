@@ -3,16 +3,18 @@
 //! A leader can fail before it has replicated a proposal. All entries that survive it come before the first entry of
 //! the next leader. So a member knows the lost proposals when it has applied that entry, long before their timeout.
 //!
-//! A former leader that still runs forwards late proposals to the next leader. It may be paused or cut off, so they get
-//! some election timeouts to arrive. If its process has ended, there are none.
+//! A former leader that still runs forwards late proposals to the next leader. If its process has ended, there are
+//! none. If it has handed over, they get some election timeouts to arrive. Otherwise it may be paused or cut off, and they get
+//! their whole timeout: after an earlier error, a late write could undo the next one of its client.
 
 use std::time::{Duration, Instant};
 
+use stanchion_raft::{Message, MessageType};
 use stanchion_replica::consensus::Leadership;
 
 /// Ticks that a forwarded proposal may take. A tick is longer than the way to another member and back.
 const FORWARDING_TICKS: u32 = 3;
-/// Election timeouts for which a proposal waits for a silent leader. With the defaults, its client is free within 5 s.
+/// Election timeouts for which a proposal waits after a handover. With the defaults, its client is free within 5 s.
 const PATIENCE: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ pub(crate) struct LostProposals {
     last_index: u64,
     /// Newest term whose leader's process has ended.
     ended_term: u64,
+    /// Newest term whose leader has handed over.
+    handed_term: u64,
 }
 
 impl LostProposals {
@@ -40,6 +44,17 @@ impl LostProposals {
     /// Processes evidence that the process of the leader of `term` has ended.
     pub(crate) fn handle_leader_ended(&mut self, term: u64) {
         self.ended_term = self.ended_term.max(term);
+    }
+
+    /// Looks for a handover in a peer's message.
+    pub(crate) fn handle_message(&mut self, message: &Message) {
+        let term = match message.msg_type {
+            MessageType::TimeoutNow => message.term,
+            // Only the campaign of a successor has a context.
+            MessageType::Vote if !message.context.is_empty() => message.term.saturating_sub(1),
+            _ => return,
+        };
+        self.handed_term = self.handed_term.max(term);
     }
 
     /// Whether the next ticks end proposals whose leader's process has ended. They should then follow soon.
@@ -114,12 +129,16 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_leader_gets_four_election_timeouts() {
+    fn only_a_handover_or_an_end_shortens_the_wait_for_a_leader() {
         let (mut lost, began, second) = (LostProposals::default(), Instant::now(), Duration::from_secs(1));
         lost.handle_leadership(began + second, leadership(1, 5), leadership(2, 6));
         let waits = |lost: &LostProposals, seconds| {
             lost.awaits_leader(began + second * seconds, second, || Some(began))
         };
+        let vote = Message { term: 6, ..Message::new(MessageType::Vote, 3) };
+        lost.handle_message(&vote);
+        assert!(waits(&lost, 6));
+        lost.handle_message(&Message { context: "CampaignTransfer".into(), ..vote });
         assert!(waits(&lost, 3) && !waits(&lost, 4));
         lost.handle_leader_ended(5);
         assert!(!waits(&lost, 3));

@@ -175,6 +175,7 @@ impl RaftLoop {
                 if message.msg_type == MessageType::App && self.shared.supervision.pauses_appends() {
                     return Ok(());
                 }
+                self.lost_proposals.handle_message(&message);
                 if message.msg_type == MessageType::Prop {
                     self.notice_pause(Instant::now());
                 }
