@@ -122,9 +122,11 @@ impl World {
                     let ours = own.iter().find(|ours| ours.index == theirs.index)?;
                     Some((theirs.revision - ours.revision, theirs.access.wrapping_sub(ours.access)))
                 };
+                // Hashes of keys never overrule checksums, which etcd may have confirmed before the keys differed.
+                let has_checksums = own.iter().any(|ours| ours.is_verified);
                 divergence.is_outvoted |= difference(a)
                     .is_some_and(|it| it != (0, 0) && Some(it) == difference(b))
-                    || a.keys == b.keys && divergence.hash.is_some_and(has_other_keys);
+                    || !has_checksums && a.keys == b.keys && divergence.hash.is_some_and(has_other_keys);
             }
             _ => {}
         }
