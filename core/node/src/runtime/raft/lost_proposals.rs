@@ -70,9 +70,8 @@ impl LostProposals {
         oldest: impl FnOnce() -> Option<Instant>,
     ) -> bool {
         let silent_since = self.leader_lost.filter(|_| !self.are_known());
-        silent_since.is_some_and(|lost| {
-            oldest().is_some_and(|it| it < lost && now < it + election_timeout * PATIENCE)
-        })
+        let is_patient = |began| self.handed_term < self.term || now < began + election_timeout * PATIENCE;
+        silent_since.is_some_and(|lost| oldest().is_some_and(|began| began < lost && is_patient(began)))
     }
 
     /// Takes the indexes of the log before a tick. Returns whether the tick must wait, because forwarded proposals may be among
