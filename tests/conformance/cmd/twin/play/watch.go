@@ -60,7 +60,8 @@ func (c *client) watch(prefix string) *watcher {
 			}
 			cancel()
 			// The learners of both twins refuse watches. It is chance whether a client meets one before the day ends.
-			meetsLearner := c.play.day.Hit(day.Replace) != "" && strings.Contains(fmt.Sprint(cause), "rpc not supported for learner")
+			mayBeLearner := c.play.day.Hit(day.Replace) != "" && strings.Contains(c.play.day.Destroyed(), c.at)
+			meetsLearner := mayBeLearner && strings.Contains(fmt.Sprint(cause), "rpc not supported for learner")
 			if !mayEndWatch(cause) && !meetsLearner {
 				lose(cmp.Or(cause, errors.New("the member has cancelled it")))
 			}

@@ -49,7 +49,10 @@ var Intended = []Difference{
 		"That alarm also stays while its member is absent.",
 		"The others cannot tell it from the alarm of a quota. `doctor` advises `alarm disarm`.",
 		func(t Twins, f Finding) bool {
-			absent := t.Ours.During(f.Widen(notice, 0), day.Kill, day.Stop, day.Pause, day.Isolate, day.HungDisk, day.LateMount)
+			absent := t.Ours.During(f.Widen(notice, 0), day.Kill, day.Stop, day.Pause, day.Isolate, day.Cut, day.HungDisk, day.HungDB, day.LateMount)
+			if !t.mustHealItself() {
+				absent += t.Ours.During(f.Span, day.Wipe, day.Rollback, day.DeleteLog, day.Spoil)
+			}
 			return strings.Contains(f.Call.Err, "database space exceeded") && slices.ContainsFunc(t.Ours.Faults, func(full record.Fault) bool {
 				return full.Kind == day.FullDisk && full.From < f.To && strings.ContainsAny(full.At, absent) &&
 					anyMoment(full.Span, func(at record.Span) bool { return !t.hasMajority(at, "") })
@@ -57,11 +60,11 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"With `--auto-join`, a member whose volume comes late can need 10 s more to serve.",
+		"With `--auto-join`, a member whose volume comes late can need 20 s after the mount to serve.",
 		"It joins with a new id, and again on the volume. With etcd, it serves nothing before the mount.",
 		func(t Twins, f Finding) bool {
-			hasRecovered := t.Day.Has(day.AutoJoin) && f.Call.Name == record.Recovery && f.Call.Outcome == record.Succeeded
-			return hasRecovered && isIn(f.Member, t.Ours.During(moment(f.To).Widen(10*time.Second, 0), day.LateMount))
+			hasWaited := f.Call.Outcome != record.Refused && !isLost(f.Call)
+			return t.Day.Has(day.AutoJoin) && hasWaited && isIn(f.Member, t.Ours.During(moment(f.To).Widen(20*time.Second, 0), day.LateMount))
 		},
 	},
 	{

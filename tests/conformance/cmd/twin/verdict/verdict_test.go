@@ -411,3 +411,22 @@ func TestARestoreKeepsOnlyAnAlarmThatHadACause(t *testing.T) {
 		require.Equal(t, rules, both.broken(true), full)
 	}
 }
+
+func TestTheAlarmOfAWipedMemberStaysUnlessItJoinsAgain(t *testing.T) {
+	for setting, rules := range map[string][]Rule{"scrub": nil, "auto-join": {succeeds}} {
+		both := twins(t, setting+" full-disk@abc:4s-13s wipe@b:7s")
+		ours := call(record.Write, "a", 22, 22, record.Refused)
+		ours.Err = "database space exceeded"
+		both.Ours.Calls, both.Etcd.Calls = []record.Call{ours}, calls(record.Write, "a", record.Succeeded)
+		require.Equal(t, rules, both.broken(true), setting)
+	}
+}
+
+func TestCallsMayWaitForASecondJoin(t *testing.T) {
+	for place, rules := range map[string][]Rule{"auto-join rtt=200ms": nil, "rtt=200ms": {inTime}} {
+		both := twins(t, place+" late-mount@b:3s-13s")
+		both.Ours.Calls = []record.Call{call(record.Read, "b", 21, 26, record.TimedOut)}
+		both.Etcd.Calls = calls(record.Read, "b", record.Succeeded)
+		require.Equal(t, rules, both.broken(true), place)
+	}
+}

@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
@@ -38,6 +39,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 			// etcd needs this time, unless another event has taken its leader earlier.
 			slowest = max(slowest, 4*time.Second)
 		}
+		slowest = max(slowest, t.pendingRestart(call), t.pendingLock(call))
 		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call}
 		f.Detail = fmt.Sprintf("the call %s after %.1f s; etcd needs %.1f s", call.Outcome, call.Length().Seconds(), slowest.Seconds())
 		if call.Err != "" {
@@ -61,6 +63,32 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		findings = append(findings, f)
 	}
 	return findings
+}
+
+// pendingRestart returns the time of a stop of etcd for a call during a rolling restart, if etcd's own outlasts the day.
+// Its last members then have no call that shows their restart.
+func (t Twins) pendingRestart(call record.Call) time.Duration {
+	if isIn(call.At, t.Ours.During(call.Span, day.RollingRestart)) && t.Etcd.During(moment(day.Length), day.RollingRestart) != "" {
+		return 7 * time.Second
+	}
+	return 0
+}
+
+// pendingLock returns how long etcd's sessions still wait for their earlier steps when a call of the client `locks` begins.
+func (t Twins) pendingLock(call record.Call) time.Duration {
+	if call.Client != string(day.Locks) {
+		return 0
+	}
+	var waits []time.Duration
+	for _, c := range t.Etcd.Calls {
+		if c.Client == call.Client && c.Covers(moment(call.From)) {
+			waits = append(waits, c.To-call.From)
+		}
+	}
+	if len(waits) == 0 {
+		return 0
+	}
+	return slices.Min(waits)
 }
 
 // alwaysTimesOut returns whether a series has several timeouts and no success. Its limit may be less than twice etcd's time.
