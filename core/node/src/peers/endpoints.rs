@@ -156,7 +156,9 @@ impl Endpoints for Questions {
     }
 
     fn digest(&self) -> Option<Answer<Bytes, String>> {
-        let (leases, refuses_keys) = (self.leases.clone(), self.shared.supervision.refuses_keys());
+        let (leases, supervision) = (self.leases.clone(), &self.shared.supervision);
+        let refuses_keys =
+            supervision.refuses_keys() || supervision.with(|supervisor| supervisor.was_outvoted());
         Some(Box::pin(async move {
             let mut digest = leases.digest(None).await.ok_or_else(|| refusal::STOPPED.to_string())?;
             digest.refuses_keys = refuses_keys;

@@ -167,10 +167,13 @@ impl Comparison {
         };
         match verdict {
             Verdict::Confirmed if cx.state.lacks_states => self.retry(),
-            Verdict::Confirmed if self.was_outvoted && (is_partial || is_contradicted(&own, peers)) && needs_copies() => self.refuse_keys(
-                cx,
-                "the peers that agree may have a copy of this database; restart this member when all others run and agree",
-            ),
+            Verdict::Confirmed
+                if self.was_outvoted && (is_partial || is_contradicted(&own, peers)) && needs_copies() =>
+            {
+                let reason = "the peers that agree may have a copy of this database; \
+                              restart this member when all others run and agree";
+                self.refuse_keys(cx, reason)
+            }
             Verdict::Confirmed => {
                 let without_digest = peers.iter().filter(|peer| peer.digest.is_none()).count();
                 if without_digest > 0 {

@@ -257,6 +257,12 @@ impl Supervisor {
         self.tasks.comparison.doubt();
     }
 
+    /// Whether the member serves no keys before a comparison, because its last process was outvoted. It has no vote in one.
+    #[must_use]
+    pub fn was_outvoted(&self) -> bool {
+        self.tasks.comparison.was_outvoted
+    }
+
     /// Whether a comparison has shown that members differ.
     #[must_use]
     pub fn is_disputed(&self) -> bool {

@@ -311,7 +311,7 @@ impl World {
                 .then(|| peer.applier().store())?;
             let keys = store.hash_kv(revision).or_else(|_| store.hash_kv(0)).ok()?;
             let digest = peer.machine.digest(None).filter(|_| !self.is_like_etcd(other));
-            let refuses_keys = peer.supervisor.damage().is_some_and(Damage::affects_all_keys);
+            let refuses_keys = peer.refuses_keys() || peer.supervisor.was_outvoted();
             let digest = digest.map(|digest| stanchion_replica::member::Digest { refuses_keys, ..digest });
             Some(PeerState { member_id, revision: store.revision(), keys, digest })
         };
