@@ -68,7 +68,7 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"A call that waits for a hung, silent or cut-off member fails after about 4 s.",
+		"A call that waits for a hung or cut-off member fails after about 4 s.",
 		"Its client must be free for another member within 5 s. etcd waits for 7 s, and answers if the fault ends by then.",
 		// Such a timeout is not a finding if etcd needs even longer.
 		func(Twins, Finding) bool { return false },
