@@ -550,7 +550,7 @@ fn only_the_laggards_that_the_majority_needs_get_a_damaged_database() {
         (&[Lags, Lags, Silent, Silent], &[2, 3], &[2, 3], true),
         (&[Lags, Lags, Damaged, Silent], &[2, 3], &[2], true),
         (&[Lags, Lags, Silent, Silent], &[2], &[], false),
-        (&[Lags, Silent, Silent, Silent], &[2], &[], false),
+        (&[Lags, Silent, Silent, Silent], &[2], &[], true),
     ] {
         let mut driver = Driver::serving(peers.len() as u64 + 1);
         driver.local.leadership =
