@@ -71,7 +71,10 @@ impl Front {
             }
             _ => Vec::new(),
         };
-        let turn = self.flows.begin_write(requester, request.len(), work).await?;
+        let turn = self
+            .flows
+            .begin_write(requester, request.len(), work, || self.backend.standing().raft_term)
+            .await?;
         let result = member.write(caller, kind, request.clone());
         let response = Proposal { front: self, held: Some((result, turn, claims)) }.await?;
         let response = self.until_sent(requester, response.retyped());

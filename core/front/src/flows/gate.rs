@@ -54,6 +54,11 @@ impl Gate {
         self.change(|scheduler| scheduler.sizes.main = main);
     }
 
+    /// See [`Scheduler::set_term`].
+    pub(crate) fn set_term(self: &Arc<Self>, term: u64) {
+        self.change(|scheduler| scheduler.set_term(term));
+    }
+
     /// Returns the amount in use, and the number of waiting requests.
     pub(crate) fn state(&self) -> (usize, usize) {
         self.scheduler.lock().state()
@@ -133,6 +138,18 @@ mod tests {
         assert_eq!(gate.state(), (7, 0));
         drop(waiting);
         assert_eq!(gate.state(), (0, 0));
+    }
+
+    #[test]
+    fn requests_of_a_former_term_lose_their_amounts() {
+        let (gate, flow) = (Gate::new(Sizes { main: 9, reserve: 0 }), Flow::new("a", ""));
+        let (lost, _waiting) = (gate.try_take(&flow, 9), gate.enqueue(&flow, 7));
+        for (term, state) in [(2, (9, 1)), (2, (9, 1)), (3, (7, 0))] {
+            gate.set_term(term);
+            assert_eq!(gate.state(), state);
+        }
+        drop(lost);
+        assert_eq!(gate.state(), (7, 0));
     }
 
     #[test]

@@ -245,11 +245,15 @@ impl Flows {
         requester: &Requester,
         bytes: usize,
         work: usize,
+        applied_term: impl FnOnce() -> u64,
     ) -> Result<WriteTurn, RpcError> {
         let amount = bytes + WRITE_BYTES + work.min(WINDOW_MIN);
         let (permit, has_waited) = match self.gate(Resource::Writes).try_take(&requester.flow, amount) {
             Some(permit) => (permit, false),
-            None => (self.take(Resource::Writes, requester, amount, bytes).await?, true),
+            None => {
+                self.gate(Resource::Writes).set_term(applied_term());
+                (self.take(Resource::Writes, requester, amount, bytes).await?, true)
+            }
         };
         let window = self.window.lock().size;
         let sample = Sample { window, began_alone: permit.is_first(), has_waited, delay: None };

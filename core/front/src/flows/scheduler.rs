@@ -62,6 +62,8 @@ pub(crate) struct Scheduler<W> {
     overtaken: u64,
     /// Grants of the main part before this step no longer count.
     lost: u64,
+    /// The highest value of [`set_term`](Self::set_term).
+    term: Option<u64>,
     reserve: Shares,
     /// The clients that have waiting requests.
     queues: HashMap<Client, Queue<W>>,
@@ -107,6 +109,7 @@ impl<W> Scheduler<W> {
             step: 0,
             overtaken: 0,
             lost: 0,
+            term: None,
             reserve: Shares::default(),
             queues: HashMap::new(),
             order: BTreeMap::new(),
@@ -182,6 +185,15 @@ impl<W> Scheduler<W> {
             self.step += 1;
             self.overtaken = self.step;
         }
+    }
+
+    /// Takes the term of the last applied entry. A new one frees the main part, whose requests may be with a former leader.
+    pub(crate) fn set_term(&mut self, term: u64) {
+        if self.term.is_some_and(|former| former < term) {
+            self.step += 1;
+            (self.used, self.lost) = (0, self.step);
+        }
+        self.term = self.term.max(Some(term));
     }
 
     /// Changes the amount of a grant to one that is already in use. Later requests wait until an excess has returned.
