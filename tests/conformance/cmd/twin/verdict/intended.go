@@ -60,7 +60,7 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"With `--auto-join`, a member whose volume comes late can need 20 s after the mount to serve.",
+		"With `--auto-join`, a member with a late volume can need 20 s after the mount to serve.",
 		"It joins with a new id, and again on the volume. With etcd, it serves nothing before the mount.",
 		func(t Twins, f Finding) bool {
 			hasWaited := f.Call.Outcome != record.Refused && !isLost(f.Call)
