@@ -170,7 +170,7 @@ impl Front {
 }
 
 /// A proposal with the resources that it holds until its result. They stay in use if the call is cancelled, because the log
-/// still processes the entry, unless there is no leader.
+/// still processes the entry. Without a leader, they are free at once.
 struct Proposal<'a> {
     front: &'a Arc<Front>,
     held: Option<(Answer<Encoded<()>>, WriteTurn, Vec<Claim>)>,

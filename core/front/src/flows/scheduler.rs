@@ -187,7 +187,7 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Takes the term of the last applied entry. A new one frees the main part, whose requests may be with a former leader.
+    /// Takes the term of the last applied entry. A new one frees the main part: a former leader may have lost its requests.
     pub(crate) fn set_term(&mut self, term: u64) {
         if self.term.is_some_and(|former| former < term) {
             self.step += 1;

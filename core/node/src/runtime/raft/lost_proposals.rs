@@ -29,7 +29,7 @@ pub(crate) struct LostProposals {
     last_index: u64,
     /// Newest term whose leader's process has ended.
     ended_term: u64,
-    /// Newest term whose leader has handed over.
+    /// Newest term that has ended with a handover.
     handed_term: u64,
 }
 
