@@ -71,10 +71,7 @@ impl Front {
             }
             _ => Vec::new(),
         };
-        let turn = self
-            .flows
-            .begin_write(requester, request.len(), work, || self.backend.standing().raft_term)
-            .await?;
+        let turn = self.flows.begin_write(requester, request.len(), work).await?;
         let result = member.write(caller, kind, request.clone());
         let response = Proposal { front: self, held: Some((result, turn, claims)) }.await?;
         let response = self.until_sent(requester, response.retyped());
@@ -96,9 +93,6 @@ impl Front {
     fn end_write(self: &Arc<Self>, turn: WriteTurn, is_applied: bool) {
         let place = self.flows.end_write(turn, is_applied);
         let Some(caught_up) = self.backend.member().ok().and_then(|member| member.await_backlog()) else {
-            if is_applied {
-                place.overtake();
-            }
             return;
         };
         let mut behind = self.behind.lock();
@@ -111,6 +105,15 @@ impl Front {
             });
         }
         behind.push(place);
+    }
+
+    /// Sends a request without an effect through the log: that of `etcdctl alarm list`. Returns whether the earlier writes have
+    /// left the window, unless they are lost.
+    pub(crate) async fn probe_log(&self) -> bool {
+        let Ok(member) = self.backend.member() else { return false };
+        let can_prove = || self.backend.standing().leader != 0 && member.await_backlog().is_none();
+        let list = pb::AlarmRequest::default().encode_to_vec().into();
+        can_prove() && member.write(Caller::Server, RequestKind::Alarm, list).await.is_ok() && can_prove()
     }
 
     /// Takes space for a put or a transaction in the prefixes of the limits file.

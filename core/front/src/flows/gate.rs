@@ -54,9 +54,19 @@ impl Gate {
         self.change(|scheduler| scheduler.sizes.main = main);
     }
 
-    /// See [`Scheduler::set_term`].
-    pub(crate) fn set_term(self: &Arc<Self>, term: u64) {
-        self.change(|scheduler| scheduler.set_term(term));
+    /// See [`Scheduler::end_epoch`].
+    pub(crate) fn end_epoch(&self) -> u64 {
+        self.scheduler.lock().end_epoch()
+    }
+
+    /// See [`Scheduler::used_through`].
+    pub(crate) fn used_through(&self, epoch: u64) -> usize {
+        self.scheduler.lock().used_through(epoch)
+    }
+
+    /// See [`Scheduler::free_through`].
+    pub(crate) fn free_through(self: &Arc<Self>, epoch: u64) {
+        self.change(|scheduler| scheduler.free_through(epoch));
     }
 
     /// Returns the amount in use, and the number of waiting requests.
@@ -82,13 +92,6 @@ impl Permit {
     /// Whether the main part was empty before.
     pub(crate) fn is_first(&self) -> bool {
         self.grant.is_first
-    }
-
-    /// Reports that a write was applied. See [`Scheduler::overtake`].
-    pub(crate) fn overtake(&self) {
-        if self.grant.of_reserve.is_some() {
-            self.gate.change(|scheduler| scheduler.overtake(&self.grant));
-        }
     }
 
     /// Changes the amount to one that is already in use.
@@ -125,32 +128,6 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-
-    #[test]
-    fn requests_that_are_overtaken_twice_in_sequence_lose_their_amounts() {
-        let (gate, flow) = (Gate::new(Sizes { main: 9, reserve: 8 }), Flow::new("a", ""));
-        let take = |amount| gate.try_take(&flow, amount).unwrap();
-        let (lost, waiting) = (take(9), gate.enqueue(&flow, 7));
-        [take(1), take(1)].iter().for_each(Permit::overtake);
-        assert_eq!(gate.state(), (9, 1));
-        take(1).overtake();
-        drop(lost);
-        assert_eq!(gate.state(), (7, 0));
-        drop(waiting);
-        assert_eq!(gate.state(), (0, 0));
-    }
-
-    #[test]
-    fn requests_of_a_former_term_lose_their_amounts() {
-        let (gate, flow) = (Gate::new(Sizes { main: 9, reserve: 0 }), Flow::new("a", ""));
-        let (lost, _waiting) = (gate.try_take(&flow, 9), gate.enqueue(&flow, 7));
-        for (term, state) in [(2, (9, 1)), (2, (9, 1)), (3, (7, 0))] {
-            gate.set_term(term);
-            assert_eq!(gate.state(), state);
-        }
-        drop(lost);
-        assert_eq!(gate.state(), (7, 0));
-    }
 
     #[test]
     fn a_new_event_passes_the_replays_of_its_prefix() {

@@ -7,6 +7,7 @@
 mod flow;
 mod gate;
 mod limits;
+mod lost_writes;
 pub(crate) mod passwords;
 mod rates;
 mod rules;
@@ -17,6 +18,7 @@ mod table;
 mod window;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -26,7 +28,7 @@ use stanchion_member::flows::{FlowReport, FlowUsage, Usage};
 use stanchion_member::refusal::{RpcError, TIMEOUT, TOO_MANY_REQUESTS};
 use stanchion_observe::metrics::Metrics;
 use stanchion_sync::{Mutex, RwLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 pub(crate) use self::flow::{Flow, Prefix};
@@ -139,6 +141,8 @@ pub(crate) struct Flows {
     /// Memory of the calls in all queues, in bytes.
     waiting: Mutex<Shares>,
     window: Mutex<Window>,
+    /// A write has found no room in the window.
+    window_filled: Notify,
     pub(crate) transfers: Arc<Transfers>,
     overdraft: Arc<Semaphore>,
     /// Whether `limits` has a value. Without a limits file, a request takes no lock for it.
@@ -158,6 +162,7 @@ impl Flows {
             gates: Resource::ALL.map(|resource| Gate::new(resource.sizes(budget))),
             waiting: Mutex::default(),
             window: Mutex::new(Window::new(budget.requests())),
+            window_filled: Notify::new(),
             transfers: Transfers::new(budget.transfers()),
             overdraft: Arc::new(Semaphore::new(budget.overdraft().min(Semaphore::MAX_PERMITS))),
             has_limits: AtomicBool::new(false),
@@ -245,13 +250,12 @@ impl Flows {
         requester: &Requester,
         bytes: usize,
         work: usize,
-        applied_term: impl FnOnce() -> u64,
     ) -> Result<WriteTurn, RpcError> {
         let amount = bytes + WRITE_BYTES + work.min(WINDOW_MIN);
         let (permit, has_waited) = match self.gate(Resource::Writes).try_take(&requester.flow, amount) {
             Some(permit) => (permit, false),
             None => {
-                self.gate(Resource::Writes).set_term(applied_term());
+                self.window_filled.notify_one();
                 (self.take(Resource::Writes, requester, amount, bytes).await?, true)
             }
         };
@@ -270,6 +274,17 @@ impl Flows {
             self.gate(Resource::Writes).resize(window.open_bytes());
         }
         turn.permit
+    }
+
+    /// Frees the places of [lost writes](lost_writes) in the window. `probe` proposes an entry, and says whether it was applied.
+    pub(crate) async fn free_lost_writes<P: Future<Output = bool>>(
+        &self,
+        probe: impl Fn() -> P,
+    ) -> Infallible {
+        loop {
+            self.window_filled.notified().await;
+            lost_writes::free(self.gate(Resource::Writes), &probe).await;
+        }
     }
 
     /// Counts a refusal, and returns `error`.

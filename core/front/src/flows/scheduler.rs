@@ -32,8 +32,7 @@ pub(crate) struct Grant {
     pub(crate) is_first: bool,
     /// The flow, if the amount is from the reserve.
     pub(super) of_reserve: Option<Box<Flow>>,
-    /// The scheduler's `step` after this grant.
-    step: u64,
+    epoch: u64,
 }
 
 /// Virtual time at which a request is due, and its number.
@@ -56,14 +55,10 @@ pub(crate) struct Scheduler<W> {
     pub(crate) sizes: Sizes,
     /// Amount of the main part in use.
     used: usize,
-    /// Counts the grants of the main part, and the times that all of them were overtaken.
-    step: u64,
-    /// The last step of the second kind.
-    overtaken: u64,
-    /// Grants of the main part before this step no longer count.
-    lost: u64,
-    /// The highest value of [`set_term`](Self::set_term).
-    term: Option<u64>,
+    /// Epoch of new grants.
+    epoch: u64,
+    /// The parts of `used` from earlier epochs. Grants of an epoch that is missing here no longer count.
+    earlier: BTreeMap<u64, usize>,
     reserve: Shares,
     /// The clients that have waiting requests.
     queues: HashMap<Client, Queue<W>>,
@@ -106,10 +101,8 @@ impl<W> Scheduler<W> {
         Scheduler {
             sizes,
             used: 0,
-            step: 0,
-            overtaken: 0,
-            lost: 0,
-            term: None,
+            epoch: 0,
+            earlier: BTreeMap::new(),
             reserve: Shares::default(),
             queues: HashMap::new(),
             order: BTreeMap::new(),
@@ -131,7 +124,7 @@ impl<W> Scheduler<W> {
             amount,
             is_first: false,
             of_reserve: Some(Box::new(flow.clone())),
-            step: self.step,
+            epoch: self.epoch,
         })
     }
 
@@ -175,33 +168,35 @@ impl<W> Scheduler<W> {
         self.resize(&mut grant, 0);
     }
 
-    /// Takes the success of a grant of the reserve, for a resource that serves requests in order. If two in sequence overtake
-    /// all requests of the main part, those are lost, and their amounts are free. A single one may just have started faster.
-    pub(crate) fn overtake(&mut self, grant: &Grant) {
-        if grant.step == self.step {
-            if self.overtaken == self.step {
-                (self.used, self.lost) = (0, self.step);
-            }
-            self.step += 1;
-            self.overtaken = self.step;
-        }
+    /// Ends the epoch of the present grants, and returns its number.
+    pub(crate) fn end_epoch(&mut self) -> u64 {
+        self.earlier.retain(|_, amount| *amount > 0);
+        self.earlier.insert(self.epoch, self.used - self.earlier.values().sum::<usize>());
+        self.epoch += 1;
+        self.epoch - 1
     }
 
-    /// Takes the term of the last applied entry. A new one frees the main part: a former leader may have lost its requests.
-    pub(crate) fn set_term(&mut self, term: u64) {
-        if self.term.is_some_and(|former| former < term) {
-            self.step += 1;
-            (self.used, self.lost) = (0, self.step);
-        }
-        self.term = self.term.max(Some(term));
+    /// Returns the amount of the main part that the grants up to an ended epoch use.
+    pub(crate) fn used_through(&self, epoch: u64) -> usize {
+        self.earlier.range(..=epoch).map(|(_, amount)| amount).sum()
+    }
+
+    /// Frees that amount before its grants return.
+    pub(crate) fn free_through(&mut self, epoch: u64) {
+        self.used -= self.used_through(epoch);
+        self.earlier.retain(|of, _| *of > epoch);
     }
 
     /// Changes the amount of a grant to one that is already in use. Later requests wait until an excess has returned.
     pub(crate) fn resize(&mut self, grant: &mut Grant, amount: usize) {
         match &grant.of_reserve {
             Some(flow) => self.reserve.change(flow, grant.amount, amount),
-            None if grant.step < self.lost => {}
-            None => self.used = self.used - grant.amount + amount,
+            None if grant.epoch == self.epoch => self.used = self.used - grant.amount + amount,
+            None => {
+                if let Some(part) = self.earlier.get_mut(&grant.epoch) {
+                    (*part, self.used) = (*part - grant.amount + amount, self.used - grant.amount + amount);
+                }
+            }
         }
         grant.amount = amount;
     }
@@ -214,8 +209,7 @@ impl<W> Scheduler<W> {
     fn take_main(&mut self, amount: usize) -> Option<Grant> {
         let is_first = self.used == 0;
         self.used = self.used.checked_add(amount).filter(|used| is_first || *used <= self.sizes.main)?;
-        self.step += 1;
-        Some(Grant { amount, is_first, of_reserve: None, step: self.step })
+        Some(Grant { amount, is_first, of_reserve: None, epoch: self.epoch })
     }
 
     /// Removes a request. `settle` sets the virtual times of its client.

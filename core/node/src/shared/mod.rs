@@ -313,7 +313,7 @@ impl Shared {
         let Some(audit) = self.audit.as_ref().filter(|_| kind == RequestKind::Alarm) else { return };
         let Ok(request) = pb::AlarmRequest::decode(request) else { return };
         let raised = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
-        if !self.alarms().contains(&raised) {
+        if request.action() != pb::alarm_request::AlarmAction::Get && !self.alarms().contains(&raised) {
             audit.note(&audit::alarm(&request), self.standing().revision);
         }
     }
