@@ -229,11 +229,8 @@ impl RaftLoop {
         let now = Instant::now();
         self.tick_if_due(now)?;
         self.consensus.set_time(now - self.shared.clock);
-        // This includes the step that finds a leader.
-        if self.shared.leader() == 0 {
-            let abandoned = std::mem::take(&mut *self.shared.waiters.abandoned.lock());
-            self.consensus.withdraw(&abandoned);
-        }
+        let abandoned = std::mem::take(&mut *self.shared.waiters.abandoned.lock());
+        self.consensus.withdraw(&abandoned);
         let outputs = self.consensus.take_outputs()?;
         let committed = self.consensus.committed();
         if let Some(observer) = &self.config.observer

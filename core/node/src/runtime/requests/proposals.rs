@@ -45,7 +45,7 @@ impl Drop for Waiting {
 impl Waiting {
     /// Keeps the request from the next leader. Its client may have written a newer value through another member by then.
     fn abandon(&self) {
-        if self.is_awaited && self.shared.leader() == 0 {
+        if self.is_awaited {
             self.shared.waiters.abandoned.lock().insert(self.id);
         }
     }
