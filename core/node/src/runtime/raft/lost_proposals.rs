@@ -23,6 +23,8 @@ pub(crate) struct LostProposals {
     leader_lost: Option<Instant>,
     /// Term of that leader.
     term: u64,
+    /// A leader before that one may still have proposals too.
+    has_predecessor: bool,
     /// Ticks since this member applied the first entry of the current leader.
     ticks: u32,
     /// The end of the log after the last of these ticks. With slow syncs, its entries are applied much later.
@@ -37,6 +39,8 @@ impl LostProposals {
     /// Processes a change of leader, role or term.
     pub(crate) fn handle_leadership(&mut self, now: Instant, before: Leadership, after: Leadership) {
         if before.leader != 0 && (before.leader, before.term) != (after.leader, after.term) {
+            self.has_predecessor |=
+                self.term < before.term && self.leader_lost.is_some() && !self.are_known();
             (self.leader_lost, self.term, self.ticks) = (Some(now), before.term, 0);
         }
     }
@@ -59,7 +63,7 @@ impl LostProposals {
 
     /// Whether the next ticks end proposals whose leader's process has ended. They should then follow soon.
     pub(crate) fn are_known(&self) -> bool {
-        self.leader_lost.is_some() && self.ended_term >= self.term
+        self.leader_lost.is_some() && !self.has_predecessor && self.ended_term >= self.term
     }
 
     /// Returns whether a tick must wait, because the former leader may return. `oldest` is the time of the first open proposal.
@@ -70,7 +74,8 @@ impl LostProposals {
         oldest: impl FnOnce() -> Option<Instant>,
     ) -> bool {
         let silent_since = self.leader_lost.filter(|_| !self.are_known());
-        let is_patient = |began| self.handed_term < self.term || now < began + election_timeout * PATIENCE;
+        let is_handed = !self.has_predecessor && self.handed_term >= self.term;
+        let is_patient = |began| !is_handed || now < began + election_timeout * PATIENCE;
         silent_since.is_some_and(|lost| oldest().is_some_and(|began| began < lost && is_patient(began)))
     }
 
@@ -92,7 +97,11 @@ impl LostProposals {
         self.ticks += 1;
         // The waiters of the last batch may not have got their results yet.
         let grace = if self.are_known() { 1 } else { FORWARDING_TICKS };
-        if self.ticks > grace { self.leader_lost.take() } else { None }
+        if self.ticks <= grace {
+            return None;
+        }
+        self.has_predecessor = false;
+        self.leader_lost.take()
     }
 }
 
@@ -141,6 +150,16 @@ mod tests {
         assert!(waits(&lost, 3) && !waits(&lost, 4));
         lost.handle_leader_ended(5);
         assert!(!waits(&lost, 3));
+    }
+
+    #[test]
+    fn a_successor_does_not_shorten_the_wait_for_a_silent_leader() {
+        let (mut lost, began, second) = (LostProposals::default(), Instant::now(), Duration::from_secs(1));
+        lost.handle_leadership(began + second, leadership(1, 5), leadership(2, 6));
+        lost.handle_message(&Message { term: 6, ..Message::new(MessageType::TimeoutNow, 3) });
+        lost.handle_leadership(began + second * 2, leadership(2, 6), leadership(3, 7));
+        lost.handle_leader_ended(6);
+        assert!(lost.awaits_leader(began + second * 6, second, || Some(began)));
     }
 
     #[test]
