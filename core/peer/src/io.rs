@@ -4,16 +4,21 @@
 use std::future::Future as _;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
 /// A connection of any kind.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// A signal that ends an accepted connection, and discards the bytes that its peer has not received.
+pub(crate) type Reset = Arc<Notify>;
 
 /// Lets a socket hold only 128 KiB that it cannot send yet. By default, a write waits until a third of several megabytes is
 /// sent. On a narrow link, each large transfer would then exceed the [`WriteTimeout`].

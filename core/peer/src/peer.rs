@@ -1,6 +1,7 @@
 //! One peer: its streams, its senders for POST, its URLs and its status.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use stanchion_raft::{Message, MessageType};
@@ -10,6 +11,7 @@ use tokio::task::AbortHandle;
 use crate::codec::StreamKind;
 use crate::handler::{OutgoingSnapshot, SnapshotOutcome};
 use crate::idle::Idle;
+use crate::io::Reset;
 use crate::pipeline::{PIPELINE_QUEUE, PIPELINE_SENDERS, Sender};
 use crate::queue::Pushed;
 use crate::reader::Reader;
@@ -28,6 +30,11 @@ pub(crate) struct Peer {
     message: Arc<Writer>,
     msgapp: Arc<Writer>,
     pipeline: mpsc::Sender<Message>,
+    /// The other end of `pipeline`, and a signal that ends its running requests.
+    posts: (Arc<Mutex<mpsc::Receiver<Message>>>, Arc<Notify>),
+    /// The signal of the connection of `message`.
+    reset: stanchion_sync::Mutex<Reset>,
+    has_proposals: AtomicBool,
     heard: Arc<Notify>,
     tasks: Vec<AbortHandle>,
 }
@@ -54,6 +61,7 @@ impl Peer {
         let heard = Arc::new(Notify::new());
         let (pipeline, queue) = mpsc::channel(PIPELINE_QUEUE);
         let queue = Arc::new(Mutex::new(queue));
+        let cancelled = Arc::new(Notify::new());
         let idle = Arc::new(Idle::default());
         let mut tasks = Vec::new();
         for _ in 0..PIPELINE_SENDERS {
@@ -63,6 +71,7 @@ impl Peer {
                 status: status.clone(),
                 urls: urls.clone(),
                 queue: queue.clone(),
+                cancelled: cancelled.clone(),
                 idle: idle.clone(),
             };
             tasks.push(runtime.spawn(sender.run()).abort_handle());
@@ -90,6 +99,9 @@ impl Peer {
             status,
             urls,
             pipeline,
+            posts: (queue, cancelled),
+            reset: stanchion_sync::Mutex::default(),
+            has_proposals: AtomicBool::new(false),
             heard,
             tasks,
         }
@@ -98,6 +110,9 @@ impl Peer {
     /// Sends a message on the first available channel. If that is full, the message is dropped and the
     /// handler is notified.
     pub(crate) fn send(&self, message: Message) {
+        if message.msg_type == MessageType::Prop {
+            self.has_proposals.store(true, Ordering::Relaxed);
+        }
         let streams: &[&Arc<Writer>] = match message.msg_type {
             MessageType::Snap => &[],
             MessageType::App => &[&self.msgapp, &self.message],
@@ -116,6 +131,19 @@ impl Peer {
         }
     }
 
+    pub(crate) fn discard_proposals(&self) {
+        if !self.has_proposals.swap(false, Ordering::Relaxed) {
+            return;
+        }
+        self.reset.lock().notify_one();
+        let (queue, cancelled) = &self.posts;
+        // A sender keeps the lock only while the queue is empty.
+        if let Ok(mut queue) = queue.try_lock() {
+            std::iter::from_fn(|| queue.try_recv().ok()).for_each(|message| self.lose(&message));
+        }
+        cancelled.notify_waiters();
+    }
+
     fn lose(&self, message: &Message) {
         self.shared.observer.send_failed(self.id);
         if message.msg_type == MessageType::App {
@@ -132,11 +160,14 @@ impl Peer {
     }
 
     /// Accepts a stream that the peer has opened.
-    pub(crate) fn attach(&self, kind: StreamKind) -> StreamBody {
+    pub(crate) fn attach(&self, kind: StreamKind, reset: Reset) -> StreamBody {
         // Both readers may be pausing between connection attempts.
         self.heard.notify_waiters();
         match kind {
-            StreamKind::Message => self.message.attach(),
+            StreamKind::Message => {
+                *self.reset.lock() = reset;
+                self.message.attach()
+            }
             StreamKind::MsgApp => self.msgapp.attach(),
         }
     }

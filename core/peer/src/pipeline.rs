@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use stanchion_raft::{Message, MessageType};
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::timeout;
 
 use crate::client::{PeerError, Whole, timed_out};
@@ -38,6 +38,8 @@ pub(crate) struct Sender {
     pub(crate) status: Arc<Status>,
     pub(crate) urls: Arc<UrlPick>,
     pub(crate) queue: Arc<Mutex<mpsc::Receiver<Message>>>,
+    /// Ends the request for a proposal.
+    pub(crate) cancelled: Arc<Notify>,
     pub(crate) idle: Arc<Idle>,
 }
 
@@ -49,7 +51,11 @@ impl Sender {
             let is_snapshot = message.msg_type == MessageType::Snap;
             let is_append = message.msg_type == MessageType::App;
             let began = Instant::now();
-            match self.post(&message).await {
+            let posted = tokio::select! {
+                posted = self.post(&message) => posted,
+                () = self.cancelled.notified(), if message.msg_type == MessageType::Prop => continue,
+            };
+            match posted {
                 Ok(bytes) => {
                     self.status.activate();
                     self.shared.observer.sent(self.peer_id, bytes);

@@ -12,6 +12,7 @@ use crate::codec::StreamKind;
 use crate::dialler::Dialler;
 use crate::handler::{Handler, Observer, OutgoingSnapshot, SnapshotOutcome};
 use crate::identity::Identity;
+use crate::io::Reset;
 use crate::peer::{Peer, Relation};
 use crate::refusals::Refusals;
 use crate::shared::{Schedule, Shared, Timing};
@@ -167,6 +168,14 @@ impl Transport {
         }
     }
 
+    /// Discards the proposals that wait for a peer, also those in the socket of its stream. This resets the connection, so other
+    /// messages are lost with them. It has no effect if the peer has got no proposal since the last call.
+    pub fn discard_proposals(&self, id: u64) {
+        if let Some(peer) = self.peer(id) {
+            peer.discard_proposals();
+        }
+    }
+
     /// Sends a snapshot in the background. The handler gets the result.
     pub fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         let id = snapshot.message.to;
@@ -186,8 +195,8 @@ impl Transport {
     }
 
     /// Opens a stream for a peer; `None` for an unknown peer.
-    pub(crate) fn attach(&self, id: u64, kind: StreamKind) -> Option<StreamBody> {
-        self.peer(id).map(|peer| peer.attach(kind))
+    pub(crate) fn attach(&self, id: u64, kind: StreamKind, reset: Reset) -> Option<StreamBody> {
+        self.peer(id).map(|peer| peer.attach(kind, reset))
     }
 
     /// Parses URLs and checks that all of them can be used.

@@ -143,6 +143,14 @@ impl Peers {
         self.transport.send(due.map(|(_, message)| message));
     }
 
+    /// Discards the undelivered proposals, except those for the member `spared`. Call it before their calls fail early: a write
+    /// that TCP delivers after a cut would undo the next one of its client.
+    pub(crate) fn discard_proposals(&self, spared: u64) {
+        for id in self.transport.peer_ids().into_iter().filter(|id| *id != spared) {
+            self.transport.discard_proposals(id);
+        }
+    }
+
     /// Updates the transport after a membership change: adds members, changes their URLs and, after
     /// [`REMOVAL_NOTICE`], removes deleted members. A peer that is neither in `cluster` nor removed is kept,
     /// because a later log entry may add it.

@@ -25,6 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::{SockRef, Socket};
 use stanchion_tls::Acceptor;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
@@ -33,7 +34,7 @@ use tokio::task::JoinSet;
 
 use crate::client::Body;
 use crate::handler::Endpoints;
-use crate::io::{Stream, WriteTimeout, limit_unsent};
+use crate::io::{Reset, Stream, WriteTimeout, limit_unsent};
 use crate::probe;
 use crate::transport::Transport;
 
@@ -46,6 +47,14 @@ pub enum PeerListener {
     Unix(UnixListener),
     /// Either of them, with TLS.
     Tls(Box<PeerListener>),
+}
+
+/// A connection from another member. Those of Unix sockets have only the stream.
+struct Accepted {
+    stream: Box<dyn Stream>,
+    remote: Option<SocketAddr>,
+    /// A second descriptor for a [`Reset`], because TLS and HTTP own the stream.
+    socket: Option<Socket>,
 }
 
 /// Time limit for the head of a request. Idle connections are closed after the same time.
@@ -104,9 +113,7 @@ impl PeerServer {
                 _ = &mut network => break,
                 Some(_) = connections.join_next() => {}
                 accepted = self.accept(&listener) => match accepted {
-                    Ok((stream, remote)) => {
-                        self.admit(&mut connections, stream, remote, closed.clone());
-                    }
+                    Ok(accepted) => self.admit(&mut connections, accepted, closed.clone()),
                     // The error concerns one connection or a temporary lack of file descriptors. The listener
                     // continues.
                     Err(error) => {
@@ -122,7 +129,7 @@ impl PeerServer {
     }
 
     /// Accepts the next connection and registers its socket with the transport's runtime.
-    async fn accept(&self, listener: &PeerListener) -> io::Result<(Box<dyn Stream>, Option<SocketAddr>)> {
+    async fn accept(&self, listener: &PeerListener) -> io::Result<Accepted> {
         let mut accepting = pin!(listener.accept());
         poll_fn(|context| {
             let _entered = self.transport.runtime().enter();
@@ -133,29 +140,25 @@ impl PeerServer {
 
     /// Serves a connection in a new task.
     // Each crate that awaits an `async` function compiles its body again. This function keeps HTTP out of it.
-    fn admit(
-        &self,
-        connections: &mut JoinSet<()>,
-        stream: Box<dyn Stream>,
-        remote: Option<SocketAddr>,
-        closed: watch::Receiver<()>,
-    ) {
-        connections.spawn(self.clone().connection(stream, remote, closed));
+    fn admit(&self, connections: &mut JoinSet<()>, accepted: Accepted, closed: watch::Receiver<()>) {
+        connections.spawn(self.clone().connection(accepted, closed));
     }
 
-    async fn connection(
-        self,
-        stream: Box<dyn Stream>,
-        remote: Option<SocketAddr>,
-        mut closed: watch::Receiver<()>,
-    ) {
+    async fn connection(self, accepted: Accepted, mut closed: watch::Receiver<()>) {
+        let (Accepted { stream, remote, socket }, reset) = (accepted, Reset::default());
         tokio::select! {
-            () = self.converse(stream, remote) => {}
+            () = self.converse(stream, remote, reset.clone()) => {}
+            () = reset.notified() => {
+                // After a normal close, the kernel would go on sending.
+                if let Some(Err(error)) = socket.map(|socket| socket.set_linger(Some(Duration::ZERO))) {
+                    tracing::warn!(%error, "failed to reset a peer's connection");
+                }
+            }
             _ = closed.changed() => {}
         }
     }
 
-    async fn converse(self, stream: Box<dyn Stream>, remote: Option<SocketAddr>) {
+    async fn converse(self, stream: Box<dyn Stream>, remote: Option<SocketAddr>, reset: Reset) {
         let stream: Box<dyn Stream> = match &self.tls {
             None => stream,
             Some(acceptor) => match acceptor.accept(stream, remote.map(|remote| remote.ip())).await {
@@ -173,8 +176,8 @@ impl PeerServer {
         let stream = TokioIo::new(WriteTimeout::new(stream, write));
         let (network, workers) = (self.transport.runtime().clone(), Handle::current());
         let service = service_fn(move |request| {
-            let (server, workers) = (self.clone(), workers.clone());
-            async move { Ok::<_, Infallible>(server.answer(request, &workers).await) }
+            let (server, workers, reset) = (self.clone(), workers.clone(), reset.clone());
+            async move { Ok::<_, Infallible>(server.answer(request, &workers, reset).await) }
         });
         // TLS handshakes may take long and run on the server's runtime. Raft messages are served on the
         // transport's runtime, which also sends them.
@@ -193,7 +196,7 @@ impl PeerServer {
 
     /// Responds to a request. Raft streams and messages are handled here; other requests may take long and
     /// run on `workers`.
-    async fn answer(&self, request: Request<Incoming>, workers: &Handle) -> Response<Body> {
+    async fn answer(&self, request: Request<Incoming>, workers: &Handle, reset: Reset) -> Response<Body> {
         let path = request.uri().path().to_owned();
         let is = |method: &Method| request.method() == method;
         match path.as_str() {
@@ -215,7 +218,7 @@ impl PeerServer {
             "/leases" | "/leases/internal" | RENEWALS if !is(&Method::POST) => reply::not_allowed(None),
             _ => match path.strip_prefix("/raft/stream/") {
                 Some(_) if !is(&Method::GET) => reply::not_allowed(Some("GET")),
-                Some(rest) => raft::stream(&self.transport, rest, request.headers()),
+                Some(rest) => raft::stream(&self.transport, rest, request.headers(), reset),
                 None => {
                     let (transport, endpoints) = (self.transport.clone(), self.endpoints.clone());
                     let answer =
@@ -255,16 +258,18 @@ impl PeerListener {
         pending().await
     }
 
-    /// Accepts a connection. The address is `None` for Unix sockets.
-    async fn accept(&self) -> io::Result<(Box<dyn Stream>, Option<SocketAddr>)> {
+    async fn accept(&self) -> io::Result<Accepted> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, remote) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 limit_unsent(&stream);
-                Ok((Box::new(stream), Some(remote)))
+                let socket = Some(SockRef::from(&stream).try_clone()?);
+                Ok(Accepted { stream: Box::new(stream), remote: Some(remote), socket })
             }
-            Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
+            Self::Unix(listener) => {
+                Ok(Accepted { stream: Box::new(listener.accept().await?.0), remote: None, socket: None })
+            }
             Self::Tls(listener) => Box::pin(listener.accept()).await,
         }
     }

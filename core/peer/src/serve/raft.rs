@@ -16,6 +16,7 @@ use crate::client::{Body, empty, timed_out};
 use crate::codec::{FRAME_LIMIT, StreamKind};
 use crate::handler::{Observer, SnapshotSink};
 use crate::identity::{Identity, RAFT_TO, SERVER_VERSION, sender_id, sender_urls};
+use crate::io::Reset;
 use crate::transport::Transport;
 use crate::writer::never;
 
@@ -25,9 +26,9 @@ const ENVELOPE_LIMIT: u64 = 64 << 20;
 const PIECES: usize = 4;
 
 /// Opens a stream for a peer.
-pub(super) fn stream(transport: &Transport, rest: &str, headers: &HeaderMap) -> Response<Body> {
+pub(super) fn stream(transport: &Transport, rest: &str, headers: &HeaderMap, reset: Reset) -> Response<Body> {
     let identity = transport.identity();
-    let answered = open_stream(transport, rest, headers);
+    let answered = open_stream(transport, rest, headers, reset);
     let mut response = match answered {
         Ok(response) => response,
         Err(refusal) => refuse(transport, headers, "stream", refusal),
@@ -54,6 +55,7 @@ fn open_stream(
     transport: &Transport,
     rest: &str,
     headers: &HeaderMap,
+    reset: Reset,
 ) -> Result<Response<Body>, (StatusCode, String)> {
     let identity = transport.identity();
     identity.check(headers).map_err(|mismatch| (StatusCode::PRECONDITION_FAILED, mismatch.to_string()))?;
@@ -85,7 +87,7 @@ fn open_stream(
     if is_for_other {
         return Err(mismatch());
     }
-    let body = transport.attach(from, kind).ok_or_else(unknown)?;
+    let body = transport.attach(from, kind, reset).ok_or_else(unknown)?;
     transport.shared().refusals.forget(from);
     Ok(Response::new(body.map_err(never).boxed_unsync()))
 }

@@ -83,7 +83,7 @@ impl PeerListener {
         loop {
             match self.accept().await {
                 Ok(_) if is_tls && tls.is_none() => {}
-                Ok((stream, remote)) => {
+                Ok(super::Accepted { stream, remote, .. }) => {
                     while connections.try_join_next().is_some() {}
                     connections.spawn(converse(
                         stream,

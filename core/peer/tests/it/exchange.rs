@@ -1,9 +1,10 @@
 //! Communication between members.
 
 use stanchion_raft::{Entry, Message, MessageType};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
-use crate::harness::{Event, Node, introduce, message};
+use crate::harness::{Event, Node, headers, introduce, message, open, read_until};
 
 fn append(from: u64, to: u64, index: u64) -> Message {
     let entry = Entry { term: 3, index: index + 1, data: vec![7; 100].into(), ..Entry::default() };
@@ -155,4 +156,19 @@ async fn a_moved_member_is_dialled_at_its_new_url_and_urls_take_turns() {
     a.transport.update_peer(2, std::slice::from_ref(&b.url)).unwrap();
     a.transport.send([message(MessageType::TimeoutNow, 1, 2, 0)]);
     b.until(|event| matches!(event, Event::Message(m) if m.msg_type == MessageType::TimeoutNow)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn discarding_proposals_resets_only_a_stream_that_has_carried_some() {
+    let (node, silent) = (Node::start(1).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    node.transport.add_peer(2, &[format!("http://{}", silent.local_addr().unwrap())]).unwrap();
+    let mut stream = open(&node, "GET /raft/stream/message/2", &headers(2, 1), None).await;
+    read_until(&mut stream, |seen| !seen.is_empty()).await;
+    node.transport.discard_proposals(2);
+    node.transport.send([Message { msg_type: MessageType::Prop, ..append(1, 2, 0) }]);
+    let has_entry = |seen: &[u8]| seen.windows(100).any(|bytes| bytes == [7; 100]);
+    assert!(has_entry(&read_until(&mut stream, has_entry).await));
+    node.transport.discard_proposals(2);
+    let error = stream.read_to_end(&mut Vec::new()).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }

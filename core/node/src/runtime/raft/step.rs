@@ -138,6 +138,9 @@ impl RaftLoop {
             && !self.lost_proposals.awaits_log(self.consensus.applied(), self.consensus.status().last_index)
             && let Some(time) = self.lost_proposals.handle_tick(*self.shared.leadership.read(), applied_term)
         {
+            if self.shared.waiters.oldest().is_some_and(|began| began < time) {
+                self.peers.discard_proposals(self.shared.leader());
+            }
             self.shared.waiters.fail_before(time, &refusal::TIMEOUT_LEADER_LOSS);
         } else if self.lost_proposals.are_known() && applied_term == self.shared.leadership.read().term {
             self.tick_within(EARLY_TICK);
