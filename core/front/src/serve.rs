@@ -153,19 +153,17 @@ pub async fn serve_with(
     Ok(())
 }
 
-/// Serves tunnels like the connections of a listener. It also follows the member's own diversion and its lost writes.
+/// Serves tunnels like the connections of a listener, and follows the member's own diversion.
 async fn serve_tunnels(
     front: Arc<Front>,
     mut tunnels: mpsc::UnboundedReceiver<(Tunnel, OwnedSemaphorePermit)>,
     mut stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let (mut connections, mut following) = (JoinSet::new(), pin!(front.follow_diversion()));
-    let mut freeing = pin!(front.flows.free_lost_writes(|| front.probe_log()));
     loop {
         let (Tunnel { client, stream }, permit) = tokio::select! {
             () = stopping(&mut stop) => break,
             never = &mut following => match never {},
-            never = &mut freeing => match never {},
             Some(_) = connections.join_next() => continue,
             Some(tunnel) = tunnels.recv() => tunnel,
         };

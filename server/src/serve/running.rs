@@ -132,10 +132,11 @@ impl Running {
         if host.owns_process() {
             self.runtime.keep_adapting_time_slices();
         }
-        let mut following_limits = JoinSet::new();
+        let mut front_tasks = JoinSet::new();
         if let Some(file) = parts.inputs.limits_file.clone() {
-            following_limits.spawn(self.front.clone().limit_with(file).await);
+            front_tasks.spawn(self.front.clone().limit_with(file).await);
         }
+        front_tasks.spawn(self.front.clone().free_lost_writes());
         if config.avoid_sick_members {
             self.for_clients.add_tunnels();
         }
@@ -152,7 +153,7 @@ impl Running {
         }
         host.report_ready(&self.member);
         let ending = self.await_end(parts).await;
-        drop(following_limits);
+        drop(front_tasks);
         if !host.is_killed() && !matches!(ending, Err(Error::Failed(_))) {
             // The others ignore a removed member.
             self.leave(config, matches!(ending, Ok(Ending::Stopped | Ending::Repair))).await;

@@ -107,9 +107,14 @@ impl Front {
         behind.push(place);
     }
 
+    /// Frees the places of lost writes in the window, until the future is dropped.
+    pub async fn free_lost_writes(self: Arc<Self>) {
+        self.flows.free_lost_writes(|| self.probe_log()).await;
+    }
+
     /// Sends a request without an effect through the log: that of `etcdctl alarm list`. Returns whether the earlier writes have
     /// left the window, unless they are lost.
-    pub(crate) async fn probe_log(&self) -> bool {
+    async fn probe_log(&self) -> bool {
         let Ok(member) = self.backend.member() else { return false };
         let can_prove = || self.backend.standing().leader != 0 && member.await_backlog().is_none();
         let list = pb::AlarmRequest::default().encode_to_vec().into();

@@ -18,7 +18,6 @@ mod table;
 mod window;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -277,10 +276,7 @@ impl Flows {
     }
 
     /// Frees the places of [lost writes](lost_writes) in the window. `probe` proposes an entry, and says whether it was applied.
-    pub(crate) async fn free_lost_writes<P: Future<Output = bool>>(
-        &self,
-        probe: impl Fn() -> P,
-    ) -> Infallible {
+    pub(crate) async fn free_lost_writes<P: Future<Output = bool>>(&self, probe: impl Fn() -> P) {
         loop {
             self.window_filled.notified().await;
             lost_writes::free(self.gate(Resource::Writes), &probe).await;

@@ -25,7 +25,7 @@ pub(crate) struct Waiters {
     waiting: Mutex<Option<HashMap<u64, Waiter>>>,
     /// Most waiters at the same time since the last call of [`Waiters::take_most`].
     most: AtomicUsize,
-    /// Ids of the requests that callers have given up while no leader was known.
+    /// Ids of the requests that callers have given up since the last step of raft.
     pub(crate) abandoned: Mutex<BTreeSet<u64>>,
 }
 
