@@ -108,8 +108,8 @@ pub struct Backup {
     access: String,
     keys: Keys,
     retention: Duration,
-    /// Whether members had different data before this start, which may end that.
-    was_disputed: bool,
+    /// The last time at which members had different data before this start.
+    disputed_ms: Option<u64>,
 }
 
 impl Backup {
@@ -124,7 +124,7 @@ impl Backup {
             access: String::new(),
             keys,
             retention,
-            was_disputed: false,
+            disputed_ms: None,
         }
     }
 
@@ -183,7 +183,7 @@ impl Backup {
     ) -> io::Result<Running> {
         let lineage = LineageFile::new(Arc::new(RealDisk), &layout);
         let journal = Journal::open(Arc::new(RealDisk), &layout);
-        self.was_disputed = journal.was_disputed() || journal.was_outvoted();
+        self.disputed_ms = journal.last_disputed_ms(unix_ms());
         self.run(Leader { member, wal: layout.wal, tokio: Handle::current() }, lineage, metrics)
     }
 
@@ -201,8 +201,8 @@ impl Backup {
             retention_ms,
             RandomState::new().hash_one(unix_ms()),
         );
-        if self.was_disputed {
-            archiver.note_dispute(unix_ms());
+        if let Some(time_ms) = self.disputed_ms {
+            archiver.note_dispute(time_ms);
         }
         publish(&metrics, Condition::Incomplete);
         let (stop, stopped) = unbounded();

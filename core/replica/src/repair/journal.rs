@@ -135,6 +135,9 @@ struct Contents {
     /// Members have differed at the last comparison. This member may be sound, so it has no event for that.
     #[serde(default)]
     is_disputed: bool,
+    /// Time at which a comparison has ended the last dispute or outvote, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    settled_ms: Option<u64>,
 }
 
 impl Contents {
@@ -290,7 +293,19 @@ impl Journal {
         self.contents.is_disputed
     }
 
-    /// Ends an outvote or a dispute, because a comparison has confirmed the database, or because the member has another one.
+    /// The last time at which this member knew of different data, in milliseconds since 1970.
+    #[must_use]
+    pub fn last_disputed_ms(&self, now_ms: u64) -> Option<u64> {
+        if self.was_disputed() || self.was_outvoted() { Some(now_ms) } else { self.contents.settled_ms }
+    }
+
+    /// Ends an outvote or a dispute, because a comparison has confirmed the database.
+    pub fn settle(&mut self, now_ms: u64) -> Result<(), BootError> {
+        self.contents.settled_ms = self.last_disputed_ms(now_ms);
+        self.end_outvote()
+    }
+
+    /// Ends an outvote or a dispute, because the member has another database.
     pub fn end_outvote(&mut self) -> Result<(), BootError> {
         if !std::mem::take(&mut self.contents.is_disputed) && !self.was_outvoted() {
             return Ok(());
@@ -430,7 +445,9 @@ mod tests {
         let (_, _, open) = opener();
         open().record_finding(1, &Finding::new(Damage::Disputed, "keys"), false).unwrap();
         assert!(open().was_disputed() && open().events().is_empty());
-        open().end_outvote().unwrap();
+        assert_eq!(open().last_disputed_ms(4), Some(4));
+        [5, 6].into_iter().for_each(|now_ms| open().settle(now_ms).unwrap());
+        assert_eq!(open().last_disputed_ms(7), Some(5));
         assert!(!open().was_disputed());
     }
 

@@ -175,7 +175,7 @@ pub enum Job {
     },
     /// Look up the own digests at these indexes: [`Outcome::Digests`].
     Digests(Vec<u64>),
-    /// Call [`Store::mark_verified`] and [`Journal::end_outvote`](crate::repair::Journal::end_outvote), if the database still
+    /// Call [`Store::mark_verified`] and [`Journal::settle`](crate::repair::Journal::settle), if the database still
     /// has this generation.
     MarkVerified(u64),
     /// Defragment the own database.

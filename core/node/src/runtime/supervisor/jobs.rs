@@ -10,7 +10,6 @@ use stanchion_member::{Administration as _, Caller, State as _, Writes as _, aud
 use stanchion_mvcc::schema;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::membership::Change;
-use stanchion_replica::repair::Journal;
 use stanchion_replica::supervisor::{Finding, Job, Outcome};
 use stanchion_replica::version::Version;
 use tokio::sync::oneshot;
@@ -100,7 +99,7 @@ fn mark_verified(member: &Handle, generation: u64) -> Outcome {
         return Outcome::Failed("the database has been replaced".to_owned());
     }
     let Err(error) = store.mark_verified() else {
-        return member.shared.supervision.journal.change(Journal::end_outvote).into();
+        return member.shared.supervision.journal.change(|journal| journal.settle(unix_ms())).into();
     };
     let outcome = Outcome::Failed(error.to_string());
     member.to_committer.push(ToCommitter::Failed(error));
