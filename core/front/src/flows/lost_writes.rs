@@ -41,34 +41,35 @@ pub(super) async fn free<P: Future<Output = bool>>(gate: &Arc<Gate>, probe: impl
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
-    use tokio::time::{sleep, timeout};
+    use tokio::sync::{mpsc, oneshot};
 
     use super::*;
     use crate::flows::{Flow, Sizes};
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn only_an_applied_probe_frees_places_and_only_earlier_ones() {
         let (gate, flow) = (Gate::new(Sizes { main: 9, reserve: 0 }), Flow::new("a", ""));
         let lost = gate.try_take(&flow, 9);
-        let waiting = [gate.enqueue(&flow, 7), gate.enqueue(&flow, 6)];
-        let probes = Cell::new(0);
+        let (first, second) = (gate.enqueue(&flow, 7), gate.enqueue(&flow, 6));
+        let (log, mut probes) = mpsc::unbounded_channel();
         let probe = || {
-            let number = probes.replace(probes.get() + 1);
-            async move {
-                sleep(PROBE_INTERVAL * 5).await;
-                (10..13).contains(&number)
-            }
+            let (applied, result) = oneshot::channel();
+            log.send(applied).unwrap();
+            async { result.await.is_ok() }
         };
-        let mut freeing = std::pin::pin!(free(&gate, probe));
-        assert!(timeout(PROBE_INTERVAL * 15, &mut freeing).await.is_err());
-        assert_eq!(gate.state(), (9, 2));
-        assert!(timeout(PROBE_INTERVAL * 15, &mut freeing).await.is_err());
-        drop(lost);
-        assert_eq!(gate.state(), (7, 1));
-        drop(waiting);
-        freeing.await;
+        tokio::join!(free(&gate, probe), async {
+            let mut next = async || probes.recv().await.unwrap();
+            drop(next().await);
+            let (_unanswered, early, late) = (next().await, next().await, next().await);
+            assert_eq!(gate.state(), (9, 2));
+            early.send(()).unwrap();
+            let _running = first.turn().await;
+            late.send(()).unwrap();
+            next().await;
+            drop(lost);
+            assert_eq!(gate.state(), (7, 1));
+            drop(second);
+        });
         assert_eq!(gate.state(), (0, 0));
     }
 }
