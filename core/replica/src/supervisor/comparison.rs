@@ -76,6 +76,11 @@ impl Task for Comparison {
         }
         self.subject = (cx.local.database.generation, cx.state.scrubs);
         if cx.is_only_voter() {
+            if self.was_outvoted {
+                tracing::warn!(
+                    "this member was outvoted; as the only voter, it serves its data although that may be wrong"
+                );
+            }
             return self.confirm(cx);
         }
         self.step = Step::FirstBarrier;
