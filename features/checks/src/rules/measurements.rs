@@ -15,6 +15,8 @@ const FSYNC_MAX: f64 = 0.1;
 const ROUND_TRIP_MAX: f64 = 0.15;
 /// Minimum number of samples for a meaningful 99th percentile.
 const COUNT_MIN: f64 = 100.0;
+/// Number of slow samples that suffices among fewer. A slow disk needs long for a hundred syncs.
+const SLOW_COUNT_MIN: f64 = 10.0;
 /// Maximum clock difference in seconds. Server clocks are known only in whole seconds.
 const CLOCK_DIFFERENCE_MAX: f64 = 2.0;
 const DAY: f64 = 24.0 * 60.0 * 60.0;
@@ -133,7 +135,11 @@ fn peers(cluster: &Cluster, seen: &Seen, metrics: &Metrics) -> Vec<Finding> {
 
 /// Returns the 99th percentile in seconds, if it exceeds `limit`.
 fn slow(times: &Histogram, limit: f64) -> Option<f64> {
-    times.quantile(0.99).filter(|time| *time > limit && times.count() >= COUNT_MIN)
+    let exceeding = |quantile| times.quantile(quantile).filter(|time| *time > limit);
+    let count = times.count();
+    let is_meaningful =
+        count >= COUNT_MIN || count > SLOW_COUNT_MIN && exceeding(1.0 - SLOW_COUNT_MIN / count).is_some();
+    exceeding(0.99).filter(|_| is_meaningful)
 }
 
 fn certificates(seen: &Seen, metrics: &Metrics, now: f64) -> Vec<Finding> {
