@@ -1,0 +1,124 @@
+//! Comparisons with the peers, disputes and outvotes.
+
+use super::*;
+
+#[test]
+fn an_outvoted_leader_passes_the_leadership_on() {
+    let mut driver = Driver::published(3, false, Memory::default());
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.compare(&[8, 8]);
+    driver.finish(Outcome::Done);
+    driver.answer(&[Peer::Follows, Peer::Follows]);
+    assert_eq!(driver.take(), [Action::TransferLeader(2)]);
+}
+
+#[test]
+fn a_restart_does_not_end_a_dispute() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    assert_eq!(driver.condition(), Condition { damage: Some(Damage::Disputed), ..Condition::default() });
+    driver.compare(&[7, 7]);
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    assert_eq!(driver.condition(), Condition::default());
+}
+
+#[test]
+fn a_database_without_checksums_is_compared_before_the_member_serves() {
+    let mut driver = Driver::opened(3, Memory::default());
+    driver.wait(SECOND);
+    assert_eq!(driver.take(), []);
+    driver.supervisor.handle_published();
+    driver.wait(Duration::ZERO);
+    driver.compare(&[7, 8]);
+    assert_eq!(driver.condition().phase, Phase::Starting);
+    driver.local.database.is_verified = true;
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    assert_eq!(driver.condition(), Condition::default());
+}
+
+#[test]
+fn a_start_waits_only_briefly_for_the_state_of_a_peer_without_a_connection() {
+    for (connected, limit) in [(vec![2, 3], 7 * SECOND), (vec![2], 2 * SECOND)] {
+        let mut driver = Driver::published(3, false, Memory::default());
+        driver.local.connected = connected;
+        driver.finish(Outcome::Done);
+        driver.finish(Outcome::Hash {
+            hash: KvHash { hash: 7, compact_revision: 3, revision: 9 },
+            has_keys: true,
+        });
+        assert_eq!(driver.finish(Outcome::States(Vec::new())), Job::AskStates { revision: 9, limit });
+    }
+}
+
+#[test]
+fn an_outvoted_member_keeps_its_data_and_refuses_keys() {
+    let mut driver = Driver::published(3, false, Memory::default());
+    driver.compare(&[8, 8]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
+    assert_eq!(driver.condition(), Condition { damage: Some(Damage::Diverged), ..Condition::default() });
+    driver.find(Damage::Stalled);
+    driver.assert_keeps_its_files();
+}
+
+#[test]
+fn a_restart_does_not_end_an_outvote() {
+    let memory = Memory { was_outvoted: true, ..Memory::default() };
+    let mut driver = Driver::published(3, true, memory);
+    assert_eq!(driver.condition().phase, Phase::Starting);
+    driver.compare(&[8]);
+    assert_eq!(driver.condition().damage, Some(Damage::Diverged));
+
+    for (hashes, digest) in
+        [(&[7][..], Some(Digest::default())), (&[7], None), (&[7, 8], Some(Digest::default()))]
+    {
+        let mut driver = Driver::published(3, true, memory);
+        driver.compare_with(hashes, digest);
+        assert_eq!(driver.condition().damage, Some(Damage::Diverged), "this peer may have a copy");
+    }
+
+    for (hashes, is_verified) in [(&[7, 7][..], false), (&[7], true)] {
+        let mut driver = Driver::published(3, true, memory);
+        driver.compare_with(hashes, Some(Digest { is_verified, ..Digest::default() }));
+        assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+        assert_eq!(driver.condition(), Condition::default());
+    }
+}
+
+#[test]
+fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
+    let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
+    let mut driver = Driver::published(3, true, Memory { is_founder: true, ..Memory::default() });
+    driver.compare(&[8, 8]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
+    assert_eq!((driver.condition(), driver.take()), (disputed.clone(), vec![]));
+    driver.local.connected.pop();
+    driver.wait(Duration::ZERO);
+    driver.compare(&[7]);
+    assert_eq!(driver.condition(), disputed);
+    driver.wait(SECOND);
+    driver.compare(&[7, 7]);
+    assert_eq!(driver.finish(Outcome::Done), Job::MarkVerified(0));
+    driver.wait(SECOND);
+    assert_eq!((driver.condition(), driver.supervisor.deadline()), (Condition::default(), None));
+}
+
+#[test]
+fn a_dispute_ends_without_a_damaged_peer_but_not_without_a_silent_one() {
+    for (third, damage) in [(Peer::Damaged, None), (Peer::Silent, Some(Damage::Disputed))] {
+        let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+        driver.compare(&[7]);
+        driver.answer(&[Peer::Leads, third]);
+        driver.wait(SECOND);
+        driver.compare(&[7]);
+        assert_eq!(driver.condition().damage, damage);
+    }
+}
+
+#[test]
+fn a_database_without_checksums_is_donated_only_during_a_dispute() {
+    let mut driver = Driver::published(3, false, Memory::default());
+    assert_eq!([true, false].map(|it| driver.supervisor.may_donate(it).is_ok()), [true, false]);
+    driver.compare(&[8]);
+    assert_eq!(driver.supervisor.may_donate(false), Ok(()));
+    driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    assert!(driver.supervisor.may_donate(true).is_err());
+}

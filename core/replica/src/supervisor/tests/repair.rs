@@ -1,0 +1,352 @@
+//! The time at which a damaged member leaves for its repair.
+
+use super::*;
+
+#[test]
+fn a_damaged_member_stays_while_the_others_could_not_commit() {
+    for third in [Peer::Unlinked, Peer::Hangs] {
+        let mut driver = Driver::serving(3);
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&[Peer::Leads, third]);
+        assert_eq!(driver.take(), []);
+        driver.answer(&[Peer::Leads, Peer::Follows]);
+        driver.assert_leaves_for_its_database();
+    }
+}
+
+#[test]
+fn a_damaged_member_stays_until_a_sound_majority_can_serve_without_it() {
+    let mut driver = Driver::serving(3);
+    assert!(!driver.find(Damage::Rows));
+    for third in [Peer::Silent, Peer::Lags, Peer::Damaged, Peer::FullDisk, Peer::Foreign] {
+        driver.answer(&[Peer::Leads, third]);
+        assert_eq!((driver.take(), driver.condition().phase), (vec![], Phase::Serving), "{third:?}");
+        driver.wait(SECOND);
+    }
+    driver.answer_steadily(&[Peer::Leads, Peer::Etcd]);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn a_damaged_member_that_serves_does_not_leave_just_after_a_restart() {
+    let after_restart_of_peer = |voters| {
+        let mut driver = Driver::serving(voters);
+        driver.local.connected.pop();
+        driver.wait(SECOND);
+        driver.local.connected.push(voters);
+        driver
+    };
+    for mut driver in [Driver::published(3, true, Memory::default()), after_restart_of_peer(3)] {
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
+        driver.assert_leaves_for_its_database();
+    }
+    for (voters, damage) in [(3, Damage::Stalled), (5, Damage::Rows)] {
+        let mut driver = after_restart_of_peer(voters);
+        driver.find(damage);
+        driver.answer(&vec![Peer::Follows; voters as usize - 1]);
+        driver.assert_leaves_for_its_database();
+    }
+}
+
+#[test]
+fn the_damaged_member_with_the_lowest_id_leaves_when_the_others_know_of_its_damage() {
+    for other in [Peer::Damaged, Peer::Stalled] {
+        let mut driver = Driver::serving(3);
+        driver.find(Damage::Rows);
+        for _ in 0..16 {
+            driver.answer(&[Peer::Leads, other]);
+            assert_eq!(driver.take(), []);
+            driver.wait(SECOND);
+        }
+        driver.answer(&[Peer::Leads, other]);
+        driver.assert_leaves_for_its_database();
+
+        let mut peers = Peers::new(Some(Identity { member_id: 3, ..OWN }), SECOND);
+        for (id, peer) in [(1, other), (2, Peer::Leads)] {
+            peers.begin_probe(&url(id));
+            peers.record(SECOND, &url(id), peer.report(id, &cluster(3, 0)));
+        }
+        assert!(
+            peers
+                .may_leave(SECOND, peers::Absence::Planned { known_from: Duration::ZERO, is_empty: false })
+                .is_err()
+        );
+    }
+}
+
+#[test]
+fn a_member_stays_if_a_peer_fails_while_it_records_its_repair() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Silent]);
+    assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
+    assert_eq!(driver.take(), []);
+}
+
+#[test]
+fn an_old_answer_does_not_let_a_member_leave() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Silent]);
+    driver.wait(60 * SECOND);
+    driver.supervisor.handle_report(
+        driver.now,
+        &driver.local,
+        &url(3),
+        Peer::Follows.report(3, &cluster(3, 0)),
+    );
+    assert_eq!(driver.supervisor.poll_action(), None);
+}
+
+#[test]
+fn the_answer_of_a_peer_does_not_outlast_its_connection() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Stalled);
+    driver.answer(&[Peer::Lags, Peer::Follows]);
+    driver.local.connected.pop();
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads]);
+    assert_eq!(driver.take(), []);
+}
+
+#[test]
+fn a_member_that_knows_no_spare_voter_lets_its_log_catch_up_before_it_leaves() {
+    let mut driver = Driver::serving(2);
+    driver.find(Damage::Stalled);
+    let mut answer_after = |seconds| {
+        driver.wait(seconds * SECOND);
+        for (id, peer) in [(2, Peer::Leads), (3, Peer::Follows)] {
+            if driver.probes.remove(&url(id)) {
+                let report = peer.report(id, &cluster(3, 0));
+                driver.supervisor.handle_report(driver.now, &driver.local, &url(id), report);
+            }
+        }
+        driver.wait(Duration::ZERO);
+        !driver.actions.is_empty()
+    };
+    assert_eq!([0, 1, 1, 20].map(&mut answer_after), [false, false, false, true]);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn a_probe_from_before_the_finding_does_not_let_a_member_leave() {
+    let mut driver = Driver::serving(3);
+    driver.local.disk = Disk::Full;
+    driver.wait(Duration::ZERO);
+    // The barrier of the duty for the disk stays pending.
+    driver.take();
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    assert_eq!(driver.take(), []);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.assert_leaves_for_its_database();
+}
+
+#[test]
+fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
+    let mut driver = Driver::serving(3);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Stalled);
+    driver.answer(&[Peer::Damaged, Peer::Follows]);
+    assert_eq!(driver.take(), [Action::TransferLeader(3)]);
+}
+
+#[test]
+fn a_damaged_leader_with_a_successor_does_not_wait_for_other_probes() {
+    let mut driver = Driver::serving(3);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Follows]);
+    assert_eq!(driver.take(), [Action::TransferLeader(2)]);
+}
+
+#[test]
+fn a_damaged_leader_chooses_a_sound_successor_before_it_leaves() {
+    let mut driver = Driver::serving(5);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Damaged, Peer::Follows, Peer::Follows, Peer::Follows]);
+    assert_eq!(driver.actions.remove(0), Action::TransferLeader(3));
+    driver.finish(Outcome::Done);
+    assert_eq!(driver.take(), []);
+    driver.local.leadership =
+        Leadership { leader: 3, role: Role::Follower, term: 2, ..Leadership::default() };
+    driver.wait(Duration::ZERO);
+    assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Database))]);
+}
+
+#[test]
+fn a_damaged_leader_without_a_current_peer_tries_the_sound_voters_in_turn() {
+    let mut driver = Driver::serving(5);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Rows);
+    for successor in [3, 5, 3] {
+        driver.answer(&[Peer::Silent, Peer::Lags, Peer::Stalled, Peer::Lags]);
+        assert_eq!(driver.take(), [Action::TransferLeader(successor)]);
+        driver.wait(10 * SECOND);
+    }
+}
+
+#[test]
+fn only_the_laggards_that_the_majority_needs_get_a_damaged_database() {
+    use Peer::{Damaged, Etcd, Follows, Lags, Silent, Stalled};
+    for (peers, laggards, expected, keeps_log) in [
+        (&[Lags, Silent][..], &[2][..], &[2][..], true),
+        (&[Silent, Silent], &[], &[], true),
+        (&[Lags], &[2], &[2], false),
+        (&[Lags, Follows], &[2], &[], false),
+        (&[Lags, Damaged], &[2], &[], false),
+        (&[Etcd, Silent], &[2], &[], false),
+        (&[Lags, Stalled], &[2, 3], &[3], true),
+        (&[Lags, Lags, Silent, Silent], &[2, 3], &[2, 3], true),
+        (&[Lags, Lags, Damaged, Silent], &[2, 3], &[2], true),
+        (&[Lags, Lags, Silent, Silent], &[2], &[], false),
+        (&[Lags, Silent, Silent, Silent], &[2], &[], true),
+    ] {
+        let mut driver = Driver::serving(peers.len() as u64 + 1);
+        driver.local.leadership =
+            Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+        driver.local.connected.retain(|id| peers[*id as usize - 2] != Silent);
+        assert_eq!(driver.supervisor.handle_snapshot_request(2), SnapshotPlan::Send);
+        driver.find(Damage::Rows);
+        for id in laggards {
+            assert_eq!(driver.supervisor.handle_snapshot_request(*id), SnapshotPlan::Refuse);
+        }
+        driver.answer(peers);
+        let mut served: Vec<u64> = laggards.to_vec();
+        served.retain(|id| driver.supervisor.handle_snapshot_request(*id) == SnapshotPlan::SendDamaged);
+        assert_eq!((&served[..], driver.supervisor.keeps_log()), (expected, keeps_log), "{peers:?}");
+        assert!(served.is_empty() || driver.take().is_empty(), "a laggard is no successor: {peers:?}");
+
+        driver.local.leadership.term = 2;
+        driver.wait(Duration::ZERO);
+        assert_eq!(driver.supervisor.handle_snapshot_request(2), SnapshotPlan::Refuse);
+    }
+}
+
+#[test]
+fn a_stalled_leader_sends_no_database_and_prefers_a_voter_that_applies_entries() {
+    let mut driver = Driver::serving(5);
+    driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
+    driver.find(Damage::Stalled);
+    driver.supervisor.handle_snapshot_request(2);
+    driver.answer(&[Peer::Lags, Peer::Damaged, Peer::Silent, Peer::Silent]);
+    assert_eq!(driver.supervisor.handle_snapshot_request(2), SnapshotPlan::Refuse);
+    assert_eq!(driver.take(), [Action::TransferLeader(3)]);
+}
+
+#[test]
+fn without_a_spare_voter_only_a_single_member_restarts_for_its_log() {
+    let mut driver = Driver::serving(2);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads]);
+    assert_eq!(driver.take(), []);
+    assert!(driver.find(Damage::Log));
+    assert_eq!(driver.take(), []);
+
+    let mut driver = Driver::serving(1);
+    assert!(driver.find(Damage::Log));
+    assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
+
+    let repairable = [(1, 0, 1), (2, 0, 1), (3, 0, 1), (1, 1, 1), (1, 1, 2)];
+    let found = repairable.map(|(voters, learners, own)| peers_can_repair(&cluster(voters, learners), own));
+    assert_eq!(found, [false, false, true, false, true]);
+}
+
+#[test]
+fn the_only_voter_restarts_for_its_log_only_if_it_will_start_again() {
+    for (repairs, has_sound_rows) in [(true, true), (true, false), (false, true)] {
+        let mut driver = Driver::serving(1);
+        driver.supervisor.config.repairs = repairs;
+        if !has_sound_rows {
+            driver.find(Damage::Rows);
+        }
+        driver.find(Damage::Log);
+        assert_eq!(
+            driver.take().pop(),
+            (repairs && has_sound_rows).then_some(Action::Exit(Exit::Repair(Part::Log)))
+        );
+    }
+}
+
+#[test]
+fn the_only_voter_stops_when_it_cannot_apply_entries() {
+    let mut driver = Driver::serving(1);
+    driver.find(Damage::Rows);
+    assert_eq!(driver.take(), []);
+    driver.find(Damage::Stalled);
+    assert_eq!(driver.take(), [Action::Exit(Exit::Failed("page 7".to_owned()))]);
+    assert!(!driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 8")));
+}
+
+#[test]
+fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
+    for mut driver in [Driver::serving(3), Driver::with_auto_join(3)] {
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&[Peer::Etcd, Peer::Etcd]);
+        assert_eq!(driver.take(), []);
+    }
+
+    for voters in [1, 3] {
+        let mut driver = Driver::serving(voters);
+        driver
+            .supervisor
+            .handle_damage(Finding { needs_new_id: true, ..Finding::new(Damage::Log, "deleted") });
+        driver.wait(Duration::ZERO);
+        driver.finish(Outcome::Done);
+        driver.assert_keeps_its_files();
+        driver.find(Damage::Rows);
+        driver.assert_keeps_its_files();
+    }
+}
+
+#[test]
+fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
+    use Peer::{Damaged, Etcd, Follows, Leads, Silent, Stalled};
+    let fetch = |donor| Plan::Fetch { donor, url: url(donor) };
+    let wait = |reason: &str| Plan::Wait(reason.to_owned());
+    for (voters, learners, peers, expected) in [
+        (3, 0, &[Follows, Leads][..], fetch(3)),
+        (3, 0, &[Follows, Etcd], fetch(2)),
+        (3, 0, &[Damaged, Follows], fetch(3)),
+        (3, 0, &[Stalled, Follows], fetch(3)),
+        (3, 0, &[Damaged, Damaged], wait("no member can send its database; missing: m2, m3")),
+        (3, 0, &[Etcd, Etcd], Plan::NewId),
+        (3, 0, &[Silent, Leads], wait("no majority is sound; missing: m2")),
+        (3, 0, &[Peer::Hangs, Leads], wait("no majority is sound; missing: m2")),
+        (3, 1, &[Silent, Leads, Follows], wait("no majority is sound; missing: m2")),
+        (5, 0, &[Silent, Etcd, Follows, Follows], fetch(4)),
+        (5, 0, &[Silent, Etcd, Etcd, Etcd], wait("no member can send its database; missing: m2")),
+        (2, 0, &[Leads], wait("the other voters are no majority")),
+    ] {
+        let members = cluster(voters, learners);
+        let mut search = DonorSearch::new(Some(OWN), SECOND);
+        search.begin_round(&(2..=voters + learners).map(url).collect());
+        let answers = (2..).zip(peers).map(|(id, peer)| (url(id), peer.report(id, &members)));
+        assert_eq!(
+            search.end_round(Duration::ZERO, answers.collect()),
+            expected,
+            "{voters} voters, {peers:?}"
+        );
+        assert_eq!(search.should_resume(Duration::ZERO), matches!(peers, [Damaged, Damaged]), "{peers:?}");
+        assert!(!search.should_vote(SECOND));
+        let lacks_majority = matches!(&expected, Plan::Wait(reason) if reason.contains("majority"));
+        assert_eq!(search.should_vote(2 * SECOND), lacks_majority, "{voters} voters, {peers:?}");
+    }
+}
+
+#[test]
+fn a_damaged_member_stays_until_its_disk_can_take_a_second_database() {
+    let mut driver = Driver::serving(3);
+    driver.local.free = Some(50_000_000);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    assert_eq!(driver.take(), []);
+    driver.local.free = Some(51_000_000);
+    driver.wait(Duration::ZERO);
+    driver.assert_leaves_for_its_database();
+}
