@@ -238,6 +238,20 @@ fn a_proposal_waits_for_a_leader_until_its_client_has_given_up() {
 }
 
 #[test]
+fn a_withdrawn_change_is_not_proposed() {
+    let mut raft = only_voter();
+    raft.start().unwrap();
+    settle(&mut raft);
+    for (withdrawn, appended) in [(7, 0), (8, 1)] {
+        let before = raft.status().last_index;
+        raft.propose_change(ConfChange { id: 7, ..ConfChange::new(ConfChangeType::AddNode, 2) });
+        raft.withdraw(&[withdrawn].into());
+        let _ = outputs(&mut raft);
+        assert_eq!(raft.status().last_index, before + appended);
+    }
+}
+
+#[test]
 fn a_forwarded_proposal_waits_for_the_end_of_a_transfer() {
     let mut raft = only_voter();
     raft.start().unwrap();

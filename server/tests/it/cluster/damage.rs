@@ -102,16 +102,21 @@ async fn a_damaged_leader_fetches_a_database_until_its_disk_counts_as_bad() {
     assert!(members[victim].said("its disk is bad"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_without_checksums_is_compared_before_it_is_served() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = with_balance(three(dir.path())).await;
+/// Restarts the first member with another balance, and without checksums.
+async fn diverge_first(members: &mut [Member]) {
     members[0].stop().await;
     let db = file(&members[0], "member/snap/db");
     super::corruption::void_checksums(&db);
     flip(&db, BALANCE).await;
-    agreed_leader(&members).await;
+    agreed_leader(members).await;
     members[0].start();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_without_checksums_is_compared_before_it_is_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    diverge_first(&mut members).await;
     is_outvoted_until_its_database_is_moved(&mut members[0]).await;
 }
 
@@ -125,12 +130,7 @@ async fn a_forced_minority_begins_a_history_with_its_own_data() {
         ctl(&members[0], "status").1.contains("newest restorable state").then_some(())
     })
     .await;
-    members[0].stop().await;
-    let db = file(&members[0], "member/snap/db");
-    super::corruption::void_checksums(&db);
-    flip(&db, BALANCE).await;
-    agreed_leader(&members).await;
-    members[0].start();
+    diverge_first(&mut members).await;
     members[0].until_said("the majority of the members has other data").await;
     let (journal, lineage) = (file(&members[0], "member/repairs"), file(&members[0], "member/lineage"));
     eventually("its files", async || (journal.exists() && lineage.exists()).then_some(())).await;
@@ -160,12 +160,7 @@ async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
         })
         .await;
     }
-    members[0].stop().await;
-    let db = file(&members[0], "member/snap/db");
-    super::corruption::void_checksums(&db);
-    flip(&db, BALANCE).await;
-    agreed_leader(&members).await;
-    members[0].start();
+    diverge_first(&mut members).await;
     is_outvoted_until_its_database_is_moved(&mut members[0]).await;
 }
 

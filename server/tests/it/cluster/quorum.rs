@@ -1,4 +1,4 @@
-//! Test of the log lines about a lost quorum.
+//! Tests of a lost quorum or leader: its log lines, and the writes that wait.
 
 use super::*;
 
@@ -42,4 +42,22 @@ async fn a_write_that_is_abandoned_without_a_leader_has_no_effect() {
     members[1].start();
     put(&members[0], "other", "").await;
     assert_eq!(get(&members[0], "key").await.as_deref(), Some("kept"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_are_lost_with_a_silent_leader_do_not_hold_back_later_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = three(dir.path());
+    let leader = agreed_leader(&members).await;
+    let follower = &members[(leader + 1) % 3];
+    super::failover::signal(&members[leader], Signal::STOP);
+    let mut puts = tokio::task::JoinSet::new();
+    for _ in 0..3 {
+        // The initial window holds one of them.
+        let large =
+            pb::PutRequest { key: "key".into(), value: vec![0; 1 << 20].into(), ..Default::default() };
+        let mut kv = follower.kv();
+        puts.spawn(async move { kv.put(large).await });
+    }
+    puts.join_next().await.unwrap().unwrap().expect("a later put ends before the timeout of the lost one");
 }
