@@ -47,6 +47,8 @@ impl Dialler {
     async fn dial_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = connect_any(resolve(host, port).await?, self.local_address).await?;
         limit_unsent(&stream);
+        // A request must not arrive after its failure. It may be a write whose client has gone on.
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         // Without this option, only the time limit of a request ends its wait.
         let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive);
@@ -105,6 +107,7 @@ mod tests {
         let stream = Dialler::default().dial_tcp("127.0.0.1", port).await.unwrap();
         assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 128 << 10);
         assert!(socket2::SockRef::from(&stream).keepalive().unwrap());
+        assert_eq!(socket2::SockRef::from(&stream).linger().unwrap(), Some(Duration::ZERO));
     }
 
     #[tokio::test]
