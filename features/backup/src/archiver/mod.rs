@@ -238,7 +238,9 @@ impl Archiver {
         let Some(writing) = &mut self.writing else { return Ok(Next::Later) };
         // A standby keeps its base until another history begins.
         let settled_ms = self.disputed_ms.take_if(|_| !source.is_disputed());
-        if settled_ms.is_some_and(|time_ms| writing.history.began_ms <= time_ms) {
+        // A beginning in the future comes from another clock, and proves nothing.
+        let began_ms = writing.history.began_ms;
+        if settled_ms.is_some_and(|time_ms| began_ms <= time_ms || now_ms < began_ms) {
             tracing::warn!("the backup begins with a new base, because members have had different data");
             let beginning = writing.gap();
             self.begin(beginning, newest, now_ms, source);
