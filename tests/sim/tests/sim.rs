@@ -107,6 +107,8 @@ fn damage_without_a_donor_breaks_no_invariant() {
         (10_159, "the only sound member needs the database of a damaged leader"),
         (10_202, "a flipped bit puts the buckets out of order before a forced start"),
         (10_349, "a member without a database needs a donor whose dispute waits for that member"),
+        (940_000_192, "a peer is killed just after it has answered the probe"),
+        (940_001_930, "two members like etcd differ from one with checksums"),
     ] {
         let run = run(&Scenario::of_seed(seed, 12_000).with_damage(), false);
         assert!(!matches!(run.outcome, Outcome::Failed(_)), "{what}: {}", run.story);

@@ -53,8 +53,8 @@ pub(super) struct Health {
     is_doubtful: bool,
     /// A committed entry that has been durable in the log.
     kept: u64,
-    /// Time of the last step of the member.
-    last_step: u64,
+    /// The last time at which the member has run.
+    pub(super) last_step: u64,
     /// Time at which the running process has recorded its first finding.
     found_at: Option<u64>,
     /// The member has left for a repair, and has not run since.

@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Notes the states that a member with wrong data compares.
-    pub(super) fn note_outcome(&mut self, slot: usize, outcome: &Outcome) {
+    pub(super) fn note_outcome(&mut self, slot: usize, node: &Node, outcome: &Outcome) {
         let Some(divergence) = &mut self.slots[slot].health.divergence else { return };
         match outcome {
             Outcome::Hash { hash, has_keys } => divergence.hash = has_keys.then_some(*hash),
@@ -123,7 +123,7 @@ impl World {
                     Some((theirs.revision - ours.revision, theirs.access.wrapping_sub(ours.access)))
                 };
                 // Hashes of keys never overrule checksums, which etcd may have confirmed before the keys differed.
-                let has_checksums = own.iter().any(|ours| ours.is_verified);
+                let has_checksums = node.applier().store().is_verified();
                 divergence.is_outvoted |= difference(a)
                     .is_some_and(|it| it != (0, 0) && Some(it) == difference(b))
                     || !has_checksums && a.keys == b.keys && divergence.hash.is_some_and(has_other_keys);

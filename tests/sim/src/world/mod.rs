@@ -485,7 +485,10 @@ impl World {
     /// Stops the process and schedules a restart.
     fn take_down(&mut self, slot: usize) {
         let place = &mut self.slots[slot];
-        place.node = None;
+        if place.node.take().is_some() {
+            // It has answered probes until now.
+            place.health.last_step = self.now;
+        }
         place.state = State::Down;
         place.disk_troubled = place.disk_failing;
         let least = if self.finish.is_some() { 10_000 } else { 0 };

@@ -74,7 +74,7 @@ impl World {
         duty: Duty,
         outcome: Outcome,
     ) -> Result<(), Trouble> {
-        self.note_outcome(slot, &outcome);
+        self.note_outcome(slot, node, &outcome);
         node.supervisor.handle_outcome(node.time(self.now), &self.local(slot, node), duty, outcome);
         self.execute(slot, node)
     }
