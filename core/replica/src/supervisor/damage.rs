@@ -136,6 +136,7 @@ impl Task for Scrub {
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
         let is_complete = matches!(outcome, Outcome::Done);
+        cx.state.expects_damage = false;
         cx.state.scrubs += u64::from(is_complete);
         Next::after(
             cx.config.scrub_interval.map(|pause| if is_complete { pause } else { pause.min(SCRUB_RETRY) }),

@@ -76,6 +76,8 @@ pub(super) struct State {
     pub(super) covering_log: Option<u64>,
     /// Number of complete passes of the scrubber.
     pub(super) scrubs: u64,
+    /// The last process has had damage, which the first pass of the scrubber may find again.
+    pub(super) expects_damage: bool,
     /// The decision to stop. No duty runs after it.
     pub(super) exit: Option<Exit>,
 }
@@ -97,6 +99,7 @@ impl State {
             is_covered: false,
             covering_log: None,
             scrubs: 0,
+            expects_damage: false,
             exit: None,
         }
     }

@@ -29,7 +29,8 @@ pub(super) struct Laggards {
     waiting: BTreeSet<u64>,
     /// Those of them that get the damaged database.
     needed: Vec<u64>,
-    keeps_log: bool,
+    /// A sound voter may need the whole log.
+    pub(super) keeps_log: bool,
 }
 
 impl Laggards {
@@ -49,10 +50,6 @@ impl Laggards {
     pub(super) fn contains(&self, id: u64) -> bool {
         self.waiting.contains(&id)
     }
-
-    pub(super) fn keeps_log(&self) -> bool {
-        self.keeps_log
-    }
 }
 
 /// Renews the decisions after a change.
@@ -64,7 +61,11 @@ pub(super) fn update(cx: &mut Context<'_>) {
     // A stalled leader gains nothing from commits. It hands over to a voter that applies entries.
     let has_damaged_rows = cx.state.findings.worst() == Some(Damage::Rows);
     cx.state.laggards.needed = if has_damaged_rows { needed(cx) } else { Vec::new() };
-    cx.state.laggards.keeps_log = has_damaged_rows && may_strand_donor(cx);
+    cx.state.laggards.keeps_log = if has_damaged_rows {
+        may_strand_donor(cx)
+    } else {
+        cx.state.expects_damage && other_voters(cx).any(|voter| !cx.local.connected.contains(&voter.id))
+    };
 }
 
 fn other_voters<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = &'a Member> {

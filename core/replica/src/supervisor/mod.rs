@@ -119,7 +119,8 @@ impl Supervisor {
         state.is_disputed = memory.was_disputed;
         let mut timers = Timers::default();
         timers.start(now, Stage::Opened, &config);
-        if memory.had_damage {
+        if memory.had_damage && config.scrub_interval.is_some() {
+            (state.expects_damage, state.laggards.keeps_log) = (true, true);
             timers.advance(Duty::Scrub, now);
         }
         Supervisor { config, timers, state, tasks, actions: VecDeque::new() }
@@ -212,7 +213,7 @@ impl Supervisor {
     /// would go to a volume that covers its directory.
     #[must_use]
     pub fn keeps_log(&self) -> bool {
-        self.damage() == Some(Damage::Stalled) || self.state.laggards.keeps_log() || self.state.is_covered
+        self.damage() == Some(Damage::Stalled) || self.state.laggards.keeps_log || self.state.is_covered
     }
 
     /// Notes that the member has published its name and client URLs through the log. The next tick continues the start.

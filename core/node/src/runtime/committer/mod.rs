@@ -138,8 +138,8 @@ impl Committer {
 
     /// Commits the database and saves a snapshot file, once for all truncations that wait. A slow disk would otherwise never
     /// catch up with them.
-    fn prepare_truncation(&mut self, mut keep_from: u64) -> stanchion_mvcc::Result<()> {
-        let (mut requests, began) = (1, Instant::now());
+    fn prepare_truncation(&mut self, mut keep_from: u64, mut requests: usize) -> stanchion_mvcc::Result<()> {
+        let began = Instant::now();
         for input in std::iter::from_fn(|| self.inbox.queue.try_pop()).collect::<Vec<_>>() {
             match input {
                 ToCommitter::Truncate(later) => (keep_from, requests) = (later, requests + 1),
@@ -172,6 +172,8 @@ impl Committer {
 
     /// Main loop. Returns after `Stop`, when the member is halted, or when the database cannot be written.
     fn work(&mut self) -> stanchion_mvcc::Result<()> {
+        // The next truncation answers those that were skipped to keep the log.
+        let mut skipped = 0;
         loop {
             self.sleep();
             if self.shared.is_halted() {
@@ -181,9 +183,11 @@ impl Committer {
             // A failed commit cannot be repeated, so a full disk must get the reserve before.
             self.disk.measure(self.shared.store.now().size());
             match self.inbox.queue.try_pop() {
-                Some(ToCommitter::Truncate(_) | ToCommitter::Purge(_))
-                    if self.shared.supervision.keeps_log() => {}
-                Some(ToCommitter::Truncate(keep_from)) => self.prepare_truncation(keep_from)?,
+                Some(ToCommitter::Truncate(_)) if self.shared.supervision.keeps_log() => skipped += 1,
+                Some(ToCommitter::Purge(_)) if self.shared.supervision.keeps_log() => {}
+                Some(ToCommitter::Truncate(keep_from)) => {
+                    self.prepare_truncation(keep_from, 1 + std::mem::take(&mut skipped))?
+                }
                 Some(ToCommitter::Purge(index)) => self.purge(index),
                 Some(ToCommitter::Defragment(reply)) => self.begin_defragmentation(reply),
                 // The code below checks for commits and compactions after every input.

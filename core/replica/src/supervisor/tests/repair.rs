@@ -350,3 +350,19 @@ fn a_damaged_member_stays_until_its_disk_can_take_a_second_database() {
     driver.wait(Duration::ZERO);
     driver.assert_leaves_for_its_database();
 }
+
+#[test]
+fn a_member_that_has_had_damage_keeps_its_log_for_an_absent_voter_until_it_is_scrubbed() {
+    let mut driver = Driver::opened(3, Memory::default());
+    let config = Config { scrub_interval: Some(3600 * SECOND), ..driver.supervisor.config.clone() };
+    driver.supervisor =
+        Supervisor::new(Duration::ZERO, OWN, config, Memory { had_damage: true, ..Memory::default() });
+    assert!(driver.supervisor.keeps_log());
+    for (connected, keeps_log) in [(vec![2, 3], false), (vec![2], true)] {
+        driver.local.connected = connected;
+        driver.wait(Duration::ZERO);
+        assert_eq!(driver.supervisor.keeps_log(), keeps_log);
+    }
+    assert_eq!(driver.finish(Outcome::Done), Job::Scrub);
+    assert!(!driver.supervisor.keeps_log());
+}
