@@ -36,8 +36,10 @@ async fn a_write_that_is_abandoned_without_a_leader_has_no_effect() {
     let (mut kv, late) = (members[0].kv(), pb::PutRequest { key: "key".into(), ..Default::default() });
     let client = tokio::spawn(async move { kv.put(late).await });
     shows("etcd_server_proposals_pending", 1.0).await;
+    let failed = super::backup::metric(&members[0], "etcd_server_proposals_failed_total").unwrap();
     client.abort();
     shows("etcd_server_proposals_pending", 0.0).await;
+    shows("etcd_server_proposals_failed_total", failed + 1.0).await;
 
     members[1].start();
     put(&members[0], "other", "").await;

@@ -43,9 +43,10 @@ impl Drop for Waiting {
 }
 
 impl Waiting {
-    /// Keeps the request from the next leader. Its client may have written a newer value through another member by then.
+    /// Counts a failure, and keeps the request from the next leader. Its client may have written a newer value by then.
     fn abandon(&self) {
         if self.is_awaited {
+            self.shared.metrics.server.proposals_failed.inc();
             self.shared.waiters.abandoned.lock().insert(self.id);
         }
     }
@@ -111,7 +112,6 @@ impl Proposer {
                 Err(_) => waiting.shared.timeout_error(began, election),
             };
             waiting.abandon();
-            waiting.shared.metrics.server.proposals_failed.inc();
             Err(error)
         }
     }
