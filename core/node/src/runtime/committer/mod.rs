@@ -146,7 +146,9 @@ impl Committer {
                 other => self.inbox.push(other),
             }
         }
+        let buffered = self.shared.write_buffer.bytes();
         let (mut truncation, committed) = Truncation::prepare(keep_from, &self.shared.store.now())?;
+        self.shared.write_buffer.committed(buffered);
         count(&self.shared.metrics, began, committed);
         tracing::info!(
             local_member_applied_index = truncation.snapshot.metadata.index,
