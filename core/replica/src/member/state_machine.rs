@@ -203,6 +203,12 @@ impl StateMachine {
         }
         install_database(&files.snapshots, &files.layout, index)?;
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;
+        if recovered.applied.index < index {
+            let what = format!(
+                "the database is older than snapshot {index}; check whether a volume was mounted over it"
+            );
+            return Err(BootError::Io { path: files.layout.db.clone(), source: std::io::Error::other(what) });
+        }
         if stays_verified {
             store.mark_verified()?;
         }

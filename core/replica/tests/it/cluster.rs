@@ -163,11 +163,16 @@ impl Member {
         self.log.sync().expect("the log is durable");
         let durable = self.log.take_durable();
         for snapshot in durable.iter().filter_map(AppendWork::snapshot) {
-            self.machine.install(0, &self.files, snapshot.metadata.index, false).expect("it was received");
+            self.install(snapshot.metadata.index).expect("it was received");
             self.hub.restore(self.machine.applier().store().revision());
             self.installed += 1;
         }
         self.raft.handle_written(durable).expect("raft goes on");
+    }
+
+    /// Installs the received database for the snapshot at `index`.
+    pub(crate) fn install(&mut self, index: u64) -> Result<(), stanchion_replica::boot::BootError> {
+        self.machine.install(0, &self.files, index, false).map(drop)
     }
 
     /// Makes the disk hang.

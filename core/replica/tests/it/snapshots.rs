@@ -345,3 +345,14 @@ fn reads_are_free_until_another_member_joins() {
     join(&mut cluster, dirs[3].path(), false);
     assert!(cluster.members.iter().all(|member| !member.raft.reads_are_free()));
 }
+
+#[test]
+fn a_database_that_is_older_than_its_snapshot_is_not_served() {
+    let dirs = dirs();
+    let mut cluster = three(&dirs);
+    put_many(&mut cluster, 30);
+    let snap = dirs[0].path().join("member/snap");
+    std::fs::copy(snap.join("db"), snap.join(format!("{:016x}.snap.db", 99))).unwrap();
+    let error = cluster.members[0].install(99).unwrap_err().to_string();
+    assert!(error.contains("older than snapshot 99"), "{error}");
+}
