@@ -109,6 +109,7 @@ fn damage_without_a_donor_breaks_no_invariant() {
         (10_349, "a member without a database needs a donor whose dispute waits for that member"),
         (940_000_192, "a peer is killed just after it has answered the probe"),
         (940_001_930, "two members like etcd differ from one with checksums"),
+        (950_004_658, "the answer of a peer arrives after the loss of its connection"),
     ] {
         let run = run(&Scenario::of_seed(seed, 12_000).with_damage(), false);
         assert!(!matches!(run.outcome, Outcome::Failed(_)), "{what}: {}", run.story);

@@ -144,6 +144,11 @@ impl Peers {
     pub(super) fn update_connections(&mut self, cluster: &Cluster, connected: &[u64]) {
         let lost = self.connected.iter().filter(|id| !connected.contains(id));
         for url in lost.filter_map(|id| cluster.member(*id)).flat_map(|member| &member.peer_urls) {
+            // An answer that is under way may be from before the loss.
+            if let Some(counts) = self.probes.get_mut(url) {
+                *counts = false;
+                self.answers.entry(url.clone()).or_default();
+            }
             if let Some((_, report)) = self.answers.get_mut(url) {
                 *report = None;
             }
