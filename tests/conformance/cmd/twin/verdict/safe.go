@@ -70,6 +70,20 @@ func (t Twins) safe() (findings []Finding) {
 			findings = append(findings, Finding{Rule: healsItself, Member: call.At, Span: call.Span, Detail: call.Err})
 		}
 	}
+	return append(findings, t.divergences()...)
+}
+
+// divergences returns the differences of data that doctor reports after the day, if no event explains them. The audit misses
+// them, because an outvoted member serves nothing.
+func (t Twins) divergences() (findings []Finding) {
+	if t.Day.Hit(damages...) != "" || len(t.amnesias()) > 0 {
+		return nil
+	}
+	for _, treatment := range t.Ours.Treatments {
+		if a := treatment.Advice; a.Check == "data" && strings.Contains(a.Fact, "differ") {
+			findings = append(findings, Finding{Rule: keeps(record.EqualData), Span: moment(treatment.Time), Detail: a.Fact})
+		}
+	}
 	return findings
 }
 

@@ -430,3 +430,11 @@ func TestCallsMayWaitForASecondJoin(t *testing.T) {
 		require.Equal(t, rules, both.broken(true), place)
 	}
 }
+
+func TestDifferentDataWithoutDamageFailsAtOnce(t *testing.T) {
+	for items, rules := range map[string][]Rule{"auto-join late-mount@b:4s-18s": {keeps(record.EqualData)}, "rot@b:4s": nil} {
+		both := twins(t, items)
+		both.Ours.Treatments = []record.Treatment{{Advice: record.Advice{Check: "data", Fact: "their data differs"}, Helped: true}}
+		require.Equal(t, rules, both.broken(true), items)
+	}
+}
