@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -51,7 +52,11 @@ func (t *trial) try(d day.Day) {
 		confirmed = result.New
 	} else if len(confirmed) == 0 {
 		confirmed = verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding {
-			last = repeat(open, func() verdict.Result { return t.replay(d, open) })
+			last = repeat(open, func() verdict.Result {
+				again, kept := t.replay(d, open)
+				dir = cmp.Or(kept, dir)
+				return again
+			})
 			return last.New
 		})
 	}
@@ -104,24 +109,26 @@ func (t *trial) play(d day.Day, withEtcd bool) (verdict.Result, string) {
 	return result, dir
 }
 
-// repeat returns a repetition. One without the open findings gets a second attempt if a busy machine may have hidden them.
+// repeat returns a repetition. One without the open findings gets a second attempt if it was busy or could not be played.
 func repeat(open []verdict.Finding, play func() verdict.Result) verdict.Result {
 	result := play()
 	counts := func(f verdict.Finding) bool { return isCertain(f) || slices.ContainsFunc(open, f.IsLike) }
-	if result.Busy > 0 && !slices.ContainsFunc(result.New, counts) {
+	if (result.Busy > 0 || isUnplayed(result)) && !slices.ContainsFunc(result.New, counts) {
 		return play()
 	}
 	return result
 }
 
 // replay plays a day in search of some findings. It omits etcd if they need no comparison.
-func (t *trial) replay(d day.Day, wanted []verdict.Finding) verdict.Result {
+// It returns the directory with the logs only after a certain finding.
+func (t *trial) replay(d day.Day, wanted []verdict.Finding) (verdict.Result, string) {
 	needsEtcd := func(f verdict.Finding) bool { return f.Rule.Verdict == verdict.NeverWorse || f.Rule == playable }
 	result, dir := t.play(d, slices.ContainsFunc(wanted, needsEtcd))
 	if !slices.ContainsFunc(result.New, isCertain) {
 		discard(dir)
+		return result, ""
 	}
-	return result
+	return result, dir
 }
 
 // shrink returns the day with the fewest items that still has a finding. One repetition confirms each step.
@@ -130,7 +137,11 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		failed := make([]bool, len(days))
 		var all sync.WaitGroup
 		for i, smaller := range days {
-			shows := func() bool { return slices.ContainsFunc(t.replay(smaller, []verdict.Finding{f}).New, f.IsLike) }
+			t.judge.Say("shrinking seed %d: trying %s", d.Seed, smaller)
+			shows := func() bool {
+				result, _ := t.replay(smaller, []verdict.Finding{f})
+				return slices.ContainsFunc(result.New, f.IsLike)
+			}
 			all.Go(func() { failed[i] = shows() && (f.Rule.IsCertain || shows()) })
 		}
 		all.Wait()
@@ -145,9 +156,12 @@ func isUnplayed(r verdict.Result) bool {
 
 func isCertain(f verdict.Finding) bool { return f.Rule.IsCertain }
 
-// command returns the command that repeats a day.
+// command returns the command that repeats a day in any directory.
 func command(d day.Day) string {
-	words := []string{"CONFORMANCE_BINARY=" + harness.Binary(), os.Args[0], "-shrink=false", fmt.Sprint("-seed=", d.Seed)}
+	program, _ := os.Executable() // Linux always knows it.
+	words := []string{
+		"CONFORMANCE_ROOT=" + harness.Root(), "CONFORMANCE_BINARY=" + harness.Binary(), program, "-shrink=false", fmt.Sprint("-seed=", d.Seed),
+	}
 	if !*times {
 		words = append(words, "-times=false")
 	}

@@ -23,3 +23,9 @@ func TestOnlyABusyRepetitionWithoutTheFindingIsPlayedAgain(t *testing.T) {
 	}
 	require.Equal(t, []int{1, 2, 1}, []int{plays(verdict.Result{}), plays(verdict.Result{Busy: 1}), plays(verdict.Result{Busy: 1, New: open})})
 }
+
+func TestARepetitionThatCannotBePlayedGetsASecondAttempt(t *testing.T) {
+	plays := 0
+	repeat([]verdict.Finding{{}}, func() verdict.Result { plays++; return verdict.Result{New: []verdict.Finding{{Rule: playable}}} })
+	require.Equal(t, 2, plays)
+}
