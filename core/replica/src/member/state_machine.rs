@@ -205,7 +205,7 @@ impl StateMachine {
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;
         if recovered.applied.index < index {
             let what = format!(
-                "the database is older than snapshot {index}; check whether a volume was mounted over it"
+                "the database is older than snapshot {index}; check whether a volume covers the data directory"
             );
             return Err(BootError::Io { path: files.layout.db.clone(), source: std::io::Error::other(what) });
         }
