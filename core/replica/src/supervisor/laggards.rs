@@ -64,7 +64,9 @@ pub(super) fn update(cx: &mut Context<'_>) {
     cx.state.laggards.keeps_log = if has_damaged_rows {
         may_strand_donor(cx)
     } else {
-        cx.state.expects_damage && other_voters(cx).any(|voter| !cx.local.connected.contains(&voter.id))
+        let may_lead = cx.leads() || cx.local.leadership.leader == 0;
+        cx.state.expects_damage
+            && (may_lead || other_voters(cx).any(|voter| !cx.local.connected.contains(&voter.id)))
     };
 }
 

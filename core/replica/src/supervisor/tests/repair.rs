@@ -358,8 +358,9 @@ fn a_member_that_has_had_damage_keeps_its_log_for_an_absent_voter_until_it_is_sc
     driver.supervisor =
         Supervisor::new(Duration::ZERO, OWN, config, Memory { had_damage: true, ..Memory::default() });
     assert!(driver.supervisor.keeps_log());
-    for (connected, keeps_log) in [(vec![2, 3], false), (vec![2], true)] {
-        driver.local.connected = connected;
+    for (connected, leader, keeps_log) in [(vec![2, 3], 0, true), (vec![2, 3], 2, false), (vec![2], 2, true)]
+    {
+        (driver.local.connected, driver.local.leadership.leader) = (connected, leader);
         driver.wait(Duration::ZERO);
         assert_eq!(driver.supervisor.keeps_log(), keeps_log);
     }
