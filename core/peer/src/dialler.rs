@@ -18,6 +18,13 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// Interval of TCP keepalives. A machine that loses power closes no connection, and the answer to a snapshot may take minutes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// Lets TCP notice a peer that has left, for example with a reset that was lost.
+pub(crate) fn keep_alive(stream: &TcpStream) {
+    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+    // Without this option, only the time limit of a request ends its wait.
+    let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive);
+}
+
 /// Settings for outgoing connections. By default there is no TLS, and the system chooses the local address.
 #[derive(Clone, Debug, Default)]
 pub struct Dialler {
@@ -49,9 +56,7 @@ impl Dialler {
         limit_unsent(&stream);
         // A request must not arrive after its failure. It may be a write whose client has gone on.
         socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
-        let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
-        // Without this option, only the time limit of a request ends its wait.
-        let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+        keep_alive(&stream);
         Ok(stream)
     }
 

@@ -33,6 +33,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::client::Body;
+use crate::dialler::keep_alive;
 use crate::handler::Endpoints;
 use crate::io::{Reset, Stream, WriteTimeout, limit_unsent};
 use crate::probe;
@@ -264,6 +265,7 @@ impl PeerListener {
                 let (stream, remote) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 limit_unsent(&stream);
+                keep_alive(&stream);
                 let socket = Some(SockRef::from(&stream).try_clone()?);
                 Ok(Accepted { stream: Box::new(stream), remote: Some(remote), socket })
             }
