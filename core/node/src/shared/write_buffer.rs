@@ -2,16 +2,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A small buffer may grow by this factor while commits lag, up to [`OVERDRAFT_MAX`]. Its size limits the bytes per commit.
-const OVERDRAFT_FACTOR: usize = 4;
-/// Size in bytes that takes 4 MB/s during a commit and a truncation with syncs of 0.6 s.
-const OVERDRAFT_MAX: usize = 16 << 20;
-
 /// Size of the store's write buffer, estimated from the log entries.
 #[derive(Debug)]
 pub(crate) struct WriteBuffer {
     bytes: AtomicUsize,
-    /// Size within the budget. A commit needs as much memory again for its pages.
+    /// Size at which writes wait. A commit needs as much memory again for its pages.
     bytes_max: AtomicUsize,
 }
 
@@ -47,8 +42,7 @@ impl WriteBuffer {
 
     /// Whether further writes should wait for a commit.
     pub(crate) fn is_full(&self) -> bool {
-        let most = self.bytes_max();
-        self.bytes() > most.saturating_mul(OVERDRAFT_FACTOR).min(OVERDRAFT_MAX).max(most)
+        self.bytes() > self.bytes_max()
     }
 
     fn bytes_max(&self) -> usize {
@@ -67,9 +61,8 @@ mod tests {
         let add = |bytes| (buffer.add(bytes), buffer.is_due(), buffer.is_full());
         assert_eq!(add(100), (false, false, false));
         assert_eq!(add(1), (true, true, false));
-        assert_eq!(add(699), (false, true, false));
-        assert_eq!(add(1), (false, true, true));
-        buffer.committed(800);
+        assert_eq!(add(100), (false, true, true));
+        buffer.committed(200);
         assert_eq!(add(0), (false, false, false));
     }
 }
