@@ -184,7 +184,9 @@ impl Committer {
             self.begin_write();
             // A failed commit cannot be repeated, so a full disk must get the reserve before.
             self.disk.measure(self.shared.store.now().size());
-            match self.inbox.queue.try_pop() {
+            let input = self.inbox.queue.try_pop();
+            let is_short = matches!(input, Some(ToCommitter::Purge(_) | ToCommitter::Changes));
+            match input {
                 Some(ToCommitter::Truncate(_)) if self.shared.supervision.keeps_log() => skipped += 1,
                 Some(ToCommitter::Purge(_)) if self.shared.supervision.keeps_log() => {}
                 Some(ToCommitter::Truncate(keep_from)) => {
@@ -196,6 +198,10 @@ impl Committer {
                 Some(ToCommitter::Changes | ToCommitter::Compact) | None => {}
                 Some(ToCommitter::Failed(error)) => return Err(error),
                 Some(ToCommitter::Stop) => return Ok(()),
+            }
+            // With a slow commit after each input, truncations would fall behind, and the log would fill the memory.
+            if is_short && !self.inbox.queue.is_empty() {
+                continue;
             }
             let began = Instant::now();
             let (store, buffered) = (self.shared.store.now(), self.shared.write_buffer.bytes());
