@@ -28,6 +28,7 @@ pub(crate) struct Inboxes {
     pub(crate) raft: Arc<RaftInbox>,
     pub(crate) writer: Arc<Queue<ToWriter>>,
     pub(crate) applier: Arc<Queue<ToApplier>>,
+    pub(crate) questions: Arc<Queue<Question>>,
     pub(crate) committer: Arc<CommitterInbox>,
     /// Receives an item when the thread for checkpoints must stop.
     pub(crate) checkpoints: Arc<Channel<()>>,
@@ -39,6 +40,7 @@ impl Inboxes {
             raft: Arc::default(),
             writer: Arc::default(),
             applier: Arc::default(),
+            questions: Arc::default(),
             committer: Arc::new(CommitterInbox::new()),
             checkpoints: Arc::default(),
         }
@@ -234,22 +236,29 @@ pub(crate) enum ToApplier {
     Install { snapshot: Box<stanchion_raft::Snapshot>, done: Arc<Queue<()>> },
     /// The leader or this member's role has changed.
     Leadership(Leadership),
-    /// Renew a lease.
-    Renew(i64, oneshot::Sender<Result<Renewal, RenewError>>),
+    /// Answer the next [`Question`], if one is left.
+    Question,
     /// Look a lease up.
     TimeToLive(i64, bool, oneshot::Sender<Found>),
     /// List all leases.
     Leases(oneshot::Sender<Vec<i64>>),
     /// Look up the digest at an index, or the current one.
     Digest(Option<u64>, oneshot::Sender<Option<Digest>>),
-    /// Check that a user may renew a lease.
-    MayRenew(Identity, i64, oneshot::Sender<Result<(), RpcError>>),
-    /// Check that a user may list all leases.
-    MayListLeases(Identity, oneshot::Sender<Result<(), RpcError>>),
     /// Another thread has applied an entry after which leases can expire.
     ScheduleLeases,
     /// Stop the applier.
     Stop,
+}
+
+/// A short request to the applier. It overtakes committed entries, so that slow ones do not let a lease expire.
+#[derive(Debug)]
+pub(crate) enum Question {
+    /// Renew a lease.
+    Renew(i64, oneshot::Sender<Result<Renewal, RenewError>>),
+    /// Check that a user may renew a lease.
+    MayRenew(Identity, i64, oneshot::Sender<Result<(), RpcError>>),
+    /// Check that a user may list all leases.
+    MayListLeases(Identity, oneshot::Sender<Result<(), RpcError>>),
 }
 
 /// Input of the committer.

@@ -23,7 +23,7 @@ use stanchion_replica::version::Version;
 use stanchion_sync::pipeline::Second;
 use stanchion_sync::{Mutex, Queue};
 
-use crate::inboxes::{Found, Inboxes, ToApplier, ToCommitter, ToRaft};
+use crate::inboxes::{Found, Inboxes, Question, ToApplier, ToCommitter, ToRaft};
 use crate::peers::Peers;
 use crate::runtime::config::{AppliedObserver, RuntimeConfig};
 use crate::runtime::fatal::Guarded;
@@ -55,6 +55,7 @@ pub(crate) struct ApplierLoop {
 pub(crate) struct ApplierInbox {
     pub(crate) applier: Arc<Mutex<ApplierLoop>>,
     pub(crate) queue: Arc<Queue<ToApplier>>,
+    pub(crate) questions: Arc<Queue<Question>>,
 }
 
 impl ApplierInbox {
@@ -63,12 +64,12 @@ impl ApplierInbox {
         self.queue.push(input);
     }
 
-    /// Handles a short request on the calling thread if the applier is idle. Otherwise it is queued for the
-    /// applier's thread.
-    pub(crate) fn ask(&self, question: ToApplier) {
+    /// Answers a question on the calling thread if the applier is idle, and otherwise after its present entry.
+    pub(crate) fn ask(&self, question: Question) {
+        self.questions.push(question);
         match self.applier.try_lock().filter(|applier| applier.is_idle()) {
-            Some(mut applier) => _ = applier.guarded(|applier| applier.handle(question)),
-            None => self.send(question),
+            Some(mut applier) => _ = applier.guarded(|applier| applier.handle(ToApplier::Question)),
+            None => self.send(ToApplier::Question),
         }
     }
 }
@@ -128,7 +129,7 @@ impl ApplierLoop {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.clock.elapsed().as_millis()).unwrap_or(u64::MAX)
+        millis_since(self.clock)
     }
 
     /// Ends the care for leases if this member is stalled, because it no longer learns of new or revoked ones.
@@ -145,13 +146,10 @@ impl ApplierLoop {
                 let now_ms = self.now_ms();
                 self.machine.handle_leadership(now_ms, leadership);
             }
-            ToApplier::Renew(id, reply) => {
-                let now_ms = self.now_ms();
-                let renewal = self.machine.renew(now_ms, id);
-                if matches!(renewal, Ok(Renewal::Renewed { .. })) {
-                    self.shared.metrics.debugging.leases_renewed.inc();
+            ToApplier::Question => {
+                if let Some(question) = self.inboxes.questions.try_pop() {
+                    answer(&mut self.machine, &self.shared, self.clock, question);
                 }
-                let _ = reply.send(renewal);
             }
             ToApplier::TimeToLive(id, keys, reply) => {
                 let _ = reply.send(self.time_to_live(id, keys));
@@ -160,14 +158,6 @@ impl ApplierLoop {
                 let _ = reply.send(self.machine.applier().lessor().list());
             }
             ToApplier::Digest(index, reply) => _ = reply.send(self.machine.digest(index)),
-            ToApplier::MayRenew(user, id, reply) => {
-                let _ =
-                    reply.send(self.machine.applier().check_renewal(user.info(), id).map_err(RpcError::from));
-            }
-            ToApplier::MayListLeases(user, reply) => {
-                let _ =
-                    reply.send(self.machine.applier().check_lease_list(user.info()).map_err(RpcError::from));
-            }
             // The round of expiry follows each input.
             ToApplier::ScheduleLeases => {}
             ToApplier::Work(_) | ToApplier::Install { .. } | ToApplier::Stop => unreachable!("taken before"),
@@ -187,7 +177,7 @@ impl ApplierLoop {
         self.apply_metrics.begin();
         let (apply_metrics, Shared { access, supervision, .. }) = (&mut self.apply_metrics, &*self.shared);
         let (mut refused, mut recorded) = (Vec::new(), Ok(()));
-        let applied = self.machine.apply(now_ms, work, |applier, entry, effect| {
+        let applied = self.machine.apply(now_ms, work, |machine, entry, effect| {
             apply_metrics.applied(entry, effect);
             if let Some(Err(ApplyError::Damaged { .. })) = effect.map(|effect| &effect.result) {
                 // The last write of the journal has all entries.
@@ -196,7 +186,10 @@ impl ApplierLoop {
             }
             // Readers see the data of the next entry at once, so they must know the permissions before.
             if let Some(Ok(Reply::Auth(AuthReply { tokens, .. }))) = effect.map(|effect| &effect.result) {
-                access.publish(applier.auth(), tokens.as_ref());
+                access.publish(machine.applier().auth(), tokens.as_ref());
+            }
+            while let Some(question) = self.inboxes.questions.try_pop() {
+                answer(machine, &self.shared, self.clock, question);
             }
         });
         recorded.map_err(|error| Fatal::new("a refused entry cannot be recorded", error))?;
@@ -386,6 +379,28 @@ impl ApplierLoop {
             granted_ttl: left.granted_seconds,
             keys,
         }))
+    }
+}
+
+fn millis_since(clock: Instant) -> u64 {
+    u64::try_from(clock.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+fn answer(machine: &mut StateMachine, shared: &Shared, clock: Instant, question: Question) {
+    match question {
+        Question::Renew(id, reply) => {
+            let renewal = machine.renew(millis_since(clock), id);
+            if matches!(renewal, Ok(Renewal::Renewed { .. })) {
+                shared.metrics.debugging.leases_renewed.inc();
+            }
+            let _ = reply.send(renewal);
+        }
+        Question::MayRenew(user, id, reply) => {
+            let _ = reply.send(machine.applier().check_renewal(user.info(), id).map_err(RpcError::from));
+        }
+        Question::MayListLeases(user, reply) => {
+            let _ = reply.send(machine.applier().check_lease_list(user.info()).map_err(RpcError::from));
+        }
     }
 }
 

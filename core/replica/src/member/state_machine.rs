@@ -87,7 +87,7 @@ impl StateMachine {
         }
     }
 
-    /// Applies a batch. Calls `applied` after each entry with the new state and the entry's effect, if any.
+    /// Applies a batch. Calls `applied` after each entry with the new state and the entry's effect, if any. It may renew leases.
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop.
@@ -95,7 +95,7 @@ impl StateMachine {
         &mut self,
         now_ms: u64,
         work: ApplyWork,
-        mut applied: impl FnMut(&Applier, &Entry, Option<&Effect>),
+        mut applied: impl FnMut(&mut StateMachine, &Entry, Option<&Effect>),
     ) -> Result<AppliedBatch, Fatal> {
         let follows =
             |before: &Entry, after: &Entry| after.index == before.index + 1 && after.term >= before.term;
@@ -124,7 +124,7 @@ impl StateMachine {
                 self.count_checkpoints(entry);
             }
             self.digests.note(&self.applier);
-            applied(&self.applier, entry, effect.as_ref());
+            applied(self, entry, effect.as_ref());
             effects.extend(effect);
         }
         self.opened_term = report.opened_term.unwrap_or(self.opened_term);

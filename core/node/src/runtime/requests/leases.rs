@@ -18,7 +18,7 @@ use stanchion_replica::member::OwnRequest;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::inboxes::{ToApplier, ToRaft};
+use crate::inboxes::{Question, ToApplier, ToRaft};
 use crate::peers::Peers;
 use crate::runtime::applier::ApplierInbox;
 use crate::runtime::requests::proposals::Proposer;
@@ -85,12 +85,12 @@ impl LeaseRequests {
     }
 
     async fn may_renew(&self, caller: &Caller, id: i64) -> Result<(), RpcError> {
-        self.check(caller, |user, reply| ToApplier::MayRenew(user, id, reply)).await
+        self.check(caller, |user, reply| Question::MayRenew(user, id, reply)).await
     }
 
     /// Returns the TTL if the lease exists, and its renewal needs no log entry.
     async fn try_renew(&self, id: i64) -> Result<Option<i64>, RpcError> {
-        Ok(match self.ask(|reply| ToApplier::Renew(id, reply)).await? {
+        Ok(match self.ask(|reply| Question::Renew(id, reply)).await? {
             Ok(Renewal::Renewed { ttl_seconds }) => Some(ttl_seconds),
             Ok(Renewal::ClearCheckpoint) | Err(_) => None,
         })
@@ -100,7 +100,7 @@ impl LeaseRequests {
     async fn renew_after_barrier(&self, caller: &Caller, id: i64) -> Result<Option<i64>, RpcError> {
         while self.leads().await? {
             self.may_renew(caller, id).await?;
-            match self.ask(|reply| ToApplier::Renew(id, reply)).await? {
+            match self.ask(|reply| Question::Renew(id, reply)).await? {
                 Ok(Renewal::Renewed { ttl_seconds }) => return Ok(Some(ttl_seconds)),
                 Ok(Renewal::ClearCheckpoint) => self.clear_checkpoint(id).await?,
                 Err(RenewError::NotFound { .. }) => return Ok(Some(0)),
@@ -142,14 +142,14 @@ impl LeaseRequests {
 
     /// Lists the leases that this member knows.
     pub(crate) async fn ids(self: Arc<Self>, caller: Caller) -> Result<Vec<i64>, RpcError> {
-        self.check(&caller, ToApplier::MayListLeases).await?;
+        self.check(&caller, Question::MayListLeases).await?;
         let (reply, ids) = oneshot::channel();
         self.applier.send(ToApplier::Leases(reply));
         ids.await.map_err(|_| refusal::STOPPED)
     }
 
-    /// Whether this member leads after a read barrier. The applier then knows all changes of leadership up to the
-    /// barrier's end, because raft reports them first.
+    /// Whether this member leads after a read barrier. The applier then knows of this leadership, because raft reports it
+    /// before the entries of its term.
     async fn leads(&self) -> Result<bool, RpcError> {
         while self.shared.is_leader() {
             match self.proposer.barrier().await {
@@ -177,7 +177,7 @@ impl LeaseRequests {
     async fn check(
         &self,
         caller: &Caller,
-        question: impl FnOnce(Identity, oneshot::Sender<Result<(), RpcError>>) -> ToApplier,
+        question: impl FnOnce(Identity, oneshot::Sender<Result<(), RpcError>>) -> Question,
     ) -> Result<(), RpcError> {
         let Some(identity) = self.shared.access.identify(caller)? else { return Ok(()) };
         if *caller == Caller::Anonymous {
@@ -189,7 +189,7 @@ impl LeaseRequests {
         self.ask(|reply| question(identity, reply)).await?
     }
 
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> ToApplier) -> Result<T, RpcError> {
+    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Result<T, RpcError> {
         let (reply, answer) = oneshot::channel();
         self.applier.ask(question(reply));
         answer.await.map_err(|_| refusal::STOPPED)

@@ -106,7 +106,11 @@ pub(crate) fn assemble(
     };
 
     let proposer = Proposer { shared, raft: raft.clone(), config: config.clone() };
-    let to_applier = ApplierInbox { applier: applier.clone(), queue: inboxes.applier.clone() };
+    let to_applier = ApplierInbox {
+        applier: applier.clone(),
+        queue: inboxes.applier.clone(),
+        questions: inboxes.questions.clone(),
+    };
     let handle = Handle::new(proposer, to_applier, inboxes.committer.clone(), watch.clone(), peers, disk);
 
     let (to_writer, reports) = (inboxes.writer.clone(), raft.clone());
