@@ -34,6 +34,9 @@ func (p *play) audit(morning state) {
 	})
 	p.auditRegisters(serving)
 	p.auditWatchers(serving)
+	if p.day.Has(day.Users) {
+		p.auditAccess(serving)
+	}
 	if len(serving) < len(p.machines) {
 		for _, m := range serving {
 			// Its repair may need the missing member, so only a wrong answer counts.
@@ -53,6 +56,17 @@ func (p *play) audit(morning state) {
 		p.auditArchive(morning)
 	}
 	p.inspect(true)
+}
+
+// auditAccess checks that access control is still enabled. The clients would also succeed without it.
+func (p *play) auditAccess(serving []*machine) {
+	for _, m := range serving {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		if status, err := m.admin.AuthStatus(ctx); err == nil && !status.Enabled {
+			p.breach(record.KeptWrites, m.Name, fmt.Errorf("access control is no longer enabled at %s", m.Name))
+		}
+		cancel()
+	}
 }
 
 // auditRegisters reads each register once more, which shows lost writes, and checks the history.

@@ -12,6 +12,7 @@ import (
 
 var (
 	noPanic      = Rule{Safe, string(record.NoPanics), true}
+	keepsFiles   = Rule{Safe, "no member has damage without a cause", true}
 	staysUp      = Rule{Safe, "no member ends without a reason", false}
 	withinMemory = Rule{Safe, "a member stays within its memory", false}
 	healsItself  = Rule{Safe, "the cluster becomes whole without an operator", false}
@@ -70,7 +71,21 @@ func (t Twins) safe() (findings []Finding) {
 			findings = append(findings, Finding{Rule: healsItself, Member: call.At, Span: call.Span, Detail: call.Err})
 		}
 	}
-	return append(findings, t.divergences()...)
+	return slices.Concat(findings, t.divergences(), t.ownDamage())
+}
+
+// ownDamage returns the members that have logged damage which no event explains. Their repair hides it from the audit.
+func (t Twins) ownDamage() (findings []Finding) {
+	// A member can get the damage of another one with its database, or differ from it.
+	if t.Day.Hit(damages...) != "" || len(t.amnesias()) > 0 {
+		return nil
+	}
+	for _, member := range day.Each(t.Ours.FoundDamage) {
+		if !isIn(member, t.Day.Destroyed()) {
+			findings = append(findings, Finding{Rule: keepsFiles, Member: member, Span: moment(day.Length), Detail: member + " has logged damage"})
+		}
+	}
+	return findings
 }
 
 // divergences returns the differences of data that doctor reports after the day, if no event explains them. The audit misses

@@ -438,3 +438,11 @@ func TestDifferentDataWithoutDamageFailsAtOnce(t *testing.T) {
 		require.Equal(t, rules, both.broken(true), items)
 	}
 }
+
+func TestDamageWithoutACauseFailsAtOnce(t *testing.T) {
+	for items, rules := range map[string][]Rule{"kill@b:4s-14s": {keepsFiles}, "rot@b:4s": nil, "late-mount@b:4s-14s": nil} {
+		both := twins(t, items)
+		both.Ours.FoundDamage = "b"
+		require.Equal(t, rules, both.broken(true), items)
+	}
+}
