@@ -47,9 +47,14 @@ type remedy struct {
 	replacesMember bool
 	// comparesSides: the text leaves it to the operator to find the members with wrong data.
 	comparesSides bool
+	// rejoins: the text asks for a start with --auto-join and without data.
+	rejoins bool
 }
 
 func readRemedy(text string) remedy {
+	if strings.Contains(text, "--auto-join and an empty data directory") {
+		return remedy{rejoins: true, onlyIfLost: true}
+	}
 	found := commands.FindStringSubmatchIndex(text)
 	if found == nil || blanks.MatchString(text[found[2]:]) {
 		return remedy{replacesMember: strings.HasSuffix(text, "replace the member"), comparesSides: strings.HasPrefix(text, "remove no member, because")}
@@ -125,7 +130,7 @@ func (p *play) applies(a record.Advice) bool {
 	r := readRemedy(a.Remedy)
 	isLost := len(a.Subject) == 1 && strings.Contains(p.day.Destroyed(), a.Subject)
 	// A note is about something that may be intended. No day intends a learner.
-	return (r.script != "" || r.replacesMember || r.comparesSides) && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
+	return (r.script != "" || r.replacesMember || r.comparesSides || r.rejoins) && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
 }
 
 // apply follows a remedy, and waits until all members serve.
@@ -136,6 +141,8 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 	switch r := readRemedy(a.Remedy); {
 	case r.replacesMember:
 		removed, err = a.Subject, p.replace(ctx, p.machine(a.Subject))
+	case r.rejoins:
+		p.machine(a.Subject).rejoin()
 	case r.comparesSides:
 		err = p.replaceWrongSide(ctx)
 	case r.salvages && !p.day.Has(day.Backup):
@@ -147,6 +154,15 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 		output += "; " + err.Error()
 	}
 	return output, removed
+}
+
+// rejoin starts Stanchion with --auto-join on an empty volume, also in place of etcd.
+func (m *machine) rejoin() {
+	defer m.halt(syscall.SIGKILL)()
+	m.volume.replace("")
+	if !m.isOurs() {
+		m.Release, m.Flags = harness.Ours, append(m.Flags, "--auto-join")
+	}
 }
 
 // replaceWrongSide follows "Members with different data" in docs/emergencies.md. The wrong side has the data of a damaged member of
