@@ -54,7 +54,7 @@ impl Dialler {
     async fn dial_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = connect_any(resolve(host, port).await?, self.local_address).await?;
         limit_unsent(&stream);
-        // A request must not arrive after its failure. It may be a write whose client has gone on.
+        // A request must not arrive after its failure. A late write would undo the next one of its client.
         socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         keep_alive(&stream);
         Ok(stream)
