@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::sync::Arc;
-use std::time::Duration;
 
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_disk::Disk;
-use stanchion_lease::{EXPIRED_BATCH_MAX, ROUND_MS, RenewError, Renewal};
+use stanchion_lease::{RenewError, Renewal};
 use stanchion_mvcc::{Store, StoreSettings};
 use stanchion_raft::{ConfChange, Entry, EntryType, Role, Snapshot};
 use stanchion_snap::Snapshotter;
@@ -241,17 +240,10 @@ impl StateMachine {
     }
 
     /// Returns the requests that leases need: revocations of expired ones, and checkpoints. Call it every
-    /// [`ROUND_MS`] milliseconds.
-    ///
-    /// `etcd_sync` is the time of a sync at the members that run etcd, or zero without any. They serve nothing while they apply
-    /// revocations, and need two syncs for each.
-    pub fn handle_lease_round(&mut self, now_ms: u64, etcd_sync: Duration) -> Vec<OwnRequest> {
+    /// [`ROUND_MS`](stanchion_lease::ROUND_MS) milliseconds.
+    pub fn handle_lease_round(&mut self, now_ms: u64) -> Vec<OwnRequest> {
         let lessor = self.applier.lessor_mut();
-        let usual = EXPIRED_BATCH_MAX * 1000 / ROUND_MS as usize;
-        lessor.set_expiry_rate(usual.min(Duration::from_secs(1).div_duration_f64(2 * etcd_sync) as usize));
         lessor.handle_tick(now_ms);
-        // A promotion would prolong the leases for a lower rate.
-        lessor.set_expiry_rate(usual);
         let mut requests = Vec::new();
         while let Some(expired) = lessor.take_expired() {
             requests.extend(expired.into_iter().map(OwnRequest::revoke));
