@@ -35,6 +35,7 @@ pub(crate) struct Peer {
     /// The signal of the connection of `message`.
     reset: stanchion_sync::Mutex<Reset>,
     has_proposals: AtomicBool,
+    runs_etcd: AtomicBool,
     heard: Arc<Notify>,
     tasks: Vec<AbortHandle>,
 }
@@ -102,6 +103,7 @@ impl Peer {
             posts: (queue, cancelled),
             reset: stanchion_sync::Mutex::default(),
             has_proposals: AtomicBool::new(false),
+            runs_etcd: AtomicBool::new(false),
             heard,
             tasks,
         }
@@ -160,7 +162,8 @@ impl Peer {
     }
 
     /// Accepts a stream that the peer has opened.
-    pub(crate) fn attach(&self, kind: StreamKind, reset: Reset) -> StreamBody {
+    pub(crate) fn attach(&self, kind: StreamKind, reset: Reset, runs_etcd: bool) -> StreamBody {
+        self.runs_etcd.store(runs_etcd, Ordering::Relaxed);
         // Both readers may be pausing between connection attempts.
         self.heard.notify_waiters();
         match kind {
@@ -175,6 +178,10 @@ impl Peer {
     pub(crate) fn update(&self, urls: Vec<PeerUrl>) {
         self.urls.replace(urls);
         self.heard.notify_waiters();
+    }
+
+    pub(crate) fn runs_etcd(&self) -> bool {
+        self.runs_etcd.load(Ordering::Relaxed)
     }
 
     pub(crate) fn active_since(&self) -> Option<Instant> {

@@ -150,6 +150,12 @@ impl Transport {
         self.peer(id)?.active_since()
     }
 
+    /// Whether a reachable peer runs etcd, according to the user agent of its streams.
+    #[must_use]
+    pub fn has_etcd(&self) -> bool {
+        self.table.read().peers.values().any(|peer| peer.runs_etcd() && peer.active_since().is_some())
+    }
+
     /// Sends messages without blocking. If a queue is full, the message is dropped and the handler is
     /// notified. Messages to 0, to this member and to unknown members are dropped. A `MsgSnap` needs
     /// [`send_snapshot`](Self::send_snapshot); here it is reported as failed.
@@ -195,8 +201,14 @@ impl Transport {
     }
 
     /// Opens a stream for a peer; `None` for an unknown peer.
-    pub(crate) fn attach(&self, id: u64, kind: StreamKind, reset: Reset) -> Option<StreamBody> {
-        self.peer(id).map(|peer| peer.attach(kind, reset))
+    pub(crate) fn attach(
+        &self,
+        id: u64,
+        kind: StreamKind,
+        reset: Reset,
+        runs_etcd: bool,
+    ) -> Option<StreamBody> {
+        self.peer(id).map(|peer| peer.attach(kind, reset, runs_etcd))
     }
 
     /// Parses URLs and checks that all of them can be used.

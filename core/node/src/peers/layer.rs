@@ -143,6 +143,11 @@ impl Peers {
         self.transport.send(due.map(|(_, message)| message));
     }
 
+    /// Whether a connected member runs etcd.
+    pub(crate) fn has_etcd(&self) -> bool {
+        self.transport.has_etcd()
+    }
+
     /// Discards the undelivered proposals, except those for the member `spared`. Call it before their calls fail early: a write
     /// that TCP delivers after a cut would undo the next one of its client.
     pub(crate) fn discard_proposals(&self, spared: u64) {

@@ -87,7 +87,9 @@ fn open_stream(
     if is_for_other {
         return Err(mismatch());
     }
-    let body = transport.attach(from, kind, reset).ok_or_else(unknown)?;
+    let runs_etcd =
+        headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Go-http-client"));
+    let body = transport.attach(from, kind, reset, runs_etcd).ok_or_else(unknown)?;
     transport.shared().refusals.forget(from);
     Ok(Response::new(body.map_err(never).boxed_unsync()))
 }

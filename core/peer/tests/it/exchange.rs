@@ -172,3 +172,21 @@ async fn discarding_proposals_resets_only_a_stream_that_has_carried_some() {
     let error = stream.read_to_end(&mut Vec::new()).await.unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_stream_tells_whether_a_peer_runs_etcd() {
+    let (node, other) = (Node::start(1).await, Node::start(2).await);
+    introduce(&node, &other);
+    node.until_streams_from(2).await;
+    assert!(!node.transport.has_etcd());
+    let of_etcd = [headers(2, 1), vec![("User-Agent", "Go-http-client/1.1".to_owned())]].concat();
+    // The real peer replaces each such stream soon.
+    for _ in 0..100 {
+        let mut stream = open(&node, "GET /raft/stream/message/2", &of_etcd, None).await;
+        read_until(&mut stream, |seen| !seen.is_empty()).await;
+        if node.transport.has_etcd() {
+            return;
+        }
+    }
+    panic!("etcd is not noticed");
+}

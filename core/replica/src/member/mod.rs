@@ -25,6 +25,7 @@
 mod digest;
 mod log_writer;
 mod request;
+mod revocations;
 mod state_machine;
 
 pub use digest::Digest;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
@@ -15,6 +16,7 @@ use stanchion_snap::Snapshotter;
 
 use super::digest::{Digest, Digests};
 use super::request::OwnRequest;
+use super::revocations::Revocations;
 use crate::apply::{Applier, Effect, Fatal, NO_SPACE, Reply};
 use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
@@ -63,6 +65,7 @@ pub struct StateMachine {
     opened_term: u64,
     /// Number of checkpoints of each lease that this leader has proposed and not applied.
     pending_checkpoints: BTreeMap<i64, u32>,
+    revocations: Revocations,
     /// Revision of the last verified store that a snapshot has replaced. Its rows are in the present one.
     checked_revision: Option<i64>,
     /// The last snapshot came during a dispute. Further files would fill the disk with copies of the leader.
@@ -82,6 +85,7 @@ impl StateMachine {
             leads: None,
             opened_term: 0,
             pending_checkpoints,
+            revocations: Revocations::default(),
             checked_revision: None,
             has_kept_database: false,
         }
@@ -241,13 +245,13 @@ impl StateMachine {
 
     /// Returns the requests that leases need: revocations of expired ones, and checkpoints. Call it every
     /// [`ROUND_MS`](stanchion_lease::ROUND_MS) milliseconds.
-    pub fn handle_lease_round(&mut self, now_ms: u64) -> Vec<OwnRequest> {
+    ///
+    /// `etcd_sync` is the usual time of a sync at the members that run etcd, or zero without any. It paces large batches of revocations.
+    pub fn handle_lease_round(&mut self, now_ms: u64, etcd_sync: Duration) -> Vec<OwnRequest> {
         let lessor = self.applier.lessor_mut();
         lessor.handle_tick(now_ms);
-        let mut requests = Vec::new();
-        while let Some(expired) = lessor.take_expired() {
-            requests.extend(expired.into_iter().map(OwnRequest::revoke));
-        }
+        let expired = self.revocations.take(lessor, now_ms, etcd_sync);
+        let mut requests: Vec<_> = expired.into_iter().map(OwnRequest::revoke).collect();
         while let Some(checkpoints) = lessor.take_checkpoints() {
             for checkpoint in &checkpoints {
                 *self.pending_checkpoints.entry(checkpoint.id).or_default() += 1;

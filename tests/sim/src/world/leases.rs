@@ -123,7 +123,7 @@ impl World {
         let now_ms = node.clock.millis(self.now);
         let early = if mutant::active(Mutant::LeaseExpiresEarly) { 2000 } else { 0 };
         let mut requests = Vec::new();
-        for request in node.machine.handle_lease_round(now_ms + early) {
+        for request in node.machine.handle_lease_round(now_ms + early, std::time::Duration::ZERO) {
             if let [(lease, 0)] = limited_by(&request)[..] {
                 node.leases.expired(node.id, now_ms, lease)?;
                 // The queue to raft drops requests when it is full. The lessor offers the lease again later.

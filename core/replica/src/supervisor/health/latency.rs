@@ -113,12 +113,18 @@ impl DiskTimer {
         }
     }
 
+    /// The shorter of the last two syncs. A single stall does not change it.
+    #[must_use]
+    pub fn usual(&self) -> Duration {
+        self.last[0].min(self.last[1])
+    }
+
     /// The latency at `now`.
     #[must_use]
     pub fn latency(&self, now: Duration) -> DiskLatency {
         let pending = self.began.map_or(Duration::ZERO, |began| now.saturating_sub(began));
         let [last, before] = self.last;
-        let shorter = if now < self.synced + MEMORY { last.min(before) } else { Duration::ZERO };
+        let shorter = if now < self.synced + MEMORY { self.usual() } else { Duration::ZERO };
         let long = || self.long.iter().filter(|(end, _)| now < *end + PERIOD).map(|(_, took)| *took);
         let waited: Duration = long().map(|took| took.min(LONG.end)).sum();
         // The upper bound reacts much sooner, so that similar disks never look different.
