@@ -78,6 +78,11 @@ impl<T> Queue<T> {
         }
     }
 
+    /// Number of items.
+    pub fn len(&self) -> usize {
+        self.state.lock().items.len()
+    }
+
     /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.state.lock().items.is_empty()

@@ -188,7 +188,9 @@ impl ApplierLoop {
             if let Some(Ok(Reply::Auth(AuthReply { tokens, .. }))) = effect.map(|effect| &effect.result) {
                 access.publish(machine.applier().auth(), tokens.as_ref());
             }
-            while let Some(question) = self.inboxes.questions.try_pop() {
+            // Later questions wait for the next entry, so they cannot hold back the writes.
+            let questions = &self.inboxes.questions;
+            for question in (0..questions.len()).map_while(|_| questions.try_pop()) {
                 answer(machine, &self.shared, self.clock, question);
             }
         });
