@@ -86,8 +86,8 @@ pub enum RepairError {
     /// The database cannot be opened, and neither the peers nor the log can replace it.
     #[error(
         "{what}; no majority of other members can replace the database. With an archive, `stanchion util rebuild --data-dir \
-         {0} --from ARCHIVE` loses no write. Otherwise restore a snapshot. `stanchion util snapshot restore \
-         {0}/member/snap/db --skip-hash-check --accept-damage` keeps all readable rows",
+         {0} --from ARCHIVE` loses no write. Otherwise restore a snapshot. If the file exists, `stanchion util snapshot \
+         restore {0}/member/snap/db --skip-hash-check --accept-damage` keeps all readable rows",
         data_dir.display()
     )]
     Alone {
