@@ -437,7 +437,23 @@ async fn a_member_returns_to_its_database_if_all_donors_are_damaged() {
     put(&members[0], "other", "with three damaged members").await;
 }
 
-/// The member used to leave as soon as it found the damage, which ended the quorum.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_follower_adds_the_successor_of_a_lost_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("scrub-interval", "100ms"), ("strict-reconfig-check", "false")];
+    let mut members = with_balance(three_with(dir.path(), &flags)).await;
+    let leader = agreed_leader(&members).await;
+    members[(leader + 1) % 3].kill();
+    let follower = &members[(leader + 2) % 3];
+    flip(&file(follower, "member/snap/db"), BALANCE).await;
+    follower.until_said("the repair of the database waits").await;
+    eventually("the new member", async || {
+        ctl(follower, "member add new --learner --peer-urls=http://127.0.0.1:1");
+        ctl(&members[leader], "member list").1.contains("unstarted").then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -66,8 +66,8 @@ impl Reconfiguration {
         peer_urls: Vec<String>,
         learner: bool,
     ) -> Answer<(pb::Member, Vec<pb::Member>)> {
-        // No sound database could be sent to the new member.
-        if self.shared.supervision.has_damaged_database() {
+        // The new member would get the leader's database.
+        if self.shared.is_leader() && self.shared.supervision.has_damaged_database() {
             return refused(refusal::DAMAGED);
         }
         if let Err(refusal) = self.may_add(learner) {
