@@ -186,13 +186,18 @@ async fn a_changed_leader_is_named_and_no_sound_member_is_removed() {
     })
     .await;
     alarmed(&members, id).await;
-    let found = ctl(&members[victim], "doctor").1;
-    assert_eq!(
-        found.matches("member remove").count(),
-        found.matches(&format!("member remove {id:x}")).count()
-    );
+    let found = eventually("a comparison of all members", async || {
+        let found = ctl(&members[victim], "doctor").1;
+        assert_eq!(
+            found.matches("member remove").count(),
+            found.matches(&format!("member remove {id:x}")).count()
+        );
+        // A busy member can miss the deadline of the command.
+        (found.contains("member remove") || !found.contains("run this command again")).then_some(found)
+    })
+    .await;
     // The commands must not depend on the member that they remove.
-    let line = found.lines().find_map(|line| line.split_once("after: stanchion ctl ")).unwrap().1;
+    let line = found.lines().find_map(|line| line.split_once("after: stanchion ctl ")).expect(&found).1;
     eventually("the repair", async || ctl(&members[victim], line).0.then_some(())).await;
     put(sound, "k", "").await;
     assert_eq!(get(sound, "k3").await.as_deref(), Some("true"));
