@@ -256,12 +256,17 @@ func (p *play) restoreAt(at string) (state, error) {
 	return s, errors.Join(err, db.Close())
 }
 
-// awaitStandby waits until the standby has a state.
+// awaitStandby waits until the standby has a state and passes its probes.
 func (p *play) awaitStandby(expected state) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var found state
 	if err := insist(ctx, func(context.Context) (err error) {
+		for _, path := range []string{"/livez", "/readyz", "/health"} {
+			if page, isOK := p.fetch(ctx, p.standby.Client+path); !isOK {
+				return fmt.Errorf("%s fails: %s", path, page)
+			}
+		}
 		found, err = readState(ctx, p.standby.admin, expected.revision, clientv3.WithSerializable())
 		return err
 	}); err != nil {
