@@ -137,7 +137,7 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		failed := make([]bool, len(days))
 		var all sync.WaitGroup
 		for i, smaller := range days {
-			t.judge.Say("shrinking seed %d: trying %s", d.Seed, smaller)
+			t.judge.Say("shrinking seed %d: trying %q", d.Seed, smaller)
 			shows := func() bool {
 				result, _ := t.replay(smaller, []verdict.Finding{f})
 				return slices.ContainsFunc(result.New, f.IsLike)
