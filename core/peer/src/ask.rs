@@ -18,7 +18,7 @@ use crate::database::{self, Download};
 use crate::dialler::Dialler;
 use crate::handler::{HashKv, MemberInfo, VersionInfo};
 use crate::identity::{CLUSTER_ID, PEER_URLS};
-use crate::idle::{Idle, Question};
+use crate::idle::{Idle, Question, Reuse};
 use crate::serve::{DESCRIPTOR, HashAnswer, RENEWALS, decode_numbers, encode_numbers, parse_members};
 use crate::tunnel::{self, Tunnel};
 use crate::url::{PeerUrl, PeerUrlError};
@@ -349,7 +349,7 @@ impl Asker {
             headers,
             body: body.unwrap_or_default(),
             answer_limit: ANSWER_LIMIT,
-            is_repeatable: kind != PROMOTE,
+            reuse: if kind == PROMOTE { Reuse::Never } else { Reuse::OrRepeat },
         };
         let asked = timeout(self.limit, self.idle.ask(url, &question, self.connect(url))).await;
         let whole = asked.map_err(|_| timed_out(kind))??;

@@ -24,8 +24,18 @@ pub(crate) struct Question<'a> {
     pub(crate) body: Bytes,
     /// Maximum size of the response in bytes.
     pub(crate) answer_limit: usize,
-    /// Whether the other side may get the request twice.
-    pub(crate) is_repeatable: bool,
+    pub(crate) reuse: Reuse,
+}
+
+/// Use of an idle connection. The other side may close it before or after it has handled the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    /// The request takes a new connection.
+    Never,
+    /// The request fails with the idle connection.
+    OrFail,
+    /// The request is repeated on a new connection, so it may arrive twice.
+    OrRepeat,
 }
 
 impl Question<'_> {
@@ -55,20 +65,24 @@ pub(crate) struct Idle {
 }
 
 impl Idle {
-    /// Sends a request to `url` on an idle connection, or on a new one of `open`. If the other side has just closed the
-    /// idle one, the request is repeated.
+    /// Sends a request to `url` on an idle connection, or on a new one of `open`.
     pub(crate) async fn ask<E: From<io::Error>>(
         &self,
         url: &str,
         question: &Question<'_>,
         open: impl Future<Output = Result<Connection, E>>,
     ) -> Result<Whole, E> {
-        if question.is_repeatable
+        if question.reuse != Reuse::Never
             && let Some(mut kept) = self.take(url)
-            && let Ok(whole) = question.ask_on(&mut kept).await
         {
-            self.put(url, kept);
-            return Ok(whole);
+            match question.ask_on(&mut kept).await {
+                Ok(whole) => {
+                    self.put(url, kept);
+                    return Ok(whole);
+                }
+                Err(error) if question.reuse == Reuse::OrFail => return Err(error.into()),
+                Err(_) => {}
+            }
         }
         let mut connection = open.await?;
         let whole = question.ask_on(&mut connection).await?;

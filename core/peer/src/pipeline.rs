@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::client::{PeerError, Whole, timed_out};
 use crate::codec::SENT_FORM;
 use crate::handler::SnapshotOutcome;
-use crate::idle::{Idle, Question};
+use crate::idle::{Idle, Question, Reuse};
 use crate::shared::Shared;
 use crate::status::Status;
 use crate::url::UrlPick;
@@ -84,7 +84,7 @@ impl Sender {
         }
     }
 
-    /// Sends a message. Raft tolerates one that arrives twice.
+    /// Sends a message. Raft tolerates one that arrives twice, but would append a proposal twice.
     async fn post(&self, message: &Message) -> Result<usize, PeerError> {
         let question = Question {
             method: Method::POST,
@@ -92,7 +92,7 @@ impl Sender {
             headers: post_headers(&self.shared, "application/protobuf"),
             body: message.encode(SENT_FORM).into(),
             answer_limit: ANSWER_LIMIT,
-            is_repeatable: true,
+            reuse: if message.msg_type == MessageType::Prop { Reuse::OrFail } else { Reuse::OrRepeat },
         };
         let url = self.urls.pick();
         let url_text = url.to_string();

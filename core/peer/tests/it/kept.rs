@@ -2,11 +2,11 @@
 
 use stanchion_peer::Asker;
 use stanchion_raft::MessageType;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::harness::{Node, SOON, message, read_until};
+use crate::harness::{Event, Node, SOON, message, read_until};
 
 /// Behaviour of the test server for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,4 +174,29 @@ async fn a_post_on_a_connection_that_was_closed_goes_again() {
     }
     assert!(node.events.try_recv().is_err(), "nothing was lost");
     assert!(member.asked("POST /raft ").contains(&2), "a kept connection was tried");
+}
+
+#[tokio::test]
+async fn a_proposal_without_a_response_is_not_posted_again() {
+    let member = ByHand::start(|number| if number == 0 { Fate::Answered } else { Fate::Closed }).await;
+    let mut node = Node::start(1).await;
+    node.transport.add_remote(2, std::slice::from_ref(&member.url));
+    node.transport.send([message(MessageType::Prop, 1, 2, 0)]);
+    node.until_observed("active 2").await;
+    node.transport.send([message(MessageType::Prop, 1, 2, 0)]);
+    node.until(|event| *event == Event::Unreachable(2)).await;
+    assert_eq!(member.asked("POST /raft "), [2]);
+}
+
+#[tokio::test]
+async fn discarding_proposals_resets_their_posts() {
+    let (mut node, silent) = (Node::start(1).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    node.transport.add_remote(2, &[format!("http://{}", silent.local_addr().unwrap())]);
+    node.transport.send([message(MessageType::Prop, 1, 2, 0)]);
+    let (mut stream, _) = silent.accept().await.unwrap();
+    request(&mut stream).await.unwrap();
+    node.transport.discard_proposals(2);
+    // A normal close would cause no error.
+    tokio::time::timeout(SOON, stream.ready(Interest::ERROR)).await.unwrap().unwrap();
+    assert!(node.events.try_recv().is_err(), "the post has not timed out");
 }
