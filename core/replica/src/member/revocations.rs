@@ -24,7 +24,7 @@ pub(super) struct Revocations {
 }
 
 impl Revocations {
-    /// Returns the leases to revoke in this round. With an `etcd_sync` of zero, no new lease waits.
+    /// Returns the leases to revoke in this round. An `etcd_sync` of zero gives the full rate of the lessor.
     pub(super) fn take(&mut self, lessor: &mut Lessor, now_ms: u64, etcd_sync: Duration) -> Vec<LeaseId> {
         let mut due = Vec::new();
         while let Some(mut batch) = lessor.take_expired() {
@@ -35,7 +35,7 @@ impl Revocations {
             self.batches.push_front(batch);
         }
         let pace = Duration::from_millis(ROUND_MS).div_duration_f64(etcd_sync) / SYNCS_PER_REVOCATION;
-        let limit = due.len() + (pace as usize).clamp(1, EXPIRED_BATCH_MAX);
+        let limit = (pace as usize).min(EXPIRED_BATCH_MAX).max(due.len() + 1);
         while due.len() < limit
             && let Some(mut batch) = self.batches.pop_front()
         {
@@ -88,10 +88,9 @@ mod tests {
         let mut leader = Leader::with_leases(600);
         assert_eq!([(); 3].map(|()| leader.round(Duration::ZERO).len()), [500, 100, 0]);
 
-        let mut leader = Leader::with_leases(992);
-        assert_eq!([(); 2].map(|()| leader.round(SYNC).len()), [36; 2]);
+        let mut leader = Leader::with_leases(1000);
         assert_eq!([(); 30].map(|()| leader.round(SYNC).len()), [20; 30]);
-        assert_eq!(leader.round(Duration::ZERO).len(), 320);
+        assert_eq!(leader.round(Duration::ZERO).len(), 400);
         assert!(leader.revocations.batches.is_empty() && leader.revocations.waiting.is_empty());
     }
 
