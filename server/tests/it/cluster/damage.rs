@@ -477,6 +477,19 @@ async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     put(&members[2], "other", "with a stalled voter").await;
     assert!(!members[0].said("starts again"));
 
+    let mut cluster = ClusterClient::new(members[0].channel());
+    let (id, peer_ur_ls) = (id_of(&members[2]).await, vec!["http://127.0.0.1:1".to_owned()]);
+    for refused in [
+        cluster
+            .member_add(pb::MemberAddRequest { peer_ur_ls: peer_ur_ls.clone(), is_learner: true })
+            .await
+            .unwrap_err(),
+        cluster.member_update(pb::MemberUpdateRequest { id, peer_ur_ls }).await.unwrap_err(),
+        cluster.member_remove(pb::MemberRemoveRequest { id }).await.unwrap_err(),
+    ] {
+        assert_eq!(refused.message(), "there is no connection available");
+    }
+
     members[1].start();
     members[0].until_said("repaired damage").await;
     has_balance(&members[0]).await;

@@ -66,11 +66,7 @@ impl Reconfiguration {
         peer_urls: Vec<String>,
         learner: bool,
     ) -> Answer<(pb::Member, Vec<pb::Member>)> {
-        // The new member would get the leader's database.
-        if self.shared.is_leader() && self.shared.supervision.has_damaged_database() {
-            return refused(refusal::DAMAGED);
-        }
-        if let Err(refusal) = self.may_add(learner) {
+        if let Err(refusal) = self.may_change().and_then(|()| self.may_add(learner)) {
             return refused(refusal);
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -86,7 +82,7 @@ impl Reconfiguration {
         if self.shared.supervision.with(|supervisor| supervisor.handle_removal(id)) {
             return Box::pin(std::future::ready(Ok(self.shared.members())));
         }
-        if let Err(refusal) = self.may_remove(id) {
+        if let Err(refusal) = self.may_change().and_then(|()| self.may_remove(id)) {
             return refused(refusal);
         }
         let transferred = self.transfers.transfer_before_removal(id);
@@ -98,6 +94,9 @@ impl Reconfiguration {
     }
 
     pub(crate) fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Answer<Vec<pb::Member>> {
+        if let Err(refusal) = self.may_change() {
+            return refused(refusal);
+        }
         let member = Peer { id, peer_urls, ..Peer::default() };
         self.change(ConfChangeType::UpdateNode, id, Some(ChangeContext { member, is_promote: false }))
     }
@@ -147,6 +146,10 @@ impl Reconfiguration {
     }
 
     fn may_add(&self, learner: bool) -> Result<(), RpcError> {
+        // The new member would get the leader's database.
+        if self.shared.is_leader() && self.shared.supervision.has_damaged_database() {
+            return Err(refusal::DAMAGED);
+        }
         if !self.config.strict_reconfig_check {
             return Ok(());
         }
@@ -162,6 +165,11 @@ impl Reconfiguration {
             return Err(refusal::UNHEALTHY);
         }
         Ok(())
+    }
+
+    /// A stalled member would check a change against outdated members, and never learn its result. Clients repeat the call elsewhere.
+    fn may_change(&self) -> Result<(), RpcError> {
+        if self.shared.supervision.is_stalled() { Err(refusal::NOT_SERVING_YET) } else { Ok(()) }
     }
 
     fn may_remove(&self, id: u64) -> Result<(), RpcError> {
@@ -185,6 +193,7 @@ impl Reconfiguration {
     }
 
     fn may_promote(&self) -> Result<(), RpcError> {
+        self.may_change()?;
         if self.config.strict_reconfig_check && !self.shared.view.read().cluster.is_ready_to_promote() {
             return Err(refusal::NOT_ENOUGH_STARTED);
         }
