@@ -32,7 +32,7 @@ impl Revocations {
             let mut batch = batch.into_iter();
             due.extend(batch.by_ref().take(AT_ONCE));
             self.waiting.extend(batch.as_slice());
-            self.batches.push_front(batch);
+            self.batches.push_back(batch);
         }
         let pace = Duration::from_millis(ROUND_MS).div_duration_f64(etcd_sync) / SYNCS_PER_REVOCATION;
         let limit = (pace as usize).min(EXPIRED_BATCH_MAX).max(due.len() + 1);
