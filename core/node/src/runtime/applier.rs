@@ -286,11 +286,11 @@ impl ApplierLoop {
         self.demote_if_stalled();
         let now_ms = self.now_ms();
         // A leader that runs etcd has the pace of its own disk too.
-        let etcd_sync = match self.leases_can_expire() && self.peers.has_etcd() {
-            true => self.shared.timers.log.lock().usual(),
+        let etcd_commit = match self.leases_can_expire() && self.peers.has_etcd() {
+            true => self.shared.timers.commits.lock().median(),
             false => Duration::ZERO,
         };
-        let requests = self.machine.handle_lease_round(now_ms, etcd_sync);
+        let requests = self.machine.handle_lease_round(now_ms, etcd_commit);
         let expired = requests.iter().filter(|request| request.kind == RequestKind::LeaseRevoke).count();
         self.shared.metrics.debugging.leases_expired.inc_by(expired as u64);
         self.propose(&requests);

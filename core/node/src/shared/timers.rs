@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
+use stanchion_replica::member::CommitTimes;
 use stanchion_replica::supervisor::{DiskTimer, LinkTimers};
 use stanchion_sync::Mutex;
 
@@ -11,6 +12,8 @@ pub(crate) struct Timers {
     pub(crate) log: Mutex<DiskTimer>,
     pub(crate) database: Mutex<DiskTimer>,
     pub(crate) links: Mutex<LinkTimers>,
+    /// They pace the revocations of leases for members of etcd.
+    pub(crate) commits: Mutex<CommitTimes>,
     /// Traffic to all peers since the start.
     pub(crate) sent_bytes: AtomicU64,
     /// Longest TTL of a lease at the last round of the leases, in seconds. 0 if none can expire here.

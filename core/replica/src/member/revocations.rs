@@ -1,7 +1,7 @@
 //! Paces the revocations of expired leases for members that run etcd.
 //!
 //! etcd commits its database for each revocation, and applies nothing else meanwhile. Its leader therefore proposes only 16 leases of a
-//! batch at once, and the next one when it has applied one. This module gives the same order, and estimates the pace from the time of a sync.
+//! batch at once, and the next one when it has applied one. This module gives the same order, and takes the pace from this member's commits.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,8 +11,34 @@ use stanchion_lease::{EXPIRED_BATCH_MAX, LeaseId, Lessor, ROUND_MS};
 
 /// Number of leases of each batch that never wait: etcd's `maxPendingRevokes`.
 const AT_ONCE: usize = 16;
-/// A commit of etcd has two syncs. The remainder is for its other work.
-const SYNCS_PER_REVOCATION: f64 = 2.5;
+/// Share of etcd's time that revocations get. The remainder is for its other work.
+const SHARE: f64 = 0.8;
+/// Number of commits that give the pace.
+const SAMPLES: usize = 16;
+/// A commit of more bytes takes longer than that of a revocation.
+const SMALL_BYTES: usize = 64 << 10;
+
+/// Durations of the last small commits of the database.
+#[derive(Debug, Default)]
+pub struct CommitTimes(VecDeque<Duration>);
+
+impl CommitTimes {
+    /// Notes a commit, and the size of its log entries.
+    pub fn add(&mut self, took: Duration, bytes: usize) {
+        if bytes <= SMALL_BYTES {
+            self.0.truncate(SAMPLES - 1);
+            self.0.push_front(took);
+        }
+    }
+
+    /// The median, which ignores occasional stalls. Zero before the first commit.
+    #[must_use]
+    pub fn median(&self) -> Duration {
+        let mut sorted = Vec::from(self.0.clone());
+        sorted.sort_unstable();
+        sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+}
 
 /// Expired leases whose revocation is not proposed yet.
 #[derive(Debug, Default)]
@@ -24,8 +50,8 @@ pub(super) struct Revocations {
 }
 
 impl Revocations {
-    /// Returns the leases to revoke in this round. An `etcd_sync` of zero gives the full rate of the lessor.
-    pub(super) fn take(&mut self, lessor: &mut Lessor, now_ms: u64, etcd_sync: Duration) -> Vec<LeaseId> {
+    /// Returns the leases to revoke in this round. An `etcd_commit` of zero gives the full rate of the lessor.
+    pub(super) fn take(&mut self, lessor: &mut Lessor, now_ms: u64, etcd_commit: Duration) -> Vec<LeaseId> {
         let mut due = Vec::new();
         while let Some(mut batch) = lessor.take_expired() {
             batch.retain(|id| !self.waiting.contains(id));
@@ -34,7 +60,7 @@ impl Revocations {
             self.waiting.extend(batch.as_slice());
             self.batches.push_back(batch);
         }
-        let pace = Duration::from_millis(ROUND_MS).div_duration_f64(etcd_sync) / SYNCS_PER_REVOCATION;
+        let pace = Duration::from_millis(ROUND_MS).div_duration_f64(etcd_commit) * SHARE;
         let limit = (pace as usize).min(EXPIRED_BATCH_MAX).max(due.len() + 1);
         while due.len() < limit
             && let Some(mut batch) = self.batches.pop_front()
@@ -57,7 +83,7 @@ mod tests {
 
     use super::*;
 
-    const SYNC: Duration = Duration::from_millis(10);
+    const COMMIT: Duration = Duration::from_millis(20);
 
     struct Leader {
         lessor: Lessor,
@@ -74,13 +100,24 @@ mod tests {
             Leader { lessor, revocations: Revocations::default(), now_ms: 5000 - ROUND_MS }
         }
 
-        fn round(&mut self, etcd_sync: Duration) -> Vec<LeaseId> {
+        fn round(&mut self, etcd_commit: Duration) -> Vec<LeaseId> {
             self.now_ms += ROUND_MS;
             self.lessor.handle_tick(self.now_ms);
-            let due = self.revocations.take(&mut self.lessor, self.now_ms, etcd_sync);
+            let due = self.revocations.take(&mut self.lessor, self.now_ms, etcd_commit);
             due.iter().for_each(|id| _ = self.lessor.revoke(*id).unwrap());
             due
         }
+    }
+
+    #[test]
+    fn stalls_and_large_or_old_commits_do_not_give_the_pace() {
+        let mut times = CommitTimes::default();
+        assert_eq!(times.median(), Duration::ZERO);
+        for ms in [900; 50].into_iter().chain([20, 30, 600, 1].repeat(4)) {
+            times.add(Duration::from_millis(ms), 100);
+            times.add(Duration::from_secs(1), 1 << 20);
+        }
+        assert_eq!(times.median(), COMMIT);
     }
 
     #[test]
@@ -89,7 +126,7 @@ mod tests {
         assert_eq!([(); 3].map(|()| leader.round(Duration::ZERO).len()), [500, 100, 0]);
 
         let mut leader = Leader::with_leases(1000);
-        assert_eq!([(); 30].map(|()| leader.round(SYNC).len()), [20; 30]);
+        assert_eq!([(); 30].map(|()| leader.round(COMMIT).len()), [20; 30]);
         assert_eq!(leader.round(Duration::ZERO).len(), 400);
         assert!(leader.revocations.batches.is_empty() && leader.revocations.waiting.is_empty());
     }
@@ -105,12 +142,12 @@ mod tests {
     #[test]
     fn a_waiting_lease_keeps_a_new_deadline() {
         let mut leader = Leader::with_leases(500);
-        leader.round(SYNC);
+        leader.round(COMMIT);
         leader.lessor.promote(leader.now_ms, 0);
-        assert!(leader.round(SYNC).is_empty());
+        assert!(leader.round(COMMIT).is_empty());
 
         let mut leader = Leader::with_leases(500);
-        leader.round(SYNC);
+        leader.round(COMMIT);
         let id = leader.lessor.list()[0];
         leader.lessor.revoke(id).unwrap();
         leader.lessor.grant(leader.now_ms, id, 5).unwrap();

@@ -246,11 +246,11 @@ impl StateMachine {
     /// Returns the requests that leases need: revocations of expired ones, and checkpoints. Call it every
     /// [`ROUND_MS`](stanchion_lease::ROUND_MS) milliseconds.
     ///
-    /// `etcd_sync` is the usual time of a sync at the members that run etcd, or zero without any. It paces large batches of revocations.
-    pub fn handle_lease_round(&mut self, now_ms: u64, etcd_sync: Duration) -> Vec<OwnRequest> {
+    /// `etcd_commit` is the usual time of a commit at the members that run etcd, or zero without any. It paces large batches of revocations.
+    pub fn handle_lease_round(&mut self, now_ms: u64, etcd_commit: Duration) -> Vec<OwnRequest> {
         let lessor = self.applier.lessor_mut();
         lessor.handle_tick(now_ms);
-        let expired = self.revocations.take(lessor, now_ms, etcd_sync);
+        let expired = self.revocations.take(lessor, now_ms, etcd_commit);
         let mut requests: Vec<_> = expired.into_iter().map(OwnRequest::revoke).collect();
         while let Some(checkpoints) = lessor.take_checkpoints() {
             for checkpoint in &checkpoints {

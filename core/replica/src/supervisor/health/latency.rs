@@ -84,8 +84,8 @@ impl DiskLatency {
 #[derive(Debug, Default)]
 pub struct DiskTimer {
     began: Option<Duration>,
-    /// Durations of the last writes with a sync, the newest first, and the end of the newest one.
-    last: [Duration; 16],
+    /// Durations of the last two writes with a sync, and the end of the last one.
+    last: [Duration; 2],
     synced: Duration,
     /// The end and the duration of the recent [`LONG`] syncs.
     long: VecDeque<(Duration, Duration)>,
@@ -105,8 +105,7 @@ impl DiskTimer {
     /// Notes the end of its sync.
     pub fn synced(&mut self, now: Duration) {
         if let Some(began) = self.began.take() {
-            self.last.rotate_right(1);
-            (self.last[0], self.synced) = (now.saturating_sub(began), now);
+            (self.last, self.synced) = ([now.saturating_sub(began), self.last[0]], now);
             if self.last[0] >= LONG.start {
                 self.long.retain(|(end, _)| now < *end + PERIOD);
                 self.long.push_back((now, self.last[0]));
@@ -114,19 +113,11 @@ impl DiskTimer {
         }
     }
 
-    /// The median of the last syncs. Occasional stalls do not change it.
-    #[must_use]
-    pub fn usual(&self) -> Duration {
-        let mut sorted = self.last;
-        sorted.sort_unstable();
-        sorted[sorted.len() / 2 - 1]
-    }
-
     /// The latency at `now`.
     #[must_use]
     pub fn latency(&self, now: Duration) -> DiskLatency {
         let pending = self.began.map_or(Duration::ZERO, |began| now.saturating_sub(began));
-        let [last, before, ..] = self.last;
+        let [last, before] = self.last;
         let shorter = if now < self.synced + MEMORY { last.min(before) } else { Duration::ZERO };
         let long = || self.long.iter().filter(|(end, _)| now < *end + PERIOD).map(|(_, took)| *took);
         let waited: Duration = long().map(|took| took.min(LONG.end)).sum();
@@ -175,21 +166,5 @@ impl LinkTimers {
             (trip.is_some() || overdue >= interval).then(|| (*id, overdue.max(trip.unwrap_or_default())))
         });
         known.collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_usual_sync_is_neither_the_shortest_nor_a_stall() {
-        let (mut timer, mut now) = (DiskTimer::default(), Duration::ZERO);
-        for ms in [10, 20, 600, 1].repeat(4) {
-            timer.begin(now);
-            now += Duration::from_millis(ms);
-            timer.synced(now);
-        }
-        assert_eq!(timer.usual(), Duration::from_millis(10));
     }
 }
