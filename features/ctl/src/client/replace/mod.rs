@@ -139,9 +139,10 @@ fn resumption(request: Replacement<'_>) -> String {
 /// Returns a client that does not depend on the member `old`, if another voter answers. A removed member stops.
 fn avoiding(client: &Client, cluster: &Cluster, old: Option<u64>) -> Client {
     let old_answers = cluster.answers().any(|(seen, _)| Some(seen.member.id) == old);
-    let other = cluster.answers().find(|(seen, answer)| {
+    let others = cluster.answers().filter(|(seen, answer)| {
         old_answers && Some(seen.member.id) != old && !seen.member.is_learner && answer.status.leader != 0
     });
+    let other = others.min_by_key(|(_, answer)| answer.condition().damage.is_some());
     other.and_then(|(_, answer)| client.at(&answer.endpoint).ok()).unwrap_or_else(|| client.clone())
 }
 
@@ -179,7 +180,7 @@ async fn add(client: &Client, request: Replacement<'_>, is_learner: bool) -> Res
 async fn remove(client: &Client, id: u64) -> Result<MemberListResponse, Failure> {
     let removed = with_retries(|| quietly(client, MemberRemoveRequest { id })).await.map_err(|refusal| {
         error(format_args!(
-            "{refusal}\nThe old member is not removed. See 'doctor', then: member remove {id:x}"
+            "{refusal}\nIf 'member list' still has the old member, see 'doctor', then: member remove {id:x}"
         ))
     })?;
     Ok(MemberListResponse { header: removed.header, members: removed.members })
