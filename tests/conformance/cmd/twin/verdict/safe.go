@@ -13,6 +13,7 @@ import (
 var (
 	noPanic      = Rule{Safe, string(record.NoPanics), true}
 	keepsFiles   = Rule{Safe, "no member has damage without a cause", true}
+	syncsFirst   = Rule{Safe, "a write is acknowledged only after a sync", true}
 	staysUp      = Rule{Safe, "no member ends without a reason", false}
 	withinMemory = Rule{Safe, "a member stays within its memory", false}
 	healsItself  = Rule{Safe, "the cluster becomes whole without an operator", false}
@@ -71,7 +72,17 @@ func (t Twins) safe() (findings []Finding) {
 			findings = append(findings, Finding{Rule: healsItself, Member: call.At, Span: call.Span, Detail: call.Err})
 		}
 	}
-	return slices.Concat(findings, t.divergences(), t.ownDamage())
+	return slices.Concat(findings, t.divergences(), t.ownDamage(), t.unsyncedWrites())
+}
+
+// unsyncedWrites returns the writes that were faster than a sync. A kill cannot show their loss, because the volumes are in memory.
+func (t Twins) unsyncedWrites() (findings []Finding) {
+	for _, c := range t.Ours.Calls {
+		if c.Client == record.Witness && c.Name == record.Write && c.Outcome == record.Succeeded && c.Length() < t.Day.Sync {
+			findings = append(findings, Finding{Rule: syncsFirst, Member: c.At, Span: c.Span, Detail: c.At + " has needed only " + c.Length().String()})
+		}
+	}
+	return findings
 }
 
 // ownDamage returns the members that have logged damage which no event explains. Their repair hides it from the audit.

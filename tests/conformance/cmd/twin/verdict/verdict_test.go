@@ -446,3 +446,11 @@ func TestDamageWithoutACauseFailsAtOnce(t *testing.T) {
 		require.Equal(t, rules, both.broken(true), items)
 	}
 }
+
+func TestAWriteWaitsForASync(t *testing.T) {
+	both := twins(t, "sync=50ms")
+	both.Ours.Calls = []record.Call{call(record.Write, "a", 1, 1.06, record.Succeeded), call(record.Write, "a", 2, 2, record.Refused)}
+	require.Empty(t, both.broken(false))
+	both.Ours.Calls = append(both.Ours.Calls, call(record.Write, "a", 3, 3.01, record.Succeeded))
+	require.Equal(t, []Rule{syncsFirst}, both.broken(false))
+}
