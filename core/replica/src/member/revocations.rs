@@ -15,20 +15,16 @@ const AT_ONCE: usize = 16;
 const SHARE: f64 = 0.8;
 /// Number of commits that give the pace.
 const SAMPLES: usize = 16;
-/// A commit of more bytes takes longer than that of a revocation.
-const SMALL_BYTES: usize = 64 << 10;
 
-/// Durations of the last small commits of the database.
+/// Durations of the last commits of the database.
 #[derive(Debug, Default)]
 pub struct CommitTimes(VecDeque<Duration>);
 
 impl CommitTimes {
-    /// Notes a commit, and the size of its log entries.
-    pub fn add(&mut self, took: Duration, bytes: usize) {
-        if bytes <= SMALL_BYTES {
-            self.0.truncate(SAMPLES - 1);
-            self.0.push_front(took);
-        }
+    /// Notes a commit.
+    pub fn add(&mut self, took: Duration) {
+        self.0.truncate(SAMPLES - 1);
+        self.0.push_front(took);
     }
 
     /// The median, which ignores occasional stalls. Zero before the first commit.
@@ -40,7 +36,7 @@ impl CommitTimes {
     }
 }
 
-/// Expired leases whose revocation is not proposed yet.
+/// Expired leases that wait for their revocation.
 #[derive(Debug, Default)]
 pub(super) struct Revocations {
     /// The batches take turns, so a small one does not wait for the end of a large one.
@@ -110,12 +106,11 @@ mod tests {
     }
 
     #[test]
-    fn stalls_and_large_or_old_commits_do_not_give_the_pace() {
+    fn stalls_and_old_commits_do_not_give_the_pace() {
         let mut times = CommitTimes::default();
         assert_eq!(times.median(), Duration::ZERO);
         for ms in [900; 50].into_iter().chain([20, 30, 600, 1].repeat(4)) {
-            times.add(Duration::from_millis(ms), 100);
-            times.add(Duration::from_secs(1), 1 << 20);
+            times.add(Duration::from_millis(ms));
         }
         assert_eq!(times.median(), COMMIT);
     }

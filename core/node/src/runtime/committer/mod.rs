@@ -218,7 +218,7 @@ impl Committer {
             }
             if committed.is_some() {
                 self.shared.timers.database.lock().synced(self.shared.clock.elapsed());
-                self.shared.timers.commits.lock().add(began.elapsed(), buffered);
+                self.shared.timers.commits.lock().add(began.elapsed());
             }
             self.begin_write();
             self.compaction_step()?;
