@@ -28,6 +28,8 @@ pub(crate) struct Diverted {
     is_enabled: AtomicBool,
     /// The member refuses all keys for its damage, and no alarm stops the others.
     is_untrusted: AtomicBool,
+    /// The member applies no entries, and therefore no logins.
+    is_stalled: AtomicBool,
     blocking: Notify,
     changed: Notify,
 }
@@ -95,6 +97,7 @@ impl Diverted {
         const WRITES: [&str; 7] =
             ["/Put", "/Txn", "/DeleteRange", "/LeaseGrant", "/LeaseRevoke", "/Lock", "/Unlock"];
         self.is_untrusted.load(Ordering::Relaxed) && WRITES.iter().any(|name| route.path.ends_with(name))
+            || self.is_stalled.load(Ordering::Relaxed) && route.path.ends_with("/Authenticate")
     }
 
     /// Resolves when a unary call of this method must stop waiting.
@@ -132,6 +135,7 @@ impl Front {
             let is_untrusted = condition.damage.is_some_and(Damage::affects_all_keys)
                 && !condition.has_alarm(AlarmType::Corrupt);
             self.diverted.is_untrusted.store(is_untrusted, Ordering::Relaxed);
+            self.diverted.is_stalled.store(condition.damage == Some(Damage::Stalled), Ordering::Relaxed);
             self.diverted.set_substitute(substitute);
             if !self.diverted.is_blocked.swap(is_blocked, Ordering::Relaxed) && is_blocked {
                 self.diverted.blocking.notify_waiters();
@@ -209,6 +213,11 @@ mod tests {
         assert_eq!(refused(), [false; 3]);
         diverted.is_untrusted.store(true, Ordering::Relaxed);
         assert_eq!(refused(), [true, false, false]);
+
+        let refuses_login = || diverted.refuses_write(route_of("/etcdserverpb.Auth/Authenticate"));
+        assert!(!refuses_login());
+        diverted.is_stalled.store(true, Ordering::Relaxed);
+        assert!(refuses_login());
     }
 
     #[test]

@@ -192,6 +192,10 @@ impl State for Handle {
 
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
         let index = self.shared.access.index_of(caller).filter(|index| *index >= self.shared.applied())?;
+        // This member never applies the login. The client repeats its call at one that has.
+        if self.shared.supervision.is_stalled() && self.shared.access.user(caller).is_none() {
+            return Some(refused(refusal::NOT_SERVING_YET));
+        }
         let (shared, caller, wait) = (self.shared.clone(), caller.clone(), self.config.request_timeout);
         let proposer = self.proposer.clone();
         Some(Box::pin(async move {
