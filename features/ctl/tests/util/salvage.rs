@@ -181,3 +181,26 @@ fn entries_that_only_the_log_has_are_listed() {
         place.run("snapshot restore old/member/snap/db --skip-hash-check --accept-damage --data-dir data");
     assert!(done.err.contains(r#""from-index": 1, "to-index": 1"#), "{done:?}");
 }
+
+/// Adds a key with the revision 304 to a database of [`with_keys`].
+fn add_late_key(place: &Place) {
+    let (store, _) = Store::open(Arc::new(RealDisk), &place.path("db"), &StoreOptions::default()).unwrap();
+    let mut txn = store.write();
+    txn.put(Put { lease: Some(7), ..Put::new(b"late", b"THE-END") }).unwrap();
+    txn.set_applied(stanchion_mvcc::Applied { index: 9, term: 1 });
+    let _ = txn.end();
+    store.commit().unwrap();
+}
+
+#[test]
+fn a_row_that_clients_cannot_decode_is_dropped_and_listed() {
+    let place = with_keys();
+    add_late_key(&place);
+    let mut bytes = place.read("db");
+    let lease = offset(&bytes, "THE-END") + 7;
+    bytes[lease..][..2].fill(0);
+    fs::write(place.path("db"), &bytes).unwrap();
+    let done = place.run("snapshot restore db --skip-hash-check --accept-damage --data-dir data");
+    assert!(done.code == Some(0) && done.err.contains("writes may be lost"), "{done:?}");
+    assert!(!place.read("data/member/snap/db").windows(7).any(|text| text == b"THE-END"));
+}

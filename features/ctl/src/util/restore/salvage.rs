@@ -283,5 +283,7 @@ fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(RowKey, &'a [u8])> {
     let fits = row.tombstone || value.is_empty() || pair.mod_revision == row.revision.main;
     let are_in_range =
         [pair.create_revision, pair.version].iter().all(|it| (0..REVISIONS.end.main).contains(it));
-    (fits && are_in_range && u32::try_from(row.revision.sub).is_ok()).then_some((row, pair.key))
+    // The store skips zeros after the last field, but clients cannot decode them.
+    let is_exact = pair.encoded_len() == value.len();
+    (fits && is_exact && are_in_range && u32::try_from(row.revision.sub).is_ok()).then_some((row, pair.key))
 }
