@@ -14,8 +14,10 @@ use crate::failure::Failure;
 /// Number of keys in one read.
 const PAGE_KEYS: usize = 1000;
 
-/// A description of each item, by its kind and name.
-type Items = BTreeMap<(&'static str, Vec<u8>), String>;
+/// The kind and the name of an item.
+type Name = (&'static str, Vec<u8>);
+/// A description of each item.
+type Items = BTreeMap<Name, String>;
 
 pub(super) fn run(context: &mut Context, files: [&OsStr; 2]) -> Result<(), Failure> {
     let paths = files.map(Path::new);
@@ -31,9 +33,7 @@ pub(super) fn run(context: &mut Context, files: [&OsStr; 2]) -> Result<(), Failu
         context.out.line(format_args!("{}: entry {index}, keys at revision {revision}", path.display()));
         sides.push(items(&store.read(), revision).map_err(|cause| store_error(path, &cause))?);
     }
-    let names: BTreeSet<_> = sides.iter().flat_map(Items::keys).collect();
-    let differing: Vec<_> =
-        names.into_iter().filter(|name| sides[0].get(name) != sides[1].get(name)).collect();
+    let differing = differences(&sides[0], &sides[1]);
     for name in &differing {
         context.out.line(format_args!("{} \"{}\"", name.0, name.1.escape_ascii()));
         for (path, side) in paths.into_iter().zip(&sides) {
@@ -44,10 +44,23 @@ pub(super) fn run(context: &mut Context, files: [&OsStr; 2]) -> Result<(), Failu
             ));
         }
     }
+    for ((path, store), compared) in paths.into_iter().zip(&stores).zip(&sides) {
+        if is_comparable && store.revision() > common {
+            let newest = items(&store.read(), store.revision()).map_err(|cause| store_error(path, &cause))?;
+            context.out.line(format_args!("only {} has later changes:", path.display()));
+            for (kind, name) in differences(compared, &newest) {
+                context.out.line(format_args!("  {kind} \"{}\"", name.escape_ascii()));
+            }
+        }
+    }
     match differing.len() {
         0 => Ok(()),
         count => Err(error(format_args!("differences: {count}"))),
     }
+}
+
+fn differences<'a>(one: &'a Items, other: &'a Items) -> BTreeSet<&'a Name> {
+    one.keys().chain(other.keys()).filter(|name| one.get(name) != other.get(name)).collect()
 }
 
 fn open(context: &Context, path: &Path) -> Result<Store, Failure> {

@@ -204,3 +204,12 @@ fn a_row_that_clients_cannot_decode_is_dropped_and_listed() {
     assert!(done.code == Some(0) && done.err.contains("writes may be lost"), "{done:?}");
     assert!(!place.read("data/member/snap/db").windows(7).any(|text| text == b"THE-END"));
 }
+
+#[test]
+fn keys_after_the_common_revision_are_listed() {
+    let place = with_keys();
+    fs::copy(place.path("db"), place.path("older")).unwrap();
+    add_late_key(&place);
+    let listed = place.succeed("snapshot diff older db");
+    assert!(listed.ends_with("only db has later changes:\n  key \"late\"\n"), "{listed}");
+}
