@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -18,17 +20,37 @@ func Sender(accepted net.Conn, pids []int) (int, error) {
 		return -1, err
 	}
 	socket := fmt.Sprintf("socket:[%d]", inode)
-	for i, pid := range pids {
+	lastScan.Lock()
+	defer lastScan.Unlock()
+	if _, isKnown := lastScan.owners[socket]; !isKnown && inode != 0 {
+		lastScan.owners = ownersOfFiles(pids)
+	}
+	if pid, isKnown := lastScan.owners[socket]; isKnown {
+		return slices.Index(pids, pid), nil
+	}
+	return -1, nil
+}
+
+// lastScan serves all connections of a burst. A scan for each of a thousand would stall this process for seconds.
+var lastScan struct {
+	sync.Mutex
+	owners map[string]int
+}
+
+// ownersOfFiles returns the process of each open file, by the file's name in /proc.
+func ownersOfFiles(pids []int) map[string]int {
+	owners := map[string]int{}
+	for _, pid := range pids {
 		dir := fmt.Sprintf("/proc/%d/fd/", pid)
 		// A process that has ended has no files.
 		files, _ := os.ReadDir(dir)
 		for _, file := range files {
-			if target, _ := os.Readlink(dir + file.Name()); target == socket {
-				return i, nil
+			if target, err := os.Readlink(dir + file.Name()); err == nil {
+				owners[target] = pid
 			}
 		}
 	}
-	return -1, nil
+	return owners
 }
 
 // socketInode asks the kernel for the socket with these addresses; see sock_diag(7). A closed socket has the inode 0.
