@@ -294,9 +294,15 @@ async fn connection(
     let mut input = writer.clone();
     let until_stopped = async {
         tokio::pin!(connection);
+        let ending = async {
+            tokio::select! {
+                () = stopping(&mut stop) => {}
+                () = origin.goaway().notified() => {}
+            }
+        };
         tokio::select! {
             ended = connection.as_mut() => ended,
-            () = stopping(&mut stop) => {
+            () = ending => {
                 connection.as_mut().graceful_shutdown();
                 // Boxed, because the future of each connection would otherwise have room for the timers.
                 let mut finished = Box::pin(async {

@@ -9,6 +9,7 @@ use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
 use stanchion_member::Caller;
 use stanchion_member::condition::{Damage, Diversion};
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
+use stanchion_observe::audit::Effect;
 use tokio::sync::Notify;
 
 use crate::Front;
@@ -28,7 +29,7 @@ pub(crate) struct Diverted {
     is_enabled: AtomicBool,
     /// The member refuses all keys for its damage, and no alarm stops the others.
     is_untrusted: AtomicBool,
-    /// The member applies no entries, and therefore no logins.
+    /// The member applies no entries.
     is_stalled: AtomicBool,
     blocking: Notify,
     changed: Notify,
@@ -96,8 +97,22 @@ impl Diverted {
     pub(crate) fn refuses_write(&self, route: Route) -> bool {
         const WRITES: [&str; 7] =
             ["/Put", "/Txn", "/DeleteRange", "/LeaseGrant", "/LeaseRevoke", "/Lock", "/Unlock"];
+        let needs_entry = || {
+            route.concerns_cluster() && route.effect != Effect::Nothing
+                || route.path.ends_with("/Authenticate")
+        };
         self.is_untrusted.load(Ordering::Relaxed) && WRITES.iter().any(|name| route.path.ends_with(name))
-            || self.is_stalled.load(Ordering::Relaxed) && route.path.ends_with("/Authenticate")
+            || self.is_stalled.load(Ordering::Relaxed) && needs_entry()
+    }
+
+    /// Whether the member refuses a login, or the watch that follows one, for its damage.
+    pub(crate) fn refuses_opening(&self, route: Route, caller: &Caller) -> bool {
+        self.is_untrusted.load(Ordering::Relaxed)
+            && match route.path {
+                "/etcdserverpb.Auth/Authenticate" => self.is_stalled.load(Ordering::Relaxed),
+                "/etcdserverpb.Watch/Watch" => matches!(caller, Caller::Token(_)),
+                _ => false,
+            }
     }
 
     /// Resolves when a unary call of this method must stop waiting.
@@ -153,7 +168,6 @@ mod tests {
     use std::pin::pin;
 
     use futures_util::FutureExt as _;
-    use stanchion_observe::audit::Effect;
 
     use super::*;
     use crate::calls::permissions::Need;
@@ -218,6 +232,27 @@ mod tests {
         assert!(!refuses_login());
         diverted.is_stalled.store(true, Ordering::Relaxed);
         assert!(refuses_login());
+        assert!(
+            diverted.refuses_write(Route { effect: Effect::Data, ..route_of("/etcdserverpb.KV/Compact") })
+        );
+        assert_eq!(refused(), [true, false, false]);
+    }
+
+    #[test]
+    fn only_a_refused_login_or_its_watch_needs_a_new_connection() {
+        let (diverted, token) = (Diverted::default(), Caller::from_token("letters.7"));
+        let calls = [
+            ("/etcdserverpb.Auth/Authenticate", &Caller::Anonymous),
+            ("/etcdserverpb.Watch/Watch", &token),
+            ("/etcdserverpb.Watch/Watch", &Caller::Anonymous),
+            ("/etcdserverpb.KV/Put", &token),
+        ];
+        let refused = || calls.map(|(path, caller)| diverted.refuses_opening(route_of(path), caller));
+        assert_eq!(refused(), [false; 4]);
+        diverted.is_untrusted.store(true, Ordering::Relaxed);
+        assert_eq!(refused(), [false, true, false, false]);
+        diverted.is_stalled.store(true, Ordering::Relaxed);
+        assert_eq!(refused(), [true, true, false, false]);
     }
 
     #[test]

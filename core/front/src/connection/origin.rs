@@ -7,7 +7,7 @@ use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
 use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::connection::transfers::Account;
 
@@ -31,6 +31,7 @@ struct Connection {
     /// The connection is the tunnel of a sick member.
     is_tunnel: bool,
     outlet: Arc<tokio::sync::Mutex<Outlet>>,
+    goaway: Notify,
 }
 
 /// The tunnel in which this member forwards the calls of a connection.
@@ -69,6 +70,7 @@ impl Origin {
             verified,
             is_tunnel,
             outlet: Arc::default(),
+            goaway: Notify::new(),
         }))
     }
 
@@ -111,6 +113,11 @@ impl Origin {
 
     pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Outlet>> {
         &self.0.outlet
+    }
+
+    /// The signal to send `GOAWAY`. Running calls continue, and later ones need a new connection.
+    pub(crate) fn goaway(&self) -> &Notify {
+        &self.0.goaway
     }
 
     pub(crate) fn account(&self) -> &Account {
