@@ -191,10 +191,16 @@ async fn a_proposal_without_a_response_is_not_posted_again() {
 #[tokio::test]
 async fn discarding_proposals_resets_their_posts() {
     let (mut node, silent) = (Node::start(1).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
-    node.transport.add_remote(2, &[format!("http://{}", silent.local_addr().unwrap())]);
+    node.transport.add_peer(2, &[format!("http://{}", silent.local_addr().unwrap())]).unwrap();
     node.transport.send([message(MessageType::Prop, 1, 2, 0)]);
-    let (mut stream, _) = silent.accept().await.unwrap();
-    request(&mut stream).await.unwrap();
+    let mut others = Vec::new();
+    let stream = loop {
+        let (mut stream, _) = silent.accept().await.unwrap();
+        if request(&mut stream).await.is_some_and(|line| line.starts_with("POST /raft ")) {
+            break stream;
+        }
+        others.push(stream);
+    };
     node.transport.discard_proposals(2);
     // A normal close would cause no error.
     tokio::time::timeout(SOON, stream.ready(Interest::ERROR)).await.unwrap().unwrap();
