@@ -21,6 +21,8 @@ fill() {
         ! cat /dev/zero >>c/backup-monday.db
         # The put fails if c ends while it answers.
         head -c 1000000 /dev/zero | "$STANCHION" ctl put filler || true
+        # c fails at its next commit. Further puts before that would bring the others to their quota.
+        sleep 0.5
     done
     grep -q '"fatal: .*No space left on device' stanchion.log
     # The member may have held a preallocated segment, which its end or its next start releases.
@@ -44,7 +46,7 @@ stanchion util migrate --data-dir b --target-version 3.6 --force
 LC_ALL=C sed -i s/hello/HELLO/g b/member/snap/db
 systemctl start stanchion "--name b "
 until etcdctl alarm list | grep 'memberID:[1-9].*CORRUPT'; do sleep 0.2; done
-{ "$STANCHION" ctl put greeting hello 2>&1 || true; } | grep '^Error: etcdserver: corrupt cluster'
+shows 'etcdctl put greeting hello' 'Error: etcdserver: corrupt cluster'
 { "$STANCHION" ctl doctor || true; } | grep 'b: alarm CORRUPT'
 export ETCDCTL_ENDPOINTS=http://10.0.0.1:2379,http://10.0.0.3:2379
 join d 4 &
