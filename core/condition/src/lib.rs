@@ -22,7 +22,7 @@ pub struct Condition {
     pub yields: bool,
     /// The fault of its disk or its links that delays requests.
     pub sickness: Option<Sickness>,
-    /// The treatment of its clients while it is sick and the others serve. A status does not show it.
+    /// The treatment of its clients while it is sick or damaged, and the others serve. A status does not show it.
     pub diversion: Option<Diversion>,
     /// The active alarms of all members.
     pub alarms: Vec<AlarmMember>,
@@ -82,7 +82,7 @@ impl Sickness {
     }
 }
 
-/// The treatment of a sick member's clients.
+/// The treatment of a sick or damaged member's clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Diversion {
     /// The member that executes new calls, if one can.

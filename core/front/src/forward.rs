@@ -1,4 +1,4 @@
-//! Forwards the calls of a sick member's clients to its substitute, without decoding them.
+//! Forwards the calls of a sick or damaged member's clients to its substitute, without decoding them.
 //!
 //! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
@@ -25,8 +25,8 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::{is_go_client, is_go_stream, token_caller};
-use crate::calls::diversion::{has_simple_token, is_probe};
+use crate::calls::admission::token_caller;
+use crate::calls::diversion::has_simple_token;
 use crate::calls::route::Route;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
 use crate::grpc::message::announced;
@@ -52,15 +52,8 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    let substitute = front.diverted.substitute(route).filter(|_| !origin.is_tunnel())?;
+    let substitute = front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())?;
     let caller = token_caller(headers);
-    // A simple token expires at each member that does not see it in use. The Go client then logs in again.
-    let may_lose_login = has_simple_token(&caller) && (route.is_endless || !is_go_client(headers));
-    // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
-    let may_lose_stream = route.is_endless && !is_go_stream(headers);
-    if front.diverted.keeps(route, may_lose_login || may_lose_stream) {
-        return None;
-    }
     if has_simple_token(&caller) {
         // The lookup extends the life of the token here, where its client returns.
         drop(front.backend.user(&caller));
@@ -78,7 +71,7 @@ pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64)
     }
     let election = front.limits.election_timeout;
     // Calls wait for each attempt, although a member that is only slow could answer them.
-    let is_optional = front.diverted.is_only_slow();
+    let is_optional = front.diverted.policy().is_only_slow();
     let (limit, pause) = if is_optional { (election / 3, 5 * election) } else { (2 * election, election) };
     let opened = timeout(limit, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
     *outlet = match &opened {
@@ -142,10 +135,6 @@ pub(crate) async fn call(
     route: Route,
     encoding: Encoding,
 ) -> Result<HttpResponse, Status> {
-    if encoding == Encoding::Grpc && front.diverted.fails_probes(route) {
-        let body = std::mem::take(request.body_mut());
-        *request.body_mut() = unless_probe(body).await.ok_or(NOT_SERVING_YET)?;
-    }
     let uri = format!("http://member{}", request.uri().path());
     *request.uri_mut() = uri.parse().map_err(RpcError::unknown)?;
     *request.version_mut() = http::Version::HTTP_2;
@@ -166,18 +155,13 @@ pub(crate) async fn call(
 }
 
 /// Decodes the request of a `Range` if its first frame has the whole message, without compression. The frame stays in the body.
-async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
+pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
     let first = body.frame().await;
     let data = first.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().cloned());
     *body = Body::new(StreamBody::new(stream::iter(first).chain(BodyStream::new(std::mem::take(body)))));
     let data = data?;
     let message = data.get(PREFIX_LEN..).filter(|it| data[0] == 0 && announced(&data) == Some(it.len()))?;
     RangeRequest::decode(message).ok()
-}
-
-/// Returns the body of a `Range`, unless it is a probe. The substitute would answer for its own health.
-async fn unless_probe(mut body: Body) -> Option<Body> {
-    peek_range(&mut body).await.is_none_or(|range| !is_probe(&range)).then_some(body)
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
@@ -237,6 +221,8 @@ impl Front {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::calls::admission::is_go_stream;
+    use crate::calls::diversion::is_probe;
 
     #[test]
     fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
@@ -263,12 +249,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_probe_is_kept_back() {
-        let body = |bytes: &'static [u8]| Body::new(http_body_util::Full::new(Bytes::from(bytes)));
-        assert!(unless_probe(body(b"\0\0\0\0\x08\x0a\x06health")).await.is_none());
-        for other in [&b"\0\0\0\0\x08\x0a\x06wealth"[..], b"\0", b""] {
-            let passed = unless_probe(body(other)).await.unwrap();
-            assert_eq!(passed.collect().await.unwrap().to_bytes(), other);
+    async fn the_search_for_a_probe_leaves_the_body_whole() {
+        const PROBE: &[u8] = b"\0\0\0\0\x08\x0a\x06health";
+        for bytes in [PROBE, b"\0\0\0\0\x08\x0a\x06wealth", b"\0", b""] {
+            let mut body = Body::new(http_body_util::Full::new(Bytes::from(bytes)));
+            assert_eq!(peek_range(&mut body).await.as_ref().is_some_and(is_probe), bytes == PROBE);
+            assert_eq!(body.collect().await.unwrap().to_bytes(), bytes);
         }
     }
 

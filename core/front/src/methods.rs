@@ -11,6 +11,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use crate::calls::diversion::is_probe;
 use crate::calls::permissions::Need;
 use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
@@ -160,7 +161,7 @@ fn relayed(response: Result<HttpResponse, Status>) -> GrpcResponse {
     response.map_or_else(|status| refused(&status), |response| response.map(Answer::Any))
 }
 
-/// Serves `Range` or `RangeStream` at a sick member, which may answer sooner than its substitute.
+/// Serves `Range` or `RangeStream` at a member with a substitute. It may answer sooner itself.
 async fn divert_range(
     front: Arc<Front>,
     method: &Method,
@@ -172,7 +173,10 @@ async fn divert_range(
     let tunnel = forward::tunnel(&front, &client.origin, substitute);
     let call = |tunnel, request| forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
     let limit = front.limits.election_timeout / 3;
-    let local = match local_read(&mut request, front.diverted.is_only_slow()).await {
+    let (policy, range) = (front.diverted.policy(), forward::peek_range(request.body_mut()).await);
+    let readable = range.as_ref().filter(|_| !policy.refuses_keys());
+    let local = match readable.and_then(|range| local_read(&request, range, policy.is_only_slow())) {
+        _ if policy.fails_probes() && range.as_ref().is_some_and(is_probe) => request,
         // A stream does not announce its size.
         Some(LocalRead::List(local)) if is_stream => local,
         Some(read) => {

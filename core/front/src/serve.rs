@@ -53,8 +53,9 @@ impl Servers {
         self.tasks.spawn(serve_with(self.front.clone(), listener, security, offer, self.stop.subscribe()));
     }
 
-    /// Forwards the clients while the member is sick, and serves those that other members forward.
+    /// Serves the clients that other members forward, and prepares the own calls for a sickness.
     pub fn add_tunnels(&mut self) {
+        self.front.diverted.enable_interruptions();
         // The permits limit the length of this queue.
         let (sender, tunnels) = mpsc::unbounded_channel();
         if let Ok(member) = self.front.backend.member() {
@@ -153,17 +154,16 @@ pub async fn serve_with(
     Ok(())
 }
 
-/// Serves tunnels like the connections of a listener, and follows the member's own diversion.
+/// Serves tunnels like the connections of a listener.
 async fn serve_tunnels(
     front: Arc<Front>,
     mut tunnels: mpsc::UnboundedReceiver<(Tunnel, OwnedSemaphorePermit)>,
     mut stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let (mut connections, mut following) = (JoinSet::new(), pin!(front.follow_diversion()));
+    let mut connections = JoinSet::new();
     loop {
         let (Tunnel { client, stream }, permit) = tokio::select! {
             () = stopping(&mut stop) => break,
-            never = &mut following => match never {},
             Some(_) = connections.join_next() => continue,
             Some(tunnel) = tunnels.recv() => tunnel,
         };

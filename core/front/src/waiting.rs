@@ -17,6 +17,7 @@ use stanchion_member::Member;
 use stanchion_member::condition::{Condition, Phase};
 use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET};
 use stanchion_observe::metrics::Metrics;
+use tokio::io::{AsyncReadExt as _, join, split};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -25,6 +26,7 @@ use tonic::Status;
 use crate::HttpResponse;
 use crate::connection::Offer;
 use crate::connection::accept::{Listener, Security, Socket, accept};
+use crate::connection::frames::read_until_request;
 use crate::grpc::status;
 use crate::http::health::Query;
 use crate::http::{METRICS, PLAIN, refusal, text};
@@ -53,6 +55,8 @@ pub enum Awaited {
     /// The end of its start as a member. Its metrics have its condition. Calls are treated as with `Vote`.
     Start(Weak<dyn Member>),
     /// The repair of its database. It votes, and its metrics have its condition. Calls are treated as with `Vote`.
+    ///
+    /// This wait can last for days, and no client repeats a refused `RangeStream`. So gRPC libraries get no connection with TLS either.
     Repair(Weak<dyn Member>),
     /// Its first data. Calls and probes fail at once with the reason.
     Data(Arc<dyn Obstacle>),
@@ -119,7 +123,13 @@ async fn converse(
     else {
         return Ok(());
     };
-    let stream = TokioIo::new(client.connection.on_current(&Handle::current())?);
+    let (mut input, output) = split(client.connection.on_current(&Handle::current())?);
+    let opening = match awaited {
+        // Probes and `ctl` ask at once. A gRPC library waits for the server's settings, and uses its other endpoints meanwhile.
+        Awaited::Repair(_) if client.is_http2 => read_until_request(&mut input).await?,
+        _ => Vec::new(),
+    };
+    let stream = TokioIo::new(join(io::Cursor::new(opening).chain(input), output));
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         let response = answer(&request, &metrics, &awaited);
         async move {

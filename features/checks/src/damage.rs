@@ -126,9 +126,10 @@ impl Damage {
                     .to_owned();
             }
             Some(condition::Damage::Diverged) => {
-                return "keeps its data and refuses all keys, because the majority has other data".to_owned();
+                return "keeps its data and serves none of it, because the majority has other data"
+                    .to_owned();
             }
-            Some(condition::Damage::Stalled) => "refuses all keys, because it cannot apply entries",
+            Some(condition::Damage::Stalled) => "serves none of its data, because it cannot apply entries",
         };
         format!("found its {part} damaged {} min ago, and {repair}", age_seconds / 60)
     }

@@ -137,6 +137,7 @@ impl Running {
             front_tasks.spawn(self.front.clone().limit_with(file).await);
         }
         front_tasks.spawn(self.front.clone().free_lost_writes());
+        front_tasks.spawn(self.front.clone().follow_condition());
         if config.avoid_sick_members {
             self.for_clients.add_tunnels();
         }

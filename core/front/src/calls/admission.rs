@@ -184,12 +184,13 @@ impl Front {
         if needs_leader && standing.leader == 0 {
             return Err(NO_LEADER);
         }
+        let policy = self.diverted.policy();
         // The Go client logs in before each stream. With two endpoints, its round robin would send each login to the sound one, and
-        // each watch here. A new connection restarts the round robin at a random place.
-        if self.diverted.refuses_opening(route, &caller) && is_go_client(metadata) {
+        // each stream here. A new connection restarts the round robin at a random place.
+        if policy.refuses_opening(route, &caller) && is_go_client(metadata) {
             requester.origin.goaway().notify_one();
         }
-        if self.diverted.refuses_write(route) && is_go_client(metadata) {
+        if policy.refuses_write(route) && is_go_client(metadata) {
             return Err(NOT_SERVING_YET);
         }
         self.permit(route.need, &caller).await?;

@@ -29,7 +29,7 @@ impl Front {
         request: &(dyn Any + Sync),
         line: &mut Option<(AuditLog, Pending)>,
     ) -> Result<Call, RpcError> {
-        self.diverted.admit(route, request)?;
+        self.diverted.policy().admit(route, request)?;
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {
             return self.admit(call_info, route, kind).await;
         };

@@ -1,85 +1,89 @@
-//! The [`Diversion`] of a sick member, in the form that each call can read without a lock.
+//! The rules by which a sick or damaged member forwards, refuses or executes a call.
 
 use std::any::Any;
-use std::convert::Infallible;
 use std::future::pending;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
 use stanchion_member::Caller;
-use stanchion_member::condition::{Damage, Diversion};
+use stanchion_member::condition::{Condition, Damage, Diversion};
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
 use stanchion_observe::audit::Effect;
+use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::Front;
+use crate::calls::admission::{is_go_client, is_go_stream, token_caller};
 use crate::calls::route::Route;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
 
-#[derive(Debug, Default)]
-pub(crate) struct Diverted {
-    /// 0 = none.
-    substitute: AtomicU64,
-    is_blocked: AtomicBool,
-    /// The member fails its probes.
-    is_unready: AtomicBool,
-    /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
-    is_enabled: AtomicBool,
-    /// The member refuses all keys for its damage, and no alarm stops the others.
-    is_untrusted: AtomicBool,
-    /// The member applies no entries.
-    is_stalled: AtomicBool,
-    blocking: Notify,
-    changed: Notify,
+/// The parts of a [`Condition`] that decide about calls. With the default, the member executes all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Policy {
+    diversion: Diversion,
+    is_sick: bool,
+    /// The member fails its probes for its sickness.
+    is_unready: bool,
+    /// Only that of the database.
+    damage: Option<Damage>,
+    /// The alarm `CORRUPT` stops the writes of all members.
+    is_corrupt: bool,
 }
 
-impl Diverted {
-    /// The member that executes the calls of this method now.
-    pub(crate) fn substitute(&self, route: Route) -> Option<u64> {
-        // A repeated call for a lock must not overtake the deletion of its key, which may still wait here.
-        Some(self.substitute.load(Ordering::Relaxed))
-            .filter(|id| *id != 0 && route.concerns_cluster() && !route.queues())
-    }
-
-    /// Whether the member executes a call itself although it has a substitute. It does so while it makes progress, if the
-    /// client could lose its lease, or `is_at_risk` in another way.
-    pub(crate) fn keeps(&self, route: Route, is_at_risk: bool) -> bool {
-        !self.is_blocked.load(Ordering::Relaxed)
-            && (is_at_risk || route.renews_leases() || route.path.ends_with("/Authenticate"))
-    }
-
-    /// Whether a member with a substitute could still answer each call itself.
-    pub(crate) fn is_only_slow(&self) -> bool {
-        !self.is_unready.load(Ordering::Relaxed) && !self.is_blocked.load(Ordering::Relaxed)
-    }
-
-    /// Resolves when the member has no substitute.
-    pub(crate) async fn end(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.substitute.load(Ordering::Relaxed) == 0 {
-                return;
-            }
-            changed.await;
+impl Policy {
+    fn of(condition: &Condition) -> Policy {
+        Policy {
+            diversion: condition.diversion.unwrap_or_default(),
+            is_sick: condition.sickness.is_some(),
+            is_unready: condition.unready_for().is_some(),
+            damage: condition.damage.filter(|damage| damage.is_in_database()),
+            is_corrupt: condition.has_alarm(AlarmType::Corrupt),
         }
     }
 
-    fn set_substitute(&self, substitute: Option<u64>) {
-        self.substitute.store(substitute.unwrap_or(0), Ordering::Relaxed);
-        self.changed.notify_waiters();
+    /// The member that executes this call, unless this one does.
+    pub(crate) fn substitute(self, route: Route, headers: &HeaderMap) -> Option<u64> {
+        // A repeated call for a lock must not overtake the deletion of its key, which may still wait here.
+        let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster() && !route.queues())?;
+        let forwards = self.diversion.is_blocked
+            || self.is_sick && !is_safer_here(route, headers)
+            || self.may_meet_damage(route, headers);
+        forwards.then_some(substitute)
     }
 
-    /// Whether calls of this method may be probes that [must fail](Self::admit).
-    pub(crate) fn fails_probes(&self, route: Route) -> bool {
-        self.is_unready.load(Ordering::Relaxed) && route.path.ends_with("/Range")
+    /// Whether the damage could fail this call. With damaged rows, only the streams count that cannot move by themselves.
+    fn may_meet_damage(self, route: Route, headers: &HeaderMap) -> bool {
+        if self.refuses_keys() {
+            // The leader decides about renewals anyway. A stalled member does not know later tokens.
+            return !route.renews_leases() || matches!(token_caller(headers), Caller::Token(_));
+        }
+        self.damage.is_some()
+            && (route.path.ends_with("/RangeStream")
+                || route.path.ends_with("/Watch") && is_go_stream(headers))
+    }
+
+    pub(crate) fn refuses_keys(self) -> bool {
+        self.damage.is_some_and(Damage::affects_all_keys)
+    }
+
+    /// Whether a member with a substitute could still answer each call itself.
+    pub(crate) fn is_only_slow(self) -> bool {
+        !self.is_unready && !self.diversion.is_blocked && self.damage.is_none()
+    }
+
+    /// Whether the member must fail a [probe](is_probe). Its substitute would answer for its own health.
+    pub(crate) fn fails_probes(self) -> bool {
+        self.is_unready || self.refuses_keys()
     }
 
     /// Refuses a call that would wait without end, and a probe of a member that is not ready. etcd's client repeats the call,
     /// also if it is a write.
-    pub(crate) fn admit(&self, route: Route, request: &dyn Any) -> Result<(), RpcError> {
-        if self.fails_probes(route) && request.downcast_ref().is_some_and(is_probe) {
+    pub(crate) fn admit(self, route: Route, request: &dyn Any) -> Result<(), RpcError> {
+        if self.is_unready && request.downcast_ref().is_some_and(is_probe) {
             return Err(NOT_SERVING_YET);
         }
         let needs_no_progress = || {
@@ -87,37 +91,92 @@ impl Diverted {
                 || route.path.ends_with("/MemberList")
                 || request.downcast_ref().is_some_and(|range: &RangeRequest| range.serializable)
         };
-        match self.is_blocked.load(Ordering::Relaxed) && route.concerns_cluster() && !needs_no_progress() {
+        match self.diversion.is_blocked && route.concerns_cluster() && !needs_no_progress() {
             true => Err(NOT_SERVING_YET),
             false => Ok(()),
         }
     }
 
     /// Whether the member would refuse this write for its damage. The Go client repeats only reads after that refusal.
-    pub(crate) fn refuses_write(&self, route: Route) -> bool {
+    pub(crate) fn refuses_write(self, route: Route) -> bool {
         const WRITES: [&str; 7] =
             ["/Put", "/Txn", "/DeleteRange", "/LeaseGrant", "/LeaseRevoke", "/Lock", "/Unlock"];
-        let needs_entry = || {
-            route.concerns_cluster() && route.effect != Effect::Nothing
-                || route.path.ends_with("/Authenticate")
-        };
-        self.is_untrusted.load(Ordering::Relaxed) && WRITES.iter().any(|name| route.path.ends_with(name))
-            || self.is_stalled.load(Ordering::Relaxed) && needs_entry()
+        match self.damage {
+            Some(Damage::Stalled) => {
+                route.concerns_cluster() && route.effect != Effect::Nothing || route.logs_in()
+            }
+            Some(Damage::Diverged) => {
+                !self.is_corrupt && WRITES.iter().any(|name| route.path.ends_with(name))
+            }
+            _ => false,
+        }
     }
 
-    /// Whether the member refuses a login, or the watch that follows one, for its damage.
-    pub(crate) fn refuses_opening(&self, route: Route, caller: &Caller) -> bool {
-        self.is_untrusted.load(Ordering::Relaxed)
-            && match route.path {
-                "/etcdserverpb.Auth/Authenticate" => self.is_stalled.load(Ordering::Relaxed),
-                "/etcdserverpb.Watch/Watch" => matches!(caller, Caller::Token(_)),
-                _ => false,
+    /// Whether the member refuses a login, or the stream that follows one, for its damage.
+    pub(crate) fn refuses_opening(self, route: Route, caller: &Caller) -> bool {
+        let follows_login = route.is_endless && matches!(caller, Caller::Token(_));
+        match self.damage {
+            Some(Damage::Stalled) => follows_login || route.logs_in(),
+            Some(Damage::Diverged) => follows_login && !route.renews_leases(),
+            _ => false,
+        }
+    }
+}
+
+/// Whether the client could lose its lease, its login or its stream at a substitute.
+fn is_safer_here(route: Route, headers: &HeaderMap) -> bool {
+    // A simple token expires at each member that does not see it in use. The Go client then logs in again.
+    let may_lose_login =
+        has_simple_token(&token_caller(headers)) && (route.is_endless || !is_go_client(headers));
+    // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
+    let may_lose_stream = route.is_endless && !is_go_stream(headers);
+    may_lose_login || may_lose_stream || route.renews_leases() || route.logs_in()
+}
+
+/// The current [`Policy`], and the signals of its changes. The calls of a sound member take no lock.
+#[derive(Debug, Default)]
+pub(crate) struct Diverted {
+    policy: Mutex<Policy>,
+    /// The policy differs from the default.
+    is_active: AtomicBool,
+    /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
+    may_block: AtomicBool,
+    blocking: Notify,
+    changed: Notify,
+}
+
+impl Diverted {
+    pub(crate) fn policy(&self) -> Policy {
+        if self.is_active.load(Ordering::Relaxed) { *self.policy.lock() } else { Policy::default() }
+    }
+
+    /// Returns the former policy.
+    fn replace(&self, policy: Policy) -> Policy {
+        let former = std::mem::replace(&mut *self.policy.lock(), policy);
+        self.is_active.store(policy != Policy::default(), Ordering::Relaxed);
+        self.changed.notify_waiters();
+        former
+    }
+
+    /// Resolves when the member has no substitute.
+    pub(crate) async fn end(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.policy().diversion.substitute.is_none() {
+                return;
             }
+            changed.await;
+        }
+    }
+
+    /// Makes later calls listen for an [`interruption`](Self::interruption).
+    pub(crate) fn enable_interruptions(&self) {
+        self.may_block.store(true, Ordering::Relaxed);
     }
 
     /// Resolves when a unary call of this method must stop waiting.
     pub(crate) async fn interruption(&self, route: Route) {
-        if !self.is_enabled.load(Ordering::Relaxed) {
+        if !self.may_block.load(Ordering::Relaxed) {
             return pending().await;
         }
         self.blocking.notified().await;
@@ -139,26 +198,24 @@ pub(crate) fn has_simple_token(caller: &Caller) -> bool {
 }
 
 impl Front {
-    /// Applies each change of the member's diversion.
-    pub(crate) async fn follow_diversion(&self) -> Infallible {
-        let Some(mut conditions) = self.backend.conditions() else { return pending().await };
-        self.diverted.is_enabled.store(true, Ordering::Relaxed);
-        loop {
-            let condition = conditions.borrow_and_update().clone();
-            let Diversion { substitute, is_blocked } = condition.diversion.unwrap_or_default();
-            self.diverted.is_unready.store(condition.unready_for().is_some(), Ordering::Relaxed);
-            let is_untrusted = condition.damage.is_some_and(Damage::affects_all_keys)
-                && !condition.has_alarm(AlarmType::Corrupt);
-            self.diverted.is_untrusted.store(is_untrusted, Ordering::Relaxed);
-            self.diverted.is_stalled.store(condition.damage == Some(Damage::Stalled), Ordering::Relaxed);
-            self.diverted.set_substitute(substitute);
-            if !self.diverted.is_blocked.swap(is_blocked, Ordering::Relaxed) && is_blocked {
-                self.diverted.blocking.notify_waiters();
-                self.stream_ends.send_modify(|ends| ends.interruptions += 1);
+    /// Applies the member's condition to its calls, now and then after each change.
+    pub fn follow_condition(self: Arc<Self>) -> impl Future<Output = ()> {
+        let conditions = self.backend.conditions();
+        self.apply(&self.backend.condition());
+        async move {
+            let Some(mut conditions) = conditions else { return };
+            conditions.mark_changed();
+            while conditions.changed().await.is_ok() {
+                self.apply(&conditions.borrow_and_update());
             }
-            if conditions.changed().await.is_err() {
-                return pending().await;
-            }
+        }
+    }
+
+    fn apply(&self, condition: &Condition) {
+        let policy = Policy::of(condition);
+        if !self.diverted.replace(policy).diversion.is_blocked && policy.diversion.is_blocked {
+            self.diverted.blocking.notify_waiters();
+            self.stream_ends.send_modify(|ends| ends.interruptions += 1);
         }
     }
 }
@@ -170,89 +227,108 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::calls::permissions::Need;
-    use crate::calls::route::ServedBy;
+    use crate::methods::by_path;
 
-    fn route_of(path: &'static str) -> Route {
-        Route {
-            path,
-            served_by: ServedBy::Voter,
-            need: Need::Nothing,
-            effect: Effect::Nothing,
-            is_endless: false,
-        }
+    const FORWARDING: Diversion = Diversion { substitute: Some(1), is_blocked: false };
+    const GO: (&str, &str) = ("client-api-version", "3.7");
+    const TOKEN: (&str, &str) = ("token", "letters.7");
+
+    fn route(method: &str) -> Route {
+        by_path(method).or(by_path(&format!("/etcdserverpb.{method}"))).unwrap().route
+    }
+
+    fn sick(is_blocked: bool) -> Policy {
+        Policy { diversion: Diversion { is_blocked, ..FORWARDING }, is_sick: true, ..Policy::default() }
+    }
+
+    /// With damaged rows, diverged and stalled.
+    fn damaged() -> [Policy; 3] {
+        [Damage::Rows, Damage::Diverged, Damage::Stalled].map(|damage| Policy {
+            diversion: FORWARDING,
+            damage: Some(damage),
+            ..Policy::default()
+        })
+    }
+
+    fn forwards(policy: Policy, method: &str, headers: &[(&str, &str)]) -> bool {
+        let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+        policy.substitute(route(method), &headers.collect()).is_some()
     }
 
     #[test]
     fn calls_that_wait_for_a_lock_have_no_substitute() {
-        let diverted = Diverted::default();
-        diverted.set_substitute(Some(1));
         let paths = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3lockpb.Lock/Unlock"];
-        assert_eq!(paths.map(|path| diverted.substitute(route_of(path))), [None, None, Some(1)]);
+        assert_eq!(paths.map(|path| forwards(sick(true), path, &[])), [false, false, true]);
     }
 
     #[test]
     fn simple_tokens_and_renewals_stay_until_the_member_is_blocked() {
-        for (path, caller, stays) in [
-            ("/etcdserverpb.KV/Put", Caller::Anonymous, false),
-            ("/etcdserverpb.KV/Put", Caller::from_token("head.claims.signature"), false),
-            ("/etcdserverpb.KV/Put", Caller::from_token("letters.7"), true),
-            ("/etcdserverpb.Auth/Authenticate", Caller::Anonymous, true),
-            ("/etcdserverpb.Lease/LeaseKeepAlive", Caller::Anonymous, true),
+        for (method, headers, stays) in [
+            ("KV/Put", &[][..], false),
+            ("KV/Put", &[("token", "head.claims.signature")], false),
+            ("KV/Put", &[TOKEN], true),
+            ("Auth/Authenticate", &[], true),
+            ("Lease/LeaseKeepAlive", &[GO], true),
         ] {
-            let route = route_of(path);
-            let diverted = Diverted::default();
-            assert_eq!(diverted.keeps(route, has_simple_token(&caller)), stays, "{path}");
-            diverted.is_blocked.store(true, Ordering::Relaxed);
-            assert!(!diverted.keeps(route, has_simple_token(&caller)), "{path}");
+            assert_eq!(
+                [false, true].map(|it| forwards(sick(it), method, headers)),
+                [!stays, true],
+                "{method}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_kind_of_damage_decides_which_calls_are_forwarded() {
+        for (method, headers, expected) in [
+            ("KV/RangeStream", &[][..], [true; 3]),
+            ("Watch/Watch", &[GO, TOKEN], [true; 3]),
+            ("Watch/Watch", &[], [false, true, true]),
+            ("KV/Range", &[GO], [false, true, true]),
+            ("Auth/Authenticate", &[], [false, true, true]),
+            ("Lease/LeaseKeepAlive", &[GO, TOKEN], [false, true, true]),
+            ("Lease/LeaseKeepAlive", &[GO], [false; 3]),
+            ("Maintenance/Snapshot", &[GO], [false; 3]),
+        ] {
+            assert_eq!(damaged().map(|it| forwards(it, method, headers)), expected, "{method} {headers:?}");
         }
     }
 
     #[test]
     fn an_unready_member_refuses_only_the_probe() {
-        let (diverted, route) = (Diverted::default(), route_of("/etcdserverpb.KV/Range"));
-        let admits = |key: &'static str| {
-            diverted.admit(route, &RangeRequest { key: key.into(), ..Default::default() }).is_ok()
+        let admits = |is_unready, key: &'static str| {
+            let range = RangeRequest { key: key.into(), ..Default::default() };
+            Policy { is_unready, ..sick(false) }.admit(route("KV/Range"), &range).is_ok()
         };
-        assert!(admits("health"));
-        diverted.is_unready.store(true, Ordering::Relaxed);
-        assert_eq!(["health", "healthy"].map(admits), [false, true]);
+        assert!(admits(false, "health"));
+        assert_eq!(["health", "healthy"].map(|key| admits(true, key)), [false, true]);
     }
 
     #[test]
-    fn only_the_writes_of_an_untrusted_member_are_turned_away() {
-        let diverted = Diverted::default();
-        let paths = ["/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Snapshot"];
-        let refused = || paths.map(|path| diverted.refuses_write(route_of(path)));
-        assert_eq!(refused(), [false; 3]);
-        diverted.is_untrusted.store(true, Ordering::Relaxed);
-        assert_eq!(refused(), [true, false, false]);
-
-        let refuses_login = || diverted.refuses_write(route_of("/etcdserverpb.Auth/Authenticate"));
-        assert!(!refuses_login());
-        diverted.is_stalled.store(true, Ordering::Relaxed);
-        assert!(refuses_login());
-        assert!(
-            diverted.refuses_write(Route { effect: Effect::Data, ..route_of("/etcdserverpb.KV/Compact") })
-        );
-        assert_eq!(refused(), [true, false, false]);
+    fn only_the_writes_of_a_member_that_refuses_keys_are_turned_away() {
+        for (method, expected) in [
+            ("KV/Txn", [false, true, true]),
+            ("KV/Compact", [false, false, true]),
+            ("Auth/Authenticate", [false, false, true]),
+            ("KV/Range", [false; 3]),
+            ("Maintenance/Snapshot", [false; 3]),
+        ] {
+            assert_eq!(damaged().map(|it| it.refuses_write(route(method))), expected, "{method}");
+        }
     }
 
     #[test]
-    fn only_a_refused_login_or_its_watch_needs_a_new_connection() {
-        let (diverted, token) = (Diverted::default(), Caller::from_token("letters.7"));
-        let calls = [
-            ("/etcdserverpb.Auth/Authenticate", &Caller::Anonymous),
-            ("/etcdserverpb.Watch/Watch", &token),
-            ("/etcdserverpb.Watch/Watch", &Caller::Anonymous),
-            ("/etcdserverpb.KV/Put", &token),
-        ];
-        let refused = || calls.map(|(path, caller)| diverted.refuses_opening(route_of(path), caller));
-        assert_eq!(refused(), [false; 4]);
-        diverted.is_untrusted.store(true, Ordering::Relaxed);
-        assert_eq!(refused(), [false, true, false, false]);
-        diverted.is_stalled.store(true, Ordering::Relaxed);
-        assert_eq!(refused(), [true, true, false, false]);
+    fn only_a_refused_login_or_its_stream_needs_a_new_connection() {
+        let token = Caller::from_token(TOKEN.1);
+        for (method, caller, expected) in [
+            ("Auth/Authenticate", &Caller::Anonymous, [false, false, true]),
+            ("Lease/LeaseKeepAlive", &token, [false, false, true]),
+            ("Watch/Watch", &token, [false, true, true]),
+            ("Watch/Watch", &Caller::Anonymous, [false; 3]),
+            ("KV/Put", &token, [false; 3]),
+        ] {
+            assert_eq!(damaged().map(|it| it.refuses_opening(route(method), caller)), expected, "{method}");
+        }
     }
 
     #[test]
@@ -260,7 +336,7 @@ mod tests {
         let diverted = Diverted::default();
         let mut end = pin!(diverted.end());
         for substitute in [Some(1), Some(2), None] {
-            diverted.set_substitute(substitute);
+            diverted.replace(Policy { diversion: Diversion { substitute, ..FORWARDING }, ..sick(false) });
             assert_eq!(end.as_mut().now_or_never().is_some(), substitute.is_none());
         }
     }

@@ -23,6 +23,10 @@ impl Route {
         self.path.ends_with("/Lock") || self.path.ends_with("/Campaign")
     }
 
+    pub(crate) fn logs_in(self) -> bool {
+        self.path.ends_with("/Authenticate")
+    }
+
     pub(crate) fn renews_leases(self) -> bool {
         self.path.ends_with("/LeaseKeepAlive")
     }

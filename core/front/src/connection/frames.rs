@@ -1,6 +1,13 @@
 //! Parser for the headers of HTTP/2 frames.
 
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_LEN: usize = 9;
+/// Maximum number of bytes before a client's first request. Its settings need about 100.
+const OPENING_MAX: u64 = 4096;
 
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
@@ -33,6 +40,19 @@ pub(super) struct Frame {
     pub(super) stream: u32,
     /// Length of the payload in bytes.
     pub(super) len: u32,
+}
+
+/// Reads the beginning of a client's connection until it has the header of a request or a ping.
+pub(crate) async fn read_until_request(input: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
+    let (mut input, mut read, mut has_asked) = (input.take(OPENING_MAX), Vec::new(), false);
+    while !has_asked {
+        if input.read_buf(&mut read).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let frames = read.get(PREFACE.len()..).unwrap_or_default();
+        Frames::default().feed(frames, |frame| has_asked |= matches!(frame.kind, HEADERS | PING));
+    }
+    Ok(read)
 }
 
 impl Frames {
@@ -91,6 +111,21 @@ mod tests {
             bytes.chunks(piece).for_each(|piece| frames.feed(piece, |frame| found.push(frame.kind)));
             assert_eq!(found, [DATA, PING, HEADERS]);
             assert!(frames.is_between());
+        }
+    }
+
+    #[tokio::test]
+    async fn settings_alone_are_no_request() {
+        let opening = |settings: usize, last: u8| {
+            let frame = |kind| [0, 0, 1, kind, 0, 0, 0, 0, 0, HEADERS];
+            [PREFACE, &frame(SETTINGS).repeat(settings), &frame(last)].concat()
+        };
+        for asked in [opening(1, HEADERS), opening(2, PING)] {
+            let mut rest = &asked[..];
+            assert_eq!([&read_until_request(&mut rest).await.unwrap(), rest].concat(), asked);
+        }
+        for other in [opening(1, SETTINGS), opening(1000, HEADERS)] {
+            read_until_request(&other[..]).await.unwrap_err();
         }
     }
 }

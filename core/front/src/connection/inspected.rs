@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::connection::frames::{ACK, DATA, Frames, SETTINGS};
+use crate::connection::frames::{ACK, DATA, Frames, PREFACE, SETTINGS};
 use crate::connection::link_window::LinkWindow;
 use crate::connection::pings::{PingPolicy, TOO_MANY_PINGS};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Header of a `WINDOW_UPDATE` frame for the connection.
 const UPDATE: [u8; 9] = [0, 0, 4, 8, 0, 0, 0, 0, 0];
 
@@ -177,7 +176,7 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::connection::frames::{CONTINUATION, END_HEADERS, HEADERS};
+    use crate::connection::frames::{CONTINUATION, END_HEADERS, HEADERS, PREFACE};
 
     #[tokio::test]
     async fn an_update_is_held_back_until_data_arrives_and_splits_no_frame_or_header_block() {

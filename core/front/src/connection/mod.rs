@@ -6,7 +6,7 @@ pub(crate) mod connection_limits;
 pub(crate) mod descriptors;
 pub(crate) mod event_loops;
 pub(crate) mod executor;
-mod frames;
+pub(crate) mod frames;
 pub(crate) mod half_closed;
 pub(crate) mod handshakes;
 pub(crate) mod inspected;

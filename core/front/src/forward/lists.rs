@@ -12,7 +12,7 @@ use stanchion_sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 
-use super::{STREAM_WINDOW, peek_range};
+use super::STREAM_WINDOW;
 use crate::grpc::message::announced;
 use crate::{HttpRequest, HttpResponse};
 
@@ -32,13 +32,16 @@ pub(crate) enum LocalRead {
 }
 
 /// Returns the local form of a range, if it has one.
-pub(crate) async fn local_read(request: &mut HttpRequest, is_only_slow: bool) -> Option<LocalRead> {
-    let range = peek_range(request.body_mut()).await?;
+pub(crate) fn local_read(
+    request: &HttpRequest,
+    range: &RangeRequest,
+    is_only_slow: bool,
+) -> Option<LocalRead> {
     if range.serializable {
-        return (range.revision == 0).then(|| LocalRead::Stale(with_range(request, &range)));
+        return (range.revision == 0).then(|| LocalRead::Stale(with_range(request, range)));
     }
     let is_list = !range.range_end.is_empty() && range.limit != 1 && !range.count_only;
-    (is_only_slow && is_list).then(|| LocalRead::List(with_range(request, &range)))
+    (is_only_slow && is_list).then(|| LocalRead::List(with_range(request, range)))
 }
 
 fn with_range(request: &HttpRequest, range: &RangeRequest) -> HttpRequest {
@@ -130,7 +133,9 @@ mod tests {
     async fn only_a_linearizable_list_may_wait_for_the_disk() {
         const LIST: &[u8] = b"\0\0\0\0\x06\x0a\x01k\x12\x01l";
         let local = async |bytes: &'static [u8]| {
-            local_read(&mut HttpRequest::new(Body::new(Full::new(Bytes::from(bytes)))), true).await
+            let mut request = HttpRequest::new(Body::new(Full::new(Bytes::from(bytes))));
+            let range = crate::forward::peek_range(request.body_mut()).await?;
+            local_read(&request, &range, true)
         };
         let Some(LocalRead::List(list)) = local(LIST).await else { panic!("no list") };
         assert_eq!(list.collect().await.unwrap().to_bytes(), LIST);

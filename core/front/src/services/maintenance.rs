@@ -72,14 +72,16 @@ pub(crate) async fn status(
 
 /// Lets a slow member apply the writes and compactions that its substitute has acknowledged.
 async fn catch_up(front: &Front) -> Result<(), RpcError> {
-    if front.diverted.is_only_slow() && has_substitute(front) {
+    if front.diverted.policy().is_only_slow() && may_lag(front) {
         front.backend.reader()?.read_barrier().await?;
     }
     Ok(())
 }
 
-fn has_substitute(front: &Front) -> bool {
-    front.backend.condition().diversion.is_some_and(|it| it.substitute.is_some())
+/// Whether the member may be far behind the writes that it has forwarded. The database of a damaged one stays available as it is.
+fn may_lag(front: &Front) -> bool {
+    let condition = front.backend.condition();
+    condition.diversion.is_some_and(|it| it.substitute.is_some()) && !condition.has_damaged_database()
 }
 
 pub(crate) async fn defragment(
@@ -137,7 +139,7 @@ pub(crate) async fn snapshot(
     _: Raw<pb::SnapshotRequest>,
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
     // The substitute may have acknowledged writes of this member's clients that it has not applied yet.
-    if has_substitute(&front) {
+    if may_lag(&front) {
         front.backend.reader()?.read_barrier().await?;
     }
     let image = front.backend.reader()?.image().await?;

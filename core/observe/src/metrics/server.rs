@@ -76,7 +76,7 @@ families! {
         follower_lag: gauges("stanchion_follower_lag_entries", &["To"]);
         /// Last round trip to a member, or the time for which its answer is missing
         link_latency: float_gauges("stanchion_peer_latency_seconds", &["To"]);
-        /// Calls that this member has forwarded to another one while it was sick
+        /// Calls that this member has forwarded to another one while it was sick or damaged
         forwarded_calls: counter("stanchion_forwarded_calls_total");
         /// 1 if this member has --auto-join
         auto_join: gauge("stanchion_auto_join");

@@ -309,7 +309,7 @@ impl Supervisor {
     /// The condition of the member.
     #[must_use]
     pub fn condition(&self, local: &Local) -> Condition {
-        let (sickness, diversion) = self.state.health.sick.unzip();
+        let sickness = self.state.health.sick.map(|(sickness, _)| sickness);
         Condition {
             phase: match self.state.stage {
                 _ if self.state.exit.is_some() => Phase::Leaving,
@@ -323,7 +323,7 @@ impl Supervisor {
             damage: self.damage(),
             yields: self.yields(),
             sickness: sickness.or_else(|| health::hung_disk(local, &self.config)),
-            diversion,
+            diversion: self.state.health.diversion(),
             alarms: local.alarms.clone(),
         }
     }

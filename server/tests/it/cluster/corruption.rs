@@ -63,14 +63,16 @@ async fn alarmed(members: &[Member], victim: u64) {
     assert_eq!(named, [victim]);
 }
 
-/// Waits until a member refuses reads, so that its clients choose another one. It may not show a changed value before.
+/// Waits until a member refuses the read of `endpoint health`. Only another member may answer its other reads, also before.
 pub(super) async fn refuses_keys(member: &Member) {
-    let request = pb::RangeRequest { key: "k3".into(), serializable: true, ..Default::default() };
-    eventually("the refusal", async || match member.kv().range(request.clone()).await {
-        Ok(found) => panic!("{found:?}"),
-        Err(refused) => {
-            (refused.code() == Code::Unavailable && refused.message().contains("is damaged")).then_some(())
+    let read = pb::RangeRequest { key: "k3".into(), serializable: true, ..Default::default() };
+    let probe = pb::RangeRequest { key: "health".into(), ..Default::default() };
+    eventually("the refusal", async || {
+        if let Ok(found) = member.kv().range(read.clone()).await {
+            assert_ne!(found.into_inner().header.unwrap().member_id, id_of(member).await);
         }
+        let refused = member.kv().range(probe.clone()).await.unwrap_err();
+        (refused.code() == Code::Unavailable && refused.message().contains("is damaged")).then_some(())
     })
     .await;
 }
@@ -133,8 +135,31 @@ async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
     let metrics = String::from_utf8(page("/metrics").2).unwrap();
     assert!(metrics.contains("stanchion_member_condition{cause=\"diverged\"} 1"), "{metrics}");
     let status = ctl(sound, "status").1;
-    assert!(status.starts_with("AT RISK") && status.contains("refuses all keys"), "{status}");
+    assert!(status.starts_with("AT RISK") && status.contains("serves none of it"), "{status}");
     put(sound, "k", "the others go on").await;
+
+    assert_eq!(get(member, "k3").await.as_deref(), Some("true"));
+    put(member, "k", "forwarded").await;
+    refuses_keys(member).await;
+    let saved = dir.path().join("own.db");
+    assert!(ctl(member, &format!("snapshot save {}", saved.display())).0);
+    assert!(std::fs::read(saved).unwrap().windows(4).any(|text| text == b"True"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, victim) = written(dir.path(), &[("avoid-sick-members", "false")]).await;
+    let member = &mut members[victim];
+    corrupt(member);
+    member.start();
+    refuses_keys(member).await;
+    let mut write = tonic::Request::new(pb::PutRequest { key: "k".into(), ..Default::default() });
+    write.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
+    assert_eq!(member.kv().put(write).await.unwrap_err().message(), "there is no connection available");
+    let mut leases = pb::lease_client::LeaseClient::new(member.channel());
+    let refused = leases.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap_err();
+    assert!(refused.message().contains("is damaged"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,7 +174,7 @@ async fn an_embedded_member_that_refuses_keys_is_not_ready() {
     // Its own client waits until the member has opened its ports.
     let client = embedded.client();
     eventually("the refusal of keys", async || {
-        let refusal = client.get("k0").serializable().await.err()?;
+        let refusal = client.get("health").await.err()?;
         refusal.to_string().contains("damaged").then_some(())
     })
     .await;

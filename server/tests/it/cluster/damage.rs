@@ -457,7 +457,8 @@ async fn a_damaged_follower_adds_the_successor_of_a_lost_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     let dir = tempfile::tempdir().unwrap();
-    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+    let flags = [("scrub-interval", "100ms"), ("avoid-sick-members", "false")];
+    let mut members = with_balance(three_with(dir.path(), &flags)).await;
     members[1].stop().await;
     flip(&file(&members[0], "member/snap/db"), BALANCE).await;
     members[0].until_said("the repair of the database waits").await;
@@ -493,6 +494,32 @@ async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
     members[1].start();
     members[0].until_said("repaired damage").await;
     has_balance(&members[0]).await;
+    all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_member_forwards_its_streamed_ranges_and_a_stalled_one_all_calls() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+    members[1].stop().await;
+    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    members[0].until_said("this damaged member forwards calls").await;
+    let read = pb::RangeRequest { key: "account".into(), ..Default::default() };
+    let part = eventually("the range", async || {
+        members[0].kv().range_stream(read.clone()).await.ok()?.into_inner().message().await.ok()?
+    })
+    .await;
+    assert_eq!(part.range_response.unwrap().kvs[0].value, BALANCE);
+
+    let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
+    answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
+    members[0].until_said("a committed entry cannot be applied").await;
+    has_balance(&members[0]).await;
+    put(&members[0], "other", "forwarded").await;
+    super::corruption::refuses_keys(&members[0]).await;
+
+    members[1].start();
+    members[0].until_said("repaired damage").await;
     all_have_the_same_history(&members).await;
 }
 

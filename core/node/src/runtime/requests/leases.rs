@@ -22,7 +22,7 @@ use crate::inboxes::{Question, ToApplier, ToRaft};
 use crate::peers::Peers;
 use crate::runtime::applier::ApplierInbox;
 use crate::runtime::requests::proposals::Proposer;
-use crate::shared::Shared;
+use crate::shared::{Shared, UNTRUSTED};
 
 /// Pause before the leader looks again at a lease that is being revoked, or at its own role.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -142,6 +142,9 @@ impl LeaseRequests {
 
     /// Lists the leases that this member knows.
     pub(crate) async fn ids(self: Arc<Self>, caller: Caller) -> Result<Vec<i64>, RpcError> {
+        if self.shared.supervision.refuses_keys() {
+            return Err(UNTRUSTED);
+        }
         self.check(&caller, Question::MayListLeases).await?;
         let (reply, ids) = oneshot::channel();
         self.applier.send(ToApplier::Leases(reply));

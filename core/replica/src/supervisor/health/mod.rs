@@ -4,6 +4,7 @@
 //! clients, and [`handover`] moves the leadership. Silence is no evidence, so nothing happens without a quorum. All times
 //! are multiples of the election timeout, which operators already adapt to their disks and networks.
 
+mod damaged;
 mod handover;
 mod history;
 mod latency;
@@ -37,10 +38,24 @@ pub(super) struct Verdict {
     /// The member has a symptom, so it needs the reports of its peers.
     pub(super) needs_peers: bool,
     pub(super) sick: Option<(Sickness, Diversion)>,
+    /// See [`damaged`].
+    substitute_for_damage: Option<u64>,
     /// See [`Supervisor::pauses_appends`](super::Supervisor::pauses_appends).
     pub(super) pauses_appends: bool,
     /// The member has no priority before this time.
     pub(super) unfit_until: Duration,
+}
+
+impl Verdict {
+    pub(super) fn diversion(&self) -> Option<Diversion> {
+        let sick = self.sick.map(|(_, diversion)| diversion);
+        match (sick.unwrap_or_default(), self.substitute_for_damage) {
+            (Diversion { substitute: None, is_blocked }, substitute @ Some(_)) => {
+                Some(Diversion { substitute, is_blocked })
+            }
+            _ => sick,
+        }
+    }
 }
 
 /// The disk that has not answered for half of a request's time. This needs no comparison, and causes no action.
@@ -110,12 +125,15 @@ impl Task for Health {
         }
         let election = cx.config.election_timeout;
         self.history.add(cx.now, cx.local, cx.config.request_timeout + election);
+        damaged::update_substitute(cx);
+        cx.state.health.needs_peers |= damaged::needs_substitute(cx);
         let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
         let (symptoms, mut witnesses) = (symptoms(cx, &own), self.witnesses(cx));
         self.judge(cx, &own, &symptoms, &mut witnesses);
         let has_bad_links = self.handover.check(cx, &own, &witnesses, self.was_confirmed);
         let is_sick = cx.state.health.sick.is_some();
-        cx.state.health.needs_peers = is_sick || has_bad_links || !symptoms.is_empty();
+        cx.state.health.needs_peers =
+            is_sick || has_bad_links || !symptoms.is_empty() || damaged::needs_substitute(cx);
         if is_sick && symptoms.is_empty() {
             // Clients return when the member has caught up.
             return Next::Run(Job::Barrier(round_limit(election)));

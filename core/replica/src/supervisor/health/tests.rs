@@ -380,6 +380,36 @@ fn a_damaged_member_gets_no_clients_and_stays_while_another_one_is_slow() {
 }
 
 #[test]
+fn a_damaged_member_forwards_while_a_voter_serves_better() {
+    let substitute = |model: &Model| model.condition(2).diversion.and_then(|it| it.substitute);
+    for (damage, with_damaged_peer) in [(Damage::Rows, None), (Damage::Stalled, Some(1))] {
+        let mut model = Model::new(3);
+        model.set_links(&[[1, 3], [2, 3]], NEVER);
+        model.machine(2).supervisor.handle_damage(Finding::new(damage, "page 7"));
+        model.run(600);
+        assert_eq!((substitute(&model), model.condition(2).sickness), (Some(1), None));
+        model.machine(1).supervisor.handle_damage(Finding::new(Damage::Rows, "page 8"));
+        model.run(1_000);
+        assert_eq!(substitute(&model), with_damaged_peer);
+        model.set_links(&[[1, 2]], NEVER);
+        model.run(600);
+        assert_eq!(substitute(&model), None);
+    }
+}
+
+#[test]
+fn a_damaged_member_forwards_neither_to_etcd_nor_without_the_flag() {
+    for runs_etcd in [false, true] {
+        let mut model = Model::with(3, runs_etcd);
+        model.machine(1).runs_etcd = runs_etcd;
+        model.set_links(&[[1, 3], [2, 3]], NEVER);
+        model.machine(2).supervisor.handle_damage(Finding::new(Damage::Stalled, "page 7"));
+        model.run(5_000);
+        model.assert_no_action();
+    }
+}
+
+#[test]
 fn a_distant_leader_hands_over_unless_its_own_traffic_may_fill_the_link() {
     for (traffic, transfers) in [(10, 1), (10_000, 0)] {
         let mut model = Model { traffic, ..Model::new(3) };
