@@ -354,6 +354,8 @@ impl Supervisor {
                 Stage::Compared if self.tasks.versions.has_run() || self.config.version_check.is_none() => {
                     Stage::Serving
                 }
+                // A new storage version waits for a truncation of the log.
+                Stage::Compared if self.keeps_log() => Stage::Serving,
                 _ => return,
             };
             self.timers.start(now, self.state.stage, &self.config);

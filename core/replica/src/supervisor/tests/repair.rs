@@ -367,3 +367,21 @@ fn a_member_that_has_had_damage_keeps_its_log_for_an_absent_voter_until_it_is_sc
     assert_eq!(driver.finish(Outcome::Done), Job::Scrub);
     assert!(!driver.supervisor.keeps_log());
 }
+
+#[test]
+fn a_member_that_keeps_its_log_serves_before_its_storage_version_is_set() {
+    for (had_damage, phase) in [(false, Phase::Starting), (true, Phase::Serving)] {
+        let mut driver = Driver::opened(3, Memory::default());
+        let config = Config {
+            scrub_interval: Some(SECOND),
+            version_check: Some(SECOND),
+            ..driver.supervisor.config.clone()
+        };
+        driver.supervisor =
+            Supervisor::new(Duration::ZERO, OWN, config, Memory { had_damage, ..Memory::default() });
+        (driver.local.connected, driver.local.database.is_verified) = (vec![2], true);
+        driver.supervisor.handle_published();
+        driver.wait(Duration::ZERO);
+        assert_eq!(driver.condition().phase, phase);
+    }
+}
