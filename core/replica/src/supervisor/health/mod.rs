@@ -13,7 +13,7 @@ mod tests;
 
 use std::time::Duration;
 
-use stanchion_condition::{Condition, Diversion, Sickness};
+use stanchion_condition::{Condition, Diversion, Phase, Sickness};
 
 use super::duty::{Context, Next, Task};
 use super::peers::PeerReport;
@@ -158,7 +158,9 @@ impl Health {
     }
 
     fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {
-        let is_unfit = |it: &Condition| !it.serves_keys() || it.has_full_disk() || it.sickness.is_some();
+        let is_unfit = |it: &Condition| {
+            it.phase != Phase::Serving || it.yields || it.has_full_disk() || it.sickness.is_some()
+        };
         let witness = |id: u64, url: &str, report: &PeerReport| {
             let (asked, status) = (cx.state.peers.asked(url)?, report.status.as_ref());
             Some(Witness {

@@ -380,6 +380,16 @@ fn a_damaged_member_gets_no_clients_and_stays_while_another_one_is_slow() {
 }
 
 #[test]
+fn a_diverged_member_is_a_witness_but_no_substitute() {
+    let mut model = Model::new(3);
+    model.machine(3).supervisor.state.is_disputed = true;
+    model.machine(3).supervisor.handle_damage(Finding::new(Damage::Diverged, "keys"));
+    model.machine(1).log.takes = ms(300);
+    model.run(6_000);
+    assert_eq!((model.leader, model.verdict(1)), (2, Some((Sickness::SlowLog, Some(2), false))));
+}
+
+#[test]
 fn a_damaged_member_forwards_while_a_voter_serves_better() {
     let substitute = |model: &Model| model.condition(2).diversion.and_then(|it| it.substitute);
     for (damage, with_damaged_peer) in [(Damage::Rows, None), (Damage::Stalled, Some(1))] {
