@@ -10,6 +10,7 @@ use stanchion_replica::supervisor::Finding;
 
 use crate::metrics::Metrics;
 use crate::survey::Cluster;
+use crate::waits::only_votes;
 
 /// Time for which a repair is shown, in seconds.
 const SHOWN_SECONDS: u64 = 7 * 24 * 3600;
@@ -23,6 +24,18 @@ const UNDETECTED: &str =
 
 fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+/// The time of the finding for which a member serves no calls.
+fn unrepaired_since(metrics: &Metrics) -> Option<f64> {
+    let time = |wanted: &str| {
+        metrics
+            .by_label(METRIC, "repair")
+            .filter(|(repair, _)| *repair == wanted)
+            .map(|(_, at)| at)
+            .reduce(f64::max)
+    };
+    time(PENDING).or(time(&Remedy::None.to_string()).filter(|_| only_votes(metrics))).filter(|at| *at > 0.0)
 }
 
 /// The last damage of one kind on a member.
@@ -92,14 +105,14 @@ impl Damage {
         all
     }
 
-    /// Returns the damage of the members that vote without a database. They serve no calls, but their metrics.
+    /// Returns the damage of the members that only vote. They serve no calls, or know no new token, but serve their metrics.
     pub async fn of_silent(client: &Client, cluster: &Cluster) -> Vec<Damage> {
         let mut all = Vec::new();
         for seen in cluster.members.iter().filter(|seen| seen.answer.is_err()) {
             let Some(endpoint) = seen.member.client_ur_ls.first() else { continue };
             let Ok(client) = client.at(endpoint) else { continue };
             let Ok(metrics) = Metrics::fetch(&client, endpoint, METRICS_TIMEOUT).await else { continue };
-            all.extend(metrics.sum(METRIC, ("repair", PENDING)).filter(|at| *at > 0.0).map(|at| Damage {
+            all.extend(unrepaired_since(&metrics).map(|at| Damage {
                 member: seen.name(),
                 part: Part::Database.to_string(),
                 repair: PENDING.to_owned(),
@@ -148,5 +161,17 @@ impl Damage {
     /// The line of `status`.
     pub fn line(&self) -> String {
         format!("damage  {} {}\n", self.member, self.fact())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_without_a_pending_repair_explains_only_the_silence_of_a_stalled_member() {
+        let found = format!("{METRIC}{{part=\"database\",repair=\"{}\"}} 7\n", Remedy::None);
+        let stalled = found.clone() + "stanchion_member_condition{cause=\"stalled\"} 1\n";
+        assert_eq!([found, stalled].map(|text| unrepaired_since(&Metrics::parse(&text))), [None, Some(7.0)]);
     }
 }

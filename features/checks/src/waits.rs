@@ -15,7 +15,7 @@ const METRIC: &str = "stanchion_waiting_for_member";
 /// Time limit for the metrics of a process that has not answered a call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn only_votes(metrics: &Metrics) -> bool {
+pub(crate) fn only_votes(metrics: &Metrics) -> bool {
     has_condition(metrics, Damage::Stalled.name())
 }
 
