@@ -193,7 +193,7 @@ impl Front {
         if policy.refuses_write(route) && is_go_client(metadata) {
             return Err(NOT_SERVING_YET);
         }
-        self.permit(route.need, &caller).await?;
+        self.permit(route.need, &caller).await.map_err(|refusal| policy.refusal(route, refusal))?;
         Ok(Call {
             caller,
             needs_leader,

@@ -9,7 +9,7 @@ use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
 use stanchion_member::Caller;
 use stanchion_member::condition::{Condition, Damage, Diversion};
-use stanchion_member::refusal::{NOT_SERVING_YET, RpcError};
+use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET, RpcError, TIMEOUT};
 use stanchion_observe::audit::Effect;
 use stanchion_sync::Mutex;
 use tokio::sync::Notify;
@@ -61,9 +61,12 @@ impl Policy {
             // The leader decides about renewals anyway. A stalled member does not know later tokens.
             return !route.renews_leases() || matches!(token_caller(headers), Caller::Token(_));
         }
-        self.damage.is_some()
-            && (route.path.ends_with("/RangeStream")
-                || route.path.ends_with("/Watch") && is_go_stream(headers))
+        let is_stream =
+            route.path.ends_with("/RangeStream") || route.path.ends_with("/Watch") && is_go_stream(headers);
+        // The token of a forwarded watch expires at the substitute unless other calls use it there.
+        let shares_token =
+            is_go_client(headers) && has_simple_token(&token_caller(headers)) && !route.is_endless;
+        self.damage.is_some() && (is_stream || shares_token)
     }
 
     pub(crate) fn refuses_keys(self) -> bool {
@@ -110,6 +113,12 @@ impl Policy {
             }
             _ => false,
         }
+    }
+
+    /// Replaces the refusal of a token that a stalled member does not know, if the client would repeat its call here.
+    pub(crate) fn refusal(self, route: Route, refusal: RpcError) -> RpcError {
+        let has_one_endpoint = !route.concerns_cluster() && !route.path.ends_with("/Alarm");
+        if self.refuses_keys() && refusal == NOT_SERVING_YET && has_one_endpoint { DAMAGED } else { refusal }
     }
 
     /// Whether the member refuses a login, or the stream that follows one, for its damage.
@@ -174,12 +183,25 @@ impl Diverted {
         self.may_block.store(true, Ordering::Relaxed);
     }
 
+    /// Runs `wait` until the member becomes blocked.
+    pub(crate) async fn unless_blocked<T>(
+        &self,
+        wait: impl Future<Output = Result<T, RpcError>>,
+    ) -> Result<T, RpcError> {
+        tokio::select! {
+            biased;
+            result = wait => result,
+            () = self.blocked() => Err(TIMEOUT),
+        }
+    }
+
+    async fn blocked(&self) {
+        if self.may_block.load(Ordering::Relaxed) { self.blocking.notified().await } else { pending().await }
+    }
+
     /// Resolves when a unary call of this method must stop waiting.
     pub(crate) async fn interruption(&self, route: Route) {
-        if !self.may_block.load(Ordering::Relaxed) {
-            return pending().await;
-        }
-        self.blocking.notified().await;
+        self.blocked().await;
         // A waiter that leaves deletes its key. Here, that could happen after its client has got the lock elsewhere.
         if !route.concerns_cluster() || route.queues() {
             pending().await
@@ -284,6 +306,7 @@ mod tests {
             ("KV/RangeStream", &[][..], [true; 3]),
             ("Watch/Watch", &[GO, TOKEN], [true; 3]),
             ("Watch/Watch", &[], [false, true, true]),
+            ("KV/Put", &[GO, TOKEN], [true; 3]),
             ("KV/Range", &[GO], [false, true, true]),
             ("Auth/Authenticate", &[], [false, true, true]),
             ("Lease/LeaseKeepAlive", &[GO, TOKEN], [false, true, true]),
@@ -329,6 +352,14 @@ mod tests {
         ] {
             assert_eq!(damaged().map(|it| it.refuses_opening(route(method), caller)), expected, "{method}");
         }
+    }
+
+    #[test]
+    fn a_stalled_member_refuses_calls_for_itself_for_good() {
+        let [.., stalled] = damaged();
+        let refusals = ["Maintenance/Snapshot", "Maintenance/Alarm", "KV/Range"]
+            .map(|it| stalled.refusal(route(it), NOT_SERVING_YET));
+        assert_eq!(refusals, [DAMAGED, NOT_SERVING_YET, NOT_SERVING_YET]);
     }
 
     #[test]

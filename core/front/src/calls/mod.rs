@@ -294,8 +294,8 @@ pub(crate) async fn server_stream(
         return answers(counted, route, opened.map(forwarded), true);
     }
     let opened = async {
-        let call =
-            front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line).await?;
+        let admitted = front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line);
+        let call = front.diverted.unless_blocked(admitted).await?;
         counted.await_rate(&mut None).await?;
         counted.serve(route, call, request).await
     };
@@ -320,7 +320,8 @@ pub(crate) async fn both_stream<Req: 'static>(
         requester: counted.requester.clone(),
         requests,
     };
-    let opened = match front.admit_recorded(call_info, route, "stream", &(), &mut counted.line).await {
+    let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
+    let opened = match front.diverted.unless_blocked(admitted).await {
         Ok(call) => {
             let call = Call { can_move: counted.can_move, ..call };
             counted.traced(serve(front, call, Box::pin(received))).await

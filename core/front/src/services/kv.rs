@@ -112,7 +112,7 @@ async fn send_chunks(
     use pb::range_request::{SortOrder, SortTarget};
     if request.sort_target() != SortTarget::Key {
         // Sorting needs the complete result, which is then sent as one message.
-        let answer = front.read(call, request).await?.decode()?;
+        let answer = front.diverted.unless_blocked(front.read(call, request)).await?.decode()?;
         let message = stream_response(front, call, answer);
         // Fails if the client has disconnected.
         let _ = chunks.send(Ok(message)).await;
@@ -124,7 +124,7 @@ async fn send_chunks(
     let mut pinned: Option<(pb::ResponseHeader, i64)> = None;
     loop {
         request.limit = if request.count_only { 0 } else { left.map_or(size, |left| left.min(size)) };
-        let mut chunk = front.read(call, request.clone()).await?.decode()?;
+        let mut chunk = front.diverted.unless_blocked(front.read(call, request.clone())).await?.decode()?;
         let (header, count) = *pinned.get_or_insert((chunk.header.unwrap_or_default(), chunk.count));
         left = left.map(|left| left - chunk.kvs.len() as i64);
         let last = !chunk.more || left == Some(0);

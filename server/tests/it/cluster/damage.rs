@@ -36,11 +36,15 @@ fn first_segment(member: &Member) -> PathBuf {
     file(member, "member/wal/0000000000000000-0000000000000000.wal")
 }
 
-/// Reads the balance. Connections break while the member starts again, but no answer may be wrong.
+/// Waits until the member itself serves the balance. Connections break while it starts again, but no answer may be wrong.
 async fn has_balance(member: &Member) {
     let request = pb::RangeRequest { key: "account".into(), ..Default::default() };
-    let found = eventually("the balance", async || member.kv().range(request.clone()).await.ok()).await;
-    assert_eq!(found.into_inner().kvs[0].value, BALANCE);
+    eventually("the balance", async || {
+        let found = member.kv().range(request.clone()).await.ok()?.into_inner();
+        assert_eq!(found.kvs[0].value, BALANCE);
+        (found.header?.member_id == member.status().await?.header?.member_id).then_some(())
+    })
+    .await;
 }
 
 /// The member keeps its changed database. It gets another one when the operator has moved that away.
@@ -514,12 +518,12 @@ async fn a_damaged_member_forwards_its_streamed_ranges_and_a_stalled_one_all_cal
     let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
     answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
     members[0].until_said("a committed entry cannot be applied").await;
-    has_balance(&members[0]).await;
+    assert_eq!(get(&members[0], "account").await.as_deref(), Some(BALANCE));
     put(&members[0], "other", "forwarded").await;
     super::corruption::refuses_keys(&members[0]).await;
 
     members[1].start();
-    members[0].until_said("repaired damage").await;
+    has_balance(&members[0]).await;
     all_have_the_same_history(&members).await;
 }
 
