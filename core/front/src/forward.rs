@@ -20,7 +20,9 @@ use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message as _;
 use stanchion_api::etcdserverpb::RangeRequest;
+use stanchion_member::Caller;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, STOPPED, TIMEOUT};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
@@ -42,6 +44,8 @@ const UNREAD_STREAMS: usize = 1024;
 const RATE: f64 = 50e6;
 /// Largest factor of that growth.
 const GROWTH: usize = 16;
+/// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
+const TOKEN_REFRESH: Duration = Duration::from_millis(800);
 
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,11 +65,27 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
     Some(substitute)
 }
 
+/// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
+/// token, and the client's other calls may use it only at other members.
+pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
+    (origin.is_tunnel() && has_simple_token(caller)).then(|| {
+        let (front, caller) = (front.clone(), caller.clone());
+        JoinSet::from_iter([async move {
+            loop {
+                tokio::time::sleep(TOKEN_REFRESH).await;
+                drop(front.backend.user(&caller));
+            }
+        }])
+    })
+}
+
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
 pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64) -> Option<OpenTunnel> {
     let mut outlet = origin.outlet().lock().await;
     match &*outlet {
-        Outlet::Open(id, open) if *id == substitute && !open.sender.is_closed() => return Some(open.clone()),
+        Outlet::Open(open) if open.substitute == substitute && !open.sender.is_closed() => {
+            return Some(open.clone());
+        }
         Outlet::Failed(id, retry) if *id == substitute && Instant::now() < *retry => return None,
         _ => {}
     }
@@ -75,7 +95,7 @@ pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64)
     let (limit, pause) = if is_optional { (election / 3, 5 * election) } else { (2 * election, election) };
     let opened = timeout(limit, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
     *outlet = match &opened {
-        Ok(open) => Outlet::Open(substitute, open.clone()),
+        Ok(open) => Outlet::Open(open.clone()),
         Err(error) => {
             tracing::warn!(%error, remote = origin.address(), "failed to forward a client to another member");
             Outlet::Failed(substitute, Instant::now() + pause)
@@ -118,7 +138,7 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
         }
         drop(connection.await);
     });
-    Ok(OpenTunnel { sender, _permit: Arc::new(permit) })
+    Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
 }
 
 /// The bytes of a response that may be under way in a tunnel, or wait here for their client.
@@ -146,8 +166,8 @@ pub(crate) async fn call(
         response = tunnel.sender.try_send_request(request) => response,
         () = front.stream_stops(route) => return Err(STOPPED.into()),
     };
-    let mut response =
-        response.map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { TIMEOUT })?;
+    let mut response = response
+        .map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { route.unanswered() })?;
     *response.version_mut() = http::Version::default();
     let is_plain = response.body().is_end_stream() || !route.is_endless;
     Ok(response
@@ -166,6 +186,7 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
 fn endless(front: Arc<Front>, tunnel: OpenTunnel, body: Incoming, route: Route, encoding: Encoding) -> Body {
+    let renews = encoding == Encoding::Grpc && route.renews_leases();
     let frames = stream::unfold(Some((front, tunnel, body)), move |open| async move {
         let (front, tunnel, mut body) = open?;
         let next = tokio::select! {
@@ -173,7 +194,7 @@ fn endless(front: Arc<Front>, tunnel: OpenTunnel, body: Incoming, route: Route, 
             frame = next_frame(&mut body, encoding) => frame?.ok(),
             () = front.stream_stops(route) => None,
             // A short lease would expire before the tunnel notices that a former substitute is gone.
-            () = front.diverted.end(), if encoding == Encoding::Grpc && route.renews_leases() => None,
+            () = front.diverted.until(|now| now != Some(tunnel.substitute)), if renews => None,
         };
         let (frame, open) = match (next, encoding) {
             (Some(frame), _) => (frame, Some((front, tunnel, body))),

@@ -35,6 +35,8 @@ use crate::http::{METRICS, PLAIN, refusal, text};
 const CONNECTIONS_MAX: usize = 256;
 /// Maximum duration of a connection.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(5);
+/// Maximum time for which a connection without a request takes the place of a probe.
+const FIRST_REQUEST: Duration = Duration::from_millis(500);
 /// Maximum time for which a refusal waits for the beginning of its request's body.
 const FIRST_MESSAGE: Duration = Duration::from_millis(250);
 
@@ -126,7 +128,9 @@ async fn converse(
     let (mut input, output) = split(client.connection.on_current(&Handle::current())?);
     let opening = match awaited {
         // Probes and `ctl` ask at once. A gRPC library waits for the server's settings, and uses its other endpoints meanwhile.
-        Awaited::Repair(_) if client.is_http2 => read_until_request(&mut input).await?,
+        Awaited::Repair(_) if client.is_http2 => {
+            timeout(FIRST_REQUEST, read_until_request(&mut input)).await??
+        }
         _ => Vec::new(),
     };
     let stream = TokioIo::new(join(io::Cursor::new(opening).chain(input), output));

@@ -47,8 +47,11 @@ impl Policy {
 
     /// The member that executes this call, unless this one does.
     pub(crate) fn substitute(self, route: Route, headers: &HeaderMap) -> Option<u64> {
+        let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster())?;
         // A repeated call for a lock must not overtake the deletion of its key, which may still wait here.
-        let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster() && !route.queues())?;
+        if route.queues() && !self.refuses_keys() {
+            return None;
+        }
         let forwards = self.diversion.is_blocked
             || self.is_sick && !is_safer_here(route, headers)
             || self.may_meet_damage(route, headers);
@@ -57,16 +60,19 @@ impl Policy {
 
     /// Whether the damage could fail this call. With damaged rows, only the streams count that cannot move by themselves.
     fn may_meet_damage(self, route: Route, headers: &HeaderMap) -> bool {
-        if self.refuses_keys() {
-            // The leader decides about renewals anyway. A stalled member does not know later tokens.
-            return !route.renews_leases() || matches!(token_caller(headers), Caller::Token(_));
+        match self.damage {
+            // The member knows no later tokens.
+            Some(Damage::Stalled) => {
+                !route.renews_leases() || matches!(token_caller(headers), Caller::Token(_))
+            }
+            // A short lease would end with a substitute that hangs.
+            Some(Damage::Diverged) => !route.renews_leases() && !route.logs_in(),
+            Some(_) => {
+                route.path.ends_with("/RangeStream")
+                    || route.path.ends_with("/Watch") && is_go_stream(headers)
+            }
+            None => false,
         }
-        let is_stream =
-            route.path.ends_with("/RangeStream") || route.path.ends_with("/Watch") && is_go_stream(headers);
-        // The token of a forwarded watch expires at the substitute unless other calls use it there.
-        let shares_token =
-            is_go_client(headers) && has_simple_token(&token_caller(headers)) && !route.is_endless;
-        self.damage.is_some() && (is_stream || shares_token)
     }
 
     pub(crate) fn refuses_keys(self) -> bool {
@@ -169,9 +175,14 @@ impl Diverted {
 
     /// Resolves when the member has no substitute.
     pub(crate) async fn end(&self) {
+        self.until(|substitute| substitute.is_none()).await;
+    }
+
+    /// Resolves when the substitute fulfils a condition.
+    pub(crate) async fn until(&self, fits: impl Fn(Option<u64>) -> bool) {
         loop {
             let changed = self.changed.notified();
-            if self.policy().diversion.substitute.is_none() {
+            if fits(self.policy().diversion.substitute) {
                 return;
             }
             changed.await;
@@ -278,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_that_wait_for_a_lock_have_no_substitute() {
+    fn a_sick_member_keeps_the_calls_that_wait_for_a_lock() {
         let paths = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3lockpb.Lock/Unlock"];
         assert_eq!(paths.map(|path| forwards(sick(true), path, &[])), [false, false, true]);
     }
@@ -306,10 +317,10 @@ mod tests {
             ("KV/RangeStream", &[][..], [true; 3]),
             ("Watch/Watch", &[GO, TOKEN], [true; 3]),
             ("Watch/Watch", &[], [false, true, true]),
-            ("KV/Put", &[GO, TOKEN], [true; 3]),
+            ("/v3lockpb.Lock/Lock", &[], [false, true, true]),
             ("KV/Range", &[GO], [false, true, true]),
-            ("Auth/Authenticate", &[], [false, true, true]),
-            ("Lease/LeaseKeepAlive", &[GO, TOKEN], [false, true, true]),
+            ("Auth/Authenticate", &[], [false, false, true]),
+            ("Lease/LeaseKeepAlive", &[GO, TOKEN], [false, false, true]),
             ("Lease/LeaseKeepAlive", &[GO], [false; 3]),
             ("Maintenance/Snapshot", &[GO], [false; 3]),
         ] {

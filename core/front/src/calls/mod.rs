@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message;
 use stanchion_api::etcdserverpb::ResponseHeader;
+use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
@@ -36,9 +37,10 @@ use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
 use crate::flows::{Permit, Prefix, Requester, micros};
+use crate::forward::keep_token;
 use crate::{Front, Inbound, Outbound, Raw, StreamEnds};
 use stanchion_member::flows::Usage;
-use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED, TIMEOUT};
+use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
 use stanchion_observe::audit::{AuditLog, Pending};
 use stanchion_observe::metrics::Method;
@@ -228,7 +230,7 @@ pub(crate) async fn unary(
         tokio::select! {
             biased;
             answer = within(deadline, answer) => answer,
-            () = front.diverted.interruption(route) => Err(TIMEOUT),
+            () = front.diverted.interruption(route) => Err(route.unanswered()),
         }
     };
     match &answer {
@@ -319,6 +321,7 @@ pub(crate) async fn both_stream<Req: 'static>(
         front: front.clone(),
         requester: counted.requester.clone(),
         requests,
+        _token: keep_token(&front, &call_info.requester.origin, &call_info.caller),
     };
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
     let opened = match front.diverted.unless_blocked(admitted).await {
@@ -376,6 +379,7 @@ struct Received<Req> {
     api: &'static str,
     requester: Requester,
     requests: Inbound<Req>,
+    _token: Option<JoinSet<()>>,
 }
 
 impl<Req> Stream for Received<Req> {

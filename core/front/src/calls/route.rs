@@ -1,5 +1,6 @@
 //! The rules of a method, which its calls pass.
 
+use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, TIMEOUT};
 use stanchion_observe::audit::Effect;
 
 use crate::calls::permissions::Need;
@@ -25,6 +26,12 @@ impl Route {
 
     pub(crate) fn logs_in(self) -> bool {
         self.path.ends_with("/Authenticate")
+    }
+
+    /// The error of a call with an unknown result. A second login does no harm, and the Go client ends its watches after one
+    /// that times out.
+    pub(crate) fn unanswered(self) -> RpcError {
+        if self.logs_in() { NOT_SERVING_YET } else { TIMEOUT }
     }
 
     pub(crate) fn renews_leases(self) -> bool {

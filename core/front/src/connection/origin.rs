@@ -39,8 +39,7 @@ struct Connection {
 pub(crate) enum Outlet {
     #[default]
     Unused,
-    /// It leads to this member.
-    Open(u64, OpenTunnel),
+    Open(OpenTunnel),
     /// This member has not taken it. The next attempt waits until this time.
     Failed(u64, tokio::time::Instant),
 }
@@ -48,6 +47,7 @@ pub(crate) enum Outlet {
 /// A handle of a tunnel, which closes after its last handle and call.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenTunnel {
+    pub(crate) substitute: u64,
     pub(crate) sender: SendRequest<tonic::body::Body>,
     pub(crate) _permit: Arc<OwnedSemaphorePermit>,
 }

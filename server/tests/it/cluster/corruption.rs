@@ -147,6 +147,31 @@ async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_token_of_a_forwarded_watch_stream_stays_valid() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, victim) = written(dir.path(), &[("auth-token-ttl", "8"), ("bcrypt-cost", "4")]).await;
+    for command in ["user add root:secret", "auth enable"] {
+        assert!(ctl(&members[(victim + 1) % 3], command).0, "{command}");
+    }
+    let member = &mut members[victim];
+    corrupt(member);
+    member.start();
+    member.until_said("this damaged member forwards calls").await;
+    let mut auth = pb::auth_client::AuthClient::new(member.channel());
+    let login = pb::AuthenticateRequest { name: "root".into(), password: "secret".into() };
+    let token = answered(async || auth.authenticate(login.clone()).await).await.unwrap().token;
+    let mut watch = tonic::Request::new(futures_util::stream::once(async {
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        let create = pb::WatchCreateRequest { key: "k3".into(), ..Default::default() };
+        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+    }));
+    watch.metadata_mut().insert("token", token.parse().unwrap());
+    let responses = pb::watch_client::WatchClient::new(member.channel()).watch(watch).await.unwrap();
+    let first = responses.into_inner().message().await.unwrap().unwrap();
+    assert!(first.created && !first.canceled, "{first:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, victim) = written(dir.path(), &[("avoid-sick-members", "false")]).await;
