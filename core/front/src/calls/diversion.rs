@@ -47,11 +47,8 @@ impl Policy {
 
     /// The member that executes this call, unless this one does.
     pub(crate) fn substitute(self, route: Route, headers: &HeaderMap) -> Option<u64> {
-        let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster())?;
-        // A repeated call for a lock must not overtake the deletion of its key, which may still wait here.
-        if route.queues() && !self.refuses_keys() {
-            return None;
-        }
+        // A repeated call for a lock must not overtake the deletion of its key, which may wait here or at a former substitute.
+        let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster() && !route.queues())?;
         let forwards = self.diversion.is_blocked
             || self.is_sick && !is_safer_here(route, headers)
             || self.may_meet_damage(route, headers);
@@ -61,16 +58,17 @@ impl Policy {
     /// Whether the damage could fail this call. With damaged rows, only the streams count that cannot move by themselves.
     fn may_meet_damage(self, route: Route, headers: &HeaderMap) -> bool {
         match self.damage {
+            // A substitute that is cut off ends only the watches of Go clients. An error is better than silence.
+            _ if route.is_endless && !route.renews_leases() => {
+                self.damage.is_some() && route.path.ends_with("/Watch") && is_go_stream(headers)
+            }
             // The member knows no later tokens.
             Some(Damage::Stalled) => {
                 !route.renews_leases() || matches!(token_caller(headers), Caller::Token(_))
             }
             // A short lease would end with a substitute that hangs.
             Some(Damage::Diverged) => !route.renews_leases() && !route.logs_in(),
-            Some(_) => {
-                route.path.ends_with("/RangeStream")
-                    || route.path.ends_with("/Watch") && is_go_stream(headers)
-            }
+            Some(_) => route.path.ends_with("/RangeStream"),
             None => false,
         }
     }
@@ -316,8 +314,8 @@ mod tests {
         for (method, headers, expected) in [
             ("KV/RangeStream", &[][..], [true; 3]),
             ("Watch/Watch", &[GO, TOKEN], [true; 3]),
-            ("Watch/Watch", &[], [false, true, true]),
-            ("/v3lockpb.Lock/Lock", &[], [false, true, true]),
+            ("Watch/Watch", &[], [false; 3]),
+            ("/v3lockpb.Lock/Lock", &[], [false; 3]),
             ("KV/Range", &[GO], [false, true, true]),
             ("Auth/Authenticate", &[], [false, false, true]),
             ("Lease/LeaseKeepAlive", &[GO, TOKEN], [false, false, true]),

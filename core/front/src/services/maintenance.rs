@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
 use crate::{Front, Outbound, Raw};
+use stanchion_member::condition::Damage;
 use stanchion_member::flows::{FlowReport, FlowsRequest, FlowsResponse};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Encoded, Image};
@@ -81,7 +82,8 @@ async fn catch_up(front: &Front) -> Result<(), RpcError> {
 /// Whether the member may be far behind the writes that it has forwarded. The database of a damaged one stays available as it is.
 fn may_lag(front: &Front) -> bool {
     let condition = front.backend.condition();
-    condition.diversion.is_some_and(|it| it.substitute.is_some()) && !condition.has_damaged_database()
+    condition.diversion.is_some_and(|it| it.substitute.is_some())
+        && !matches!(condition.damage, Some(Damage::Rows | Damage::Stalled))
 }
 
 pub(crate) async fn defragment(

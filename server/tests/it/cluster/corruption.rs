@@ -165,6 +165,7 @@ async fn the_token_of_a_forwarded_watch_stream_stays_valid() {
         let create = pb::WatchCreateRequest { key: "k3".into(), ..Default::default() };
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
     }));
+    watch.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
     watch.metadata_mut().insert("token", token.parse().unwrap());
     let responses = pb::watch_client::WatchClient::new(member.channel()).watch(watch).await.unwrap();
     let first = responses.into_inner().message().await.unwrap().unwrap();
