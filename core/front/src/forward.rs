@@ -20,9 +20,7 @@ use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message as _;
 use stanchion_api::etcdserverpb::RangeRequest;
-use stanchion_member::Caller;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, STOPPED, TIMEOUT};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
@@ -44,8 +42,6 @@ const UNREAD_STREAMS: usize = 1024;
 const RATE: f64 = 50e6;
 /// Largest factor of that growth.
 const GROWTH: usize = 16;
-/// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
-const TOKEN_REFRESH: Duration = Duration::from_millis(800);
 
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,20 +59,6 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
         drop(front.backend.user(&caller));
     }
     Some(substitute)
-}
-
-/// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
-/// token, and the client's other calls may use it only at other members.
-pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
-    (origin.is_tunnel() && has_simple_token(caller)).then(|| {
-        let (front, caller) = (front.clone(), caller.clone());
-        JoinSet::from_iter([async move {
-            loop {
-                tokio::time::sleep(TOKEN_REFRESH).await;
-                drop(front.backend.user(&caller));
-            }
-        }])
-    })
 }
 
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.

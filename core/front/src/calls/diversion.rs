@@ -4,6 +4,7 @@ use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
@@ -13,13 +14,17 @@ use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET, RpcError, TIMEOUT};
 use stanchion_observe::audit::Effect;
 use stanchion_sync::Mutex;
 use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 use crate::Front;
 use crate::calls::admission::{is_go_client, is_go_stream, token_caller};
 use crate::calls::route::Route;
+use crate::connection::origin::Origin;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
+/// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
+const TOKEN_REFRESH: Duration = Duration::from_millis(800);
 
 /// The parts of a [`Condition`] that decide about calls. With the default, the member executes all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -226,6 +231,20 @@ pub(crate) fn is_probe(range: &RangeRequest) -> bool {
 /// A simple token has two parts, and a JSON Web Token has three.
 pub(crate) fn has_simple_token(caller: &Caller) -> bool {
     matches!(caller, Caller::Token(token) if token.split('.').count() == 2)
+}
+
+/// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
+/// token, and the client's other calls may use it only at other members.
+pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
+    (origin.is_tunnel() && has_simple_token(caller)).then(|| {
+        let (front, caller) = (front.clone(), caller.clone());
+        JoinSet::from_iter([async move {
+            loop {
+                tokio::time::sleep(TOKEN_REFRESH).await;
+                drop(front.backend.user(&caller));
+            }
+        }])
+    })
 }
 
 impl Front {

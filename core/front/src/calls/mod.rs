@@ -32,12 +32,12 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use crate::calls::admission::{Call, CallInfo};
+use crate::calls::diversion::keep_token;
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
 use crate::flows::{Permit, Prefix, Requester, micros};
-use crate::forward::keep_token;
 use crate::{Front, Inbound, Outbound, Raw, StreamEnds};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
