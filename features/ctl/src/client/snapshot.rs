@@ -13,7 +13,7 @@ use ring::digest::{Context, SHA256};
 use serde_json::Value;
 use stanchion_client::grpc::Method;
 use stanchion_client::proto::{SnapshotRequest, SnapshotResponse, StatusRequest};
-use stanchion_member::condition::{self, Disk};
+use stanchion_member::condition::{self, Damage, Disk};
 
 use crate::client::arguments::bad_arguments;
 use crate::client::global::{Global, Session};
@@ -113,11 +113,18 @@ fn info(logger: &str, caller: &str, message: &str, fields: &[(&str, Value)]) {
     }
 }
 
-/// Warns if the member at `endpoint` cannot write its database, which then lacks writes.
-async fn warn_if_incomplete(session: &Session, endpoint: &str) {
+/// Warns if the database of the member at `endpoint` lacks writes or differs from that of others.
+async fn warn_if_unreliable(session: &Session, endpoint: &str) {
     let Ok(client) = session.client.at(endpoint) else { return };
-    let status = client.call(&StatusRequest {}).await;
-    if status.is_ok_and(|status| condition::of_status(&status).disk == Disk::Unwritable) {
+    let Ok(status) = client.call(&StatusRequest {}).await else { return };
+    let condition = condition::of_status(&status);
+    if let Some(damage) = condition.damage.filter(|it| it.affects_all_keys() || *it == Damage::Disputed) {
+        complain(&format!(
+            "the member is {}, so its snapshot may have wrong or old data; run `stanchion ctl doctor`",
+            damage.name()
+        ));
+    }
+    if condition.disk == Disk::Unwritable {
         complain(
             "the member's disk is full, so the snapshot lacks its last writes; a copy of its data directory has them",
         );
@@ -139,7 +146,7 @@ async fn save(session: &Session, target: &Path) -> Result<String, String> {
     if session.endpoints.len() > 1 {
         complain(&format!("the snapshot is taken from {}", stream.endpoint()));
     }
-    warn_if_incomplete(session, stream.endpoint()).await;
+    warn_if_unreliable(session, stream.endpoint()).await;
     let endpoint = Value::from(stream.endpoint());
     info("client", "v3@v3.7.5/maintenance.go:236", "opened snapshot stream; downloading", &[]);
     info("", "snapshot/v3_snapshot.go:96", "fetching snapshot", &[("endpoint", endpoint.clone())]);
