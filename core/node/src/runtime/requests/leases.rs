@@ -80,6 +80,11 @@ impl LeaseRequests {
         .await
     }
 
+    /// A diverged member may lack live leases and their keys. If it leads, such requests wait for its successor.
+    fn knows_all_leases(&self) -> bool {
+        !self.shared.supervision.refuses_keys()
+    }
+
     fn is_covered(&self, id: i64) -> bool {
         self.shared.confirmation.read().covers(self.shared.clock.elapsed(), id)
     }
@@ -103,9 +108,9 @@ impl LeaseRequests {
             match self.ask(|reply| Question::Renew(id, reply)).await? {
                 Ok(Renewal::Renewed { ttl_seconds }) => return Ok(Some(ttl_seconds)),
                 Ok(Renewal::ClearCheckpoint) => self.clear_checkpoint(id).await?,
-                Err(RenewError::NotFound { .. }) => return Ok(Some(0)),
+                Err(RenewError::NotFound { .. }) if self.knows_all_leases() => return Ok(Some(0)),
                 // An expired lease counts as missing only after its revocation.
-                Err(RenewError::NotPrimary | RenewError::Expired { .. }) => sleep(RETRY_PAUSE).await,
+                Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
         Ok(None)
@@ -122,7 +127,9 @@ impl LeaseRequests {
                 let (reply, found) = oneshot::channel();
                 // A lease can have many keys, so the calling thread does not collect them.
                 self.applier.send(ToApplier::TimeToLive(request.id, request.keys, reply));
-                if let Ok(found) = found.await.map_err(|_| refusal::STOPPED)? {
+                if let Ok(found) = found.await.map_err(|_| refusal::STOPPED)?
+                    && (self.knows_all_leases() || found.is_some() && !request.keys)
+                {
                     let none = pb::LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
                     return Ok(Some(found.unwrap_or(none)));
                 }
@@ -142,7 +149,7 @@ impl LeaseRequests {
 
     /// Lists the leases that this member knows.
     pub(crate) async fn ids(self: Arc<Self>, caller: Caller) -> Result<Vec<i64>, RpcError> {
-        if self.shared.supervision.refuses_keys() {
+        if !self.knows_all_leases() {
             return Err(UNTRUSTED);
         }
         self.check(&caller, Question::MayListLeases).await?;
