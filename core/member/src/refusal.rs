@@ -250,9 +250,9 @@ catalogue! {
     /// Strict reconfiguration check: no safe quorum is connected.
     UNHEALTHY = Unavailable "etcdserver: unhealthy cluster",
         "Wait until all members are connected, then repeat the request.";
-    /// The alarm CORRUPT is active, or a majority has other data than this member.
+    /// The alarm CORRUPT is active.
     CORRUPT = DataLoss "etcdserver: corrupt cluster",
-        "Use another member if no alarm is active. `stanchion ctl doctor` names the member whose data differs: replace it, then disarm any alarm.";
+        "`stanchion ctl doctor` names the member whose data differs: replace it, then disarm the alarm.";
     /// A learner does not serve this.
     LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner",
         "Use another member, or promote this one.";

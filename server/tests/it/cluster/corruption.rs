@@ -142,7 +142,8 @@ async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
     put(member, "k", "forwarded").await;
     refuses_keys(member).await;
     let saved = dir.path().join("own.db");
-    assert!(ctl(member, &format!("snapshot save {}", saved.display())).0);
+    let (is_saved, text) = ctl(member, &format!("snapshot save {}", saved.display()));
+    assert!(is_saved && text.contains("the member is diverged"), "{text}");
     assert!(std::fs::read(saved).unwrap().windows(4).any(|text| text == b"True"));
 }
 
@@ -183,6 +184,8 @@ async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_wri
     let mut write = tonic::Request::new(pb::PutRequest { key: "k".into(), ..Default::default() });
     write.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
     assert_eq!(member.kv().put(write).await.unwrap_err().message(), "there is no connection available");
+    let other_write = member.kv().put(pb::PutRequest { key: "k".into(), ..Default::default() }).await;
+    assert_eq!(other_write.unwrap_err().code(), Code::Unavailable);
     let mut leases = pb::lease_client::LeaseClient::new(member.channel());
     let refused = leases.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap_err();
     assert!(refused.message().contains("is damaged"), "{refused}");

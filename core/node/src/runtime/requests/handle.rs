@@ -331,8 +331,11 @@ impl Writes for Handle {
         }
         match self.shared.supervision.refuses_keys() {
             true if self.shared.supervision.is_stalled() => return refused(UNTRUSTED),
-            // The response could show the different data.
-            true if has_queue(kind) => return refused(refusal::CORRUPT),
+            // The response could show the different data. Clients take `CORRUPT` for a fault of all members.
+            true if has_queue(kind) => {
+                let is_corrupt = self.shared.alarms().iter().any(|it| it.alarm() == pb::AlarmType::Corrupt);
+                return refused(if is_corrupt { refusal::CORRUPT } else { UNTRUSTED });
+            }
             _ => {}
         }
         let identity = match self.shared.access.identify(&caller) {
