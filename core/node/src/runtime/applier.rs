@@ -16,7 +16,7 @@ use stanchion_raft::{Entry, Snapshot};
 use stanchion_replica::apply::{self, ApplyError, AuthReply, Reply};
 use stanchion_replica::consensus::{ApplyWork, Leadership, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
-use stanchion_replica::repair::Part;
+use stanchion_replica::repair::{Part, RepairError};
 use stanchion_replica::snapshot;
 use stanchion_replica::supervisor::Damage;
 use stanchion_replica::version::Version;
@@ -48,6 +48,8 @@ pub(crate) struct ApplierLoop {
     leases_are_scheduled: bool,
     /// Version of the settings last published in `Shared`. `u64::MAX` before the first publication.
     published_settings: u64,
+    /// The index up to which the log removes all other members, as after `--force-new-cluster`; otherwise 0.
+    pub(crate) alone_at: u64,
 }
 
 /// Handle for other threads: the applier's queue and its state.
@@ -96,6 +98,7 @@ impl ApplierLoop {
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
+            alone_at: 0,
         }
     }
 
@@ -251,6 +254,11 @@ impl ApplierLoop {
         let fatal = Fatal::new(what, error);
         if !is_damage && !self.shared.supervision.has_damaged_database() {
             return Err(fatal);
+        }
+        if self.machine.applier().applied().index < self.alone_at {
+            // The member would wait for the peers that later entries remove.
+            let data_dir = self.files.layout.data_dir.clone();
+            return Err(Fatal::new(what, RepairError::Alone { what: error.to_string(), data_dir }));
         }
         self.shared.supervision.report(Damage::Stalled, &fatal);
         Ok(())

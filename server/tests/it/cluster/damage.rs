@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use super::repairs::ctl;
 use super::*;
 
-const BALANCE: &str = "balance=1000";
+pub(super) const BALANCE: &str = "balance=1000";
 
-fn file(member: &Member, name: &str) -> PathBuf {
+pub(super) fn file(member: &Member, name: &str) -> PathBuf {
     Path::new(&flag(member, "data-dir")).join(name)
 }
 
 /// Changes one byte in each copy of `text`, in place. Waits until there is a copy.
-async fn flip(path: &Path, text: &str) {
+pub(super) async fn flip(path: &Path, text: &str) {
     use std::os::unix::fs::FileExt as _;
     // A repair replaces the file, and the new one must stay sound.
     let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
@@ -59,7 +59,7 @@ async fn is_outvoted_until_its_database_is_moved(member: &mut Member) {
     has_balance(member).await;
 }
 
-async fn with_balance(members: Vec<Member>) -> Vec<Member> {
+pub(super) async fn with_balance(members: Vec<Member>) -> Vec<Member> {
     put(&members[0], "account", BALANCE).await;
     put(&members[0], "other", "sound").await;
     for member in &members {
@@ -301,6 +301,42 @@ async fn a_forced_start_rebuilds_a_damaged_database_from_the_log() {
     members[0].start();
     has_balance(&members[0]).await;
     assert!(members[0].said("rebuilt the database from the log"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_start_of_a_stalled_member_names_the_rebuild_that_keeps_all_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("backup-to", archive.to_str().unwrap())])).await;
+    eventually("a backup", async || {
+        ctl(&members[0], "status").1.contains("newest restorable state").then_some(())
+    })
+    .await;
+    members[1].stop().await;
+    members[0].stop().await;
+    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    members[0].start();
+    let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
+    answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
+    members[0].until_said("a committed entry cannot be applied").await;
+    put(&members[2], "late", "kept").await;
+    put(&members[2], "other", "brings the commit index").await;
+    members[2].kill();
+
+    let member = &mut members[0];
+    member.stop().await;
+    member.set("force-new-cluster", "true");
+    member.start();
+    assert_eq!(member.ended().await.code(), Some(1));
+    assert!(member.said("stanchion util rebuild"));
+    super::backup::done(
+        dir.path(),
+        &["rebuild", "--from", "archive", "--data-dir", &flag(member, "data-dir")],
+    );
+    member.start();
+    has_balance(member).await;
+    assert_eq!(get(member, "late").await.as_deref(), Some("kept"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
