@@ -25,9 +25,8 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::token_caller;
-use crate::calls::diversion::has_simple_token;
 use crate::calls::route::Route;
+use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
 use crate::grpc::message::announced;
 use crate::grpc::prefixed::PREFIX_LEN;
@@ -52,13 +51,7 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    let substitute = front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())?;
-    let caller = token_caller(headers);
-    if has_simple_token(&caller) {
-        // The lookup extends the life of the token here, where its client returns.
-        drop(front.backend.user(&caller));
-    }
-    Some(substitute)
+    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())
 }
 
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
@@ -143,6 +136,7 @@ pub(crate) async fn call(
     // The type tells the substitute the encoding.
     let kind = if encoding == Encoding::Grpc { "application/grpc" } else { "application/json" };
     request.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
+    attest_token(&front, request.headers_mut());
     front.metrics.server.forwarded_calls.inc();
     let response = tokio::select! {
         response = tunnel.sender.try_send_request(request) => response,

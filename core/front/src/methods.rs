@@ -15,6 +15,7 @@ use crate::calls::diversion::is_probe;
 use crate::calls::permissions::Need;
 use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
+use crate::calls::tokens::adopt_token;
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
 use crate::connection::unread;
@@ -142,6 +143,7 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
         unread::discard(request.into_body());
         return Box::pin(async { unknown });
     };
+    adopt_token(&front, &client.origin, request.headers());
     let Some(substitute) = forward::substitute(&front, method.route, &client.origin, request.headers())
     else {
         return execute_grpc(front, method, request, client);
@@ -247,6 +249,7 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
         return gateway::error(&Status::unimplemented("Method Not Allowed"));
     }
     let origin = Origin::of(request.extensions());
+    adopt_token(&front, &origin, request.headers());
     if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
         && let Some(tunnel) = Box::pin(forward::tunnel(&front, &origin, substitute)).await
     {

@@ -75,6 +75,8 @@ pub trait State: Send + Sync + 'static {
     fn user(&self, caller: &Caller) -> Option<Arc<str>> {
         Some(self.identify(caller).ok()??.username)
     }
+    /// Accepts a simple token that another member has accepted at this auth revision, unless the own revision differs.
+    fn adopt_token(&self, _token: &str, _user: &str, _revision: u64) {}
     /// Waits until this member has applied the login that issued the caller's token, at most for the request
     /// timeout. Returns `None` if no wait is necessary.
     fn await_token(&self, _caller: &Caller) -> Option<Answer<()>> {

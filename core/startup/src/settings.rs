@@ -8,7 +8,7 @@ use stanchion_config::Config;
 use stanchion_front::{Limits, LimitsFile, memory_limit};
 use stanchion_member::Budget;
 use stanchion_node::peers::PeersConfig;
-use stanchion_node::runtime::{CorruptionChecks, RuntimeConfig};
+use stanchion_node::runtime::{CorruptionChecks, RuntimeConfig, SharedLogins};
 use stanchion_observe::duration;
 use stanchion_replica::boot::Bootstrap;
 use stanchion_replica::consensus::TruncationPolicy;
@@ -27,6 +27,7 @@ pub fn runtime_config(
     bootstrap: Bootstrap,
     initial_peers: Vec<(u64, Vec<String>)>,
     token_provider: Arc<TokenProvider>,
+    logins: SharedLogins,
 ) -> Result<RuntimeConfig> {
     let checkpoints = config.feature_gates.enabled("LeaseCheckpoint");
     let (budget, log) = (budget(config), TruncationPolicy::default());
@@ -70,7 +71,7 @@ pub fn runtime_config(
         repairs_per_day: count(config.max_repairs_per_day),
         initial_election_tick_advance: config.initial_election_tick_advance,
         token_provider,
-        simple_token_ttl: config.auth_token_ttl,
+        logins,
         audit: None,
         observer: None,
         reconciler: None,

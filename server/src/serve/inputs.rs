@@ -1,4 +1,4 @@
-//! The files that the configuration names, as the first start has read them.
+//! The state that outlasts a restart within the process: the files that the configuration names, and the logins.
 //!
 //! A member restarts within its process for a repair or a new id. No operator has ordered that start, so it must neither fail for a
 //! file that is being replaced, nor put a changed key in force.
@@ -15,9 +15,11 @@ use stanchion_tokens::TokenProvider;
 use crate::config::Config;
 use crate::features::Archive;
 use crate::front::LimitsFile;
+use crate::runtime::{Logins, SharedLogins};
 
 pub(super) struct Inputs {
     pub(super) token_provider: Arc<TokenProvider>,
+    pub(super) logins: SharedLogins,
     pub(super) root_password: Option<RootPassword>,
     /// The cluster has got this password. An operator may have turned access control off since.
     pub(super) has_set_password: Cell<bool>,
@@ -31,6 +33,7 @@ impl Inputs {
         let password_file = config.root_password_file.as_ref();
         Ok(Inputs {
             token_provider: token_provider(config)?,
+            logins: Logins::shared(config.auth_token_ttl),
             root_password: password_file
                 .map(|file| RootPassword::read(file, config.bcrypt_cost))
                 .transpose()?,

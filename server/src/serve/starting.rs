@@ -138,6 +138,7 @@ impl<'a> Parts<'a> {
                 bootstrap,
                 initial_peers,
                 self.inputs.token_provider.clone(),
+                self.inputs.logins.clone(),
             )?
         })
     }

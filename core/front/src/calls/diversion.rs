@@ -4,7 +4,6 @@ use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
@@ -14,17 +13,14 @@ use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET, RpcError, TIMEOUT};
 use stanchion_observe::audit::Effect;
 use stanchion_sync::Mutex;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 
 use crate::Front;
 use crate::calls::admission::{is_go_client, is_go_stream, token_caller};
 use crate::calls::route::Route;
-use crate::connection::origin::Origin;
+use crate::calls::tokens::has_simple_token;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
-/// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
-const TOKEN_REFRESH: Duration = Duration::from_millis(800);
 
 /// The parts of a [`Condition`] that decide about calls. With the default, the member executes all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,7 +139,7 @@ impl Policy {
 
 /// Whether the client could lose its lease, its login or its stream at a substitute.
 fn is_safer_here(route: Route, headers: &HeaderMap) -> bool {
-    // A simple token expires at each member that does not see it in use. The Go client then logs in again.
+    // The substitute may refuse a simple token after a change of users. The Go client then logs in again.
     let may_lose_login =
         has_simple_token(&token_caller(headers)) && (route.is_endless || !is_go_client(headers));
     // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
@@ -226,25 +222,6 @@ impl Diverted {
 /// Whether the request asks for the health of the member that gets it.
 pub(crate) fn is_probe(range: &RangeRequest) -> bool {
     range.key == PROBED_KEY && range.range_end.is_empty() && !range.serializable
-}
-
-/// A simple token has two parts, and a JSON Web Token has three.
-pub(crate) fn has_simple_token(caller: &Caller) -> bool {
-    matches!(caller, Caller::Token(token) if token.split('.').count() == 2)
-}
-
-/// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
-/// token, and the client's other calls may use it only at other members.
-pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
-    (origin.is_tunnel() && has_simple_token(caller)).then(|| {
-        let (front, caller) = (front.clone(), caller.clone());
-        JoinSet::from_iter([async move {
-            loop {
-                tokio::time::sleep(TOKEN_REFRESH).await;
-                drop(front.backend.user(&caller));
-            }
-        }])
-    })
 }
 
 impl Front {

@@ -14,6 +14,7 @@ pub(crate) mod reserved;
 pub(crate) mod route;
 pub(crate) mod spans;
 pub(crate) mod subject;
+pub(crate) mod tokens;
 pub(crate) mod turns;
 pub(crate) mod upload;
 
@@ -32,11 +33,11 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use crate::calls::admission::{Call, CallInfo};
-use crate::calls::diversion::keep_token;
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
+use crate::calls::tokens::keep_token;
 use crate::flows::{Permit, Prefix, Requester, micros};
 use crate::{Front, Inbound, Outbound, Raw, StreamEnds};
 use stanchion_member::flows::Usage;

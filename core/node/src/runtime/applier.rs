@@ -398,7 +398,7 @@ impl ApplierLoop {
 }
 
 fn millis_since(clock: Instant) -> u64 {
-    u64::try_from(clock.elapsed().as_millis()).unwrap_or(u64::MAX)
+    crate::millis(clock.elapsed())
 }
 
 fn answer(machine: &mut StateMachine, shared: &Shared, clock: Instant, question: Question) {

@@ -15,7 +15,9 @@ use stanchion_replica::space::AutoCompaction;
 use stanchion_tokens::TokenProvider;
 
 use super::Directories;
+use crate::millis;
 use crate::peers::{MemberList, PeersConfig};
+use crate::shared::SharedLogins;
 
 /// Configuration of a member's runtime.
 #[derive(Clone, Debug)]
@@ -88,8 +90,8 @@ pub struct RuntimeConfig {
     pub initial_election_tick_advance: bool,
     /// Issues and verifies authentication tokens.
     pub token_provider: Arc<TokenProvider>,
-    /// Lifetime of a simple token without use.
-    pub simple_token_ttl: Duration,
+    /// The simple tokens.
+    pub logins: SharedLogins,
     /// Audit log for the alarms and membership changes of the member itself.
     pub audit: Option<AuditLog>,
     /// Follows the applied log.
@@ -105,10 +107,6 @@ impl RuntimeConfig {
     pub(crate) fn election_ms(&self) -> u64 {
         millis(self.tick) * u64::from(self.election_ticks)
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Settings of `--auto-join` and `--leader-priority`.

@@ -41,7 +41,7 @@ use stanchion_replica::supervisor::{Phase, Supervisor};
 use tokio::task::JoinSet;
 
 use crate::peers::{JoinError, Questions};
-pub use crate::shared::Fatal;
+pub use crate::shared::{Fatal, Logins, SharedLogins};
 pub use config::{AppliedObserver, CorruptionChecks, ReconcilerConfig, RuntimeConfig};
 pub use directories::Directories;
 pub use read_replica::{ReadReplica, ReadReplicaConfig};

@@ -30,7 +30,7 @@ use stanchion_tokens::TokenProvider;
 use crate::runtime::requests::maintenance;
 use crate::runtime::requests::reads;
 use crate::runtime::watch::{WatchHub, catch_up_loop};
-use crate::shared::{Access, Shared, SharedJournal, StoreCell, Supervision, View, delegate_state};
+use crate::shared::{Access, Logins, Shared, SharedJournal, StoreCell, Supervision, View, delegate_state};
 use crate::unix_ms;
 
 /// A state that has not followed its source for this time is out of date.
@@ -80,7 +80,11 @@ impl ReadReplica {
         applier: &Applier,
         metrics: Arc<Metrics>,
     ) -> io::Result<Arc<ReadReplica>> {
-        let access = Access::new(applier.auth().clone(), config.token_provider, config.simple_token_ttl);
+        let access = Access::new(
+            applier.auth().clone(),
+            config.token_provider,
+            Logins::shared(config.simple_token_ttl),
+        );
         let shared = Shared::new(
             config.identity,
             applier,

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ring::rand::{SecureRandom as _, SystemRandom};
-use stanchion_auth::{AuthStore, SimpleTokens};
+use stanchion_auth::AuthStore;
 use stanchion_replica::apply::TokenChange;
 use stanchion_sync::RwLock;
 use stanchion_tokens::{SignError, TokenProvider};
@@ -16,14 +16,15 @@ use stanchion_tokens::{SignError, TokenProvider};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Caller, Identity};
 
+use super::SharedLogins;
+
 /// Users, permissions and tokens for serving threads.
 #[derive(Debug)]
 pub(crate) struct Access {
     enabled: AtomicBool,
     auth: RwLock<Arc<AuthStore>>,
     provider: Arc<TokenProvider>,
-    tokens: RwLock<SimpleTokens>,
-    clock: Instant,
+    logins: SharedLogins,
 }
 
 /// Number of random letters in a simple token. An index of the log follows.
@@ -34,26 +35,15 @@ fn since_1970() -> Duration {
 }
 
 impl Access {
-    pub(crate) fn new(auth: Arc<AuthStore>, provider: Arc<TokenProvider>, simple_ttl: Duration) -> Access {
-        let ttl_ms = u64::try_from(simple_ttl.as_millis()).unwrap_or(u64::MAX);
-        Access {
-            enabled: AtomicBool::new(auth.is_enabled()),
-            auth: RwLock::new(auth),
-            provider,
-            tokens: RwLock::new(SimpleTokens::new(ttl_ms)),
-            clock: Instant::now(),
-        }
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.clock.elapsed().as_millis()).unwrap_or(u64::MAX)
+    pub(crate) fn new(auth: Arc<AuthStore>, provider: Arc<TokenProvider>, logins: SharedLogins) -> Access {
+        Access { enabled: AtomicBool::new(auth.is_enabled()), auth: RwLock::new(auth), provider, logins }
     }
 
     /// Publishes users and permissions, and a change to the simple tokens that belongs to them.
     pub(crate) fn publish(&self, auth: &Arc<AuthStore>, tokens: Option<&TokenChange>) {
         // A token that ends must not be taken for one of the new revision.
         if let Some(change) = tokens {
-            self.change_tokens(change);
+            self.logins.write().change(auth, change);
         }
         *self.auth.write() = auth.clone();
         self.enabled.store(auth.is_enabled(), Ordering::Release);
@@ -61,11 +51,18 @@ impl Access {
 
     /// Applies a change to the simple tokens.
     pub(crate) fn change_tokens(&self, change: &TokenChange) {
-        let mut tokens = self.tokens.write();
-        match change {
-            TokenChange::Assign { user, token } => tokens.assign(self.now_ms(), token, user),
-            TokenChange::RemoveUser(user) => tokens.remove_user(user),
-            TokenChange::Clear => tokens.clear(),
+        self.logins.write().change(&self.auth(), change);
+    }
+
+    /// See [`State::adopt_token`](stanchion_member::State::adopt_token).
+    pub(crate) fn adopt_token(&self, token: &str, user: &str, revision: u64) {
+        if self.logins.read().user(&self.auth(), token).is_some() {
+            return;
+        }
+        // The lock comes first, so that no login with a later password passes in between.
+        let (mut logins, auth) = (self.logins.write(), self.auth());
+        if auth.revision() == revision {
+            logins.change(&auth, &TokenChange::Assign { user: user.into(), token: token.into() });
         }
     }
 
@@ -106,7 +103,7 @@ impl Access {
             Caller::CommonName(name) => (name.clone(), current),
             Caller::Token(token) => match &*self.provider {
                 TokenProvider::Simple => {
-                    let user = |token: &str| self.tokens.read().user(self.now_ms(), token);
+                    let user = |token: &str| self.logins.read().user(&auth, token);
                     // Early releases of etcd 3.5 and of this program issue the index of the login's entry itself.
                     let of_early_release = || {
                         let (prefix, index) = split(token)?;
@@ -202,10 +199,28 @@ fn invalid(token: &str) -> RpcError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shared::Logins;
+
+    fn access() -> Access {
+        let mut auth = AuthStore::default();
+        auth.add_user("root", "hash".into(), false).unwrap();
+        auth.grant_role("root", "root").unwrap();
+        auth.enable().unwrap();
+        Access::new(auth.into(), Arc::default(), Logins::shared(Duration::MAX))
+    }
+
+    #[test]
+    fn a_token_is_adopted_only_at_the_own_auth_revision() {
+        let access = access();
+        let own = access.auth().revision();
+        for revision in [own - 1, own + 1, own] {
+            access.adopt_token("letters.7", "root", revision);
+            assert_eq!(access.user(&Caller::from_token("letters.7")).is_some(), revision == own);
+        }
+    }
 
     #[test]
     fn simple_tokens_cannot_be_guessed() {
-        let access = || Access::new(Arc::default(), Arc::default(), Duration::from_secs(1));
         // Members that start at the same time draw different tokens.
         let (one, other) = (access(), access());
         let mut prefixes: Vec<String> = [&one, &other]

@@ -14,6 +14,7 @@ mod discovery;
 mod disk;
 mod failover;
 mod leases;
+mod logins;
 mod proxy;
 mod quorum;
 mod refusals;

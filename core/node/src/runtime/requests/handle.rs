@@ -190,6 +190,10 @@ impl State for Handle {
         self.shared.raft_status()
     }
 
+    fn adopt_token(&self, token: &str, user: &str, revision: u64) {
+        self.shared.access.adopt_token(token, user, revision);
+    }
+
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
         let index = self.shared.access.index_of(caller).filter(|index| *index >= self.shared.applied())?;
         // This member never applies the login. The client repeats its call at one that has.

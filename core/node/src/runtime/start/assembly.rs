@@ -47,7 +47,7 @@ pub(crate) fn assemble(
     let disk = Arc::new(DiskSpace::new(&files.layout, metrics.clone(), supervision.clone()));
     disk.measure(booted.applier.store().size());
     let access =
-        Access::new(booted.applier.auth().clone(), config.token_provider.clone(), config.simple_token_ttl);
+        Access::new(booted.applier.auth().clone(), config.token_provider.clone(), config.logins.clone());
     let (slow, audit) = (config.warning_apply_duration, config.audit.clone());
     let shared =
         Shared::new(booted.identity, &booted.applier, access, supervision, metrics.clone(), slow, audit);

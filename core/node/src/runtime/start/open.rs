@@ -13,8 +13,9 @@ use stanchion_replica::membership::auto::delete_agreements;
 use stanchion_replica::repair::{Journal, Start};
 use stanchion_replica::version::Version;
 
+use crate::millis;
 use crate::runtime::checkpoints;
-use crate::runtime::config::{RuntimeConfig, millis};
+use crate::runtime::config::RuntimeConfig;
 use crate::runtime::directories::GuardedDisk;
 use crate::runtime::disk_space;
 use crate::runtime::start::error::StartError;

@@ -245,7 +245,7 @@ pub(crate) fn config(dir: &Path) -> RuntimeConfig {
         corruption: CorruptionChecks { initial: false, period: None, compaction_period: None },
         initial_election_tick_advance: true,
         token_provider: Arc::default(),
-        simple_token_ttl: limit,
+        logins: crate::shared::Logins::shared(limit),
         audit: None,
         observer: None,
         reconciler: None,

@@ -1,0 +1,64 @@
+//! Keeps the simple tokens of forwarded calls valid at the substitute. A token expires at each member that does not see it in use.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use stanchion_member::Caller;
+use tokio::task::JoinSet;
+
+use crate::Front;
+use crate::calls::admission::token_caller;
+use crate::connection::origin::Origin;
+
+/// The auth revision at which the forwarding member has accepted the token, a space, and the percent-encoded user.
+const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
+/// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
+const TOKEN_REFRESH: Duration = Duration::from_millis(800);
+
+/// Names the user of a valid simple token to the substitute. The lookup extends the token's life here, where its client returns.
+pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {
+    headers.remove(TOKEN_USER);
+    let caller = token_caller(headers);
+    // Unlike `user`, `identify` would log a token that only the substitute knows.
+    if has_simple_token(&caller)
+        && front.backend.user(&caller).is_some()
+        && let Ok(Some(identity)) = front.backend.identify(&caller)
+    {
+        let value =
+            format!("{} {}", identity.revision, utf8_percent_encode(&identity.username, NON_ALPHANUMERIC));
+        headers.insert(TOKEN_USER, HeaderValue::try_from(value).expect("the text is printable ASCII"));
+    }
+}
+
+/// Accepts a token after [`attest_token`]. Only the header of a tunnel counts, because a client could name any user.
+pub(crate) fn adopt_token(front: &Front, origin: &Origin, headers: &HeaderMap) {
+    if origin.is_tunnel()
+        && let Some((revision, user)) =
+            headers.get(TOKEN_USER).and_then(|it| it.to_str().ok()?.split_once(' '))
+        && let (Ok(revision), Ok(user)) = (revision.parse(), percent_decode_str(user).decode_utf8())
+        && let Caller::Token(token) = token_caller(headers)
+    {
+        front.backend.adopt_token(&token, &user, revision);
+    }
+}
+
+/// A simple token has two parts, and a JSON Web Token has three.
+pub(crate) fn has_simple_token(caller: &Caller) -> bool {
+    matches!(caller, Caller::Token(token) if token.split('.').count() == 2)
+}
+
+/// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
+/// token, and the client's other calls may use it only at other members.
+pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
+    (origin.is_tunnel() && has_simple_token(caller)).then(|| {
+        let (front, caller) = (front.clone(), caller.clone());
+        JoinSet::from_iter([async move {
+            loop {
+                tokio::time::sleep(TOKEN_REFRESH).await;
+                drop(front.backend.user(&caller));
+            }
+        }])
+    })
+}
