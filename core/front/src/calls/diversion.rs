@@ -368,6 +368,19 @@ mod tests {
     }
 
     #[test]
+    fn a_blocked_member_ends_all_waits_except_those_for_a_lock() {
+        let diverted = Diverted::default();
+        diverted.enable_interruptions();
+        let mut stream = pin!(diverted.unless_blocked::<()>(pending()));
+        let mut calls =
+            ["KV/Put", "/v3lockpb.Lock/Lock"].map(|it| Box::pin(diverted.interruption(route(it))));
+        let mut poll = || (stream.as_mut().now_or_never(), calls.each_mut().map(|it| it.now_or_never()));
+        assert_eq!(poll(), (None, [None, None]));
+        diverted.blocking.notify_waiters();
+        assert_eq!(poll(), (Some(Err(TIMEOUT)), [Some(()), None]));
+    }
+
+    #[test]
     fn a_diversion_ends_with_its_last_substitute() {
         let diverted = Diverted::default();
         let mut end = pin!(diverted.end());

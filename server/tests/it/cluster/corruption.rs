@@ -192,6 +192,32 @@ async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_wri
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diverged_leader_does_not_end_a_lease_that_it_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    let leases = |member: &Member| pb::lease_client::LeaseClient::new(member.channel());
+    let grant = pb::LeaseGrantRequest { id: 0, ttl: 600 };
+    let id = answered(async || leases(&members[0]).lease_grant(grant).await).await.unwrap().id;
+    members[0].stop().await;
+    let db = super::damage::file(&members[0], "member/snap/db");
+    let mut editor = RecordEditor::open(Arc::new(RealDisk), &db, None).unwrap();
+    stanchion_mvcc::schema::delete_lease(&mut editor, id);
+    editor.commit().unwrap();
+    members[0].start();
+    members[0].until_said("the majority of the members has other data").await;
+
+    members[2].stop().await;
+    put(&members[1], "k", "gives the diverged member the longer log").await;
+    members[1].kill();
+    members[2].start();
+    let renewal = eventually("the renewal", async || {
+        let requests = futures_util::stream::iter([pb::LeaseKeepAliveRequest { id }]);
+        leases(&members[2]).lease_keep_alive(requests).await.ok()?.into_inner().message().await.ok()?
+    });
+    assert_eq!(renewal.await.ttl, 600);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_embedded_member_that_refuses_keys_is_not_ready() {
     let dir = tempfile::tempdir().unwrap();
     let (members, victim) = written(dir.path(), &[("corrupt-check-time", "1h")]).await;
