@@ -120,6 +120,8 @@ pub(crate) fn append_changes(
     let entries: Vec<Entry> = changes.iter().zip(first..).map(entry).collect();
     let refs: Vec<EntryRef<'_>> =
         entries.iter().map(|e| EntryRef::new(e.index, e.term, e.kind, &e.data)).collect();
-    wal.save(hard_state, &refs)?;
+    wal.append(hard_state, &refs)?;
+    // The start records the end of the log as durable, also without changes.
+    wal.sync()?;
     Ok(entries)
 }

@@ -146,3 +146,11 @@ fn after_a_power_cut_the_member_is_as_before_or_alone_or_needs_the_flag_again() 
     }
     assert!(interrupted > 0);
 }
+
+#[test]
+fn the_end_of_the_log_is_durable_if_no_member_is_left_to_remove() {
+    let disk = member_with(&[voter(OWN)], &[WRITE]);
+    let mut booted = start(&disk);
+    force_new_cluster(&disk, &layout(), &mut booted).unwrap();
+    assert_eq!(start(&disk.after_power_cut(0)).wal.end().encode(), booted.wal.end().encode());
+}
