@@ -16,7 +16,7 @@ use stanchion_raft::{Entry, Snapshot};
 use stanchion_replica::apply::{self, ApplyError, AuthReply, Reply};
 use stanchion_replica::consensus::{ApplyWork, Leadership, Report};
 use stanchion_replica::member::{AppliedBatch, DatabaseFiles, OwnRequest, StateMachine};
-use stanchion_replica::repair::{Part, RepairError};
+use stanchion_replica::repair::Part;
 use stanchion_replica::snapshot;
 use stanchion_replica::supervisor::Damage;
 use stanchion_replica::version::Version;
@@ -257,8 +257,13 @@ impl ApplierLoop {
         }
         if self.machine.applier().applied().index < self.alone_at {
             // The member would wait for the peers that later entries remove.
-            let data_dir = self.files.layout.data_dir.clone();
-            return Err(Fatal::new(what, RepairError::Alone { what: error.to_string(), data_dir }));
+            let (data_dir, db) = (self.files.layout.data_dir.display(), self.files.layout.db.display());
+            let remedy = format!(
+                "no other member can repair this one. With an archive, run `stanchion util rebuild --data-dir {data_dir} --from \
+                 ARCHIVE`. Otherwise copy the directory and run `etcdutl hashkv {db}`: the next start then accepts damaged values. \
+                 Both keep all writes. For unreadable pages, see \"Damage without a majority\" in the manual"
+            );
+            return Err(Fatal::new(what, format!("{error}; {remedy}")));
         }
         self.shared.supervision.report(Damage::Stalled, &fatal);
         Ok(())
