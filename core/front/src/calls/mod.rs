@@ -85,7 +85,8 @@ impl Counted {
             subject,
             usage: Usage { requests: 1, ..Usage::default() },
             is_unary: false,
-            can_move: false,
+            // The client has not chosen this member, and the probes of its own do not show that the stream is silent.
+            can_move: call_info.requester.origin.is_tunnel(),
             code: Code::Cancelled,
             is_denied: false,
             line: None,
@@ -315,7 +316,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
-    counted.can_move = call_info.reopens_streams();
+    counted.can_move |= call_info.reopens_streams();
     let received = Received {
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },

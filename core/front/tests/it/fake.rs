@@ -46,6 +46,7 @@ pub(crate) struct State {
     pub(crate) response_limit: Option<ResponseLimit>,
     /// If set, the member is sick, and passes no read barrier.
     pub(crate) diversion: Option<Diversion>,
+    pub(crate) tunnels: Option<stanchion_member::TunnelAdmission>,
     watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
     ids: u64,
 }
@@ -466,6 +467,9 @@ impl Leases for Fake {
 }
 
 impl Administration for Fake {
+    fn accept_tunnels(&self, admission: stanchion_member::TunnelAdmission) {
+        self.0.lock().unwrap().tunnels = Some(admission);
+    }
     fn member_add(&self, _: Vec<String>, _: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
         not_faked()
     }

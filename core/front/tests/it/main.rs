@@ -6,6 +6,7 @@ mod fake;
 mod http;
 mod limits;
 mod service;
+mod tunnel;
 mod turns;
 mod wire;
 
