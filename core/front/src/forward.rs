@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
+use crate::calls::admission::is_go_stream;
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
@@ -137,6 +138,13 @@ pub(crate) async fn call(
     let kind = if encoding == Encoding::Grpc { "application/grpc" } else { "application/json" };
     request.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
     attest_token(&front, request.headers_mut());
+    let follows_substitute = match route.renews_leases() {
+        // A short lease would expire before the tunnel notices that a former substitute is gone.
+        true => encoding == Encoding::Grpc,
+        // Next to a damaged member, a former substitute may lack the witnesses that make it end its silent watches.
+        // The Go client would repeat a quiet watch from a revision that may be compacted.
+        false => front.diverted.policy().refuses_keys() && !is_go_stream(request.headers()),
+    };
     front.metrics.server.forwarded_calls.inc();
     let response = tokio::select! {
         response = tunnel.sender.try_send_request(request) => response,
@@ -146,8 +154,13 @@ pub(crate) async fn call(
         .map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { route.unanswered() })?;
     *response.version_mut() = http::Version::default();
     let is_plain = response.body().is_end_stream() || !route.is_endless;
-    Ok(response
-        .map(|body| if is_plain { Body::new(body) } else { endless(front, tunnel, body, route, encoding) }))
+    Ok(response.map(|body| {
+        if is_plain {
+            Body::new(body)
+        } else {
+            endless(front, tunnel, body, route, encoding, follows_substitute)
+        }
+    }))
 }
 
 /// Decodes the request of a `Range` if its first frame has the whole message, without compression. The frame stays in the body.
@@ -160,17 +173,23 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
     RangeRequest::decode(message).ok()
 }
 
-/// Ends a stream with an error that clients repeat, when this member stops or loses its substitute.
-fn endless(front: Arc<Front>, tunnel: OpenTunnel, body: Incoming, route: Route, encoding: Encoding) -> Body {
-    let renews = encoding == Encoding::Grpc && route.renews_leases();
+/// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `follows_substitute`, it also
+/// ends when the substitute changes.
+fn endless(
+    front: Arc<Front>,
+    tunnel: OpenTunnel,
+    body: Incoming,
+    route: Route,
+    encoding: Encoding,
+    follows_substitute: bool,
+) -> Body {
     let frames = stream::unfold(Some((front, tunnel, body)), move |open| async move {
         let (front, tunnel, mut body) = open?;
         let next = tokio::select! {
             biased;
             frame = next_frame(&mut body, encoding) => frame?.ok(),
             () = front.stream_stops(route) => None,
-            // A short lease would expire before the tunnel notices that a former substitute is gone.
-            () = front.diverted.until(|now| now != Some(tunnel.substitute)), if renews => None,
+            () = front.diverted.until(|now| now != Some(tunnel.substitute)), if follows_substitute => None,
         };
         let (frame, open) = match (next, encoding) {
             (Some(frame), _) => (frame, Some((front, tunnel, body))),
@@ -218,7 +237,6 @@ impl Front {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::calls::admission::is_go_stream;
     use crate::calls::diversion::is_probe;
 
     #[test]

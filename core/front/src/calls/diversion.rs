@@ -59,9 +59,8 @@ impl Policy {
     /// Whether the damage could fail this call. With damaged rows, only the streams count that cannot move by themselves.
     fn may_meet_damage(self, route: Route, headers: &HeaderMap) -> bool {
         match self.damage {
-            // A substitute that is cut off ends only the watches of Go clients. An error is better than silence.
-            _ if route.is_endless && !route.renews_leases() => {
-                self.damage.is_some() && route.path.ends_with("/Watch") && is_go_stream(headers)
+            Some(_) if route.is_endless && !route.renews_leases() => {
+                route.path.ends_with("/Watch") && (self.refuses_keys() || is_go_stream(headers))
             }
             // The member knows no later tokens.
             Some(Damage::Stalled) => {
@@ -310,7 +309,7 @@ mod tests {
         for (method, headers, expected) in [
             ("KV/RangeStream", &[][..], [true; 3]),
             ("Watch/Watch", &[GO, TOKEN], [true; 3]),
-            ("Watch/Watch", &[], [false; 3]),
+            ("Watch/Watch", &[], [false, true, true]),
             ("/v3lockpb.Lock/Lock", &[], [false; 3]),
             ("KV/Range", &[GO], [false, true, true]),
             ("Auth/Authenticate", &[], [false, false, true]),

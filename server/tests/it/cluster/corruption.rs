@@ -192,6 +192,39 @@ async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_wri
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_at_a_diverged_member_has_the_right_data_and_ends_with_its_substitute() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, victim) = written(dir.path(), &[]).await;
+    corrupt(&members[victim]);
+    members[victim].start();
+    members[victim].until_said("this damaged member forwards calls").await;
+    let create = pb::WatchCreateRequest { key: "k3".into(), start_revision: 1, ..Default::default() };
+    let create =
+        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let mut client = pb::watch_client::WatchClient::new(members[victim].channel());
+    let (first, mut responses) = eventually("an event", async || {
+        let mut responses =
+            client.watch(futures_util::stream::iter([create.clone()])).await.ok()?.into_inner();
+        responses.message().await.ok()?;
+        Some((responses.message().await.ok()??, responses))
+    })
+    .await;
+    assert_eq!(first.events[0].kv.as_ref().unwrap().value, "true");
+
+    let ended = eventually("the end of the stream", async || {
+        let leader = agreed_leader(&members).await;
+        for other in [&members[(victim + 1) % 3], &members[(victim + 2) % 3]] {
+            let id = id_of(other).await;
+            if id != first.header?.member_id {
+                ctl(&members[leader], &format!("move-leader {id:x}"));
+            }
+        }
+        responses.message().now_or_never()
+    });
+    assert_eq!(ended.await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_diverged_leader_does_not_end_a_lease_that_it_lacks() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path());
