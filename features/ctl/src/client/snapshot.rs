@@ -13,7 +13,7 @@ use ring::digest::{Context, SHA256};
 use serde_json::Value;
 use stanchion_client::grpc::Method;
 use stanchion_client::proto::{SnapshotRequest, SnapshotResponse, StatusRequest};
-use stanchion_member::condition::{self, Damage, Disk};
+use stanchion_member::condition::{self, Condition, Damage, Disk};
 
 use crate::client::arguments::bad_arguments;
 use crate::client::global::{Global, Session};
@@ -113,11 +113,25 @@ fn info(logger: &str, caller: &str, message: &str, fields: &[(&str, Value)]) {
     }
 }
 
-/// Warns if the database of the member at `endpoint` lacks writes or differs from that of others.
-async fn warn_if_unreliable(session: &Session, endpoint: &str) {
-    let Ok(client) = session.client.at(endpoint) else { return };
-    let Ok(status) = client.call(&StatusRequest {}).await else { return };
-    let condition = condition::of_status(&status);
+/// The condition of the member at `endpoint`; `None` if it does not tell.
+async fn condition_at(session: &Session, endpoint: &str) -> Option<Condition> {
+    let status = session.client.at(endpoint).ok()?.call(&StatusRequest {}).await.ok()?;
+    Some(condition::of_status(&status))
+}
+
+/// Returns the endpoint that first answers as a voter with a leader and without damage.
+async fn sound_endpoint(session: &Session) -> Option<&String> {
+    let attempts = session.endpoints.iter().map(|endpoint| {
+        Box::pin(async move {
+            let is_sound = |it: Condition| it.damage.is_none() && !it.is_learner && !it.lacks_leader;
+            condition_at(session, endpoint).await.is_some_and(is_sound).then_some(endpoint).ok_or(())
+        })
+    });
+    Some(futures_util::future::select_ok(attempts).await.ok()?.0)
+}
+
+/// Warns if the member's database lacks writes or differs from that of others.
+fn warn_if_unreliable(condition: &Condition) {
     if let Some(damage) = condition.damage.filter(|it| it.affects_all_keys() || *it == Damage::Disputed) {
         complain(&format!(
             "the member is {}, so its snapshot may have wrong or old data; run `stanchion ctl doctor`",
@@ -143,10 +157,18 @@ async fn save(session: &Session, target: &Path) -> Result<String, String> {
     );
     let explained = |error| Refusal::new(error).to_string();
     let mut stream = session.client.stream(Method::Snapshot, &SnapshotRequest {}).await.map_err(explained)?;
+    let mut condition = condition_at(session, stream.endpoint()).await;
+    if condition.as_ref().is_some_and(Condition::refuses_keys)
+        && let Some(endpoint) = sound_endpoint(session).await
+    {
+        let client = session.client.at(endpoint).map_err(explained)?;
+        stream = client.stream(Method::Snapshot, &SnapshotRequest {}).await.map_err(explained)?;
+        condition = condition_at(session, endpoint).await;
+    }
     if session.endpoints.len() > 1 {
         complain(&format!("the snapshot is taken from {}", stream.endpoint()));
     }
-    warn_if_unreliable(session, stream.endpoint()).await;
+    condition.inspect(warn_if_unreliable);
     let endpoint = Value::from(stream.endpoint());
     info("client", "v3@v3.7.5/maintenance.go:236", "opened snapshot stream; downloading", &[]);
     info("", "snapshot/v3_snapshot.go:96", "fetching snapshot", &[("endpoint", endpoint.clone())]);

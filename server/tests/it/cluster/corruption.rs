@@ -9,7 +9,7 @@ use stanchion_server::config::{self, Command};
 use stanchion_server::embedded::Error;
 use std::sync::Arc;
 
-use super::repairs::{ctl, repaired};
+use super::repairs::{ctl, repaired, shell_with};
 use super::*;
 use crate::system::process::http;
 
@@ -144,7 +144,10 @@ async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
     let saved = dir.path().join("own.db");
     let (is_saved, text) = ctl(member, &format!("snapshot save {}", saved.display()));
     assert!(is_saved && text.contains("the member is diverged"), "{text}");
-    assert!(std::fs::read(saved).unwrap().windows(4).any(|text| text == b"True"));
+    assert!(std::fs::read(&saved).unwrap().windows(4).any(|text| text == b"True"));
+    let both = [member, sound].map(|it| flag(it, "advertise-client-urls")).join(",");
+    assert!(shell_with(&both, &format!("stanchion ctl snapshot save {}", saved.display())).0);
+    assert!(!std::fs::read(saved).unwrap().windows(4).any(|text| text == b"True"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,7 +22,7 @@ pub(super) fn ctl(member: &Member, arguments: &str) -> (bool, String) {
     shell(member, &format!("stanchion ctl --command-timeout=60s {arguments} 2>&1"))
 }
 
-fn shell_with(endpoints: &str, line: &str) -> (bool, String) {
+pub(super) fn shell_with(endpoints: &str, line: &str) -> (bool, String) {
     let program = Path::new(env!("CARGO_BIN_EXE_stanchion"));
     let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut command = Command::new("sh");
