@@ -106,8 +106,18 @@ impl Policy {
 
     /// Whether the member would refuse this write for its damage. The Go client repeats only reads after that refusal.
     pub(crate) fn refuses_write(self, route: Route) -> bool {
-        const WRITES: [&str; 7] =
-            ["/Put", "/Txn", "/DeleteRange", "/LeaseGrant", "/LeaseRevoke", "/Lock", "/Unlock"];
+        const WRITES: [&str; 10] = [
+            "/Put",
+            "/Txn",
+            "/DeleteRange",
+            "/LeaseGrant",
+            "/LeaseRevoke",
+            "/Lock",
+            "/Unlock",
+            "/Campaign",
+            "/Proclaim",
+            "/Resign",
+        ];
         match self.damage {
             Some(Damage::Stalled) => {
                 route.concerns_cluster() && route.effect != Effect::Nothing || route.logs_in()
@@ -335,6 +345,7 @@ mod tests {
     fn only_the_writes_of_a_member_that_refuses_keys_are_turned_away() {
         for (method, expected) in [
             ("KV/Txn", [false, true, true]),
+            ("/v3electionpb.Election/Campaign", [false, true, true]),
             ("KV/Compact", [false, false, true]),
             ("Auth/Authenticate", [false, false, true]),
             ("KV/Range", [false; 3]),
