@@ -48,8 +48,6 @@ pub(crate) struct ApplierLoop {
     leases_are_scheduled: bool,
     /// Version of the settings last published in `Shared`. `u64::MAX` before the first publication.
     published_settings: u64,
-    /// The index up to which the log removes all other members, as after `--force-new-cluster`; otherwise 0.
-    pub(crate) alone_at: u64,
 }
 
 /// Handle for other threads: the applier's queue and its state.
@@ -98,7 +96,6 @@ impl ApplierLoop {
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
-            alone_at: 0,
         }
     }
 
@@ -254,16 +251,6 @@ impl ApplierLoop {
         let fatal = Fatal::new(what, error);
         if !is_damage && !self.shared.supervision.has_damaged_database() {
             return Err(fatal);
-        }
-        if self.machine.applier().applied().index < self.alone_at {
-            // The member would wait for the peers that later entries remove.
-            let (data_dir, db) = (self.files.layout.data_dir.display(), self.files.layout.db.display());
-            let remedy = format!(
-                "no other member can repair this one. With an archive, run `stanchion util rebuild --data-dir {data_dir} --from \
-                 ARCHIVE`. Otherwise copy the directory and run `etcdutl hashkv {db}`: the next start then accepts damaged values. \
-                 Both keep all writes. For unreadable pages, see \"Damage without a majority\" in the manual"
-            );
-            return Err(Fatal::new(what, format!("{error}; {remedy}")));
         }
         self.shared.supervision.report(Damage::Stalled, &fatal);
         Ok(())

@@ -82,6 +82,8 @@ pub struct Memory {
     pub is_founder: bool,
     /// The last value of [`Action::RememberDiskAlarm`](super::Action::RememberDiskAlarm).
     pub has_disk_alarm: bool,
+    /// The commit index, if the member is the only voter there, as after `--force-new-cluster`; otherwise 0.
+    pub alone_at: u64,
 }
 
 impl Memory {
@@ -94,7 +96,7 @@ impl Memory {
             was_outvoted,
             was_disputed: journal.was_disputed(),
             is_founder,
-            has_disk_alarm: false,
+            ..Memory::default()
         }
     }
 }

@@ -166,7 +166,8 @@ impl Task for Repair {
             let is_pending = finding.damage == Damage::Log;
             return Next::Run(Job::Record { finding, is_pending });
         }
-        if cx.is_only_voter() {
+        // A stalled member never applies the removals of its peers.
+        if cx.is_only_voter() || cx.local.applied < cx.state.alone_at {
             return match cx.state.findings.database.clone() {
                 // The restart is short, and a crash before it could cost the only log. A damaged database may not open again.
                 None if cx.config.repairs && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),

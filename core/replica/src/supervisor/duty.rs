@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) laggards: Laggards,
     /// A comparison has shown that members differ. The own database may then be the last right one.
     pub(super) is_disputed: bool,
+    /// See [`Memory::alone_at`](super::Memory::alone_at).
+    pub(super) alone_at: u64,
     /// Only the missing state of a peer keeps that dispute open.
     pub(super) lacks_states: bool,
     /// A volume covers the member's files now.
@@ -95,6 +97,7 @@ impl State {
             findings,
             laggards: Laggards::default(),
             is_disputed: false,
+            alone_at: 0,
             lacks_states: false,
             is_covered: false,
             covering_log: None,

@@ -117,6 +117,7 @@ impl Supervisor {
         };
         let mut state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
         state.is_disputed = memory.was_disputed;
+        state.alone_at = memory.alone_at;
         let mut timers = Timers::default();
         timers.start(now, Stage::Opened, &config);
         if memory.had_damage && config.scrub_interval.is_some() {

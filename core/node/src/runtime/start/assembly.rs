@@ -63,9 +63,7 @@ pub(crate) fn assemble(
         network.handle().clone(),
         config.reconciler.as_ref().is_some_and(|reconciler| reconciler.list.is_some()),
     );
-    let members = booted.committed_members();
-    peers.update_members(&members);
-    let becomes_alone = members.members().count() == 1 && booted.applier.cluster().members().count() > 1;
+    peers.update_members(&booted.committed_members());
 
     // The applier, then raft, which steps it, then the log writer, which steps both.
     // Without syncs, no end is durable.
@@ -77,7 +75,7 @@ pub(crate) fn assemble(
         LogWriter::new(files.disk.clone(), booted.wal, booted.snapshots, config.retention).with_end(end);
     let scrubber = Arc::new(Scrubber::new(shared.clone(), files.clone(), inboxes.writer.clone()));
     let machine = StateMachine::new(booted.applier, booted.identity.member_id, config.election_ms());
-    let mut applier = ApplierLoop::new(
+    let applier = ApplierLoop::new(
         machine,
         files.clone(),
         inboxes.clone(),
@@ -86,9 +84,6 @@ pub(crate) fn assemble(
         peers.clone(),
         config,
     );
-    if becomes_alone {
-        applier.alone_at = booted.start.hard_state.commit;
-    }
     let applier = Arc::new(Mutex::new(applier));
     let raft = RaftLoop::new(consensus, inboxes.clone(), peers.clone(), shared.clone(), config.clone());
     let raft = Arc::new(RaftPipeline::new(raft, inboxes.raft.clone(), applier.clone()));

@@ -28,7 +28,8 @@ pub(crate) use scrubber::Scrubber;
 /// The remedy for an only voter that cannot use its database.
 const WAYS_OUT: &str = "with a continuous backup, `stanchion util rebuild` loses no write. Otherwise restore a snapshot, or keep \
                         all readable keys with `stanchion util snapshot restore DATA_DIR/member/snap/db --skip-hash-check \
-                        --accept-damage`";
+                        --accept-damage`, which drops the writes that only the log has. If only a value is damaged, copy the \
+                        directory and run `etcdutl hashkv` on that file instead: the next start accepts the value, and keeps all writes";
 
 /// Creates the supervisor of a member that has opened its files. `finding` is the damage that the start has not repaired.
 pub(crate) fn create(
@@ -41,7 +42,9 @@ pub(crate) fn create(
     let memory = supervision.journal.change(|journal| Memory::of(journal, booted.is_founder()));
     // A database that does not open cannot be the right side of a dispute.
     let was_disputed = memory.was_disputed && finding.as_ref().is_none_or(|it| it.damage != Damage::Stalled);
-    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), was_disputed, ..memory };
+    let is_alone = booted.committed_members().voters().map(|voter| voter.id).eq([booted.identity.member_id]);
+    let alone_at = if is_alone { booted.start.hard_state.commit } else { 0 };
+    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), was_disputed, alone_at, ..memory };
     let config = Config {
         election_timeout: config.peers.election,
         request_timeout: config.request_timeout,

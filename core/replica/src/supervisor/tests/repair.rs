@@ -284,6 +284,17 @@ fn the_only_voter_stops_when_it_cannot_apply_entries() {
 }
 
 #[test]
+fn a_stalled_member_does_not_wait_for_peers_that_its_log_removes() {
+    for (applied, ends) in [(8, true), (9, false)] {
+        let mut driver = Driver::published(3, true, Memory { alone_at: 9, ..Memory::default() });
+        driver.local.applied = applied;
+        driver.take();
+        driver.find(Damage::Stalled);
+        assert_eq!(driver.take().contains(&Action::Exit(Exit::Failed("page 7".to_owned()))), ends);
+    }
+}
+
+#[test]
 fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
     for mut driver in [Driver::serving(3), Driver::with_auto_join(3)] {
         driver.find(Damage::Rows);
