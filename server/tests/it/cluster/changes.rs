@@ -228,18 +228,3 @@ async fn a_command_replaces_a_dead_member() {
 async fn a_command_removes_a_member_with_wrong_data_first() {
     replaced(Problem::WrongData).await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_steady_majority_removes_a_member_that_has_just_connected() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = three_with(dir.path(), &[("avoid-sick-members", "false")]);
-    agreed_leader(&members).await;
-    let id = id_of(&members[2]).await;
-    members[2].stop().await;
-    put(&members[0], "k", "needs the connection that must become steady").await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    members[2].start();
-    get(&members[2], "k").await;
-    let leader = &members[agreed_leader(&members).await];
-    ClusterClient::new(leader.channel()).member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
-}

@@ -181,14 +181,12 @@ impl Reconfiguration {
             return Err(refusal::NOT_ENOUGH_STARTED);
         }
         let own = id == self.shared.identity.member_id;
-        let steady = self.shared.steady_voters(STEADY);
-        let since = self.shared.connected_since.lock().get(&id).copied();
-        if !own && since.is_none_or(|it| it.elapsed() < STEADY && view.is_majority(steady)) {
-            // This removal does not reduce the number of healthy members. A sick one has just reset its connections.
+        if !own && !self.shared.connected_since.lock().contains_key(&id) {
+            // Removing a disconnected member does not reduce the number of healthy members.
             return Ok(());
         }
         let quorum_after = (view.voters().count().saturating_sub(1)) / 2 + 1;
-        if steady.saturating_sub(1) < quorum_after {
+        if self.shared.steady_voters(STEADY).saturating_sub(1) < quorum_after {
             return Err(refusal::UNHEALTHY);
         }
         Ok(())
