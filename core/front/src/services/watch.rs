@@ -1,7 +1,7 @@
 //! The Watch service. Each stream has a session that connects the client's requests with the member's
 //! deliveries. The member finds the events.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
@@ -90,6 +90,8 @@ struct Session {
     ranges: HashMap<i64, Keys>,
     /// Revision at the last creation of a watcher that begins in the past.
     replayed_until: i64,
+    /// The last revision that each watcher has got, if it has begun in the past and may still lack history. See [`Self::end`].
+    replays: BTreeMap<i64, i64>,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
@@ -177,6 +179,7 @@ impl Session {
             cancelled: Vec::new(),
             ranges: HashMap::new(),
             replayed_until: 0,
+            replays: BTreeMap::new(),
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
@@ -304,7 +307,7 @@ impl Session {
             && let Poll::Ready(delivery) = self.deliveries.as_mut().poll_next(context)
         {
             let Some(delivery) = delivery else {
-                self.output.push_back(Item::End(STOPPED.into()));
+                self.end();
                 return true;
             };
             bytes += size_of::<Item>();
@@ -320,6 +323,15 @@ impl Session {
         taken > 0
     }
 
+    /// Ends a stream that the member cannot serve. Node's client resumes after the header of its last response, which can be
+    /// ahead of its events. A progress notification corrects that.
+    fn end(&mut self) {
+        for (id, revision) in std::mem::take(&mut self.replays) {
+            self.deliver(WatchDelivery::Progress { id, revision });
+        }
+        self.output.push_back(Item::End(STOPPED.into()));
+    }
+
     fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
@@ -331,6 +343,10 @@ impl Session {
 
     /// Creates a watcher. The audit log records it like a call.
     fn create(&mut self, mut create: pb::WatchCreateRequest) {
+        if self.front.diverted.policy().refuses_keys() {
+            // The client would resume at the revision of the confirmation, which the other members do not share.
+            return self.end();
+        }
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
         }
@@ -393,6 +409,10 @@ impl Session {
             Ok(created) => {
                 if (1..=created.revision).contains(&create.start_revision) {
                     self.replayed_until = created.revision;
+                    // The clients that can move resume after their last event.
+                    if self.interruptions.is_none() {
+                        self.replays.insert(created.id, create.start_revision - 1);
+                    }
                 }
                 self.ranges.extend(range.map(|range| (created.id, range)));
                 if let Some((spans, create)) = traced {
@@ -426,6 +446,7 @@ impl Session {
 
     fn cancel(&mut self, id: i64, context: &mut Context<'_>) {
         self.ranges.remove(&id);
+        self.replays.remove(&id);
         if !self.control.cancel(id) {
             return;
         }
@@ -441,7 +462,7 @@ impl Session {
                     break;
                 }
                 Poll::Ready(Some(delivery)) => self.deliver(delivery),
-                Poll::Ready(None) => return self.output.push_back(Item::End(STOPPED.into())),
+                Poll::Ready(None) => return self.end(),
                 Poll::Pending => break self.cancelled.push(id),
             }
         }
@@ -460,14 +481,21 @@ impl Session {
             | WatchDelivery::Compacted { id, .. }
                 if self.cancelled.contains(&id) => {}
             WatchDelivery::Events { id, revision, events, fragments } => {
+                if self.replays.remove(&id).is_some()
+                    && let Some(last) = events.last().and_then(revision_of).filter(|last| *last < revision)
+                {
+                    self.replays.insert(id, last);
+                }
                 let header = self.front.backend.header(revision);
                 self.output.push_back(Item::Events(Parts::new(header, id, events, fragments)));
             }
             WatchDelivery::Progress { id, revision } => {
+                self.replays.remove(&id);
                 let header = Some(self.front.backend.header(revision));
                 self.send(pb::WatchResponse { header, watch_id: id, ..Default::default() });
             }
             WatchDelivery::Compacted { id, compact_revision } => {
+                self.replays.remove(&id);
                 self.ranges.remove(&id);
                 let header = Some(self.front.backend.header(0));
                 self.send(pb::WatchResponse {
