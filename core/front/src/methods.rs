@@ -16,6 +16,7 @@ use crate::calls::permissions::Need;
 use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
 use crate::calls::tokens::adopt_token;
+use crate::calls::tunnel::tunnel;
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
 use crate::connection::unread;
@@ -152,7 +153,7 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
         return Box::pin(divert_range(front, method, request.map(Body::new), client, substitute));
     }
     Box::pin(async move {
-        let Some(tunnel) = forward::tunnel(&front, &client.origin, substitute).await else {
+        let Some(tunnel) = tunnel(&front, &client.origin, substitute).await else {
             return execute_grpc(front, method, request, client).await;
         };
         relayed(forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await)
@@ -172,7 +173,7 @@ async fn divert_range(
     substitute: u64,
 ) -> GrpcResponse {
     let is_stream = matches!(method.handler, Handler::ServerStream(_));
-    let tunnel = forward::tunnel(&front, &client.origin, substitute);
+    let tunnel = tunnel(&front, &client.origin, substitute);
     let call = |tunnel, request| forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
     let limit = front.limits.election_timeout / 3;
     let (policy, range) = (front.diverted.policy(), forward::peek_range(request.body_mut()).await);
@@ -251,7 +252,7 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
     let origin = Origin::of(request.extensions());
     adopt_token(&front, &origin, request.headers());
     if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
-        && let Some(tunnel) = Box::pin(forward::tunnel(&front, &origin, substitute)).await
+        && let Some(tunnel) = Box::pin(tunnel(&front, &origin, substitute)).await
     {
         let response = Box::pin(forward::call(front, tunnel, request, *route, Encoding::Json)).await;
         return response.unwrap_or_else(|status| gateway::error(&status));

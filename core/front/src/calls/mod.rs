@@ -15,6 +15,7 @@ pub(crate) mod route;
 pub(crate) mod spans;
 pub(crate) mod subject;
 pub(crate) mod tokens;
+pub(crate) mod tunnel;
 pub(crate) mod turns;
 pub(crate) mod upload;
 

@@ -12,7 +12,7 @@ use stanchion_sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 
-use super::STREAM_WINDOW;
+use crate::calls::tunnel::STREAM_WINDOW;
 use crate::grpc::message::announced;
 use crate::{HttpRequest, HttpResponse};
 

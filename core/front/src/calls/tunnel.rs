@@ -1,0 +1,101 @@
+//! Opens the tunnel of a client connection to a substitute.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::client::conn::http2::Builder;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use stanchion_member::refusal::{RpcError, TIMEOUT};
+use tokio::time::{Instant, timeout};
+
+use crate::Front;
+use crate::connection::origin::{OpenTunnel, Origin, Outlet};
+
+/// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
+pub(crate) const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
+/// Number of unread responses that a tunnel holds before they delay the others.
+const UNREAD_STREAMS: usize = 1024;
+/// Rate for which the window grows on a long link, in bytes per second.
+const RATE: f64 = 50e6;
+/// Largest factor of that growth.
+const GROWTH: usize = 16;
+
+/// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
+pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64) -> Option<OpenTunnel> {
+    let mut outlet = origin.outlet().lock().await;
+    match &*outlet {
+        Outlet::Open(open) if open.substitute == substitute && !open.sender.is_closed() => {
+            return Some(open.clone());
+        }
+        Outlet::Failed(id, retry) if *id == substitute && Instant::now() < *retry => return None,
+        _ => {}
+    }
+    let election = front.limits.election_timeout;
+    // Calls wait for each attempt, although a member that is only slow could answer them.
+    let is_optional = front.diverted.policy().is_only_slow();
+    let (limit, pause) = if is_optional { (election / 3, 5 * election) } else { (2 * election, election) };
+    let opened = timeout(limit, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
+    *outlet = match &opened {
+        Ok(open) => Outlet::Open(open.clone()),
+        Err(error) => {
+            tracing::warn!(%error, remote = origin.address(), "failed to forward a client to another member");
+            Outlet::Failed(substitute, Instant::now() + pause)
+        }
+    };
+    opened.ok()
+}
+
+async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<OpenTunnel, RpcError> {
+    let permit =
+        front.permits.for_tunnel().ok_or_else(|| RpcError::unknown("too many client connections"))?;
+    let (mut client, began) = (origin.tunnel_client(), Instant::now());
+    client.common_name.take_if(|_| !front.limits.client_cert_auth);
+    let stream = front.backend.member()?.open_tunnel(substitute, client).await?;
+    // The connection and its upgrade take one round trip each.
+    let window = stream_window(front.limits.client_memory, began.elapsed() / 2);
+    let (sender, connection) = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(window as u32)
+        .initial_connection_window_size((STREAM_WINDOW.1 * UNREAD_STREAMS) as u32)
+        .max_send_buf_size(STREAM_WINDOW.0)
+        .max_local_error_reset_streams(None)
+        // The client's own pings end here, so they do not notice a substitute that is gone.
+        .keep_alive_interval(front.limits.election_timeout)
+        .keep_alive_timeout(front.limits.request_timeout / 2)
+        .keep_alive_while_idle(true)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(RpcError::unknown)?;
+    let outlet = Arc::downgrade(origin.outlet());
+    tokio::spawn(async move {
+        // This future ends with the last sender.
+        let mut connection = pin!(connection);
+        tokio::select! {
+            _ = &mut connection => return,
+            () = front.diverted.end() => {}
+        }
+        if let Some(outlet) = outlet.upgrade() {
+            *outlet.lock().await = Outlet::Unused;
+        }
+        drop(connection.await);
+    });
+    Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
+}
+
+/// The bytes of a response that may be under way in a tunnel, or wait here for their client.
+fn stream_window(client_memory: usize, round_trip: Duration) -> usize {
+    let least = (client_memory / UNREAD_STREAMS).clamp(STREAM_WINDOW.0, STREAM_WINDOW.1);
+    ((round_trip.as_secs_f64() * RATE) as usize).clamp(least, least * GROWTH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
+        let window = |millis| stream_window(64 << 20, Duration::from_millis(millis));
+        assert_eq!([0, 10, 500].map(window), [64 << 10, 500_000, 1 << 20]);
+    }
+}
