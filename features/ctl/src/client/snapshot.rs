@@ -119,17 +119,11 @@ async fn condition_at(session: &Session, endpoint: &str) -> Option<Condition> {
     Some(condition::of_status(&status))
 }
 
-/// Returns the endpoint that first answers as a sound voter with a leader.
+/// Returns the endpoint that first answers as a voter with a leader and without damage.
 async fn sound_endpoint(session: &Session) -> Option<&String> {
     let attempts = session.endpoints.iter().map(|endpoint| {
         Box::pin(async move {
-            let is_sound = |it: Condition| {
-                it.damage.is_none()
-                    && it.sickness.is_none()
-                    && !it.has_full_disk()
-                    && !it.is_learner
-                    && !it.lacks_leader
-            };
+            let is_sound = |it: Condition| it.damage.is_none() && !it.is_learner && !it.lacks_leader;
             condition_at(session, endpoint).await.is_some_and(is_sound).then_some(endpoint).ok_or(())
         })
     });
@@ -162,14 +156,19 @@ async fn save(session: &Session, target: &Path) -> Result<String, String> {
         &[("path", Value::from(part.path.display().to_string()))],
     );
     let explained = |error| Refusal::new(error).to_string();
-    let sound = if session.endpoints.len() > 1 { sound_endpoint(session).await } else { None };
-    let chosen = sound.map(|endpoint| session.client.at(endpoint)).transpose().map_err(explained)?;
-    let client = chosen.as_ref().unwrap_or(&session.client);
-    let mut stream = client.stream(Method::Snapshot, &SnapshotRequest {}).await.map_err(explained)?;
+    let mut stream = session.client.stream(Method::Snapshot, &SnapshotRequest {}).await.map_err(explained)?;
+    let mut condition = condition_at(session, stream.endpoint()).await;
+    if condition.as_ref().is_some_and(Condition::refuses_keys)
+        && let Some(endpoint) = sound_endpoint(session).await
+    {
+        let client = session.client.at(endpoint).map_err(explained)?;
+        stream = client.stream(Method::Snapshot, &SnapshotRequest {}).await.map_err(explained)?;
+        condition = condition_at(session, endpoint).await;
+    }
     if session.endpoints.len() > 1 {
         complain(&format!("the snapshot is taken from {}", stream.endpoint()));
     }
-    condition_at(session, stream.endpoint()).await.inspect(warn_if_unreliable);
+    condition.inspect(warn_if_unreliable);
     let endpoint = Value::from(stream.endpoint());
     info("client", "v3@v3.7.5/maintenance.go:236", "opened snapshot stream; downloading", &[]);
     info("", "snapshot/v3_snapshot.go:96", "fetching snapshot", &[("endpoint", endpoint.clone())]);
