@@ -384,7 +384,8 @@ impl WatchControl for Control {
     fn request_progress_each(&mut self) -> bool {
         let Control { hub, stream, unnotified } = self;
         hub.with(|State { hub, .. }| {
-            if unnotified.is_empty() && !hub.request_progress(*stream) {
+            // Node's client crashes at a notification for the whole stream.
+            if unnotified.is_empty() {
                 *unnotified = hub.watch_ids(*stream);
             }
             for id in unnotified.drain(unnotified.len().saturating_sub(TAKEN)..) {
@@ -497,6 +498,14 @@ mod tests {
             notified += drain();
         }
         assert_eq!(notified + drain(), 2000);
+    }
+
+    #[tokio::test]
+    async fn the_last_notification_names_its_watcher() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let (mut control, mut deliveries) = hub.open(usize::MAX);
+        assert!(control.create(watcher(0)).is_ok() && control.request_progress_each());
+        assert!(matches!(deliveries.next().await, Some(WatchDelivery::Progress { id: 0, .. })));
     }
 
     #[test]
