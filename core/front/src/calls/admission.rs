@@ -21,7 +21,11 @@ use stanchion_observe::metrics::{IntCounter, Metrics};
 // Constants, because every call looks these headers up.
 const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-const TOKEN: HeaderName = HeaderName::from_static("token");
+pub(crate) const TOKEN: HeaderName = HeaderName::from_static("token");
+
+// Parts of user agents.
+const NODE: &str = "grpc-node-js/";
+const JAVA: &str = "grpc-java";
 
 /// Number of consecutive checks without a leader after which a stream ends.
 const LEADERLESS_CHECKS: u32 = 3;
@@ -43,8 +47,12 @@ impl CallInfo<'_> {
     }
 
     /// Whether the client is known to open a stream again after its end.
-    pub(crate) fn reopens_streams(&self) -> bool {
-        is_go_stream(self.metadata) || is_patroni(self.metadata)
+    pub(crate) fn reopens_streams(&self, route: Route) -> bool {
+        // Node would use its old token, which may have expired. It has a stream per lease, and three failures stop all its calls.
+        let is_node = !route.renews_leases()
+            && has_agent(self.metadata, NODE)
+            && !matches!(self.caller, Caller::Token(_));
+        is_go_stream(self.metadata) || is_patroni(self.metadata) || is_node
     }
 
     /// Prepares the call for another server, which decides on its admission.
@@ -68,6 +76,8 @@ pub(crate) struct Call {
     pub(crate) is_at_learner: bool,
     /// Whether it is a stream that the client opens again after its end.
     pub(crate) can_move: bool,
+    /// Whether the client resumes a watcher at the header of a response, like Node's `etcd3` and Java's `jetcd`.
+    pub(crate) resumes_at_header: bool,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
 }
@@ -103,15 +113,17 @@ pub(crate) fn is_go_client(metadata: &HeaderMap) -> bool {
 /// Whether a stream may come from etcd's Go client, which can open it again. An application's own stream interceptor removes
 /// the version. It also removes the login, so its token may have expired.
 pub(crate) fn is_go_stream(metadata: &HeaderMap) -> bool {
-    let agent = || metadata.get(USER_AGENT)?.to_str().ok();
     is_go_client(metadata)
-        || agent().is_some_and(|it| it.contains("grpc-go/"))
-            && matches!(token_caller(metadata), Caller::Anonymous)
+        || has_agent(metadata, "grpc-go/") && matches!(token_caller(metadata), Caller::Anonymous)
 }
 
 /// Patroni reads only from its watch, and leaves a member only after a failed call. Forwarded calls do not fail.
 pub(crate) fn is_patroni(metadata: &HeaderMap) -> bool {
     metadata.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Patroni/"))
+}
+
+fn has_agent(metadata: &HeaderMap, name: &str) -> bool {
+    metadata.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).is_some_and(|it| it.contains(name))
 }
 
 /// Returns the caller identified by the token in the metadata. The certificate is ignored, because requests
@@ -199,6 +211,7 @@ impl Front {
             needs_leader,
             is_at_learner: standing.is_learner,
             can_move: false,
+            resumes_at_header: route.is_endless && (has_agent(metadata, NODE) || has_agent(metadata, JAVA)),
             requester,
             seen: seen.cloned(),
         })

@@ -317,7 +317,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
-    counted.can_move |= call_info.reopens_streams();
+    counted.can_move |= call_info.reopens_streams(route);
     let received = Received {
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },

@@ -1,7 +1,7 @@
 //! The Watch service. Each stream has a session that connects the client's requests with the member's
 //! deliveries. The member finds the events.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
@@ -90,8 +90,8 @@ struct Session {
     ranges: HashMap<i64, Keys>,
     /// Revision at the last creation of a watcher that begins in the past.
     replayed_until: i64,
-    /// The last revision that each watcher has got, if it has begun in the past and may still lack history. See [`Self::end`].
-    replays: BTreeMap<i64, i64>,
+    /// No header may be ahead of the events, because damage or a stop can end the stream before they follow.
+    resumes_at_header: bool,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
@@ -179,7 +179,7 @@ impl Session {
             cancelled: Vec::new(),
             ranges: HashMap::new(),
             replayed_until: 0,
-            replays: BTreeMap::new(),
+            resumes_at_header: call.resumes_at_header,
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
@@ -307,7 +307,7 @@ impl Session {
             && let Poll::Ready(delivery) = self.deliveries.as_mut().poll_next(context)
         {
             let Some(delivery) = delivery else {
-                self.end();
+                self.output.push_back(Item::End(STOPPED.into()));
                 return true;
             };
             bytes += size_of::<Item>();
@@ -323,15 +323,6 @@ impl Session {
         taken > 0
     }
 
-    /// Ends a stream that the member cannot serve. Node's client resumes after the header of its last response, which can be
-    /// ahead of its events. A progress notification corrects that.
-    fn end(&mut self) {
-        for (id, revision) in std::mem::take(&mut self.replays) {
-            self.deliver(WatchDelivery::Progress { id, revision });
-        }
-        self.output.push_back(Item::End(STOPPED.into()));
-    }
-
     fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
@@ -345,7 +336,7 @@ impl Session {
     fn create(&mut self, mut create: pb::WatchCreateRequest) {
         if self.front.diverted.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
-            return self.end();
+            return self.output.push_back(Item::End(STOPPED.into()));
         }
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
@@ -407,11 +398,11 @@ impl Session {
         match created {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
+                let mut revision = created.revision;
                 if (1..=created.revision).contains(&create.start_revision) {
                     self.replayed_until = created.revision;
-                    // The clients that can move resume after their last event.
-                    if self.interruptions.is_none() {
-                        self.replays.insert(created.id, create.start_revision - 1);
+                    if self.resumes_at_header {
+                        revision = create.start_revision - 1;
                     }
                 }
                 self.ranges.extend(range.map(|range| (created.id, range)));
@@ -419,7 +410,7 @@ impl Session {
                     spans.begin(created.id, &create);
                 }
                 // Only this task reads deliveries, so none of this watcher can precede this response.
-                let header = Some(self.front.backend.header(created.revision));
+                let header = Some(self.front.backend.header(revision));
                 self.send(pb::WatchResponse {
                     header,
                     watch_id: created.id,
@@ -446,7 +437,6 @@ impl Session {
 
     fn cancel(&mut self, id: i64, context: &mut Context<'_>) {
         self.ranges.remove(&id);
-        self.replays.remove(&id);
         if !self.control.cancel(id) {
             return;
         }
@@ -462,7 +452,7 @@ impl Session {
                     break;
                 }
                 Poll::Ready(Some(delivery)) => self.deliver(delivery),
-                Poll::Ready(None) => return self.end(),
+                Poll::Ready(None) => return self.output.push_back(Item::End(STOPPED.into())),
                 Poll::Pending => break self.cancelled.push(id),
             }
         }
@@ -481,21 +471,15 @@ impl Session {
             | WatchDelivery::Compacted { id, .. }
                 if self.cancelled.contains(&id) => {}
             WatchDelivery::Events { id, revision, events, fragments } => {
-                if self.replays.remove(&id).is_some()
-                    && let Some(last) = events.last().and_then(revision_of).filter(|last| *last < revision)
-                {
-                    self.replays.insert(id, last);
-                }
-                let header = self.front.backend.header(revision);
+                let reached = events.last().filter(|_| self.resumes_at_header).and_then(revision_of);
+                let header = self.front.backend.header(reached.unwrap_or(revision));
                 self.output.push_back(Item::Events(Parts::new(header, id, events, fragments)));
             }
             WatchDelivery::Progress { id, revision } => {
-                self.replays.remove(&id);
                 let header = Some(self.front.backend.header(revision));
                 self.send(pb::WatchResponse { header, watch_id: id, ..Default::default() });
             }
             WatchDelivery::Compacted { id, compact_revision } => {
-                self.replays.remove(&id);
                 self.ranges.remove(&id);
                 let header = Some(self.front.backend.header(0));
                 self.send(pb::WatchResponse {

@@ -187,6 +187,11 @@ async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_wri
     let mut write = tonic::Request::new(pb::PutRequest { key: "k".into(), ..Default::default() });
     write.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
     assert_eq!(member.kv().put(write).await.unwrap_err().message(), "there is no connection available");
+    let create = pb::watch_request::RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
+    let requests = futures_util::stream::iter([pb::WatchRequest { request_union: Some(create) }]);
+    let mut watches = pb::watch_client::WatchClient::new(member.channel());
+    let confirmation = async { watches.watch(requests).await?.into_inner().message().await };
+    assert_eq!(confirmation.await.unwrap_err().code(), Code::Unavailable);
     let other_write = member.kv().put(pb::PutRequest { key: "k".into(), ..Default::default() }).await;
     assert_eq!(other_write.unwrap_err().code(), Code::Unavailable);
     let mut leases = pb::lease_client::LeaseClient::new(member.channel());

@@ -858,3 +858,26 @@ async fn a_single_member_keeps_the_writes_behind_a_zeroed_page_of_its_log() {
     member.start();
     has_balance(member).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_client_resumes_before_the_history_that_damage_has_withheld() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = &with_balance(vec![alone(dir.path())]).await[0];
+    flip(&file(member, "member/snap/db"), BALANCE).await;
+    let endpoint = tonic::transport::Channel::from_shared(member.client.clone()).unwrap();
+    let channel = endpoint.user_agent("grpc-node-js/1.14").unwrap().connect_lazy();
+    let create = pb::WatchCreateRequest { key: "other".into(), start_revision: 2, ..Default::default() };
+    let create =
+        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let revisions = eventually("a stream that meets the damage", async || {
+        let mut client = pb::watch_client::WatchClient::new(channel.clone());
+        let mut responses =
+            client.watch(futures_util::stream::iter([create.clone()])).await.ok()?.into_inner();
+        let mut revisions = Vec::new();
+        while let Ok(Some(response)) = responses.message().await {
+            revisions.push(response.header.filter(|_| response.events.is_empty())?.revision);
+        }
+        Some(revisions)
+    });
+    assert_eq!(revisions.await, [1]);
+}
