@@ -188,10 +188,19 @@ impl Diverted {
 
     /// Resolves when the substitute fulfils a condition.
     pub(crate) async fn until(&self, fits: impl Fn(Option<u64>) -> bool) {
+        self.find(|diversion| fits(diversion.substitute).then_some(())).await;
+    }
+
+    /// Waits until the member is blocked and has a substitute.
+    pub(crate) async fn substitute_while_blocked(&self) -> u64 {
+        self.find(|diversion| diversion.substitute.filter(|_| diversion.is_blocked)).await
+    }
+
+    async fn find<T>(&self, select: impl Fn(Diversion) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if fits(self.policy().diversion.substitute) {
-                return;
+            if let Some(found) = select(self.policy().diversion) {
+                return found;
             }
             changed.await;
         }

@@ -1,15 +1,24 @@
-//! Opens the tunnel of a client connection to a substitute.
+//! Opens the tunnel of a client connection to a substitute, and reads through it for a call that stays at this member.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use prost::Message as _;
+use stanchion_api::etcdserverpb::{RangeRequest, RangeResponse};
+use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, TIMEOUT};
 use tokio::time::{Instant, timeout};
+use tonic::body::Body;
 
 use crate::Front;
+use crate::calls::admission::{Call, TOKEN};
+use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
 
 /// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
@@ -81,6 +90,29 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
         drop(connection.await);
     });
     Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
+}
+
+/// Reads at most one key at `substitute`, with the credentials of `call`. Returns `None` after each failure.
+pub(crate) async fn read_key(
+    front: &Arc<Front>,
+    call: &Call,
+    substitute: u64,
+    range: &RangeRequest,
+) -> Option<RangeResponse> {
+    let prefix = [&[0][..], &u32::try_from(range.encoded_len()).ok()?.to_be_bytes()].concat();
+    let body = Bytes::from([&prefix[..], &range.encode_to_vec()].concat());
+    let mut request =
+        http::Request::post("http://member/etcdserverpb.KV/Range").header(CONTENT_TYPE, "application/grpc");
+    if let Caller::Token(token) = &call.caller {
+        request = request.header(TOKEN, &**token);
+    }
+    let mut request = request.body(Body::new(Full::new(body))).ok()?;
+    attest_token(front, request.headers_mut());
+    let mut tunnel = tunnel(front, &call.requester.origin, substitute).await?;
+    let response = tunnel.sender.send_request(request).await.ok()?.into_body();
+    let response = Limited::new(response, front.limits.max_message_bytes()).collect().await.ok()?;
+    response.trailers()?.get("grpc-status").filter(|code| *code == "0")?;
+    RangeResponse::decode(response.to_bytes().get(prefix.len()..)?).ok()
 }
 
 /// The bytes of a response that may be under way in a tunnel, or wait here for their client.

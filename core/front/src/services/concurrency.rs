@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use prost::Message;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -15,6 +16,7 @@ use stanchion_api::mvccpb::{Event, KeyValue, event::EventType};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -22,6 +24,7 @@ use tonic::{Code, Status};
 use crate::calls::admission::Call;
 use crate::calls::check::name_prefix;
 use crate::calls::permissions::Need;
+use crate::calls::tunnel::read_key;
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
@@ -48,14 +51,14 @@ pub(crate) async fn lock(
     let steps = Steps { front: &front, call: &call };
     let lease = steps.lease_or_new(request.message.lease).await?;
     let place = steps.queue_up(&request.message.name, lease, Bytes::new()).await?;
-    steps.wait_for_turn(&place).await?;
-    let own = steps.get(&place.key).await?;
-    match own.kvs.first() {
-        Some(kv) if kv.create_revision == place.revision => {
-            Ok(lk::LockResponse { header: own.header, key: place.key }.into())
-        }
-        _ => Err(SESSION_EXPIRED),
+    let own = match steps.wait_for_turn(&place).await? {
+        Some(own) => own,
+        None => steps.range(get(&place.key)).await?,
+    };
+    if !has_key_of(&own, place.revision) {
+        return Err(SESSION_EXPIRED);
     }
+    Ok(lk::LockResponse { header: own.header, key: place.key }.into())
 }
 
 pub(crate) async fn unlock(
@@ -87,7 +90,9 @@ pub(crate) async fn campaign(
             return Err(ELECTION_NOT_LEADER);
         }
     }
-    steps.wait_for_turn(&place).await?;
+    if steps.wait_for_turn(&place).await?.is_some_and(|own| !has_key_of(&own, place.revision)) {
+        return Err(ELECTION_NOT_LEADER);
+    }
     let leader = el::LeaderKey { name, key: place.key, rev: place.revision, lease };
     Ok(el::CampaignResponse { header: place.header, leader: Some(leader) }.into())
 }
@@ -163,6 +168,29 @@ struct Place {
     header: Option<pb::ResponseHeader>,
 }
 
+impl Place {
+    /// The request for the newest key that is older than this one.
+    fn next_older(&self) -> pb::RangeRequest {
+        pb::RangeRequest {
+            key: self.prefix.clone(),
+            range_end: prefix_end(&self.prefix),
+            limit: 1,
+            max_create_revision: self.revision - 1,
+            sort_order: SortOrder::Descend.into(),
+            sort_target: SortTarget::Create.into(),
+            ..Default::default()
+        }
+    }
+}
+
+fn get(key: &Bytes) -> pb::RangeRequest {
+    pb::RangeRequest { key: key.clone(), ..Default::default() }
+}
+
+fn has_key_of(found: &pb::RangeResponse, create_revision: i64) -> bool {
+    found.kvs.first().is_some_and(|kv| kv.create_revision == create_revision)
+}
+
 fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
     Request::RequestPut(pb::PutRequest { key: key.clone(), value, lease, ..Default::default() })
 }
@@ -227,10 +255,6 @@ impl Steps<'_> {
         self.front.read(self.call, request).await.map_err(inner)?.decode()
     }
 
-    async fn get(&self, key: &Bytes) -> Result<pb::RangeResponse, RpcError> {
-        self.range(pb::RangeRequest { key: key.clone(), ..Default::default() }).await
-    }
-
     /// Returns the key with the lowest create revision under `prefix`, at `revision` (0 = current).
     async fn first_under(&self, prefix: &Bytes, revision: i64) -> Result<pb::RangeResponse, RpcError> {
         self.range(pb::RangeRequest {
@@ -258,7 +282,31 @@ impl Steps<'_> {
     async fn queue_up(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Place, RpcError> {
         let prefix = name_prefix(name);
         let key: Bytes = [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat().into();
-        let read = Request::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
+        // The key can commit although a blocked member does not apply it.
+        let committed = async {
+            loop {
+                let mut found = self.read_at_substitute(get(&key)).await;
+                if let Some(KeyValue { key, create_revision: revision, value, .. }) = found.kvs.pop() {
+                    return Place { key, prefix: prefix.clone(), revision, value, header: found.header };
+                }
+                self.pause().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            place = self.create_key(key.clone(), prefix.clone(), lease, value) => place,
+            place = committed => Ok(place),
+        }
+    }
+
+    async fn create_key(
+        &self,
+        key: Bytes,
+        prefix: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Place, RpcError> {
+        let read = Request::RequestRange(get(&key));
         let answer = self
             .txn(pb::TxnRequest {
                 compare: vec![created_at(&key, 0)],
@@ -275,34 +323,60 @@ impl Steps<'_> {
         Ok(Place { key, prefix, revision, value, header: answer.header })
     }
 
-    /// Waits until there is no older key. If the caller stops waiting, its key is deleted.
-    async fn wait_for_turn(&self, place: &Place) -> Result<(), RpcError> {
+    /// Waits until there is no older key. If the caller stops waiting, its key is deleted. If a substitute has decided, the
+    /// result is its read of the own key.
+    async fn wait_for_turn(&self, place: &Place) -> Result<Option<pb::RangeResponse>, RpcError> {
         let mut leave = LeaveOnDrop {
             member: self.front.backend.member()?,
             call: self.call,
             key: Some(place.key.clone()),
         };
-        while let (revision, Some(older)) = self.next_older(place).await? {
-            self.wait_for_delete(&older.key, revision).await?;
-        }
+        let own = tokio::select! {
+            biased;
+            waited = self.wait_here(place) => waited.map(|()| None)?,
+            own = self.wait_at_substitute(place) => Some(own),
+        };
         leave.key = None;
-        Ok(())
+        Ok(own)
     }
 
-    /// Returns the newest key that is older than `place`, and the revision of this read.
-    async fn next_older(&self, place: &Place) -> Result<(i64, Option<KeyValue>), RpcError> {
-        let older = self
-            .range(pb::RangeRequest {
-                key: place.prefix.clone(),
-                range_end: prefix_end(&place.prefix),
-                limit: 1,
-                max_create_revision: place.revision - 1,
-                sort_order: SortOrder::Descend.into(),
-                sort_target: SortTarget::Create.into(),
-                ..Default::default()
-            })
-            .await?;
-        Ok((older.header.unwrap_or_default().revision, older.kvs.into_iter().next()))
+    async fn wait_here(&self, place: &Place) -> Result<(), RpcError> {
+        loop {
+            let found = match self.range(place.next_older()).await {
+                Err(_) if self.front.diverted.substitute_while_blocked().now_or_never().is_some() => {
+                    self.pause().await;
+                    continue;
+                }
+                found => found?,
+            };
+            let Some(older) = found.kvs.first() else { return Ok(()) };
+            self.wait_for_delete(&older.key, found.header.unwrap_or_default().revision).await?;
+        }
+    }
+
+    /// A blocked member sees no deletion, and its waiter would hold up all later ones. The substitute only reads, so it cannot
+    /// delete the waiter's key late.
+    async fn wait_at_substitute(&self, place: &Place) -> pb::RangeResponse {
+        while let Some(older) = self.read_at_substitute(place.next_older()).await.kvs.pop() {
+            while has_key_of(&self.read_at_substitute(get(&older.key)).await, older.create_revision) {
+                self.pause().await;
+            }
+        }
+        self.read_at_substitute(get(&place.key)).await
+    }
+
+    async fn read_at_substitute(&self, range: pb::RangeRequest) -> pb::RangeResponse {
+        loop {
+            let substitute = self.front.diverted.substitute_while_blocked().await;
+            match Box::pin(read_key(self.front, self.call, substitute, &range)).await {
+                Some(found) => return found,
+                None => self.pause().await,
+            }
+        }
+    }
+
+    async fn pause(&self) {
+        sleep(self.front.limits.election_timeout / 2).await;
     }
 
     async fn wait_for_delete(&self, key: &Bytes, seen_at: i64) -> Result<(), RpcError> {

@@ -470,6 +470,11 @@ impl Administration for Fake {
     fn accept_tunnels(&self, admission: stanchion_member::TunnelAdmission) {
         self.0.lock().unwrap().tunnels = Some(admission);
     }
+    fn open_tunnel(&self, _: u64, client: TunnelClient) -> Answer<Box<dyn Duplex>> {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        self.0.lock().unwrap().tunnels.as_ref().unwrap()().unwrap()(Tunnel { client, stream: Box::new(far) });
+        Box::pin(async { Ok(Box::new(near) as _) })
+    }
     fn member_add(&self, _: Vec<String>, _: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
         not_faked()
     }
