@@ -125,9 +125,17 @@ func (p *play) findings() []record.Advice {
 	return nil
 }
 
+// remedyOf reads the remedy of a finding. If all other members run etcd, none adds an empty one, and the fact has the commands.
+func (p *play) remedyOf(a record.Advice) remedy {
+	if len(p.day.Etcd) == p.day.Size-1 && strings.Contains(a.Fact, "run 'member remove' for a former id") {
+		return remedy{replacesMember: true, onlyIfLost: true}
+	}
+	return readRemedy(a.Remedy)
+}
+
 // applies returns whether the operator would run the commands of a finding.
 func (p *play) applies(a record.Advice) bool {
-	r := readRemedy(a.Remedy)
+	r := p.remedyOf(a)
 	isLost := len(a.Subject) == 1 && strings.Contains(p.day.Destroyed(), a.Subject)
 	// A note is about something that may be intended. No day intends a learner.
 	return (r.script != "" || r.replacesMember || r.comparesSides || r.rejoins) && (isLost || !r.onlyIfLost) && (a.Severity != "note" || a.Check == "learner")
@@ -138,7 +146,7 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
 	var err error
-	switch r := readRemedy(a.Remedy); {
+	switch r := p.remedyOf(a); {
 	case r.replacesMember:
 		removed, err = a.Subject, p.replace(ctx, p.machine(a.Subject))
 	case r.rejoins:
