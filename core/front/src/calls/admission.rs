@@ -77,6 +77,7 @@ pub(crate) struct Call {
     /// Whether it is a stream that the client opens again after its end.
     pub(crate) can_move: bool,
     /// Whether the client resumes a watcher at the header of a response, like Node's `etcd3` and Java's `jetcd`.
+    /// Only a damaged member sets it, because the current revision protects their quiet watchers from compactions.
     pub(crate) resumes_at_header: bool,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
@@ -211,7 +212,8 @@ impl Front {
             needs_leader,
             is_at_learner: standing.is_learner,
             can_move: false,
-            resumes_at_header: route.is_endless && (has_agent(metadata, NODE) || has_agent(metadata, JAVA)),
+            resumes_at_header: policy.has_damage()
+                && (has_agent(metadata, NODE) || has_agent(metadata, JAVA)),
             requester,
             seen: seen.cloned(),
         })

@@ -90,7 +90,7 @@ struct Session {
     ranges: HashMap<i64, Keys>,
     /// Revision at the last creation of a watcher that begins in the past.
     replayed_until: i64,
-    /// No header may be ahead of the events, because damage or a stop can end the stream before they follow.
+    /// No header may be ahead of the events, because damage can end the stream before they follow.
     resumes_at_header: bool,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,

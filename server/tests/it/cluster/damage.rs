@@ -869,7 +869,8 @@ async fn nodes_client_resumes_before_the_history_that_damage_has_withheld() {
     let create = pb::WatchCreateRequest { key: "other".into(), start_revision: 2, ..Default::default() };
     let create =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let revisions = eventually("a stream that meets the damage", async || {
+    // The first stream reveals the damage.
+    eventually("a header before the history", async || {
         let mut client = pb::watch_client::WatchClient::new(channel.clone());
         let mut responses =
             client.watch(futures_util::stream::iter([create.clone()])).await.ok()?.into_inner();
@@ -877,7 +878,7 @@ async fn nodes_client_resumes_before_the_history_that_damage_has_withheld() {
         while let Ok(Some(response)) = responses.message().await {
             revisions.push(response.header.filter(|_| response.events.is_empty())?.revision);
         }
-        Some(revisions)
-    });
-    assert_eq!(revisions.await, [1]);
+        (revisions == [1]).then_some(())
+    })
+    .await;
 }
