@@ -282,11 +282,15 @@ impl Steps<'_> {
     async fn queue_up(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Place, RpcError> {
         let prefix = name_prefix(name);
         let key: Bytes = [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat().into();
-        // The key can commit although a blocked member does not apply it.
+        // The key can commit although a blocked member does not apply it. An older one does not count, because its deletion
+        // may still wait here.
+        let began = self.front.backend.standing().revision;
         let committed = async {
             loop {
                 let mut found = self.read_at_substitute(get(&key)).await;
-                if let Some(KeyValue { key, create_revision: revision, value, .. }) = found.kvs.pop() {
+                if let Some(KeyValue { key, create_revision: revision, value, .. }) = found.kvs.pop()
+                    && revision > began
+                {
                     return Place { key, prefix: prefix.clone(), revision, value, header: found.header };
                 }
                 self.pause().await;
