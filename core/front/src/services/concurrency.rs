@@ -327,7 +327,7 @@ impl Steps<'_> {
         Ok(Place { key, prefix, revision, value, header: answer.header })
     }
 
-    /// Waits until there is no older key. If the caller stops waiting, its key is deleted. If a substitute has decided, the
+    /// Waits until all older keys are gone. If the caller stops waiting, its key is deleted. If a substitute has decided, the
     /// result is its read of the own key.
     async fn wait_for_turn(&self, place: &Place) -> Result<Option<pb::RangeResponse>, RpcError> {
         let mut leave = LeaveOnDrop {
