@@ -400,6 +400,7 @@ pub(crate) fn http_status(code: Code) -> StatusCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::calls::library::Library;
 
     #[test]
     fn messages_are_read_from_a_body_as_it_arrives() {
@@ -415,12 +416,13 @@ mod tests {
 
     #[test]
     fn the_metadata_tells_patroni_from_other_clients() {
-        for (agent, expected) in
-            [("Patroni/4.1.5 Python/3.13.5 Linux", true), ("python-requests/2.32", false)]
-        {
+        for (agent, expected) in [
+            ("Patroni/4.1.5 Python/3.13.5 Linux", Library::Patroni),
+            ("python-requests/2.32", Library::Other),
+        ] {
             let mut headers = HeaderMap::new();
             headers.insert("user-agent", HeaderValue::from_static(agent));
-            assert_eq!(crate::calls::admission::is_patroni(&metadata(&headers)), expected, "{agent}");
+            assert_eq!(Library::of(&metadata(&headers)), expected, "{agent}");
         }
     }
 

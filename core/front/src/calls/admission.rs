@@ -3,13 +3,14 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, USER_AGENT};
+use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderName};
 use tokio::time::{MissedTickBehavior, interval};
 
 use stanchion_api::version::Version;
 
 use crate::Front;
+use crate::calls::library::{CLIENT_API_VERSION, Library};
 use crate::calls::route::{Route, ServedBy};
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
@@ -19,13 +20,8 @@ use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 use stanchion_observe::metrics::{IntCounter, Metrics};
 
 // Constants, because every call looks these headers up.
-const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 pub(crate) const TOKEN: HeaderName = HeaderName::from_static("token");
-
-// Parts of user agents.
-const NODE: &str = "grpc-node-js/";
-const JAVA: &str = "grpc-java";
 
 /// Number of consecutive checks without a leader after which a stream ends.
 const LEADERLESS_CHECKS: u32 = 3;
@@ -48,11 +44,13 @@ impl CallInfo<'_> {
 
     /// Whether the client is known to open a stream again after its end.
     pub(crate) fn reopens_streams(&self, route: Route) -> bool {
-        // Node would use its old token, which may have expired. It has a stream per lease, and three failures stop all its calls.
-        let is_node = !route.renews_leases()
-            && has_agent(self.metadata, NODE)
-            && !matches!(self.caller, Caller::Token(_));
-        is_go_stream(self.metadata) || is_patroni(self.metadata) || is_node
+        let has_token = matches!(self.caller, Caller::Token(_));
+        match Library::of(self.metadata) {
+            Library::Go | Library::Patroni => true,
+            Library::GrpcGo => !has_token,
+            Library::Node => !has_token && !route.renews_leases(),
+            Library::Java | Library::Other => false,
+        }
     }
 
     /// Prepares the call for another server, which decides on its admission.
@@ -106,25 +104,12 @@ impl RequestCounters {
     }
 }
 
-/// Only etcd's Go client names its version.
-pub(crate) fn is_go_client(metadata: &HeaderMap) -> bool {
-    metadata.contains_key(CLIENT_API_VERSION)
-}
-
-/// Whether a stream may come from etcd's Go client, which can open it again. An application's own stream interceptor removes
-/// the version. It also removes the login, so its token may have expired.
+/// Whether a stream may come from etcd's Go client, and needs no old token to be opened again.
 pub(crate) fn is_go_stream(metadata: &HeaderMap) -> bool {
-    is_go_client(metadata)
-        || has_agent(metadata, "grpc-go/") && matches!(token_caller(metadata), Caller::Anonymous)
-}
-
-/// Patroni reads only from its watch, and leaves a member only after a failed call. Forwarded calls do not fail.
-pub(crate) fn is_patroni(metadata: &HeaderMap) -> bool {
-    metadata.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Patroni/"))
-}
-
-fn has_agent(metadata: &HeaderMap, name: &str) -> bool {
-    metadata.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).is_some_and(|it| it.contains(name))
+    match Library::of(metadata) {
+        Library::GrpcGo => matches!(token_caller(metadata), Caller::Anonymous),
+        library => library == Library::Go,
+    }
 }
 
 /// Returns the caller identified by the token in the metadata. The certificate is ignored, because requests
@@ -200,10 +185,10 @@ impl Front {
         let policy = self.diverted.policy();
         // The Go client logs in before each stream. With two endpoints, its round robin would send each login to the sound one, and
         // each stream here. A new connection restarts the round robin at a random place.
-        if policy.refuses_opening(route, &caller) && is_go_client(metadata) {
+        if policy.refuses_opening(route, &caller) && Library::of(metadata) == Library::Go {
             requester.origin.goaway().notify_one();
         }
-        if policy.refuses_write(route) && is_go_client(metadata) {
+        if policy.refuses_write(route) && Library::of(metadata) == Library::Go {
             return Err(NOT_SERVING_YET);
         }
         self.permit(route.need, &caller).await.map_err(|refusal| policy.refusal(route, refusal))?;
@@ -213,7 +198,7 @@ impl Front {
             is_at_learner: standing.is_learner,
             can_move: false,
             resumes_at_header: policy.has_damage()
-                && (has_agent(metadata, NODE) || has_agent(metadata, JAVA)),
+                && matches!(Library::of(metadata), Library::Node | Library::Java),
             requester,
             seen: seen.cloned(),
         })

@@ -7,6 +7,7 @@ pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod check;
 pub(crate) mod diversion;
+pub(crate) mod library;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
 pub(crate) mod request;

@@ -1,0 +1,41 @@
+//! Recognizes the client library of a call. Libraries differ in their reaction to a failed call or stream.
+
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderName};
+
+/// Only etcd's Go client sends this header.
+pub(crate) const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+
+/// A part of each library's user agent.
+const AGENTS: [(&str, Library); 4] = [
+    ("grpc-go/", Library::GrpcGo),
+    ("Patroni/", Library::Patroni),
+    ("grpc-node-js/", Library::Node),
+    ("grpc-java", Library::Java),
+];
+
+/// A client library.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Library {
+    /// etcd's Go client. It logs in again, and reopens all streams.
+    Go,
+    /// gRPC for Go. This includes the streams of etcd's client with an application's interceptor, which removes the login.
+    GrpcGo,
+    /// Patroni. It reads only from its watch, and leaves a member only after a failed call.
+    Patroni,
+    /// Node's `etcd3`. It reopens a stream with its old token. It has a stream per lease, and three failures stop all its calls.
+    Node,
+    /// Java's `jetcd`.
+    Java,
+    Other,
+}
+
+impl Library {
+    pub(crate) fn of(metadata: &HeaderMap) -> Library {
+        if metadata.contains_key(CLIENT_API_VERSION) {
+            return Library::Go;
+        }
+        let agent = metadata.get(USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        AGENTS.into_iter().find(|(name, _)| agent.contains(name)).map_or(Library::Other, |(_, it)| it)
+    }
+}
