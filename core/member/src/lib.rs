@@ -426,6 +426,11 @@ pub trait WatchControl: Send {
         self.request_progress_all();
         true
     }
+
+    /// Queues one [`WatchDelivery::Progress`] for a watcher as soon as it is up to date. Returns false if none will come.
+    fn notify_when_synced(&mut self, _id: i64) -> bool {
+        false
+    }
 }
 
 /// Deliveries of a watch stream. The member keeps them until the stream is polled, at most

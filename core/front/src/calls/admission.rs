@@ -74,9 +74,8 @@ pub(crate) struct Call {
     pub(crate) is_at_learner: bool,
     /// Whether it is a stream that the client opens again after its end.
     pub(crate) can_move: bool,
-    /// Whether the client resumes a watcher at the header of a response, like Node's `etcd3` and Java's `jetcd`.
-    /// Only a damaged member sets it, because the current revision protects their quiet watchers from compactions.
-    pub(crate) resumes_at_header: bool,
+    /// Known only for streams of requests.
+    pub(crate) library: Library,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
 }
@@ -197,8 +196,7 @@ impl Front {
             needs_leader,
             is_at_learner: standing.is_learner,
             can_move: false,
-            resumes_at_header: policy.has_damage()
-                && matches!(Library::of(metadata), Library::Node | Library::Java),
+            library: Library::Other,
             requester,
             seen: seen.cloned(),
         })

@@ -74,10 +74,6 @@ impl Policy {
         }
     }
 
-    pub(crate) fn has_damage(self) -> bool {
-        self.damage.is_some()
-    }
-
     pub(crate) fn refuses_keys(self) -> bool {
         self.damage.is_some_and(Damage::affects_all_keys)
     }

@@ -9,4 +9,5 @@ pub(crate) mod grpc_health;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
+mod replays;
 pub(crate) mod watch;

@@ -28,6 +28,7 @@ use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
 use crate::services::fan_out::Keys;
+use crate::services::replays::Replays;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
@@ -90,8 +91,7 @@ struct Session {
     ranges: HashMap<i64, Keys>,
     /// Revision at the last creation of a watcher that begins in the past.
     replayed_until: i64,
-    /// No header may be ahead of the events, because damage can end the stream before they follow.
-    resumes_at_header: bool,
+    replays: Replays,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
@@ -131,7 +131,7 @@ impl Stream for Session {
                 return Poll::Ready(Some(Ok(self.next_of(cut))));
             }
             let Some(item) = self.output.pop_front() else {
-                if self.advance(context) || self.prepare_move() {
+                if self.advance(context) || self.prepare_end() {
                     continue;
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
@@ -179,7 +179,7 @@ impl Session {
             cancelled: Vec::new(),
             ranges: HashMap::new(),
             replayed_until: 0,
-            resumes_at_header: call.resumes_at_header,
+            replays: Replays::new(call.library),
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
@@ -191,15 +191,29 @@ impl Session {
         })
     }
 
-    /// Requests a progress notification before a sick member ends the stream. A watcher of a quiet key would otherwise resume
-    /// at its last event, which may be compacted. Returns whether it has done so.
-    fn prepare_move(&mut self) -> bool {
-        let is_due =
-            self.interruptions.is_some_and(|count| count != self.front.stream_ends.borrow().interruptions);
-        if is_due && self.control.request_progress_each() {
+    /// Prepares progress notifications before a sick or stopping member ends the stream. A watcher of a quiet key would otherwise
+    /// resume at its last event, which may be compacted. Returns whether it has done so.
+    fn prepare_end(&mut self) -> bool {
+        let ends = &self.front.stream_ends;
+        let moves = self.interruptions.is_some_and(|count| count != ends.borrow().interruptions);
+        let rewinds = self.replays.has_rewinds() && (moves || ends.borrow().is_stopping);
+        if rewinds {
+            self.rewind();
+        } else if moves && self.control.request_progress_each() {
             self.interruptions = None;
         }
-        is_due
+        moves || rewinds
+    }
+
+    fn rewind(&mut self) {
+        for (id, revision) in self.replays.take_rewinds() {
+            self.send_progress(id, revision);
+        }
+    }
+
+    fn end(&mut self, refusal: RpcError) {
+        self.rewind();
+        self.output.push_back(Item::End(refusal.into()));
     }
 
     /// Builds the next response of `parts`, or starts a task for a large or a joined one.
@@ -264,7 +278,7 @@ impl Session {
     fn take_others(&mut self, context: &mut Context<'_>) -> bool {
         self.for_others.take();
         if self.leader_lost.as_mut().poll(&mut self.for_others.context()).is_ready() {
-            self.output.push_back(Item::End(NO_LEADER.into()));
+            self.end(NO_LEADER);
             return true;
         }
         let has_request = self.take_request(context);
@@ -307,7 +321,7 @@ impl Session {
             && let Poll::Ready(delivery) = self.deliveries.as_mut().poll_next(context)
         {
             let Some(delivery) = delivery else {
-                self.output.push_back(Item::End(STOPPED.into()));
+                self.end(STOPPED);
                 return true;
             };
             bytes += size_of::<Item>();
@@ -324,6 +338,7 @@ impl Session {
     }
 
     fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
+        self.confirm();
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, context),
@@ -336,7 +351,7 @@ impl Session {
     fn create(&mut self, mut create: pb::WatchCreateRequest) {
         if self.front.diverted.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
-            return self.output.push_back(Item::End(STOPPED.into()));
+            return self.end(STOPPED);
         }
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
@@ -398,28 +413,28 @@ impl Session {
         match created {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
-                let mut revision = created.revision;
-                if (1..=created.revision).contains(&create.start_revision) {
-                    self.replayed_until = created.revision;
-                    if self.resumes_at_header {
-                        revision = create.start_revision - 1;
-                    }
-                }
                 self.ranges.extend(range.map(|range| (created.id, range)));
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
                 // Only this task reads deliveries, so none of this watcher can precede this response.
-                let header = Some(self.front.backend.header(revision));
-                self.send(pb::WatchResponse {
-                    header,
-                    watch_id: created.id,
-                    created: true,
-                    ..Default::default()
-                });
+                let header = Some(self.front.backend.header(created.revision));
+                let confirmation =
+                    pb::WatchResponse { header, watch_id: created.id, created: true, ..Default::default() };
+                if (1..=created.revision).contains(&create.start_revision) {
+                    self.replayed_until = created.revision;
+                    let due = self.replays.begin(&mut *self.control, create.start_revision, confirmation);
+                    self.output.extend(due.map(Item::Response));
+                } else {
+                    self.send(confirmation);
+                }
                 Code::Ok
             }
         }
+    }
+
+    fn confirm(&mut self) {
+        self.output.extend(self.replays.take_confirmation().map(Item::Response));
     }
 
     fn refuse(&mut self, code: Code, cancel_reason: String) -> Code {
@@ -452,15 +467,17 @@ impl Session {
                     break;
                 }
                 Poll::Ready(Some(delivery)) => self.deliver(delivery),
-                Poll::Ready(None) => return self.output.push_back(Item::End(STOPPED.into())),
+                Poll::Ready(None) => return self.end(STOPPED),
                 Poll::Pending => break self.cancelled.push(id),
             }
         }
+        self.replays.end(id);
         let header = Some(self.front.header());
         self.send(pb::WatchResponse { header, watch_id: id, canceled: true, ..Default::default() });
     }
 
     fn deliver(&mut self, delivery: WatchDelivery) {
+        self.confirm();
         match delivery {
             WatchDelivery::Canceled { id } => {
                 let at = self.cancelled.iter().position(|cancelled| *cancelled == id);
@@ -471,15 +488,18 @@ impl Session {
             | WatchDelivery::Compacted { id, .. }
                 if self.cancelled.contains(&id) => {}
             WatchDelivery::Events { id, revision, events, fragments } => {
-                let reached = events.last().filter(|_| self.resumes_at_header).and_then(revision_of);
-                let header = self.front.backend.header(reached.unwrap_or(revision));
+                self.replays.advance(&mut *self.control, id, revision, || revision_of(events.last()?));
+                let header = self.front.backend.header(revision);
                 self.output.push_back(Item::Events(Parts::new(header, id, events, fragments)));
             }
             WatchDelivery::Progress { id, revision } => {
-                let header = Some(self.front.backend.header(revision));
-                self.send(pb::WatchResponse { header, watch_id: id, ..Default::default() });
+                // The client has not asked for the notification at the end of a replay.
+                if !self.replays.end(id) {
+                    self.send_progress(id, revision);
+                }
             }
             WatchDelivery::Compacted { id, compact_revision } => {
+                self.replays.end(id);
                 self.ranges.remove(&id);
                 let header = Some(self.front.backend.header(0));
                 self.send(pb::WatchResponse {
@@ -491,6 +511,11 @@ impl Session {
                 });
             }
         }
+    }
+
+    fn send_progress(&mut self, watch_id: i64, revision: i64) {
+        let header = Some(self.front.backend.header(revision));
+        self.send(pb::WatchResponse { header, watch_id, ..Default::default() });
     }
 
     fn send(&mut self, response: pb::WatchResponse) {

@@ -859,26 +859,48 @@ async fn a_single_member_keeps_the_writes_behind_a_zeroed_page_of_its_log() {
     has_balance(member).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_client_resumes_before_the_history_that_damage_has_withheld() {
-    let dir = tempfile::tempdir().unwrap();
-    let member = &with_balance(vec![alone(dir.path())]).await[0];
-    flip(&file(member, "member/snap/db"), BALANCE).await;
+const NODE: &str = "grpc-node-js/1.14";
+const JAVA: &str = "grpc-java-netty/1.70";
+
+/// Opens a stream with a watcher of the key `quiet`.
+async fn watch_as(agent: &str, member: &Member, start_revision: i64) -> tonic::Streaming<pb::WatchResponse> {
     let endpoint = tonic::transport::Channel::from_shared(member.client.clone()).unwrap();
-    let channel = endpoint.user_agent("grpc-node-js/1.14").unwrap().connect_lazy();
-    let create = pb::WatchCreateRequest { key: "other".into(), start_revision: 2, ..Default::default() };
+    let mut client = pb::watch_client::WatchClient::new(endpoint.user_agent(agent).unwrap().connect_lazy());
+    let create = pb::WatchCreateRequest { key: "quiet".into(), start_revision, ..Default::default() };
     let create =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    // The first stream reveals the damage.
-    eventually("a header before the history", async || {
-        let mut client = pb::watch_client::WatchClient::new(channel.clone());
-        let mut responses =
-            client.watch(futures_util::stream::iter([create.clone()])).await.ok()?.into_inner();
-        let mut revisions = Vec::new();
+    client.watch(futures_util::stream::iter([create])).await.unwrap().into_inner()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_and_java_resume_before_the_history_that_damage_withholds() {
+    for (agent, expected) in [(NODE, &[3, 1][..]), (JAVA, &[])] {
+        let dir = tempfile::tempdir().unwrap();
+        let member = &mut with_balance(vec![alone(dir.path())]).await[0];
+        // The restart empties the write buffer.
+        member.stop().await;
+        member.start();
+        get(member, "other").await;
+        flip(&file(member, "member/snap/db"), BALANCE).await;
+        let (mut responses, mut revisions) = (watch_as(agent, member, 2).await, Vec::new());
         while let Ok(Some(response)) = responses.message().await {
-            revisions.push(response.header.filter(|_| response.events.is_empty())?.revision);
+            revisions.push(response.header.unwrap().revision);
         }
-        (revisions == [1]).then_some(())
-    })
-    .await;
+        assert_eq!(revisions, expected, "{agent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_and_java_get_the_responses_of_etcd_for_sound_history() {
+    for agent in [NODE, JAVA] {
+        let dir = tempfile::tempdir().unwrap();
+        let member = &with_balance(vec![alone(dir.path())]).await[0];
+        let mut responses = watch_as(agent, member, 2).await;
+        let created = responses.message().await.unwrap().unwrap();
+        assert_eq!((created.created, created.header.unwrap().revision), (true, 3), "{agent}");
+        for value in ["1", "2"] {
+            put(member, "quiet", value).await;
+            assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1, "{agent}");
+        }
+    }
 }

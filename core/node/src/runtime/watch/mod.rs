@@ -4,8 +4,8 @@ mod history;
 mod previous;
 mod unreadable;
 
-use std::collections::{HashMap, VecDeque};
-use std::ops::Range;
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::ops::{Range, RangeBounds};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -49,11 +49,25 @@ struct State {
     hub: Hub,
     /// Open streams and the wakers of their readers. Accessed by key only.
     readers: HashMap<StreamId, Option<Waker>>,
+    /// The watchers that wait for [`WatchControl::notify_when_synced`].
+    replaying: BTreeSet<(StreamId, i64)>,
     /// The history reader sleeps and has not been notified since.
     reader_sleeps: bool,
     /// All streams have ended, including those that are opened from now on.
     ended: bool,
     stopped: bool,
+}
+
+impl State {
+    fn notify_synced(&mut self, watchers: impl RangeBounds<(StreamId, i64)>) {
+        self.replaying
+            .extract_if(watchers, |&(stream, id)| self.hub.notify_progress(stream, id))
+            .for_each(drop);
+    }
+}
+
+fn watchers_of(stream: StreamId) -> impl RangeBounds<(StreamId, i64)> {
+    (stream, i64::MIN)..=(stream, i64::MAX)
 }
 
 /// Number of responses that a stream takes out of the hub at once. The hub holds the rest.
@@ -82,8 +96,14 @@ impl WatchHub {
         let mut hub = Hub::new(store.now().revision(), WATCH_STREAM_CAPACITY - TAKEN);
         hub.set_memory(memory / 8);
         hub.set_backlog(BACKLOG_REVISIONS, (memory / 4).min(BACKLOG_BYTES));
-        let state =
-            State { hub, readers: HashMap::new(), reader_sleeps: false, ended: false, stopped: false };
+        let state = State {
+            hub,
+            readers: HashMap::new(),
+            replaying: BTreeSet::new(),
+            reader_sleeps: false,
+            ended: false,
+            stopped: false,
+        };
         let workers = Handle::current();
         Arc::new(WatchHub {
             state: Mutex::new(state),
@@ -172,6 +192,8 @@ impl WatchHub {
                 bytes += response.bytes();
                 taken.push_back(response);
             }
+            // A full stream takes no notification.
+            state.notify_synced(watchers_of(stream));
             if taken.is_empty()
                 && let Some(reader) = state.readers.get_mut(&stream)
             {
@@ -339,7 +361,10 @@ pub(crate) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
             // The store is read after the job was created, so that it contains all events published by then.
             let history = memory.counting(watch.store.now().read());
             let caught_up = job.run(&unreadable.dropping(Instant::now(), history));
-            watch.with(|state| state.hub.finish_catch_up(caught_up));
+            watch.with(|state| {
+                state.hub.finish_catch_up(caught_up);
+                state.notify_synced(..);
+            });
         }
     })
 }
@@ -370,7 +395,10 @@ impl WatchControl for Control {
     }
 
     fn cancel(&mut self, id: i64) -> bool {
-        self.hub.with(|state| state.hub.cancel(self.stream, id))
+        self.hub.with(|state| {
+            state.replaying.remove(&(self.stream, id));
+            state.hub.cancel(self.stream, id)
+        })
     }
 
     fn progress_tick(&mut self) {
@@ -394,6 +422,15 @@ impl WatchControl for Control {
         });
         unnotified.is_empty()
     }
+
+    fn notify_when_synced(&mut self, id: i64) -> bool {
+        self.hub.with(|state| {
+            if !state.hub.notify_progress(self.stream, id) {
+                state.replaying.insert((self.stream, id));
+            }
+        });
+        true
+    }
 }
 
 impl Drop for Control {
@@ -401,6 +438,7 @@ impl Drop for Control {
         let mut state = self.hub.state.lock();
         state.hub.close(self.stream);
         state.readers.remove(&self.stream);
+        state.replaying.extract_if(watchers_of(self.stream), |_| true).for_each(drop);
     }
 }
 
