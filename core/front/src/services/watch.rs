@@ -351,7 +351,8 @@ impl Session {
     fn create(&mut self, mut create: pb::WatchCreateRequest) {
         if self.front.diverted.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
-            return self.end(STOPPED);
+            // The stream ends after the last deliveries of its watchers.
+            return;
         }
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");

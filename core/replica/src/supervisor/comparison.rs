@@ -9,7 +9,7 @@ use stanchion_condition::Damage;
 use stanchion_mvcc::KvHash;
 
 use super::duty::{Context, Next, Task};
-use super::verdict::{OwnState, PeerState, Verdict, is_contradicted, judge};
+use super::verdict::{OwnState, PeerState, Verdict, is_contradicted, judge, other_revision};
 use super::{Finding, Job, Local, Memory, Outcome};
 use crate::is_mutant;
 use crate::member::Digest;
@@ -38,6 +38,8 @@ pub(super) struct Comparison {
     witnesses: (Vec<u64>, Vec<u64>),
     /// The last process was outvoted, and no comparison has confirmed the state since.
     pub(super) was_outvoted: bool,
+    /// See [`Supervisor::other_revision`](super::Supervisor::other_revision).
+    pub(super) other_revision: Option<i64>,
     allows_start: bool,
 }
 
@@ -192,7 +194,10 @@ impl Comparison {
             Verdict::Outvoted(_) if is_mutant!(DivergenceIgnored) && cx.config.store_check.is_some() => {
                 self.retry()
             }
-            Verdict::Outvoted(difference) => self.refuse_keys(cx, &difference),
+            Verdict::Outvoted(difference) => {
+                self.other_revision = other_revision(cluster, &own, peers);
+                self.refuse_keys(cx, &difference)
+            }
             Verdict::Disputed(difference) if self.was_outvoted => self.refuse_keys(cx, &difference),
             Verdict::Disputed(difference) => {
                 tracing::error!(

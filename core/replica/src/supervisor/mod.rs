@@ -265,6 +265,12 @@ impl Supervisor {
         self.tasks.comparison.was_outvoted
     }
 
+    /// The revision of the majority that has outvoted this member, if the two count differently. Its watchers cannot resume there.
+    #[must_use]
+    pub fn other_revision(&self) -> Option<i64> {
+        self.tasks.comparison.other_revision
+    }
+
     /// Whether a comparison has shown that members differ.
     #[must_use]
     pub fn is_disputed(&self) -> bool {

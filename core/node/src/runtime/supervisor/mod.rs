@@ -177,7 +177,10 @@ impl Driver {
     /// Ends the watches and the proposals that can get no result in this condition. Their clients continue elsewhere.
     fn end_waits(&self, condition: &Condition) {
         if condition.refuses_keys() {
-            self.member.watch.end_streams();
+            match self.member.shared.supervision.with(|supervisor| supervisor.other_revision()) {
+                Some(revision) => self.member.watch.cancel_streams(revision),
+                None => self.member.watch.end_streams(),
+            }
         }
         let is_blocked = |condition: &Condition| condition.diversion.is_some_and(|it| it.is_blocked);
         if is_blocked(condition) && !is_blocked(&self.member.shared.supervision.conditions.borrow()) {

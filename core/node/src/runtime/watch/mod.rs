@@ -55,6 +55,8 @@ struct State {
     reader_sleeps: bool,
     /// All streams have ended, including those that are opened from now on.
     ended: bool,
+    /// The compact revision for [`WatchHub::cancel_streams`].
+    cancelled_at: Option<i64>,
     stopped: bool,
 }
 
@@ -102,6 +104,7 @@ impl WatchHub {
             replaying: BTreeSet::new(),
             reader_sleeps: false,
             ended: false,
+            cancelled_at: None,
             stopped: false,
         };
         let workers = Handle::current();
@@ -143,6 +146,12 @@ impl WatchHub {
         wakers.into_iter().for_each(Waker::wake);
     }
 
+    /// Cancels all watchers as compacted, and then ends their streams. Their clients read the keys again.
+    pub(crate) fn cancel_streams(&self, compact_revision: i64) {
+        self.state.lock().cancelled_at = Some(compact_revision);
+        self.end_streams();
+    }
+
     pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;
         self.behind.notify_all();
@@ -172,8 +181,15 @@ impl WatchHub {
             state.readers.insert(stream, None);
             stream
         };
-        let deliveries =
-            Stream { hub: self.clone(), stream, response_bytes, taken: VecDeque::new(), preparing: None };
+        let deliveries = Stream {
+            hub: self.clone(),
+            stream,
+            response_bytes,
+            taken: VecDeque::new(),
+            preparing: None,
+            compacted: BTreeSet::new(),
+            uncancelled: None,
+        };
         (Box::new(Control { hub: self.clone(), stream, unnotified: Vec::new() }), Box::pin(deliveries))
     }
 
@@ -268,6 +284,10 @@ struct Stream {
     taken: VecDeque<Response>,
     /// Task that prepares a large response. Later responses wait for it.
     preparing: Option<JoinHandle<(Prepared, Option<Response>)>>,
+    /// The watchers whose compaction was delivered. Node's client crashes at a second one.
+    compacted: BTreeSet<i64>,
+    /// The watchers that remain for [`WatchHub::cancel_streams`].
+    uncancelled: Option<Vec<i64>>,
 }
 
 impl Stream {
@@ -291,6 +311,15 @@ impl Stream {
             (hub.delivery(response, response_bytes, &mut rest), rest)
         }));
         Ok(())
+    }
+
+    /// The next delivery of a stream that has ended.
+    fn next_cancellation(&mut self) -> Option<WatchDelivery> {
+        let state = self.hub.state.lock();
+        let compact_revision = state.cancelled_at?;
+        let ids = self.uncancelled.get_or_insert_with(|| state.hub.watch_ids(self.stream));
+        let id = std::iter::from_fn(|| ids.pop()).find(|id| !self.compacted.contains(id))?;
+        Some(WatchDelivery::Compacted { id, compact_revision })
     }
 
     /// Queues the rest of a divided response as the next one.
@@ -321,7 +350,7 @@ impl tokio_stream::Stream for Stream {
                 let this = &mut *self;
                 let ended = this.hub.take(this.stream, &mut this.taken, context.waker());
                 if this.taken.is_empty() {
-                    return if ended { Poll::Ready(None) } else { Poll::Pending };
+                    return if ended { Poll::Ready(this.next_cancellation()) } else { Poll::Pending };
                 }
                 continue;
             };
@@ -331,9 +360,13 @@ impl tokio_stream::Stream for Stream {
                 return Poll::Ready(None);
             };
             self.put_back(rest);
-            if delivery.is_some() {
-                return Poll::Ready(delivery);
+            match delivery {
+                None => continue,
+                Some(WatchDelivery::Compacted { id, .. }) => _ = self.compacted.insert(id),
+                Some(WatchDelivery::Canceled { id }) => _ = self.compacted.remove(&id),
+                Some(_) => {}
             }
+            return Poll::Ready(delivery);
         }
     }
 }
@@ -544,6 +577,22 @@ mod tests {
         let (mut control, mut deliveries) = hub.open(usize::MAX);
         assert!(control.create(watcher(0)).is_ok() && control.request_progress_each());
         assert!(matches!(deliveries.next().await, Some(WatchDelivery::Progress { id: 0, .. })));
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_stream_reports_each_watcher_once() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let (mut control, mut deliveries) = hub.open(usize::MAX);
+        assert!([2, 0].into_iter().all(|start| control.create(watcher(start)).is_ok()));
+        let reader = std::thread::spawn(catch_up_loop(hub.clone()));
+        assert_eq!(deliveries.next().await, Some(WatchDelivery::Compacted { id: 0, compact_revision: 3 }));
+        hub.cancel_streams(4);
+        assert_eq!(
+            deliveries.collect::<Vec<_>>().await,
+            [WatchDelivery::Compacted { id: 1, compact_revision: 4 }]
+        );
+        hub.stop();
+        reader.join().unwrap();
     }
 
     #[test]

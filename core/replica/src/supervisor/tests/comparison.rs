@@ -55,6 +55,7 @@ fn an_outvoted_member_keeps_its_data_and_refuses_keys() {
     driver.compare(&[8, 8]);
     assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
     assert_eq!(driver.condition(), Condition { damage: Some(Damage::Diverged), ..Condition::default() });
+    assert_eq!(driver.supervisor.other_revision(), None);
     driver.find(Damage::Stalled);
     driver.assert_keeps_its_files();
 }
