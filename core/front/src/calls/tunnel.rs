@@ -15,6 +15,7 @@ use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, TIMEOUT};
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
+use tonic::{Code, Status};
 
 use crate::Front;
 use crate::calls::admission::{Call, TOKEN};
@@ -92,13 +93,14 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
     Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
 }
 
-/// Reads at most one key at `substitute`, with the credentials of `call`. Returns `None` after each failure.
+/// Reads at most one key at `substitute`, with the credentials of `call`. The error is a refusal of the credentials.
+/// Returns `None` after each other failure.
 pub(crate) async fn read_key(
     front: &Arc<Front>,
     call: &Call,
     substitute: u64,
     range: &RangeRequest,
-) -> Option<RangeResponse> {
+) -> Option<Result<RangeResponse, RpcError>> {
     let prefix = [&[0][..], &u32::try_from(range.encoded_len()).ok()?.to_be_bytes()].concat();
     let body = Bytes::from([&prefix[..], &range.encode_to_vec()].concat());
     let mut request =
@@ -109,10 +111,16 @@ pub(crate) async fn read_key(
     let mut request = request.body(Body::new(Full::new(body))).ok()?;
     attest_token(front, request.headers_mut());
     let mut tunnel = tunnel(front, &call.requester.origin, substitute).await?;
-    let response = tunnel.sender.send_request(request).await.ok()?.into_body();
-    let response = Limited::new(response, front.limits.max_message_bytes()).collect().await.ok()?;
-    response.trailers()?.get("grpc-status").filter(|code| *code == "0")?;
-    RangeResponse::decode(response.to_bytes().get(prefix.len()..)?).ok()
+    let (head, body) = tunnel.sender.send_request(request).await.ok()?.into_parts();
+    let body = Limited::new(body, front.limits.max_message_bytes()).collect().await.ok()?;
+    let status = Status::from_header_map(body.trailers().unwrap_or(&head.headers))?;
+    match status.code() {
+        Code::Ok => RangeResponse::decode(body.to_bytes().get(prefix.len()..)?).ok().map(Ok),
+        code @ (Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument) => {
+            Some(Err(RpcError { code, message: status.message().to_owned().into() }))
+        }
+        _ => None,
+    }
 }
 
 /// The bytes of a response that may be under way in a tunnel, or wait here for their client.

@@ -287,11 +287,11 @@ impl Steps<'_> {
         let began = self.front.backend.standing().revision;
         let committed = async {
             loop {
-                let mut found = self.read_at_substitute(get(&key)).await;
+                let mut found = self.read_at_substitute(get(&key)).await?;
                 if let Some(KeyValue { key, create_revision: revision, value, .. }) = found.kvs.pop()
                     && revision > began
                 {
-                    return Place { key, prefix: prefix.clone(), revision, value, header: found.header };
+                    return Ok(Place { key, prefix: prefix.clone(), revision, value, header: found.header });
                 }
                 self.pause().await;
             }
@@ -299,7 +299,7 @@ impl Steps<'_> {
         tokio::select! {
             biased;
             place = self.create_key(key.clone(), prefix.clone(), lease, value) => place,
-            place = committed => Ok(place),
+            place = committed => place,
         }
     }
 
@@ -340,8 +340,9 @@ impl Steps<'_> {
             waited = self.wait_here(place) => waited.map(|()| None)?,
             own = self.wait_at_substitute(place) => Some(own),
         };
+        // Refused credentials cannot delete the key. The client keeps its place if it logs in and calls again.
         leave.key = None;
-        Ok(own)
+        own.transpose()
     }
 
     async fn wait_here(&self, place: &Place) -> Result<(), RpcError> {
@@ -360,20 +361,20 @@ impl Steps<'_> {
 
     /// A blocked member sees no deletion, and its waiter would hold up all later ones. The substitute only reads, so it cannot
     /// delete the waiter's key late.
-    async fn wait_at_substitute(&self, place: &Place) -> pb::RangeResponse {
-        while let Some(older) = self.read_at_substitute(place.next_older()).await.kvs.pop() {
-            while has_key_of(&self.read_at_substitute(get(&older.key)).await, older.create_revision) {
+    async fn wait_at_substitute(&self, place: &Place) -> Result<pb::RangeResponse, RpcError> {
+        while let Some(older) = self.read_at_substitute(place.next_older()).await?.kvs.pop() {
+            while has_key_of(&self.read_at_substitute(get(&older.key)).await?, older.create_revision) {
                 self.pause().await;
             }
         }
         self.read_at_substitute(get(&place.key)).await
     }
 
-    async fn read_at_substitute(&self, range: pb::RangeRequest) -> pb::RangeResponse {
+    async fn read_at_substitute(&self, range: pb::RangeRequest) -> Result<pb::RangeResponse, RpcError> {
         loop {
             let substitute = self.front.diverted.substitute_while_blocked().await;
             match Box::pin(read_key(self.front, self.call, substitute, &range)).await {
-                Some(found) => return found,
+                Some(found) => return found.map_err(inner),
                 None => self.pause().await,
             }
         }
