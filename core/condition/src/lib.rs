@@ -24,6 +24,8 @@ pub struct Condition {
     pub sickness: Option<Sickness>,
     /// The treatment of its clients while it is sick or damaged, and the others serve. A status does not show it.
     pub diversion: Option<Diversion>,
+    /// It follows, applies no entries, and a commit of its database hangs. A status does not show it.
+    pub is_frozen: bool,
     /// The active alarms of all members.
     pub alarms: Vec<AlarmMember>,
 }

@@ -38,7 +38,9 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())
+    let policy = front.diverted.policy();
+    let stays = || origin.is_tunnel() || route.renews_leases() && policy.suspends_renewals(origin);
+    policy.substitute(route, headers).filter(|_| !stays())
 }
 
 /// Sends a call through a tunnel.

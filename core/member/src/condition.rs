@@ -70,6 +70,7 @@ pub fn of_status(status: &StatusResponse) -> Condition {
         yields: says(&SECOND_CLUSTER.message),
         sickness: Sickness::ALL.into_iter().find(|sickness| says(sickness_text(*sickness))),
         diversion: None,
+        is_frozen: false,
         alarms: status.errors.iter().filter_map(|text| parse_alarm(text)).collect(),
     }
 }

@@ -19,6 +19,7 @@ use crate::calls::admission::{is_go_stream, token_caller};
 use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::has_simple_token;
+use crate::connection::origin::Origin;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
@@ -30,6 +31,7 @@ pub(crate) struct Policy {
     is_sick: bool,
     /// The member fails its probes for its sickness.
     is_unready: bool,
+    is_frozen: bool,
     /// Only that of the database.
     damage: Option<Damage>,
     /// The alarm `CORRUPT` stops the writes of all members.
@@ -42,6 +44,7 @@ impl Policy {
             diversion: condition.diversion.unwrap_or_default(),
             is_sick: condition.sickness.is_some(),
             is_unready: condition.unready_for().is_some(),
+            is_frozen: condition.is_frozen,
             damage: condition.damage.filter(|damage| damage.is_in_database()),
             is_corrupt: condition.has_alarm(AlarmType::Corrupt),
         }
@@ -72,6 +75,11 @@ impl Policy {
             Some(_) => route.path.ends_with("/RangeStream"),
             None => false,
         }
+    }
+
+    /// Whether the leases of a connection must expire as at etcd. Its client would not notice its turn, and hold up a lock for all.
+    pub(crate) fn suspends_renewals(self, origin: &Origin) -> bool {
+        self.is_frozen && (self.diversion.substitute.is_none() || origin.has_pinned_watch())
     }
 
     pub(crate) fn refuses_keys(self) -> bool {
@@ -189,18 +197,27 @@ impl Diverted {
 
     /// Resolves when the substitute fulfils a condition.
     pub(crate) async fn until(&self, fits: impl Fn(Option<u64>) -> bool) {
-        self.find(|diversion| fits(diversion.substitute).then_some(())).await;
+        self.find(|policy| fits(policy.diversion.substitute).then_some(())).await;
     }
 
     /// Waits until the member is blocked and has a substitute.
     pub(crate) async fn substitute_while_blocked(&self) -> u64 {
-        self.find(|diversion| diversion.substitute.filter(|_| diversion.is_blocked)).await
+        self.find(|Policy { diversion, .. }| diversion.substitute.filter(|_| diversion.is_blocked)).await
     }
 
-    async fn find<T>(&self, select: impl Fn(Diversion) -> Option<T>) -> T {
+    /// Waits while the member [suspends](Policy::suspends_renewals) a renewal. Fails if the client should try another member.
+    pub(crate) async fn permit_renewal(&self, origin: &Origin, can_move: bool) -> Result<(), RpcError> {
+        self.find(|policy| match policy.suspends_renewals(origin) {
+            true => (can_move && policy.diversion.is_blocked).then_some(Err(NOT_SERVING_YET)),
+            false => Some(Ok(())),
+        })
+        .await
+    }
+
+    async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = select(self.policy().diversion) {
+            if let Some(found) = select(self.policy()) {
                 return found;
             }
             changed.await;

@@ -14,7 +14,7 @@ use tonic::Status;
 use crate::calls::admission::Call;
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::refusal::{NO_LEADER, RpcError};
-use stanchion_member::{Encoded, refused};
+use stanchion_member::{Answer, Encoded, refused};
 
 const ID_FIELD: u32 = 2;
 /// Maximum number of concurrent renewals of one stream. It bounds the stream's memory, and allows 20,000 renewals per
@@ -92,12 +92,7 @@ pub(crate) async fn keep_alive(
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
             let span = call_span.as_ref().map(|call| call.child("lease_renew", vec![("id", Value::Int(id))]));
-            let (header, caller) = (Some(front.header()), call.caller.clone());
-            let renewal = match front.backend.upstream() {
-                Some(upstream) => upstream.lease_renew(caller, id),
-                None => front.backend.member().map_or_else(refused, |member| member.lease_renew(caller, id)),
-            };
-            (header, id, span, renewal)
+            (Some(front.header()), id, span, renew(&front, &call, id))
         });
         async move {
             let (header, id, _span, renewal) = begun?;
@@ -114,6 +109,23 @@ pub(crate) async fn keep_alive(
         let state = response.is_ok().then_some((responses, leader_lost));
         Some((response, state))
     })))
+}
+
+fn renew(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
+    if let Some(upstream) = front.backend.upstream() {
+        return upstream.lease_renew(call.caller.clone(), id);
+    }
+    if !front.diverted.policy().suspends_renewals(&call.requester.origin) {
+        return front
+            .backend
+            .member()
+            .map_or_else(refused, |member| member.lease_renew(call.caller.clone(), id));
+    }
+    let (front, call) = (front.clone(), call.clone());
+    Box::pin(async move {
+        front.diverted.permit_renewal(&call.requester.origin, call.can_move).await?;
+        front.backend.member()?.lease_renew(call.caller, id).await
+    })
 }
 
 impl Front {

@@ -24,6 +24,7 @@ use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
 use crate::calls::spans::WatcherSpans;
+use crate::connection::origin::PinnedWatch;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
@@ -102,6 +103,7 @@ struct Session {
     ended: bool,
     /// The number of interruptions at the start, if the next one ends this stream.
     interruptions: Option<u64>,
+    _pinned: Option<PinnedWatch>,
     /// `None` unless the call is sampled.
     spans: Option<Box<WatcherSpans>>,
 }
@@ -171,6 +173,7 @@ impl Session {
             front,
             caller: call.caller.clone(),
             requester: call.requester.clone(),
+            _pinned: (!call.can_move).then(|| call.requester.origin.pin_watch()),
             building: None,
             control,
             deliveries,

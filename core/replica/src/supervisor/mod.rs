@@ -331,6 +331,7 @@ impl Supervisor {
             yields: self.yields(),
             sickness: sickness.or_else(|| health::hung_disk(local, &self.config)),
             diversion: self.state.health.diversion(),
+            is_frozen: health::is_frozen(local, &self.config),
             alarms: local.alarms.clone(),
         }
     }

@@ -14,6 +14,7 @@ mod tests;
 use std::time::Duration;
 
 use stanchion_condition::{Condition, Diversion, Phase, Sickness};
+use stanchion_raft::Role;
 
 use super::duty::{Context, Next, Task};
 use super::peers::PeerReport;
@@ -63,6 +64,14 @@ pub(super) fn hung_disk(local: &Local, config: &Config) -> Option<Sickness> {
     let Latencies { log, database, .. } = local.latencies;
     let disks = [(log, Sickness::HungLog), (database, Sickness::HungDatabase)];
     disks.into_iter().find(|(disk, _)| disk.pending >= config.request_timeout / 2).map(|(_, it)| it)
+}
+
+/// See [`Condition::is_frozen`]. etcd renews no lease during such a commit.
+pub(super) fn is_frozen(local: &Local, config: &Config) -> bool {
+    let hangs = |disk: DiskLatency| disk.pending >= config.request_timeout;
+    local.leadership.role != Role::Leader
+        && hangs(local.latencies.database)
+        && (hangs(local.latencies.log) || local.has_full_buffer)
 }
 
 /// A voter that serves, and has passed a read barrier.

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use stanchion_raft::Role;
-
 use super::*;
 use crate::boot::Identity;
 use crate::consensus::Leadership;
@@ -575,4 +573,24 @@ fn a_new_connection_has_no_round_trip_before_its_first_ping() {
     links.connected(ms(0), 2);
     let trips = [0, 600, 2_000].map(|now| links.latencies(ms(now), PING, &cluster).get(&2).copied());
     assert_eq!(trips, [None, None, Some(ms(1_500))]);
+}
+
+#[test]
+fn only_a_follower_that_neither_commits_nor_applies_is_frozen() {
+    for (id, log, database, has_full_buffer, expected) in [
+        (2, NEVER, NEVER, false, true),
+        (2, STEP, NEVER, true, true),
+        (2, STEP, NEVER, false, false),
+        (2, NEVER, STEP, false, false),
+        (1, NEVER, NEVER, false, false),
+    ] {
+        let mut model = Model::with(3, false);
+        let machine = model.machine(id);
+        (machine.log.takes, machine.database.takes, machine.has_full_buffer) =
+            (log, database, has_full_buffer);
+        model.run(6_000);
+        assert!(!model.condition(id).is_frozen);
+        model.run(2_000);
+        assert_eq!(model.condition(id).is_frozen, expected, "{id} {log:?} {database:?}");
+    }
 }
