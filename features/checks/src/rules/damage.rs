@@ -31,7 +31,12 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             Err(Silence::OnlyVotes) => false,
             Err(_) => damage.iter().all(|it| it.member != seen.name()),
         });
-    let has_peers = cluster.membership().voters().count() > 2;
+    let voters = cluster.membership().voters().count();
+    let rebuild = match voters {
+        0 | 1 => REBUILD.to_owned(),
+        2 => format!("plan a pause of all writes, because the quorum needs both voters. Then {REBUILD}"),
+        _ => REBUILD_ONE.to_owned(),
+    };
     let finding = |damage: Damage| {
         let space = lack_of_space(cluster, &damage);
         let (severity, remedy) = if damage.is_repaired {
@@ -40,7 +45,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             (Severity::Error, UNMOUNT)
         } else if members_differ {
             (Severity::Error, DIFFERENT_DATA)
-        } else if has_peers && may_have_donor {
+        } else if voters > 2 && may_have_donor {
             (
                 Severity::Error,
                 space.as_deref().unwrap_or("it repairs itself when the others can serve without it, so start all members that are down. If it still \
@@ -53,7 +58,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
                 "save a snapshot while it runs, because its next start may fail; its log has the details",
             )
         } else {
-            (Severity::Error, if has_peers { REBUILD_ONE } else { REBUILD })
+            (Severity::Error, rebuild.as_str())
         };
         Finding::new(severity, "damage", &damage.member, format!("it {}", damage.fact()), remedy)
     };
