@@ -252,7 +252,7 @@ catalogue! {
         "Wait until all members are connected, then repeat the request.";
     /// The alarm CORRUPT is active.
     CORRUPT = DataLoss "etcdserver: corrupt cluster",
-        "`stanchion ctl doctor` names the member whose data differs: replace it, then disarm the alarm.";
+        "`stanchion ctl doctor` names the member with other data: replace it, then disarm the alarm.";
     /// A learner does not serve this.
     LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner",
         "Use another member, or promote this one.";
