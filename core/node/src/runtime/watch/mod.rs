@@ -205,6 +205,9 @@ impl WatchHub {
                 && bytes < TAKEN_BYTES
                 && let Some(response) = state.hub.poll(stream)
             {
+                if matches!(response.kind, ResponseKind::Compacted { .. }) {
+                    state.replaying.remove(&(stream, response.watch_id));
+                }
                 bytes += response.bytes();
                 taken.push_back(response);
             }
