@@ -904,3 +904,22 @@ async fn node_and_java_get_the_responses_of_etcd_for_sound_history() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_outvoted_for_its_revision_cancels_its_watchers() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    members[0].stop().await;
+    members[2].stop().await;
+    let (disk, db) = (std::sync::Arc::new(stanchion_disk::RealDisk), file(&members[0], "member/snap/db"));
+    let mut editor = stanchion_mvcc::RecordEditor::open(disk, &db, None).unwrap();
+    editor.skip_to_revision(100).unwrap();
+    editor.commit().unwrap();
+    members[0].start();
+    get(&members[0], "other").await;
+    let mut responses = watch_as(NODE, &members[0], 0).await;
+    assert!(responses.message().await.unwrap().unwrap().created);
+    members[2].start();
+    let last = responses.message().await.unwrap().unwrap();
+    assert_eq!((last.canceled, last.compact_revision), (true, 3));
+}
