@@ -46,6 +46,11 @@ pub(crate) struct State {
     pub(crate) response_limit: Option<ResponseLimit>,
     /// If set, the member is sick, and passes no read barrier.
     pub(crate) diversion: Option<Diversion>,
+    pub(crate) is_frozen: bool,
+    /// If set, all ranges fail.
+    pub(crate) range_refusal: Option<RpcError>,
+    /// Number of ranges so far.
+    pub(crate) ranges: usize,
     pub(crate) tunnels: Option<stanchion_member::TunnelAdmission>,
     watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
     ids: u64,
@@ -262,6 +267,7 @@ impl stanchion_member::State for Fake {
             lacks_leader: leader == 0,
             is_learner,
             diversion: state.diversion,
+            is_frozen: state.is_frozen,
             ..Condition::default()
         }
     }
@@ -332,6 +338,10 @@ impl Reads for Fake {
     }
     fn range(&self, _: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
         let mut state = self.0.lock().unwrap();
+        state.ranges += 1;
+        if let Some(refusal) = state.range_refusal.clone() {
+            return done(Err(refusal));
+        }
         if state.hold_lists && !request.range_end.is_empty() {
             return Box::pin(std::future::pending());
         }

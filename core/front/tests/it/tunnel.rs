@@ -1,6 +1,7 @@
 //! Tests of the calls that another member forwards.
 
 use stanchion_front::Servers;
+use stanchion_member::refusal::INVALID_TOKEN;
 use stanchion_member::{Backend, Tunnel, TunnelClient};
 
 use super::*;
@@ -14,32 +15,106 @@ fn member() -> (Fake, Arc<Front>, Servers) {
     (fake, front, servers)
 }
 
-#[tokio::test]
-async fn a_waiter_at_a_blocked_member_gets_the_lock_only_if_it_owns_it_at_the_substitute() {
-    for has_expired in [false, true] {
-        let ((fake, front, _servers), (substitute, _, _its_servers)) = (member(), member());
+/// A member that serves clients, and its possible substitute.
+struct Pair {
+    fake: Fake,
+    front: Arc<Front>,
+    substitute: Fake,
+    url: String,
+    _running: ([Servers; 2], tokio::sync::watch::Sender<bool>),
+}
+
+impl Pair {
+    async fn new() -> Pair {
+        let ((fake, front, servers), (substitute, _, its_servers)) = (member(), member());
         fake.0.lock().unwrap().tunnels = substitute.0.lock().unwrap().tunnels.take();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (_stop, stopped) = tokio::sync::watch::channel(false);
+        let (stop, stopped) = tokio::sync::watch::channel(false);
         tokio::spawn(serve(front.clone(), Listener::Tcp(listener), Offer::Everything, stopped));
-        let mut client = lk::lock_client::LockClient::new(Channel::from_shared(url).unwrap().connect_lazy());
+        Pair { fake, front, substitute, url, _running: ([servers, its_servers], stop) }
+    }
+
+    fn connect(&self, agent: &str) -> Channel {
+        Channel::from_shared(self.url.clone()).unwrap().user_agent(agent).unwrap().connect_lazy()
+    }
+
+    async fn block(&self, substitute: Option<u64>, is_frozen: bool) {
+        self.fake.0.lock().unwrap().diversion = Some(Diversion { substitute, is_blocked: true });
+        self.fake.0.lock().unwrap().is_frozen = is_frozen;
+        self.front.clone().follow_condition().await;
+    }
+
+    /// Queues the key `l/2` behind `l/1`, and waits until the blocked member polls its substitute.
+    async fn waiter(&self) -> tokio::task::JoinHandle<Result<(), tonic::Status>> {
+        let mut client = lk::lock_client::LockClient::new(self.connect("app"));
         let request = |lease| lk::LockRequest { name: "l".into(), lease };
         client.lock(request(1)).await.unwrap();
-        let second = tokio::spawn(async move { client.lock(request(2)).await });
-        while fake.0.lock().unwrap().keys.len() < 2 {
+        let second = tokio::spawn(async move { client.lock(request(2)).await.map(drop) });
+        while self.fake.0.lock().unwrap().keys.len() < 2 {
             tokio::task::yield_now().await;
         }
-
-        substitute.0.lock().unwrap().keys = fake.0.lock().unwrap().keys.clone();
-        fake.0.lock().unwrap().diversion = Some(Diversion { substitute: Some(2), is_blocked: true });
-        front.follow_condition().await;
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-        assert!(!second.is_finished());
-        substitute.0.lock().unwrap().keys.retain(|key, _| key == "l/2" && !has_expired);
-        assert_eq!(second.await.unwrap().is_err(), has_expired);
-        assert_eq!(substitute.0.lock().unwrap().proposed, []);
+        self.substitute.0.lock().unwrap().keys = self.fake.0.lock().unwrap().keys.clone();
+        self.block(Some(2), false).await;
+        while self.substitute.0.lock().unwrap().ranges < 3 {
+            assert!(!second.is_finished());
+            tokio::task::yield_now().await;
+        }
+        second
     }
+}
+
+async fn watch(channel: Channel) -> tonic::Streaming<pb::WatchResponse> {
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    let create =
+        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let mut client = pb::watch_client::WatchClient::new(channel);
+    let mut responses = client.watch(tokio_stream::iter([create])).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+    responses
+}
+
+async fn renew(channel: Channel) -> Result<i64, tonic::Status> {
+    let requests = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 7 }]);
+    let mut responses = pb::lease_client::LeaseClient::new(channel).lease_keep_alive(requests).await?;
+    Ok(responses.get_mut().message().await?.unwrap().ttl)
+}
+
+#[tokio::test]
+async fn a_waiter_at_a_blocked_member_gets_the_lock_only_if_it_owns_it_at_the_substitute() {
+    for has_expired in [false, true] {
+        let pair = Pair::new().await;
+        let waiter = pair.waiter().await;
+        pair.substitute.0.lock().unwrap().keys.retain(|key, _| key == "l/2" && !has_expired);
+        assert_eq!(waiter.await.unwrap().is_err(), has_expired);
+        assert_eq!(pair.substitute.0.lock().unwrap().proposed, []);
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_fails_and_keeps_its_key_if_the_substitute_refuses_its_token() {
+    let pair = Pair::new().await;
+    let waiter = pair.waiter().await;
+    pair.substitute.0.lock().unwrap().range_refusal = Some(INVALID_TOKEN);
+    assert_eq!(waiter.await.unwrap().unwrap_err().message(), INVALID_TOKEN.message);
+    assert_eq!(pair.fake.0.lock().unwrap().keys.len(), 2);
+}
+
+#[tokio::test]
+async fn a_frozen_member_suspends_only_the_renewals_of_clients_that_it_cannot_serve() {
+    let pair = Pair::new().await;
+    let [java, node, go] = ["grpc-java", "grpc-node-js/1", "grpc-go/1"].map(|agent| pair.connect(agent));
+    let _watches = (watch(java.clone()).await, watch(node.clone()).await);
+    pair.block(Some(2), true).await;
+    let suspended = tokio::spawn(renew(java));
+    for channel in [node, go.clone(), pair.connect("grpc-java")] {
+        assert_eq!(renew(channel).await.unwrap(), 30);
+    }
+    pair.block(None, true).await;
+    assert_eq!(renew(go).await.unwrap_err().code(), Code::Unavailable);
+    assert!(!suspended.is_finished());
+    pair.block(None, false).await;
+    assert_eq!(suspended.await.unwrap().unwrap(), 30);
 }
 
 #[tokio::test]
@@ -53,12 +128,7 @@ async fn a_blocked_substitute_ends_the_watch_streams_of_all_clients() {
         admit(Tunnel { client: TunnelClient::default(), stream });
     });
 
-    let mut client = pb::watch_client::WatchClient::new(Channel::from_shared(url).unwrap().connect_lazy());
-    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
-    let create =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let mut responses = client.watch(tokio_stream::iter([create])).await.unwrap().into_inner();
-    assert!(responses.message().await.unwrap().unwrap().created);
+    let mut responses = watch(Channel::from_shared(url).unwrap().connect_lazy()).await;
 
     fake.0.lock().unwrap().diversion = Some(Diversion { substitute: None, is_blocked: true });
     front.follow_condition().await;
