@@ -1,8 +1,8 @@
 //! Keeps the watchers of Node and Java free of gaps if their stream ends during a replay of history, as at a damaged row.
 //!
-//! These clients resume a watcher at the revision of a response header, which is ahead of a replay. Node takes each header, so a
-//! last progress notification sets it back. Only events set Java back, so its confirmation waits for the first ones or for
-//! the end of the replay. A stream that stays open has the same responses as with etcd.
+//! These clients resume a watcher at the revision of a response header, which is ahead of a replay. Node takes each header. So its
+//! events have their own revision there, and a last progress notification takes back that of the confirmation. Only events set
+//! Java back, so its confirmation waits for the first ones or for the end of the replay.
 
 use std::collections::BTreeMap;
 
@@ -42,20 +42,11 @@ impl Replays {
         Some(confirmation)
     }
 
-    /// Notes a response with events. A slow watcher can begin a replay at any time.
-    pub(super) fn advance(
-        &mut self,
-        control: &mut dyn WatchControl,
-        id: i64,
-        header_revision: i64,
-        last_event_revision: impl FnOnce() -> Option<i64>,
-    ) {
-        if self.library == Library::Node
-            && let Some(reached) = last_event_revision()
-            && (self.reached.contains_key(&id) || reached < header_revision && control.notify_when_synced(id))
-        {
-            self.reached.insert(id, reached);
-        }
+    /// Notes a response with events. Returns the revision for its header, if the client needs that of the last event.
+    pub(super) fn advance(&mut self, id: i64, last_event: impl FnOnce() -> Option<i64>) -> Option<i64> {
+        let revision = (self.library == Library::Node).then(last_event)??;
+        self.reached.entry(id).and_modify(|reached| *reached = revision);
+        Some(revision)
     }
 
     /// Removes a watcher. Returns whether it has been replaying.

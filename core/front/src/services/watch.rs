@@ -492,16 +492,14 @@ impl Session {
             | WatchDelivery::Compacted { id, .. }
                 if self.cancelled.contains(&id) => {}
             WatchDelivery::Events { id, revision, events, fragments } => {
-                self.replays.advance(&mut *self.control, id, revision, || revision_of(events.last()?));
-                let header = self.front.backend.header(revision);
+                let reached = self.replays.advance(id, || revision_of(events.last()?));
+                let header = self.front.backend.header(reached.unwrap_or(revision));
                 self.output.push_back(Item::Events(Parts::new(header, id, events, fragments)));
             }
-            WatchDelivery::Progress { id, revision } => {
-                // The client has not asked for the notification at the end of a replay.
-                if !self.replays.end(id) {
-                    self.send_progress(id, revision);
-                }
-            }
+            WatchDelivery::Progress { id, revision } => match self.replays.end(id) {
+                true => self.finish_replay(id, revision),
+                false => self.send_progress(id, revision),
+            },
             WatchDelivery::Compacted { id, compact_revision } => {
                 self.replays.end(id);
                 self.ranges.remove(&id);
@@ -514,6 +512,14 @@ impl Session {
                     ..Default::default()
                 });
             }
+        }
+    }
+
+    /// Gives the last events of a replay the current revision, if they still wait. The client has asked for no notification.
+    fn finish_replay(&mut self, id: i64, revision: i64) {
+        let last = self.output.iter_mut().rfind(|item| matches!(item, Item::Events(parts) if parts.id == id));
+        if let Some(Item::Events(parts)) = last {
+            parts.header.revision = revision;
         }
     }
 

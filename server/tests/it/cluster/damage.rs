@@ -906,6 +906,21 @@ async fn node_and_java_get_the_responses_of_etcd_for_sound_history() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_last_header_of_a_replay_is_ahead_of_nodes_events() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = &alone(dir.path());
+    // The large value ends the first scan.
+    for (key, size) in [("quiet", 1 << 20), ("quiet", 1), ("other", 1)] {
+        put(member, key, &"x".repeat(size)).await;
+    }
+    let mut responses = watch_as(NODE, member, 2).await;
+    for expected in [(0, 4), (1, 2), (1, 4)] {
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!((response.events.len(), response.header.unwrap().revision), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_outvoted_for_its_revision_cancels_its_watchers() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three(dir.path())).await;
