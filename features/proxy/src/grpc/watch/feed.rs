@@ -238,7 +238,7 @@ impl Feed {
         loop {
             let next = source.next_revision();
             let changes = tokio::select! {
-                changes = source.next() => Some(changes?),
+                changes = source.next() => Some(changes.inspect_err(|error| self.pass_on_cancellation(error, next))?),
                 _ = timeout(QUIET_TIME, self.asked.notified()) => None,
             };
             changes.iter().for_each(|changes| cluster.saw(&changes.header));
@@ -259,6 +259,15 @@ impl Feed {
             if !is_continuous {
                 return Err(Error::Unreachable { reason: "the feed needs earlier events".to_owned() });
             }
+        }
+    }
+
+    /// Cancels the watchers if a member calls revisions compacted that it has already sent. The cluster does not share them.
+    fn pass_on_cancellation(&self, error: &Error, next: i64) {
+        if let Error::Compacted { first_revision } = *error
+            && first_revision < next
+        {
+            self.with(|state| state.readers.values().for_each(|reader| reader.inbox.cancel(first_revision)));
         }
     }
 

@@ -64,6 +64,8 @@ struct News {
     ready: VecDeque<i64>,
     waker: Option<Waker>,
     is_ended: bool,
+    /// The compact revision with which all watchers are cancelled before the end.
+    cancelled_at: Option<i64>,
 }
 
 impl Inbox {
@@ -77,6 +79,11 @@ impl Inbox {
     pub(super) fn end(&self) {
         self.0.lock().is_ended = true;
         self.wake();
+    }
+
+    pub(super) fn cancel(&self, compact_revision: i64) {
+        self.0.lock().cancelled_at = Some(compact_revision);
+        self.end();
     }
 
     fn wake(&self) {
@@ -234,7 +241,10 @@ impl Session {
             }
             let mut news = self.inbox.0.lock();
             if news.is_ended {
-                return Poll::Ready(None);
+                let Some(compact_revision) = news.cancelled_at else { return Poll::Ready(None) };
+                drop(news);
+                let live = std::iter::from_fn(|| self.watchers.pop_first()).find(|(_, it)| it.is_some());
+                return Poll::Ready(live.map(|(id, _)| WatchDelivery::Compacted { id, compact_revision }));
             }
             let is_held = self.round.as_ref().is_some_and(|round| round.holds_events);
             let Some(id) = news.ready.pop_front_if(|_| !is_held) else {
