@@ -196,6 +196,11 @@ impl Comparison {
             }
             Verdict::Outvoted(difference) => {
                 self.other_revision = other_revision(cluster, &own, peers);
+                if self.other_revision.is_some() {
+                    tracing::warn!(
+                        "restart the clients of this member; their watches may resume at a wrong revision"
+                    );
+                }
                 self.refuse_keys(cx, &difference)
             }
             Verdict::Disputed(difference) if self.was_outvoted => self.refuse_keys(cx, &difference),
