@@ -21,6 +21,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::calls::admission::is_go_stream;
+use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin};
@@ -38,9 +39,9 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    let policy = front.diverted.policy();
-    let stays = || origin.is_tunnel() || route.renews_leases() && policy.suspends_renewals(origin);
-    policy.substitute(route, headers).filter(|_| !stays())
+    let is_suspended =
+        || route.renews_leases() && front.diverted.suspends_renewals(origin, Library::of(headers));
+    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel() && !is_suspended())
 }
 
 /// Sends a call through a tunnel.

@@ -15,8 +15,9 @@ use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::Front;
-use crate::calls::admission::{is_go_stream, token_caller};
+use crate::calls::admission::{Call, is_go_stream, token_caller};
 use crate::calls::library::Library;
+use crate::calls::pinned::PinnedWatches;
 use crate::calls::route::Route;
 use crate::calls::tokens::has_simple_token;
 use crate::connection::origin::Origin;
@@ -75,11 +76,6 @@ impl Policy {
             Some(_) => route.path.ends_with("/RangeStream"),
             None => false,
         }
-    }
-
-    /// Whether the leases of a connection must expire as at etcd. Its client would not notice its turn, and hold up a lock for all.
-    pub(crate) fn suspends_renewals(self, origin: &Origin) -> bool {
-        self.is_frozen && (self.diversion.substitute.is_none() || origin.has_pinned_watch())
     }
 
     pub(crate) fn refuses_keys(self) -> bool {
@@ -175,6 +171,7 @@ pub(crate) struct Diverted {
     may_block: AtomicBool,
     blocking: Notify,
     changed: Notify,
+    pub(crate) pinned: PinnedWatches,
 }
 
 impl Diverted {
@@ -205,10 +202,16 @@ impl Diverted {
         self.find(|Policy { diversion, .. }| diversion.substitute.filter(|_| diversion.is_blocked)).await
     }
 
-    /// Waits while the member [suspends](Policy::suspends_renewals) a renewal. Fails if the client should try another member.
-    pub(crate) async fn permit_renewal(&self, origin: &Origin, can_move: bool) -> Result<(), RpcError> {
-        self.find(|policy| match policy.suspends_renewals(origin) {
-            true => (can_move && policy.diversion.is_blocked).then_some(Err(NOT_SERVING_YET)),
+    /// Whether the leases of a client must expire as at etcd. It would not notice its turn, and hold up a lock for all.
+    pub(crate) fn suspends_renewals(&self, origin: &Origin, library: Library) -> bool {
+        let Policy { is_frozen, diversion, .. } = self.policy();
+        is_frozen && (diversion.substitute.is_none() || self.pinned.contains(origin, library))
+    }
+
+    /// Waits while the member [suspends](Self::suspends_renewals) a renewal. Fails if the client should try another member.
+    pub(crate) async fn permit_renewal(&self, call: &Call) -> Result<(), RpcError> {
+        self.find(|policy| match self.suspends_renewals(&call.requester.origin, call.library) {
+            true => (call.can_move && policy.diversion.is_blocked).then_some(Err(NOT_SERVING_YET)),
             false => Some(Ok(())),
         })
         .await

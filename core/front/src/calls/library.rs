@@ -15,7 +15,7 @@ const AGENTS: [(&str, Library); 4] = [
 ];
 
 /// A client library.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Library {
     /// etcd's Go client. It logs in again, and reopens all streams.
     Go,

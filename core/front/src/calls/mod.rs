@@ -10,6 +10,7 @@ pub(crate) mod diversion;
 pub(crate) mod library;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
+pub(crate) mod pinned;
 pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod route;

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
@@ -33,17 +32,6 @@ struct Connection {
     is_tunnel: bool,
     outlet: Arc<tokio::sync::Mutex<Outlet>>,
     goaway: Notify,
-    pinned_watches: AtomicUsize,
-}
-
-/// Counts a watch stream that stays at a blocked member, until it is dropped.
-#[derive(Debug)]
-pub(crate) struct PinnedWatch(Origin);
-
-impl Drop for PinnedWatch {
-    fn drop(&mut self) {
-        self.0.0.pinned_watches.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// The tunnel in which this member forwards the calls of a connection.
@@ -83,7 +71,6 @@ impl Origin {
             is_tunnel,
             outlet: Arc::default(),
             goaway: Notify::new(),
-            pinned_watches: AtomicUsize::new(0),
         }))
     }
 
@@ -94,6 +81,11 @@ impl Origin {
 
     pub(crate) fn address(&self) -> &str {
         &self.0.address
+    }
+
+    /// The name of the certificate, or else the address without its port.
+    pub(crate) fn host(&self) -> &Client {
+        &self.0.client
     }
 
     /// Returns the client of a request. Invalid credentials count like none.
@@ -131,15 +123,6 @@ impl Origin {
     /// The signal to send `GOAWAY`. Running calls continue, and later ones need a new connection.
     pub(crate) fn goaway(&self) -> &Notify {
         &self.0.goaway
-    }
-
-    pub(crate) fn pin_watch(&self) -> PinnedWatch {
-        self.0.pinned_watches.fetch_add(1, Ordering::Relaxed);
-        PinnedWatch(self.clone())
-    }
-
-    pub(crate) fn has_pinned_watch(&self) -> bool {
-        self.0.pinned_watches.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn account(&self) -> &Account {

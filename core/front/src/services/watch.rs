@@ -23,8 +23,8 @@ use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
+use crate::calls::pinned::PinnedWatch;
 use crate::calls::spans::WatcherSpans;
-use crate::connection::origin::PinnedWatch;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
@@ -169,11 +169,13 @@ impl Session {
         let checking = front.clone();
         let task = Arc::default();
         let interruptions = call.can_move.then(|| front.stream_ends.borrow().interruptions);
+        let pinned =
+            (!call.can_move).then(|| front.diverted.pinned.add(&call.requester.origin, call.library));
         Ok(Session {
             front,
             caller: call.caller.clone(),
             requester: call.requester.clone(),
-            _pinned: (!call.can_move).then(|| call.requester.origin.pin_watch()),
+            _pinned: pinned,
             building: None,
             control,
             deliveries,

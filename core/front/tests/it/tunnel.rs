@@ -103,11 +103,12 @@ async fn a_waiter_fails_and_keeps_its_key_if_the_substitute_refuses_its_token() 
 #[tokio::test]
 async fn a_frozen_member_suspends_only_the_renewals_of_clients_that_it_cannot_serve() {
     let pair = Pair::new().await;
-    let [java, node, go] = ["grpc-java", "grpc-node-js/1", "grpc-go/1"].map(|agent| pair.connect(agent));
-    let _watches = (watch(java.clone()).await, watch(node.clone()).await);
+    let [java, node, go, python] =
+        ["grpc-java", "grpc-node-js/1", "grpc-go/1", "grpc-python"].map(|agent| pair.connect(agent));
+    let _watches = (watch(java).await, watch(node.clone()).await);
     pair.block(Some(2), true).await;
-    let suspended = tokio::spawn(renew(java));
-    for channel in [node, go.clone(), pair.connect("grpc-java")] {
+    let suspended = tokio::spawn(renew(pair.connect("grpc-java")));
+    for channel in [node, go.clone(), python] {
         assert_eq!(renew(channel).await.unwrap(), 30);
     }
     pair.block(None, true).await;
