@@ -38,8 +38,6 @@ pub(super) struct Comparison {
     witnesses: (Vec<u64>, Vec<u64>),
     /// The last process was outvoted, and no comparison has confirmed the state since.
     pub(super) was_outvoted: bool,
-    /// See [`Supervisor::other_revision`](super::Supervisor::other_revision).
-    pub(super) other_revision: Option<i64>,
     allows_start: bool,
 }
 
@@ -164,6 +162,7 @@ impl Comparison {
         let (is_verified, revision) = (database.is_verified, database.revision);
         let own = OwnState { member_id: cx.id(), is_verified, keys, has_keys, revision, digests };
         let verdict = judge(cluster, &own, peers);
+        let other_revision = other_revision(cluster, &own, peers);
         // The peer that differs may be the one that has not answered.
         let is_partial = verdict == Verdict::Confirmed && !has_all_answers(cx, peers);
         cx.state.lacks_states = is_partial && cx.state.is_disputed && !self.was_outvoted;
@@ -179,7 +178,7 @@ impl Comparison {
             {
                 let reason = "the peers that agree may have a copy of this database; \
                               restart this member when all others run and agree";
-                self.refuse_keys(cx, reason)
+                self.refuse_keys(cx, reason, other_revision)
             }
             Verdict::Confirmed => {
                 let without_digest = peers.iter().filter(|peer| peer.digest.is_none()).count();
@@ -194,16 +193,10 @@ impl Comparison {
             Verdict::Outvoted(_) if is_mutant!(DivergenceIgnored) && cx.config.store_check.is_some() => {
                 self.retry()
             }
-            Verdict::Outvoted(difference) => {
-                self.other_revision = other_revision(cluster, &own, peers);
-                if self.other_revision.is_some() {
-                    tracing::warn!(
-                        "restart the clients of this member; their watches may resume at a wrong revision"
-                    );
-                }
-                self.refuse_keys(cx, &difference)
+            Verdict::Outvoted(difference) => self.refuse_keys(cx, &difference, other_revision),
+            Verdict::Disputed(difference) if self.was_outvoted => {
+                self.refuse_keys(cx, &difference, other_revision)
             }
-            Verdict::Disputed(difference) if self.was_outvoted => self.refuse_keys(cx, &difference),
             Verdict::Disputed(difference) => {
                 tracing::error!(
                     difference,
@@ -239,7 +232,14 @@ impl Comparison {
     }
 
     /// Keeps the data for the operator, and serves none of it.
-    fn refuse_keys(&mut self, cx: &mut Context<'_>, reason: &str) -> Next {
+    fn refuse_keys(&mut self, cx: &mut Context<'_>, reason: &str, other_revision: Option<i64>) -> Next {
+        if other_revision.is_some() {
+            tracing::error!(
+                remedy = "restart its clients with other endpoints",
+                "this member forwards no calls, because its clients have revisions that the others do not share"
+            );
+        }
+        cx.state.other_revision = other_revision;
         cx.state.add_finding(Finding::new(Damage::Diverged, format!("{OUTVOTED}: {reason}")));
         (cx.state.is_disputed, self.allows_start) = (true, true);
         Next::Idle

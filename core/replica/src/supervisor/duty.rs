@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) laggards: Laggards,
     /// A comparison has shown that members differ. The own database may then be the last right one.
     pub(super) is_disputed: bool,
+    /// See [`Supervisor::other_revision`](super::Supervisor::other_revision).
+    pub(super) other_revision: Option<i64>,
     /// See [`Memory::alone_at`](super::Memory::alone_at).
     pub(super) alone_at: u64,
     /// Only the missing state of a peer keeps that dispute open.
@@ -99,6 +101,7 @@ impl State {
             is_disputed: false,
             alone_at: 0,
             lacks_states: false,
+            other_revision: None,
             is_covered: false,
             covering_log: None,
             scrubs: 0,

@@ -268,7 +268,7 @@ impl Supervisor {
     /// The revision of the majority that has outvoted this member, if the two count differently. Its watchers cannot resume there.
     #[must_use]
     pub fn other_revision(&self) -> Option<i64> {
-        self.tasks.comparison.other_revision
+        self.state.other_revision
     }
 
     /// Whether a comparison has shown that members differ.

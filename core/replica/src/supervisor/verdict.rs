@@ -148,14 +148,12 @@ pub(super) fn is_contradicted(own: &OwnState<'_>, peers: &[PeerState]) -> bool {
     })
 }
 
-/// The revision of the majority, if this member has another one at the same index.
+/// The revision of the other voters, if at least half of their answers have another one than this member at the same index.
 pub(super) fn other_revision(cluster: &Cluster, own: &OwnState<'_>, peers: &[PeerState]) -> Option<i64> {
-    let differing = peers.iter().filter(|peer| {
-        cluster.voters().any(|voter| voter.id == peer.member_id)
-            && Subject::Revision.difference(own, peer).is_some_and(|it| it != 0)
-    });
-    let revisions: Vec<i64> = differing.map(|peer| peer.revision).collect();
-    revisions.iter().copied().min().filter(|_| cluster.is_majority(revisions.len()))
+    let voters = peers.iter().filter(|peer| cluster.voters().any(|voter| voter.id == peer.member_id));
+    let (differing, rest): (Vec<&PeerState>, Vec<_>) =
+        voters.partition(|peer| Subject::Revision.difference(own, peer).is_some_and(|it| it != 0));
+    differing.iter().map(|peer| peer.revision).min().filter(|_| differing.len() >= rest.len())
 }
 
 /// Compares each part of the state.

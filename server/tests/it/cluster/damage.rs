@@ -863,8 +863,8 @@ const NODE: &str = "grpc-node-js/1.14";
 const JAVA: &str = "grpc-java-netty/1.70";
 
 /// Opens a stream with a watcher of the key `quiet`.
-async fn watch_as(agent: &str, member: &Member, start_revision: i64) -> tonic::Streaming<pb::WatchResponse> {
-    let endpoint = tonic::transport::Channel::from_shared(member.client.clone()).unwrap();
+async fn watch_as(agent: &str, url: &str, start_revision: i64) -> tonic::Streaming<pb::WatchResponse> {
+    let endpoint = tonic::transport::Channel::from_shared(url.to_owned()).unwrap();
     let mut client = pb::watch_client::WatchClient::new(endpoint.user_agent(agent).unwrap().connect_lazy());
     let create = pb::WatchCreateRequest { key: "quiet".into(), start_revision, ..Default::default() };
     let create =
@@ -882,7 +882,7 @@ async fn node_and_java_resume_before_the_history_that_damage_withholds() {
         member.start();
         get(member, "other").await;
         flip(&file(member, "member/snap/db"), BALANCE).await;
-        let (mut responses, mut revisions) = (watch_as(agent, member, 2).await, Vec::new());
+        let (mut responses, mut revisions) = (watch_as(agent, &member.client, 2).await, Vec::new());
         while let Ok(Some(response)) = responses.message().await {
             revisions.push(response.header.unwrap().revision);
         }
@@ -895,7 +895,7 @@ async fn node_and_java_get_the_responses_of_etcd_for_sound_history() {
     for agent in [NODE, JAVA] {
         let dir = tempfile::tempdir().unwrap();
         let member = &with_balance(vec![alone(dir.path())]).await[0];
-        let mut responses = watch_as(agent, member, 2).await;
+        let mut responses = watch_as(agent, &member.client, 2).await;
         let created = responses.message().await.unwrap().unwrap();
         assert_eq!((created.created, created.header.unwrap().revision), (true, 3), "{agent}");
         for value in ["1", "2"] {
@@ -913,7 +913,7 @@ async fn only_the_last_header_of_a_replay_is_ahead_of_nodes_events() {
     for (key, size) in [("quiet", 1 << 20), ("quiet", 1), ("other", 1)] {
         put(member, key, &"x".repeat(size)).await;
     }
-    let mut responses = watch_as(NODE, member, 2).await;
+    let mut responses = watch_as(NODE, &member.client, 2).await;
     for expected in [(0, 4), (1, 2), (1, 4)] {
         let response = responses.message().await.unwrap().unwrap();
         assert_eq!((response.events.len(), response.header.unwrap().revision), expected);
@@ -932,9 +932,20 @@ async fn a_member_that_is_outvoted_for_its_revision_cancels_its_watchers() {
     editor.commit().unwrap();
     members[0].start();
     get(&members[0], "other").await;
-    let mut responses = watch_as(NODE, &members[0], 0).await;
-    assert!(responses.message().await.unwrap().unwrap().created);
+    let proxy = crate::grpc_proxy::Proxy::of(&members[0].client, &[]);
+    let mut streams = Vec::new();
+    for url in [&members[0].client, &format!("http://{}", proxy.address)] {
+        let mut responses = watch_as(NODE, url, 0).await;
+        assert!(responses.message().await.unwrap().unwrap().created);
+        streams.push(responses);
+    }
+    let revision = put(&members[1], "quiet", "").await;
+    for responses in &mut streams {
+        assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
+    }
     members[2].start();
-    let last = responses.message().await.unwrap().unwrap();
-    assert_eq!((last.canceled, last.compact_revision), (true, 3));
+    for responses in &mut streams {
+        let last = responses.message().await.unwrap().unwrap();
+        assert_eq!((last.canceled, last.compact_revision), (true, revision));
+    }
 }

@@ -7,7 +7,8 @@ use crate::supervisor::peers::PeerReport;
 
 /// Whether the member looks for a substitute. One that serves `disputed` data may have the right version.
 pub(super) fn needs_substitute(cx: &Context<'_>) -> bool {
-    let damage = cx.state.findings.worst();
+    // With revisions of both sides, a client would skip events, or take a lock that has a holder.
+    let damage = cx.state.findings.worst().filter(|_| cx.state.other_revision.is_none());
     damage.is_some_and(|it| it.affects_all_keys() || it == Damage::Rows && !cx.state.is_disputed)
 }
 

@@ -594,3 +594,15 @@ fn only_a_follower_that_neither_commits_nor_applies_is_frozen() {
         assert_eq!(model.condition(id).is_frozen, expected, "{id} {log:?} {database:?}");
     }
 }
+
+#[test]
+fn a_diverged_member_forwards_only_if_it_shares_the_revision() {
+    for (other_revision, forwards) in [(None, true), (Some(7), false)] {
+        let mut model = Model::new(3);
+        let supervisor = &mut model.machine(2).supervisor;
+        (supervisor.state.is_disputed, supervisor.state.other_revision) = (true, other_revision);
+        supervisor.handle_damage(Finding::new(Damage::Diverged, "it differs"));
+        model.run(5_000);
+        assert_eq!(model.has_diverted, forwards);
+    }
+}
