@@ -107,6 +107,8 @@ pub struct Consensus<R> {
     stall: Stall,
     /// Ticks since the last append or heartbeat of a leader.
     leader_silence: u32,
+    /// The last heartbeat has said that the log of its leader stalls.
+    leader_stalls: bool,
     /// Log writes that no acknowledgement depends on, such as a new commit index.
     deferred: Vec<AppendWork>,
     acknowledged: Acknowledged,
@@ -170,6 +172,7 @@ impl<R> Consensus<R> {
             confirmations: Confirmations::new(config.election_timeout),
             stall: Stall::default(),
             leader_silence: 0,
+            leader_stalls: false,
             deferred: Vec::new(),
             acknowledged: Acknowledged::default(),
             writes_are_due: false,
@@ -272,6 +275,9 @@ impl<R> Consensus<R> {
         let (leader, term) = (message.from, message.term);
         if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
             self.leader_silence = 0;
+        }
+        if message.msg_type == MessageType::Heartbeat {
+            self.leader_stalls = message.reject;
         }
         match self.node.step(message) {
             Ok(()) => Ok(None),
@@ -404,10 +410,7 @@ impl<R> Consensus<R> {
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.stall.hand_out(outputs.writes.len());
-        if self.is_muted() {
-            use MessageType::{App, Heartbeat, HeartbeatResp};
-            outputs.messages.retain(|m| !matches!(m.msg_type, Heartbeat | HeartbeatResp | App));
-        }
+        self.show_stall(&mut outputs.messages);
         outputs.writes = self.defer_writes(outputs.writes);
         outputs.reads_are_free = self.reads_are_free();
         outputs.confirmation = self.take_confirmation();

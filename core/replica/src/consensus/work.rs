@@ -374,15 +374,27 @@ impl<R> Consensus<R> {
         }
     }
 
+    /// Drops the messages of a [muted](Self::is_muted) member. A leader that stays marks its heartbeats during a stall. It uses
+    /// the field `reject`, which raft and etcd ignore there.
+    pub(super) fn show_stall(&self, messages: &mut Vec<Message>) {
+        use MessageType::{App, Heartbeat, HeartbeatResp};
+        if self.is_muted() {
+            messages.retain(|m| !matches!(m.msg_type, Heartbeat | HeartbeatResp | App));
+        } else if self.stall.ticks >= self.election_ticks {
+            messages.iter_mut().filter(|m| m.msg_type == Heartbeat).for_each(|m| m.reject = true);
+        }
+    }
+
     /// Whether a member with a stalled disk neither sends heartbeats and appends, nor answers heartbeats. A leader does so if
     /// no successor has taken over within half an election timeout, and the others then elect one. A follower would otherwise
-    /// keep a leader in office that cannot commit. It waits longer, because the disk of that leader may be just as slow.
-    pub(super) fn is_muted(&self) -> bool {
+    /// keep a leader in office that cannot commit. If the log of that leader stalls too, it stays and renews the leases.
+    fn is_muted(&self) -> bool {
         // The log writer waits for that, however large the database is.
         let installs_snapshot = || self.node.first_index().is_ok_and(|first| self.applied + 1 < first);
         self.disk_hangs()
             && !installs_snapshot()
-            && (self.node.is_leader() || self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
+            && (self.node.is_leader()
+                || !self.leader_stalls && self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
             && self.stall.ticks - self.stall_limit() >= self.election_ticks / 2
     }
 }

@@ -128,6 +128,22 @@ fn a_heartbeat_is_answered_during_a_sync_until_the_log_hangs() {
 }
 
 #[test]
+fn a_leader_stays_confirmed_while_all_disks_hang() {
+    let dirs = dirs();
+    let mut cluster = three(&dirs);
+    let before = term(cluster.leader());
+    cluster.members.iter_mut().for_each(Member::hang);
+    cluster.leader().put("k", "1");
+    cluster.tick(15 * ELECTION);
+    let read = cluster.leader().read();
+    cluster.settle();
+    assert!(cluster.leader().has_confirmed(read));
+    cluster.members.iter_mut().for_each(Member::wake);
+    cluster.tick(ELECTION);
+    assert_eq!((term(cluster.leader()), cluster.leader().get("k").as_deref()), (before, Some("1")));
+}
+
+#[test]
 fn a_leader_with_a_hanging_disk_stops_heartbeats_without_a_successor() {
     let dirs = dirs();
     let mut cluster = three(&dirs);
