@@ -331,7 +331,7 @@ impl Supervisor {
             yields: self.yields(),
             sickness: sickness.or_else(|| health::hung_disk(local, &self.config)),
             diversion: self.state.health.diversion(),
-            is_frozen: health::is_frozen(local, &self.config),
+            is_frozen: health::is_frozen(local, &self.config, sickness.is_some()),
             alarms: local.alarms.clone(),
         }
     }

@@ -67,9 +67,10 @@ pub(super) fn hung_disk(local: &Local, config: &Config) -> Option<Sickness> {
 }
 
 /// See [`Condition::is_frozen`]. etcd renews no lease during such a commit.
-pub(super) fn is_frozen(local: &Local, config: &Config) -> bool {
+pub(super) fn is_frozen(local: &Local, config: &Config, is_sick: bool) -> bool {
     let hangs = |disk: DiskLatency| disk.pending >= config.request_timeout;
-    local.leadership.role != Role::Leader
+    (is_sick || !config.avoids_sick_members)
+        && local.leadership.role != Role::Leader
         && hangs(local.latencies.database)
         && (hangs(local.latencies.log) || local.has_full_buffer)
 }

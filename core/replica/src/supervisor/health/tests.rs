@@ -606,3 +606,15 @@ fn a_diverged_member_forwards_only_if_it_shares_the_revision() {
         assert_eq!(model.has_diverted, forwards);
     }
 }
+
+#[test]
+fn a_member_is_frozen_only_if_the_others_serve() {
+    for (hung, expected) in [(2..=2, true), (1..=3, false)] {
+        let mut model = Model::new(3);
+        for id in hung {
+            (model.machine(id).log.takes, model.machine(id).database.takes) = (NEVER, NEVER);
+        }
+        model.run(8_000);
+        assert_eq!(model.condition(2).is_frozen, expected);
+    }
+}
