@@ -7,6 +7,7 @@
 pub(crate) mod lists;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -66,6 +67,9 @@ pub(crate) async fn call(
         // The Go client would repeat a quiet watch from a revision that may be compacted.
         false => front.diverted.policy().refuses_keys() && !is_go_stream(request.headers()),
     };
+    // Other clients fail if a renewal under way gets no response.
+    let grace =
+        if is_go_stream(request.headers()) { Duration::ZERO } else { front.limits.election_timeout / 2 };
     front.metrics.server.forwarded_calls.inc();
     let response = tokio::select! {
         response = tunnel.sender.try_send_request(request) => response,
@@ -79,7 +83,7 @@ pub(crate) async fn call(
         if is_plain {
             Body::new(body)
         } else {
-            endless(front, tunnel, body, route, encoding, follows_substitute)
+            endless(front, tunnel, body, route, encoding, follows_substitute.then_some(grace))
         }
     }))
 }
@@ -94,23 +98,29 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
     RangeRequest::decode(message).ok()
 }
 
-/// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `follows_substitute`, it also
-/// ends when the substitute changes.
+/// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `grace`, it also
+/// ends if it is silent for that time after a change of the substitute.
 fn endless(
     front: Arc<Front>,
     tunnel: OpenTunnel,
     body: Incoming,
     route: Route,
     encoding: Encoding,
-    follows_substitute: bool,
+    grace: Option<Duration>,
 ) -> Body {
     let frames = stream::unfold(Some((front, tunnel, body)), move |open| async move {
         let (front, tunnel, mut body) = open?;
+        let replaced = async {
+            front.diverted.until(|now| now != Some(tunnel.substitute)).await;
+            if let Some(grace) = grace.filter(|it| !it.is_zero()) {
+                tokio::time::sleep(grace).await;
+            }
+        };
         let next = tokio::select! {
             biased;
             frame = next_frame(&mut body, encoding) => frame?.ok(),
             () = front.stream_stops(route) => None,
-            () = front.diverted.until(|now| now != Some(tunnel.substitute)), if follows_substitute => None,
+            () = replaced, if grace.is_some() => None,
         };
         let (frame, open) = match (next, encoding) {
             (Some(frame), _) => (frame, Some((front, tunnel, body))),
