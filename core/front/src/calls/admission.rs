@@ -12,6 +12,7 @@ use stanchion_api::version::Version;
 use crate::Front;
 use crate::calls::library::{CLIENT_API_VERSION, Library};
 use crate::calls::route::{Route, ServedBy};
+use crate::calls::tokens::attested_user;
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
@@ -133,7 +134,9 @@ impl Front {
     /// Prepares a gRPC call for admission. The caller is identified by its token, or else by its client
     /// certificate.
     pub(crate) fn call_info<'a>(&self, metadata: &'a HeaderMap, client: &'a ClientInfo) -> CallInfo<'a> {
-        let caller = caller(metadata, client.common_name.as_ref().filter(|_| self.limits.client_cert_auth));
+        let attested = attested_user(&client.origin, metadata).map(|(_, user)| CommonName(user.into()));
+        let certified = client.common_name.as_ref().filter(|_| self.limits.client_cert_auth);
+        let caller = caller(metadata, attested.as_ref().or(certified));
         self.call_of(metadata, caller, client.origin.clone(), client.seen.as_ref())
     }
 

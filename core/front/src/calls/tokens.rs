@@ -1,5 +1,6 @@
 //! Keeps the simple tokens of forwarded calls valid at the substitute. A token expires at each member that does not see it in use.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::calls::admission::token_caller;
 use crate::connection::origin::Origin;
 
 /// The auth revision at which the forwarding member has accepted the token, a space, and the percent-encoded user.
+/// Without a token, it names the user of the member's own read, and the revision is 0.
 const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
 /// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
 const TOKEN_REFRESH: Duration = Duration::from_millis(800);
@@ -26,18 +28,25 @@ pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {
         && front.backend.user(&caller).is_some()
         && let Ok(Some(identity)) = front.backend.identify(&caller)
     {
-        let value =
-            format!("{} {}", identity.revision, utf8_percent_encode(&identity.username, NON_ALPHANUMERIC));
-        headers.insert(TOKEN_USER, HeaderValue::try_from(value).expect("the text is printable ASCII"));
+        attest_user(headers, identity.revision, &identity.username);
     }
 }
 
-/// Accepts a token after [`attest_token`]. Only the header of a tunnel counts, because a client could name any user.
+pub(crate) fn attest_user(headers: &mut HeaderMap, revision: u64, user: &str) {
+    let value = format!("{revision} {}", utf8_percent_encode(user, NON_ALPHANUMERIC));
+    headers.insert(TOKEN_USER, HeaderValue::try_from(value).expect("the text is printable ASCII"));
+}
+
+/// Reads [`attest_user`]. Only the header of a tunnel counts, because a client could name any user.
+pub(crate) fn attested_user<'a>(origin: &Origin, headers: &'a HeaderMap) -> Option<(u64, Cow<'a, str>)> {
+    let value = origin.is_tunnel().then(|| headers.get(TOKEN_USER))??;
+    let (revision, user) = value.to_str().ok()?.split_once(' ')?;
+    Some((revision.parse().ok()?, percent_decode_str(user).decode_utf8().ok()?))
+}
+
+/// Accepts a token after [`attest_token`].
 pub(crate) fn adopt_token(front: &Front, origin: &Origin, headers: &HeaderMap) {
-    if origin.is_tunnel()
-        && let Some((revision, user)) =
-            headers.get(TOKEN_USER).and_then(|it| it.to_str().ok()?.split_once(' '))
-        && let (Ok(revision), Ok(user)) = (revision.parse(), percent_decode_str(user).decode_utf8())
+    if let Some((revision, user)) = attested_user(origin, headers)
         && let Caller::Token(token) = token_caller(headers)
     {
         front.backend.adopt_token(&token, &user, revision);

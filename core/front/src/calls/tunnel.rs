@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use crate::Front;
 use crate::calls::admission::{Call, TOKEN};
-use crate::calls::tokens::attest_token;
+use crate::calls::tokens::{attest_token, attest_user};
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
 
 /// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
@@ -110,6 +110,9 @@ pub(crate) async fn read_key(
     }
     let mut request = request.body(Body::new(Full::new(body))).ok()?;
     attest_token(front, request.headers_mut());
+    if let Caller::CommonName(user) = &call.caller {
+        attest_user(request.headers_mut(), 0, user);
+    }
     let mut tunnel = tunnel(front, &call.requester.origin, substitute).await?;
     let (head, body) = tunnel.sender.send_request(request).await.ok()?.into_parts();
     let body = Limited::new(body, front.limits.max_message_bytes()).collect().await.ok()?;

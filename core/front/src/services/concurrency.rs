@@ -28,7 +28,7 @@ use crate::calls::tunnel::read_key;
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
-use stanchion_member::{Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
+use stanchion_member::{Caller, Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
 
 /// TTL of the lease for callers without one, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -335,12 +335,16 @@ impl Steps<'_> {
             call: self.call,
             key: Some(place.key.clone()),
         };
+        // The token has just been accepted. It may expire during the wait, and a blocked member would refuse a repeated call.
+        let user = self.front.backend.user(&self.call.caller).filter(|name| !name.is_empty());
+        let caller = user.map_or_else(|| self.call.caller.clone(), Caller::CommonName);
+        let as_user = Steps { front: self.front, call: &Call { caller, ..self.call.clone() } };
         let own = tokio::select! {
             biased;
             waited = self.wait_here(place) => waited.map(|()| None)?,
-            own = self.wait_at_substitute(place) => Some(own),
+            own = as_user.wait_at_substitute(place) => Some(own),
         };
-        // Refused credentials cannot delete the key. The client keeps its place if it logs in and calls again.
+        // Refused credentials cannot delete the key.
         leave.key = None;
         own.transpose()
     }
