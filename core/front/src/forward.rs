@@ -40,8 +40,11 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    let is_suspended =
-        || route.renews_leases() && front.diverted.suspends_renewals(origin, Library::of(headers));
+    // With a new lease that it cannot renew, a client could win an election and lose it unnoticed.
+    let is_suspended = || {
+        (route.renews_leases() || route.path.ends_with("/LeaseGrant"))
+            && front.diverted.suspends_renewals(origin, Library::of(headers))
+    };
     front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel() && !is_suspended())
 }
 
