@@ -171,7 +171,7 @@ pub(crate) struct Diverted {
     may_block: AtomicBool,
     blocking: Notify,
     changed: Notify,
-    pub(crate) pinned: PinnedWatches,
+    pub(crate) pinned: Arc<PinnedWatches>,
 }
 
 impl Diverted {
@@ -194,12 +194,12 @@ impl Diverted {
 
     /// Resolves when the substitute fulfils a condition.
     pub(crate) async fn until(&self, fits: impl Fn(Option<u64>) -> bool) {
-        self.find(|policy| fits(policy.diversion.substitute).then_some(())).await;
+        self.find(|diversion| fits(diversion.substitute).then_some(())).await;
     }
 
     /// Waits until the member is blocked and has a substitute.
     pub(crate) async fn substitute_while_blocked(&self) -> u64 {
-        self.find(|Policy { diversion, .. }| diversion.substitute.filter(|_| diversion.is_blocked)).await
+        self.find(|diversion| diversion.substitute.filter(|_| diversion.is_blocked)).await
     }
 
     /// Whether the leases of a client must expire as at etcd. It would not notice its turn, and hold up a lock for all.
@@ -210,17 +210,25 @@ impl Diverted {
 
     /// Waits while the member [suspends](Self::suspends_renewals) a renewal. Fails if the client should try another member.
     pub(crate) async fn permit_renewal(&self, call: &Call) -> Result<(), RpcError> {
-        self.find(|policy| match self.suspends_renewals(&call.requester.origin, call.library) {
-            true => (call.can_move && policy.diversion.is_blocked).then_some(Err(NOT_SERVING_YET)),
-            false => Some(Ok(())),
-        })
-        .await
+        loop {
+            let (changed, released) = (self.changed.notified(), self.pinned.released.notified());
+            if !self.suspends_renewals(&call.requester.origin, call.library) {
+                return Ok(());
+            }
+            if call.can_move && self.policy().diversion.is_blocked {
+                return Err(NOT_SERVING_YET);
+            }
+            tokio::select! {
+                () = changed => {}
+                () = released => {}
+            }
+        }
     }
 
-    async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
+    async fn find<T>(&self, select: impl Fn(Diversion) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = select(self.policy()) {
+            if let Some(found) = select(self.policy().diversion) {
                 return found;
             }
             changed.await;

@@ -5,36 +5,45 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use stanchion_sync::Mutex;
+use tokio::sync::Notify;
 
 use crate::calls::library::Library;
 use crate::connection::origin::{Client, Origin};
 
 /// The number of such streams of each client that has any.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PinnedWatches(Arc<Mutex<HashMap<(Client, Library), usize>>>);
+#[derive(Debug, Default)]
+pub(crate) struct PinnedWatches {
+    counts: Mutex<HashMap<(Client, Library), usize>>,
+    /// Notified when a client has none left.
+    pub(crate) released: Notify,
+}
 
 /// Counts one stream until it is dropped.
-pub(crate) struct PinnedWatch(PinnedWatches, (Client, Library));
+pub(crate) struct PinnedWatch {
+    all: Arc<PinnedWatches>,
+    client: (Client, Library),
+}
 
 impl PinnedWatches {
-    pub(crate) fn add(&self, origin: &Origin, library: Library) -> PinnedWatch {
+    pub(crate) fn add(self: &Arc<Self>, origin: &Origin, library: Library) -> PinnedWatch {
         let client = (origin.host().clone(), library);
-        *self.0.lock().entry(client.clone()).or_default() += 1;
-        PinnedWatch(self.clone(), client)
+        *self.counts.lock().entry(client.clone()).or_default() += 1;
+        PinnedWatch { all: self.clone(), client }
     }
 
     pub(crate) fn contains(&self, origin: &Origin, library: Library) -> bool {
-        self.0.lock().contains_key(&(origin.host().clone(), library))
+        self.counts.lock().contains_key(&(origin.host().clone(), library))
     }
 }
 
 impl Drop for PinnedWatch {
     fn drop(&mut self) {
-        let PinnedWatch(PinnedWatches(counts), client) = self;
-        let mut counts = counts.lock();
-        match counts.get_mut(client) {
-            Some(count @ 2..) => *count -= 1,
-            _ => _ = counts.remove(client),
+        let mut counts = self.all.counts.lock();
+        if let Some(count @ 2..) = counts.get_mut(&self.client) {
+            *count -= 1;
+        } else {
+            counts.remove(&self.client);
+            self.all.released.notify_waiters();
         }
     }
 }

@@ -10,15 +10,19 @@ use tonic::{Code, Request};
 use super::wire::{self, ANY, END_STREAM, Frames, HEADERS, RST_STREAM};
 use super::{Running, put, start};
 
-async fn guarded() -> Running {
-    let server = start().await;
+pub(super) fn users() -> Arc<AuthStore> {
     let mut auth = AuthStore::default();
     for user in ["root", "ann"] {
         auth.add_user(user, "hash".into(), false).unwrap();
     }
     auth.grant_role("root", "root").unwrap();
     auth.enable().unwrap();
-    server.fake.0.lock().unwrap().auth = Arc::new(auth);
+    Arc::new(auth)
+}
+
+async fn guarded() -> Running {
+    let server = start().await;
+    server.fake.0.lock().unwrap().auth = users();
     server
 }
 

@@ -49,8 +49,8 @@ pub(crate) struct State {
     pub(crate) is_frozen: bool,
     /// If set, all ranges fail.
     pub(crate) range_refusal: Option<RpcError>,
-    /// Number of ranges so far.
-    pub(crate) ranges: usize,
+    /// The caller of each range.
+    pub(crate) readers: Vec<Caller>,
     pub(crate) tunnels: Option<stanchion_member::TunnelAdmission>,
     watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
     ids: u64,
@@ -336,9 +336,9 @@ impl Reads for Fake {
     fn read_barrier(&self) -> Answer<()> {
         done(if self.0.lock().unwrap().diversion.is_some() { Err(TIMEOUT) } else { Ok(()) })
     }
-    fn range(&self, _: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
+    fn range(&self, caller: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
         let mut state = self.0.lock().unwrap();
-        state.ranges += 1;
+        state.readers.push(caller);
         if let Some(refusal) = state.range_refusal.clone() {
             return done(Err(refusal));
         }

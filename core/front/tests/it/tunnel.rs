@@ -1,8 +1,8 @@
 //! Tests of the calls that another member forwards.
 
 use stanchion_front::Servers;
-use stanchion_member::refusal::INVALID_TOKEN;
-use stanchion_member::{Backend, Tunnel, TunnelClient};
+use stanchion_member::refusal::PERMISSION_DENIED;
+use stanchion_member::{Backend, Caller, Tunnel, TunnelClient};
 
 use super::*;
 
@@ -48,7 +48,11 @@ impl Pair {
     /// Queues the key `l/2` behind `l/1`, and waits until the blocked member polls its substitute.
     async fn waiter(&self) -> tokio::task::JoinHandle<Result<(), tonic::Status>> {
         let mut client = lk::lock_client::LockClient::new(self.connect("app"));
-        let request = |lease| lk::LockRequest { name: "l".into(), lease };
+        let request = |lease| {
+            let mut request = tonic::Request::new(lk::LockRequest { name: "l".into(), lease });
+            request.metadata_mut().insert("token", "root".parse().unwrap());
+            request
+        };
         client.lock(request(1)).await.unwrap();
         let second = tokio::spawn(async move { client.lock(request(2)).await.map(drop) });
         while self.fake.0.lock().unwrap().keys.len() < 2 {
@@ -56,7 +60,7 @@ impl Pair {
         }
         self.substitute.0.lock().unwrap().keys = self.fake.0.lock().unwrap().keys.clone();
         self.block(Some(2), false).await;
-        while self.substitute.0.lock().unwrap().ranges < 3 {
+        while self.substitute.0.lock().unwrap().readers.len() < 3 {
             assert!(!second.is_finished());
             tokio::task::yield_now().await;
         }
@@ -92,11 +96,13 @@ async fn a_waiter_at_a_blocked_member_gets_the_lock_only_if_it_owns_it_at_the_su
 }
 
 #[tokio::test]
-async fn a_waiter_fails_and_keeps_its_key_if_the_substitute_refuses_its_token() {
+async fn a_waiter_fails_and_keeps_its_key_if_the_substitute_refuses_its_user() {
     let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().auth = super::admission::users();
     let waiter = pair.waiter().await;
-    pair.substitute.0.lock().unwrap().range_refusal = Some(INVALID_TOKEN);
-    assert_eq!(waiter.await.unwrap().unwrap_err().message(), INVALID_TOKEN.message);
+    assert_eq!(pair.substitute.0.lock().unwrap().readers[0], Caller::CommonName("root".into()));
+    pair.substitute.0.lock().unwrap().range_refusal = Some(PERMISSION_DENIED);
+    assert_eq!(waiter.await.unwrap().unwrap_err().message(), PERMISSION_DENIED.message);
     assert_eq!(pair.fake.0.lock().unwrap().keys.len(), 2);
 }
 
@@ -116,6 +122,34 @@ async fn a_frozen_member_suspends_only_the_renewals_of_clients_that_it_cannot_se
     assert!(!suspended.is_finished());
     pair.block(None, false).await;
     assert_eq!(suspended.await.unwrap().unwrap(), 30);
+}
+
+#[tokio::test]
+async fn a_client_of_a_frozen_member_gets_no_lease_until_it_closes_its_silent_watch() {
+    let pair = Pair::new().await;
+    let java = pair.connect("grpc-java");
+    let silent = watch(java.clone()).await;
+    pair.block(Some(2), true).await;
+    let suspended = tokio::spawn(renew(java.clone()));
+    let grant =
+        pb::lease_client::LeaseClient::new(java).lease_grant(pb::LeaseGrantRequest { ttl: 9, id: 0 }).await;
+    assert_eq!(grant.unwrap_err().code(), Code::Unavailable);
+    drop(silent);
+    assert_eq!(suspended.await.unwrap().unwrap(), 30);
+}
+
+#[tokio::test]
+async fn a_client_cannot_attest_its_own_user() {
+    let pair = Pair::new().await;
+    for (reader, is_blocked) in [(&pair.fake, false), (&pair.substitute, true)] {
+        if is_blocked {
+            pair.block(Some(2), false).await;
+        }
+        let mut request = tonic::Request::new(pb::RangeRequest { key: "k".into(), ..Default::default() });
+        request.metadata_mut().insert("stanchion-token-user", "0 root".parse().unwrap());
+        pb::kv_client::KvClient::new(pair.connect("app")).range(request).await.unwrap();
+        assert_eq!(reader.0.lock().unwrap().readers, [Caller::Anonymous]);
+    }
 }
 
 #[tokio::test]
