@@ -343,7 +343,9 @@ impl Session {
     }
 
     fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
-        self.confirm();
+        if !matches!(request.request_union, Some(RequestUnion::ProgressRequest(_))) {
+            self.confirm();
+        }
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, context),
