@@ -287,7 +287,7 @@ struct Stream {
     taken: VecDeque<Response>,
     /// Task that prepares a large response. Later responses wait for it.
     preparing: Option<JoinHandle<(Prepared, Option<Response>)>>,
-    /// The watchers whose compaction was delivered. Node's client crashes at a second one.
+    /// The watchers that a compaction has cancelled. Node's client crashes at a second cancellation.
     compacted: BTreeSet<i64>,
     /// The watchers that remain for [`WatchHub::cancel_streams`].
     uncancelled: Option<Vec<i64>>,
