@@ -49,7 +49,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             (
                 Severity::Error,
                 space.as_deref().unwrap_or("it repairs itself when the others can serve without it, so start all members that are down. If it still \
-                     waits a minute later, its log says why. If that cannot be corrected, or its log files are deleted, replace \
+                     waits a minute later, its log shows a download or an obstacle. If that cannot be corrected, or its log files are deleted, replace \
                      the member"),
             )
         } else if damage.effect == Some(Log) {
