@@ -36,7 +36,6 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use crate::calls::admission::{Call, CallInfo};
-use crate::calls::library::Library;
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
@@ -321,7 +320,6 @@ pub(crate) async fn both_stream<Req: 'static>(
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
     counted.can_move |= call_info.reopens_streams(route);
-    let library = Library::of(call_info.metadata);
     let received = Received {
         method: counted.method.clone(),
         api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },
@@ -333,7 +331,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
     let opened = match front.diverted.unless_blocked(admitted).await {
         Ok(call) => {
-            let call = Call { can_move: counted.can_move, library, ..call };
+            let call = Call { can_move: counted.can_move, ..call };
             counted.traced(serve(front, call, Box::pin(received))).await
         }
         Err(refusal) => Err(refusal),

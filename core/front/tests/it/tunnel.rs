@@ -47,7 +47,7 @@ impl Pair {
 
     /// Queues the key `l/2` behind `l/1`, and waits until the blocked member polls its substitute.
     async fn waiter(&self) -> tokio::task::JoinHandle<Result<(), tonic::Status>> {
-        let mut client = lk::lock_client::LockClient::new(self.connect("app"));
+        let mut client = lk::lock_client::LockClient::new(self.connect("grpc-java"));
         let request = |lease| {
             let mut request = tonic::Request::new(lk::LockRequest { name: "l".into(), lease });
             request.metadata_mut().insert("token", "root".parse().unwrap());
@@ -136,6 +136,18 @@ async fn a_client_of_a_frozen_member_gets_no_lease_until_it_closes_its_silent_wa
     assert_eq!(grant.unwrap_err().code(), Code::Unavailable);
     drop(silent);
     assert_eq!(suspended.await.unwrap().unwrap(), 30);
+}
+
+#[tokio::test]
+async fn a_waiter_gets_no_lock_while_its_renewals_are_suspended() {
+    let pair = Pair::new().await;
+    let silent = watch(pair.connect("grpc-java")).await;
+    let mut waiter = pair.waiter().await;
+    pair.block(Some(2), true).await;
+    pair.substitute.0.lock().unwrap().keys.retain(|key, _| key == "l/2");
+    assert!(tokio::time::timeout(Limits::default().election_timeout, &mut waiter).await.is_err());
+    drop(silent);
+    waiter.await.unwrap().unwrap();
 }
 
 #[tokio::test]
