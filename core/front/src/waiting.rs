@@ -166,14 +166,15 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
         let condition = Condition { phase: Phase::Starting, ..Condition::default() };
         condition.causes().for_each(|cause| metrics.server.condition.with_label_values(&[cause]).set(1));
     }
+    let is_damaged = || matches!(awaited, Awaited::Repair(_)) || metrics.has_pending_repair();
     match request.uri().path() {
         "/livez" | "/livez/serializable_read" => text(StatusCode::OK, PLAIN, "ok\n"),
         "/metrics" => match metrics.render() {
             Ok(page) => text(StatusCode::OK, METRICS, page),
             Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         },
-        // Liveness probes ask this way. A restart would cost the cluster a vote that it needs.
-        "/health" if matches!(awaited, Awaited::Repair(_)) && Query::of(request).serializable => {
+        // Liveness probes ask this way. A restart would cost the cluster a vote that it needs, or repeat a download.
+        "/health" if is_damaged() && Query::of(request).serializable => {
             text(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#)
         }
         "/health" => {
@@ -213,5 +214,18 @@ mod tests {
             (status.code(), status.message()),
             (tonic::Code::Unavailable, "there is no connection available")
         );
+    }
+
+    #[test]
+    fn a_member_that_downloads_a_database_passes_only_the_liveness_form_of_health() {
+        let metrics = Metrics::new(false).unwrap();
+        let passes = |path| {
+            answer(&http::Request::get(path).body(()).unwrap(), &metrics, &Awaited::Vote)
+                .status()
+                .is_success()
+        };
+        assert!(!passes("/health?serializable=true"));
+        metrics.server.damage.with_label_values(&["database", "pending"]).set(1);
+        assert_eq!(["/health?serializable=true", "/health"].map(passes), [true, false]);
     }
 }
