@@ -22,7 +22,6 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::calls::admission::is_go_stream;
-use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin};
@@ -40,12 +39,7 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    // With a new lease that it cannot renew, a client could win an election and lose it unnoticed.
-    let is_suspended = || {
-        (route.renews_leases() || route.path.ends_with("/LeaseGrant"))
-            && front.diverted.suspends_renewals(origin, Library::of(headers))
-    };
-    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel() && !is_suspended())
+    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())
 }
 
 /// Sends a call through a tunnel.

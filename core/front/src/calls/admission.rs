@@ -75,7 +75,7 @@ pub(crate) struct Call {
     pub(crate) is_at_learner: bool,
     /// Whether it is a stream that the client opens again after its end.
     pub(crate) can_move: bool,
-    /// Known only for calls that can wait without end.
+    /// Known only for streams without an end.
     pub(crate) library: Library,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
@@ -199,7 +199,7 @@ impl Front {
             needs_leader,
             is_at_learner: standing.is_learner,
             can_move: false,
-            library: if route.is_endless || route.queues() { Library::of(metadata) } else { Library::Other },
+            library: if route.is_endless { Library::of(metadata) } else { Library::Other },
             requester,
             seen: seen.cloned(),
         })

@@ -15,12 +15,10 @@ use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::Front;
-use crate::calls::admission::{Call, is_go_stream, token_caller};
+use crate::calls::admission::{is_go_stream, token_caller};
 use crate::calls::library::Library;
-use crate::calls::pinned::PinnedWatches;
 use crate::calls::route::Route;
 use crate::calls::tokens::has_simple_token;
-use crate::connection::origin::Origin;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
@@ -76,6 +74,16 @@ impl Policy {
             Some(_) => route.path.ends_with("/RangeStream"),
             None => false,
         }
+    }
+
+    /// Whether leases must expire as at etcd. Their clients can neither take nor release a lock, and would hold it up for all.
+    pub(crate) fn suspends_renewals(self) -> bool {
+        self.is_frozen && self.diversion.substitute.is_none()
+    }
+
+    /// Whether also the watches end that may not be opened again. A waiter with a silent one would hold up its lock for all.
+    fn ends_all_watches(self) -> bool {
+        self.is_frozen && self.diversion.is_blocked
     }
 
     pub(crate) fn refuses_keys(self) -> bool {
@@ -171,7 +179,6 @@ pub(crate) struct Diverted {
     may_block: AtomicBool,
     blocking: Notify,
     changed: Notify,
-    pub(crate) pinned: Arc<PinnedWatches>,
 }
 
 impl Diverted {
@@ -194,41 +201,27 @@ impl Diverted {
 
     /// Resolves when the substitute fulfils a condition.
     pub(crate) async fn until(&self, fits: impl Fn(Option<u64>) -> bool) {
-        self.find(|diversion| fits(diversion.substitute).then_some(())).await;
+        self.find(|policy| fits(policy.diversion.substitute).then_some(())).await;
     }
 
     /// Waits until the member is blocked and has a substitute.
     pub(crate) async fn substitute_while_blocked(&self) -> u64 {
-        self.find(|diversion| diversion.substitute.filter(|_| diversion.is_blocked)).await
+        self.find(|Policy { diversion, .. }| diversion.substitute.filter(|_| diversion.is_blocked)).await
     }
 
-    /// Whether the leases of a client must expire as at etcd. It would not notice its turn, and hold up a lock for all.
-    pub(crate) fn suspends_renewals(&self, origin: &Origin, library: Library) -> bool {
-        let Policy { is_frozen, diversion, .. } = self.policy();
-        is_frozen && (diversion.substitute.is_none() || self.pinned.contains(origin, library))
+    /// Waits while the member [suspends](Policy::suspends_renewals) renewals. Fails if the client should try another member.
+    pub(crate) async fn permit_renewal(&self, can_move: bool) -> Result<(), RpcError> {
+        self.find(|policy| match policy.suspends_renewals() {
+            true => (can_move && policy.diversion.is_blocked).then_some(Err(NOT_SERVING_YET)),
+            false => Some(Ok(())),
+        })
+        .await
     }
 
-    /// Waits while the member [suspends](Self::suspends_renewals) a renewal. Fails if the client should try another member.
-    pub(crate) async fn permit_renewal(&self, call: &Call) -> Result<(), RpcError> {
-        loop {
-            let (changed, released) = (self.changed.notified(), self.pinned.released.notified());
-            if !self.suspends_renewals(&call.requester.origin, call.library) {
-                return Ok(());
-            }
-            if call.can_move && self.policy().diversion.is_blocked {
-                return Err(NOT_SERVING_YET);
-            }
-            tokio::select! {
-                () = changed => {}
-                () = released => {}
-            }
-        }
-    }
-
-    async fn find<T>(&self, select: impl Fn(Diversion) -> Option<T>) -> T {
+    async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = select(self.policy().diversion) {
+            if let Some(found) = select(self.policy()) {
                 return found;
             }
             changed.await;
@@ -287,7 +280,11 @@ impl Front {
 
     fn apply(&self, condition: &Condition) {
         let policy = Policy::of(condition);
-        if !self.diverted.replace(policy).diversion.is_blocked && policy.diversion.is_blocked {
+        let former = self.diverted.replace(policy);
+        if !former.ends_all_watches() && policy.ends_all_watches() {
+            self.stream_ends.send_modify(|ends| ends.freezes += 1);
+        }
+        if !former.diversion.is_blocked && policy.diversion.is_blocked {
             self.diverted.blocking.notify_waiters();
             self.stream_ends.send_modify(|ends| ends.interruptions += 1);
         }

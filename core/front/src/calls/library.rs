@@ -15,7 +15,7 @@ const AGENTS: [(&str, Library); 4] = [
 ];
 
 /// A client library.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Library {
     /// etcd's Go client. It logs in again, and reopens all streams.
     Go,

@@ -10,7 +10,6 @@ pub(crate) mod diversion;
 pub(crate) mod library;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
-pub(crate) mod pinned;
 pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod route;
@@ -352,8 +351,13 @@ fn answers(
             let mut ends = counted.front.stream_ends.subscribe();
             let running = StreamEnds { is_stopping: false, ..*ends.borrow() };
             let can_move = counted.can_move;
-            let has_ended =
-                move |now: &StreamEnds| route.is_endless && (now.is_stopping || *now != running && can_move);
+            let watches_keys = route.concerns_cluster() && !route.renews_leases();
+            let has_ended = move |now: &StreamEnds| {
+                route.is_endless
+                    && (now.is_stopping
+                        || now.interruptions != running.interruptions && can_move
+                        || now.freezes != running.freezes && watches_keys)
+            };
             // Without this adapter, a poll may return before it has stored the waker.
             let stopped = unconstrained(async move {
                 // The sender exists as long as the call.

@@ -83,11 +83,6 @@ impl Origin {
         &self.0.address
     }
 
-    /// The name of the certificate, or else the address without its port.
-    pub(crate) fn host(&self) -> &Client {
-        &self.0.client
-    }
-
     /// Returns the client of a request. Invalid credentials count like none.
     pub(crate) fn client(&self, caller: &Caller, server: &dyn State) -> Client {
         match caller {

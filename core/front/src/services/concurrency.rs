@@ -377,11 +377,6 @@ impl Steps<'_> {
     async fn read_at_substitute(&self, range: pb::RangeRequest) -> Result<pb::RangeResponse, RpcError> {
         loop {
             let substitute = self.front.diverted.substitute_while_blocked().await;
-            if self.front.diverted.suspends_renewals(&self.call.requester.origin, self.call.library) {
-                // The waiter would get a lock that is about to expire.
-                self.pause().await;
-                continue;
-            }
             match Box::pin(read_key(self.front, self.call, substitute, &range)).await {
                 Some(found) => return found.map_err(inner),
                 None => self.pause().await,

@@ -115,7 +115,7 @@ fn renew(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
     if let Some(upstream) = front.backend.upstream() {
         return upstream.lease_renew(call.caller.clone(), id);
     }
-    if !front.diverted.suspends_renewals(&call.requester.origin, call.library) {
+    if !front.diverted.policy().suspends_renewals() {
         return front
             .backend
             .member()
@@ -123,7 +123,7 @@ fn renew(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
     }
     let (front, call) = (front.clone(), call.clone());
     Box::pin(async move {
-        front.diverted.permit_renewal(&call).await?;
+        front.diverted.permit_renewal(call.can_move).await?;
         front.backend.member()?.lease_renew(call.caller, id).await
     })
 }

@@ -23,7 +23,6 @@ use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
-use crate::calls::pinned::PinnedWatch;
 use crate::calls::spans::WatcherSpans;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
@@ -103,7 +102,6 @@ struct Session {
     ended: bool,
     /// The number of interruptions at the start, if the next one ends this stream.
     interruptions: Option<u64>,
-    _pinned: Option<PinnedWatch>,
     /// `None` unless the call is sampled.
     spans: Option<Box<WatcherSpans>>,
 }
@@ -169,13 +167,10 @@ impl Session {
         let checking = front.clone();
         let task = Arc::default();
         let interruptions = call.can_move.then(|| front.stream_ends.borrow().interruptions);
-        let pinned =
-            (!call.can_move).then(|| front.diverted.pinned.add(&call.requester.origin, call.library));
         Ok(Session {
             front,
             caller: call.caller.clone(),
             requester: call.requester.clone(),
-            _pinned: pinned,
             building: None,
             control,
             deliveries,

@@ -107,47 +107,30 @@ async fn a_waiter_fails_and_keeps_its_key_if_the_substitute_refuses_its_user() {
 }
 
 #[tokio::test]
-async fn a_frozen_member_suspends_only_the_renewals_of_clients_that_it_cannot_serve() {
+async fn a_frozen_member_suspends_renewals_only_without_a_substitute() {
     let pair = Pair::new().await;
-    let [java, node, go, python] =
-        ["grpc-java", "grpc-node-js/1", "grpc-go/1", "grpc-python"].map(|agent| pair.connect(agent));
-    let _watches = (watch(java).await, watch(node.clone()).await);
     pair.block(Some(2), true).await;
-    let suspended = tokio::spawn(renew(pair.connect("grpc-java")));
-    for channel in [node, go.clone(), python] {
-        assert_eq!(renew(channel).await.unwrap(), 30);
-    }
+    assert_eq!(renew(pair.connect("grpc-java")).await.unwrap(), 30);
     pair.block(None, true).await;
-    assert_eq!(renew(go).await.unwrap_err().code(), Code::Unavailable);
+    let suspended = tokio::spawn(renew(pair.connect("grpc-java")));
+    for _ in 0..2 {
+        assert_eq!(renew(pair.connect("grpc-go/1")).await.unwrap_err().code(), Code::Unavailable);
+    }
     assert!(!suspended.is_finished());
     pair.block(None, false).await;
     assert_eq!(suspended.await.unwrap().unwrap(), 30);
 }
 
 #[tokio::test]
-async fn a_client_of_a_frozen_member_gets_no_lease_until_it_closes_its_silent_watch() {
+async fn nodes_watch_ends_at_a_blocked_member_and_javas_at_a_frozen_one() {
     let pair = Pair::new().await;
-    let java = pair.connect("grpc-java");
-    let silent = watch(java.clone()).await;
+    let mut java = watch(pair.connect("grpc-java")).await;
+    let mut node = watch(pair.connect("grpc-node-js/1")).await;
+    pair.block(Some(2), false).await;
+    while let Ok(Some(_)) = node.message().await {}
+    assert!(futures_util::FutureExt::now_or_never(java.message()).is_none());
     pair.block(Some(2), true).await;
-    let suspended = tokio::spawn(renew(java.clone()));
-    let grant =
-        pb::lease_client::LeaseClient::new(java).lease_grant(pb::LeaseGrantRequest { ttl: 9, id: 0 }).await;
-    assert_eq!(grant.unwrap_err().code(), Code::Unavailable);
-    drop(silent);
-    assert_eq!(suspended.await.unwrap().unwrap(), 30);
-}
-
-#[tokio::test]
-async fn a_waiter_gets_no_lock_while_its_renewals_are_suspended() {
-    let pair = Pair::new().await;
-    let silent = watch(pair.connect("grpc-java")).await;
-    let mut waiter = pair.waiter().await;
-    pair.block(Some(2), true).await;
-    pair.substitute.0.lock().unwrap().keys.retain(|key, _| key == "l/2");
-    assert!(tokio::time::timeout(Limits::default().election_timeout, &mut waiter).await.is_err());
-    drop(silent);
-    waiter.await.unwrap().unwrap();
+    assert_eq!(java.message().await.unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test]

@@ -32,6 +32,8 @@ const CHECKS: u32 = 4;
 const HEARTBEATS: u32 = 10;
 /// Election timeouts for which a verdict outlasts its evidence, and for which calls wait at a sick member that makes no progress.
 const PATIENCE: u32 = 2;
+/// Election timeouts after which a member is frozen. That costs some clients their watches or leases, so most stalls must end before.
+const FROZEN: u32 = 30;
 
 /// The decisions that other duties use.
 #[derive(Debug, Default)]
@@ -68,7 +70,7 @@ pub(super) fn hung_disk(local: &Local, config: &Config) -> Option<Sickness> {
 
 /// See [`Condition::is_frozen`]. etcd renews no lease during such a commit.
 pub(super) fn is_frozen(local: &Local, config: &Config, is_sick: bool) -> bool {
-    let hangs = |disk: DiskLatency| disk.pending >= config.request_timeout;
+    let hangs = |disk: DiskLatency| disk.pending >= config.election_timeout * FROZEN;
     (is_sick || !config.avoids_sick_members)
         && local.leadership.role != Role::Leader
         && hangs(local.latencies.database)

@@ -588,7 +588,7 @@ fn only_a_follower_that_neither_commits_nor_applies_is_frozen() {
         let machine = model.machine(id);
         (machine.log.takes, machine.database.takes, machine.has_full_buffer) =
             (log, database, has_full_buffer);
-        model.run(6_000);
+        model.run(29_000);
         assert!(!model.condition(id).is_frozen);
         model.run(2_000);
         assert_eq!(model.condition(id).is_frozen, expected, "{id} {log:?} {database:?}");
@@ -614,7 +614,7 @@ fn a_member_is_frozen_only_if_the_others_serve() {
         for id in hung {
             (model.machine(id).log.takes, model.machine(id).database.takes) = (NEVER, NEVER);
         }
-        model.run(8_000);
+        model.run(31_000);
         assert_eq!(model.condition(2).is_frozen, expected);
     }
 }
