@@ -34,9 +34,7 @@ impl<S: Storage> Raft<S> {
             "it is no voter, or waits for a snapshot"
         } else if self.term >= MAX_POSITION {
             "terms are used up"
-        } else if self.log.any_unapplied(Entry::is_conf_change)?
-            && !mutant::active(Mutant::CampaignWithPendingConf)
-        {
+        } else if self.awaits_conf_change()? && !mutant::active(Mutant::CampaignWithPendingConf) {
             // The configuration in force may differ from the one that this node would use to count votes.
             "a committed configuration change is not applied"
         } else {
@@ -44,6 +42,23 @@ impl<S: Storage> Raft<S> {
         };
         self.trace(|| TraceEvent::CampaignRefused { reason });
         Ok(false)
+    }
+
+    /// Whether a campaign must wait until a committed configuration change is applied.
+    ///
+    /// A stalled node waits only behind two changes. Behind one, it counts votes like a node that has not learned of the commit,
+    /// and the quorums of consecutive configurations overlap. As the leader, it accepts no further change.
+    fn awaits_conf_change(&self) -> Result<bool, Error> {
+        if !self.is_apply_stalled || self.settings.disable_conf_change_validation {
+            return self.log.any_unapplied(Entry::is_conf_change);
+        }
+        let mut changes = 0;
+        let mut is_second = |entry: &Entry| {
+            changes += usize::from(entry.is_conf_change());
+            changes > 1
+        };
+        Ok(self.log.any_unapplied(&mut is_second)?
+            || self.log.scan(self.log.committed + 1..=self.log.last_index(), is_second)?)
     }
 
     /// Commits the configuration changes that another change follows in the log.

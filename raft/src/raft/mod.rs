@@ -106,6 +106,8 @@ pub(crate) struct Raft<S> {
     pub(crate) transferee: u64,
     /// Configuration changes are rejected while `applied` is lower than this index.
     pub(crate) pending_conf_index: u64,
+    /// The application applies no more entries.
+    pub(crate) is_apply_stalled: bool,
     /// Payload bytes of the uncommitted entries that this leader has appended.
     pub(crate) uncommitted_bytes: u64,
     /// Index of the first entry that this leader appended. It and all later entries have the current term.
@@ -146,6 +148,7 @@ impl<S: Storage> Raft<S> {
             read_round: None,
             transferee: NONE,
             pending_conf_index: 0,
+            is_apply_stalled: false,
             uncommitted_bytes: 0,
             leader_first_index: 0,
             ended: [0; 2],

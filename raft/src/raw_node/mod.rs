@@ -259,6 +259,12 @@ impl<S: Storage> RawNode<S> {
         self.raft.set_randomized_timeout(ticks);
     }
 
+    /// Reports whether the application has stopped applying entries. The node then also campaigns behind a single unapplied
+    /// configuration change (thesis, 4.1). Otherwise no node could win if this one has the longest log of the majority.
+    pub fn set_apply_stalled(&mut self, is_stalled: bool) {
+        self.raft.is_apply_stalled = is_stalled;
+    }
+
     /// Enables or disables the trace of decisions (paper, 5, unless an event says otherwise).
     pub fn set_tracing(&mut self, on: bool) {
         self.raft.set_tracing(on);

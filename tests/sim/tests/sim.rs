@@ -122,6 +122,12 @@ fn a_database_without_checksums_and_with_a_wrong_term_stays_out() {
     assert!(!matches!(run.outcome, Outcome::Failed(_)), "{}", run.story);
 }
 
+#[test]
+fn a_stalled_member_with_the_longest_log_is_elected_behind_a_change_of_members() {
+    let run = run(&Scenario::of_seed(990_001_301, 12_000).with_auto_join().with_damage(), false);
+    assert!(!matches!(run.outcome, Outcome::Failed(_)), "{}", run.story);
+}
+
 /// Drawn scenarios rarely reach this state. Any change moves the seeds, so the test searches for one.
 #[test]
 fn a_laggard_votes_with_the_snapshot_of_a_damaged_leader() {

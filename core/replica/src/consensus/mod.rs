@@ -236,6 +236,11 @@ impl<R> Consensus<R> {
         Ok(())
     }
 
+    /// See [`RawNode::set_apply_stalled`].
+    pub fn set_apply_stalled(&mut self, is_stalled: bool) {
+        self.node.set_apply_stalled(is_stalled);
+    }
+
     /// Processes a pause of this process that may have caused an election. Entries of a former term would be lost, so a leader
     /// reads its waiting messages first: it holds proposals until the second tick after the overdue one.
     pub fn handle_pause(&mut self) {

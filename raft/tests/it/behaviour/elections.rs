@@ -173,6 +173,30 @@ fn committed_changes_that_are_not_applied_hold_back_a_campaign_across_pages() {
 }
 
 #[test]
+fn a_stalled_node_campaigns_behind_one_change_but_not_behind_two() {
+    for (last, commit, expected) in
+        [(2, 2, Role::Candidate), (3, 1, Role::Follower), (3, 2, Role::Follower), (3, 3, Role::Follower)]
+    {
+        let mut n = Solo::new(&[1]);
+        n.node.set_apply_stalled(true);
+        let change = |index| stanchion_raft::Entry {
+            index,
+            term: 2,
+            ..ConfChange::new(ConfChangeType::AddNode, index + 2).to_entry()
+        };
+        n.node
+            .step(Message {
+                entries: (2..=last).map(change).collect(),
+                commit,
+                ..append(2, 2, (1, 1), &[], 1)
+            })
+            .unwrap();
+        n.node.campaign().unwrap();
+        assert_eq!(n.role(), expected, "{last} {commit}");
+    }
+}
+
+#[test]
 fn an_uncommitted_change_holds_nothing_back() {
     let mut n = Solo::new(&[1]);
     let change = ConfChange::new(ConfChangeType::AddNode, 4).to_entry();

@@ -33,6 +33,7 @@ impl World {
         match work {
             Work::Tick | Work::EarlyTick => {
                 let now = Duration::from_micros(node.clock.at(self.now));
+                node.consensus.set_apply_stalled(node.is_stalled());
                 or_stop!(node.consensus.handle_tick(now), "raft");
                 if matches!(work, Work::Tick) {
                     let at = self.now + node.clock.lasts(TICK_US);

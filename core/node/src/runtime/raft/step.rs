@@ -122,6 +122,7 @@ impl RaftLoop {
         }
         self.notice_pause(now);
         self.metrics.record_tick(now - self.next_tick, self.config.tick, self.shared.is_leader());
+        self.consensus.set_apply_stalled(self.shared.supervision.is_stalled());
         self.consensus.handle_tick(now - self.shared.clock)?;
         self.metrics.record_state(&self.consensus);
         *self.shared.lags.lock() = self.consensus.lags().collect();
