@@ -143,9 +143,12 @@ impl fmt::Display for Subject {
 /// Whether a peer that serves keys has another state.
 pub(super) fn is_contradicted(own: &OwnState<'_>, peers: &[PeerState]) -> bool {
     let mut serving = peers.iter().filter(|peer| !peer.digest.is_some_and(|it| it.refuses_keys));
-    serving.any(|peer| {
-        Subject::ALL.iter().any(|subject| subject.difference(own, peer).is_some_and(|it| it != 0))
-    })
+    serving.any(|peer| differs(own, peer))
+}
+
+/// Whether any comparable part of the peer's state differs.
+pub(super) fn differs(own: &OwnState<'_>, peer: &PeerState) -> bool {
+    Subject::ALL.iter().any(|subject| subject.difference(own, peer).is_some_and(|it| it != 0))
 }
 
 /// The revision of the other voters, if at least half of their answers have another one than this member at the same index.

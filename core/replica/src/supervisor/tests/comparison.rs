@@ -115,6 +115,18 @@ fn a_dispute_ends_without_a_damaged_peer_but_not_without_a_silent_one() {
 }
 
 #[test]
+fn a_dispute_outlasts_damage_at_the_peer_that_differs() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    driver.compare_with(&[7, 8], Some(Digest { is_verified: true, ..Digest::default() }));
+    driver.wait(SECOND);
+    driver.compare(&[7]);
+    driver.answer(&[Peer::Leads, Peer::Damaged]);
+    driver.wait(4 * SECOND);
+    driver.compare(&[7]);
+    assert_eq!(driver.condition().damage, Some(Damage::Disputed));
+}
+
+#[test]
 fn a_database_without_checksums_is_donated_only_during_a_dispute() {
     let mut driver = Driver::published(3, false, Memory::default());
     assert_eq!([true, false].map(|it| driver.supervisor.may_donate(it).is_ok()), [true, false]);
