@@ -18,6 +18,8 @@ use crate::repair::{Part, check_space, peers_can_repair};
 
 /// Maximum pause after an incomplete pass of the scrubber.
 const SCRUB_RETRY: Duration = Duration::from_secs(60);
+/// Time for which a member serves its clients after it has given up a repair.
+const REPAIR_RETRY: Duration = Duration::from_secs(3600);
 /// Minimum time between two transfers of the leadership. A failed one delays writes for an election timeout.
 pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 
@@ -30,12 +32,14 @@ pub struct Finding {
     pub what: String,
     /// The whole log is gone, or a volume hides the data. The next start then depends on the peers, and may need a new id.
     pub needs_new_id: bool,
+    /// The member has [given up](super::DonorSearch::gives_up) a repair of this damage.
+    pub is_postponed: bool,
 }
 
 impl Finding {
     /// Creates a finding.
     pub fn new(damage: Damage, what: impl ToString) -> Finding {
-        Finding { damage, what: what.to_string(), needs_new_id: false }
+        Finding { damage, what: what.to_string(), needs_new_id: false, is_postponed: false }
     }
 
     /// The part of the data directory that needs a repair.
@@ -224,6 +228,15 @@ impl Repair {
     fn may_begin(&self, cx: &Context<'_>, absence: Absence, needs_donor: bool) -> Result<(), String> {
         if is_mutant!(LeavesWithoutSpareVoter) && peers_can_repair(&cx.local.cluster, cx.id()) {
             return Ok(());
+        }
+        if database_to_repair(cx).is_some_and(|it| it.is_postponed)
+            && log_to_repair(cx).is_none()
+            && self.known_from.is_some_and(|time| cx.now < time + REPAIR_RETRY)
+        {
+            return Err(
+                "its downloads have broken off; the next attempt follows after an hour, or after a restart"
+                    .to_owned(),
+            );
         }
         cx.state.peers.may_leave(cx.now, absence)?;
         // A start looks for a donor only if the log names a spare voter. Otherwise the member would restart without end.

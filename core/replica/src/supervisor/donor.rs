@@ -14,6 +14,8 @@ use crate::repair::Part;
 
 /// Interval at which an unchanged reason to wait is logged.
 const REMINDER: Duration = Duration::from_secs(30);
+/// Number of broken downloads after which a member gives up. It has then tried two donors.
+const DOWNLOADS_MAX: u32 = 3;
 
 /// The next step of a member without a usable database or log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub enum FetchFailure {
     Busy,
     /// The release of the donor cannot send a database.
     Unsupported,
+    /// The download has begun, and not ended. Another donor is tried next.
+    Broken,
     /// Any other reason. Another donor is tried next.
     Other,
 }
@@ -55,6 +59,7 @@ pub struct DonorSearch {
     unable: BTreeSet<u64>,
     /// The donor of the last failed fetch.
     failed: Option<u64>,
+    broken_downloads: u32,
     /// Time for which the member waits without a vote.
     grace: Duration,
     waits: WaitLog,
@@ -75,6 +80,7 @@ impl DonorSearch {
             peers,
             unable: BTreeSet::new(),
             failed: None,
+            broken_downloads: 0,
             grace,
             waits: WaitLog::default(),
         }
@@ -118,6 +124,12 @@ impl DonorSearch {
             && reports.all(|report| report.says(Condition::has_damaged_database))
     }
 
+    /// Whether the member returns to its own database, because its links do not carry another one.
+    #[must_use]
+    pub fn gives_up(&self) -> bool {
+        self.broken_downloads >= DOWNLOADS_MAX
+    }
+
     /// Returns the URLs to probe. `hints` are those at which members have been; the members that answer know better.
     pub fn begin_round(&mut self, hints: &BTreeSet<String>) -> BTreeSet<String> {
         let urls = self.peers.members().map_or_else(|| hints.clone(), |cluster| self.peers.urls(cluster));
@@ -143,6 +155,9 @@ impl DonorSearch {
         match failure {
             FetchFailure::Busy => {}
             FetchFailure::Unsupported => _ = self.unable.insert(donor),
+            FetchFailure::Broken => {
+                (self.failed, self.broken_downloads) = (Some(donor), self.broken_downloads + 1)
+            }
             FetchFailure::Other => self.failed = Some(donor),
         }
         self.waits.note(now, Part::Database, reason);

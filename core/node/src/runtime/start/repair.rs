@@ -65,7 +65,10 @@ pub(crate) async fn open_repaired(
             match supervision.journal.change(|journal| start.resume(journal)) {
                 Ok(true) => {
                     tracing::warn!("the member returns to its damaged database until it can be repaired");
-                    tolerated = Some(Finding::new(Damage::Rows, what));
+                    tolerated = Some(Finding {
+                        is_postponed: ended == Ended::GivenUp,
+                        ..Finding::new(Damage::Rows, what)
+                    });
                     continue;
                 }
                 Ok(false) => {}
@@ -143,6 +146,7 @@ enum Ended {
     VoteNeeded,
     AllDamaged,
     NoSpace,
+    GivenUp,
 }
 
 /// Reason why a fetch has failed.
@@ -229,6 +233,9 @@ impl Repair<'_> {
                     }
                 },
             }
+            if may_resume && search.gives_up() {
+                return Ok(Ended::GivenUp);
+            }
             tokio::time::sleep(DonorSearch::PAUSE).await;
         }
     }
@@ -256,7 +263,8 @@ impl Repair<'_> {
         let size = download.size();
         let mut receiver = self.recipient.lock().receive(size, now(self.layout))?;
         tracing::info!(peer = %format_args!("{donor:x}"), size, "fetching the database of a peer");
-        while let Some(piece) = download.next().await.map_err(|error| failed(&error))? {
+        let broken = |error: std::io::Error| Failure::Retry(FetchFailure::Broken, error.to_string());
+        while let Some(piece) = download.next().await.map_err(broken)? {
             receiver.write(&piece).map_err(BootError::from)?;
         }
         Ok((receiver, size))

@@ -396,3 +396,24 @@ fn a_member_that_keeps_its_log_serves_before_its_storage_version_is_set() {
         assert_eq!(driver.condition().phase, phase);
     }
 }
+
+#[test]
+fn a_member_serves_for_an_hour_after_three_broken_downloads() {
+    let mut search = DonorSearch::new(Some(OWN), SECOND);
+    for failure in [FetchFailure::Other, FetchFailure::Broken].repeat(3) {
+        assert!(!search.gives_up());
+        search.handle_failure(Duration::ZERO, 2, failure, "reset");
+    }
+    assert!(search.gives_up());
+
+    let mut driver = Driver::serving(3);
+    driver.supervisor.handle_damage(Finding { is_postponed: true, ..Finding::new(Damage::Rows, "page 7") });
+    driver.wait(Duration::ZERO);
+    driver.finish(Outcome::Done);
+    let seconds = (0..4000).find(|_| {
+        driver.answer(&[Peer::Leads, Peer::Follows]);
+        driver.wait(SECOND);
+        !driver.take().is_empty()
+    });
+    assert_eq!(seconds.map(|it| it / 60), Some(60));
+}
