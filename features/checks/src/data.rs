@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stanchion_client::proto::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Code, Error, Reason};
+use stanchion_member::condition::Damage;
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
@@ -52,8 +53,12 @@ impl Data {
         let is_compared = |id| {
             if revisions.is_empty() { self.hashes.contains_key(&id) } else { revisions.contains_key(&id) }
         };
-        let may_be_right = !self.damaged().is_empty()
-            && (is_ahead || !checksums_allow(cluster, self.damaged(), is_compared));
+        let reports = |damage| cluster.answers().any(|(_, it)| it.condition().damage == Some(damage));
+        let may_be_right = match self.damaged() {
+            // A damaged member has no hash, and may be the other side of the dispute.
+            [] => reports(Damage::Disputed) && (reports(Damage::Rows) || reports(Damage::Stalled)),
+            minority => is_ahead || !checksums_allow(cluster, minority, is_compared),
+        };
         Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }
     }
 

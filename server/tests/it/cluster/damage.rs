@@ -191,6 +191,11 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
         !is_sound && advice.contains("remove no member") && !advice.contains("member remove"),
         "{advice}"
     );
+
+    flip(&file(&members[0], "member/snap/db"), "the cluster goes on").await;
+    members[0].until_said("may be the last right one").await;
+    let advice = ctl(&members[1], "doctor").1;
+    assert!(advice.contains("remove no member"), "{advice}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
