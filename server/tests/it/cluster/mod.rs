@@ -25,6 +25,7 @@ mod space;
 mod standby;
 mod v2;
 mod waits;
+mod watch_gaps;
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
