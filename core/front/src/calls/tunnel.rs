@@ -116,7 +116,7 @@ pub(crate) async fn read_key(
     let mut tunnel = tunnel(front, &call.requester.origin, substitute).await?;
     let (head, body) = tunnel.sender.send_request(request).await.ok()?.into_parts();
     let body = Limited::new(body, front.limits.max_message_bytes()).collect().await.ok()?;
-    let status = Status::from_header_map(body.trailers().unwrap_or(&head.headers))?;
+    let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;
     match status.code() {
         Code::Ok => RangeResponse::decode(body.to_bytes().get(prefix.len()..)?).ok().map(Ok),
         code @ (Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument) => {
@@ -124,6 +124,12 @@ pub(crate) async fn read_key(
         }
         _ => None,
     }
+}
+
+fn status_of(mut headers: http::HeaderMap) -> Option<Status> {
+    // tonic panics if this value is not base64.
+    headers.remove("grpc-status-details-bin");
+    Status::from_header_map(&headers)
 }
 
 /// The bytes of a response that may be under way in a tunnel, or wait here for their client.
@@ -135,6 +141,14 @@ fn stream_window(client_memory: usize, round_trip: Duration) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn invalid_details_of_a_status_are_ignored() {
+        let headers = [("grpc-status", "7"), ("grpc-status-details-bin", "?")];
+        let headers =
+            headers.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+        assert_eq!(status_of(headers.collect()).unwrap().code(), Code::PermissionDenied);
+    }
 
     #[test]
     fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
