@@ -413,11 +413,13 @@ impl Open {
     /// Tells whether the server answers progress requests only after all earlier events. Servers of unknown
     /// version do not count.
     pub(crate) async fn has_ordered_progress(&self) -> bool {
-        let version = self.connection.version(&self.headers.plain);
-        match tokio::time::timeout(OVERDUE, version).await {
-            Ok(Ok(version)) => has_ordered_progress(version),
-            _ => false,
+        if self.connection.version().is_none() {
+            let (connection, headers) = (self.connection.clone(), self.headers.clone());
+            // The request outlives this future, which a caller may drop again and again before one round trip has ended.
+            let asking = async move { connection.ask_version(&headers.plain).await };
+            drop(tokio::spawn(tokio::time::timeout(OVERDUE, asking)).await);
         }
+        self.connection.version().is_some_and(has_ordered_progress)
     }
 }
 

@@ -278,10 +278,15 @@ impl Connection {
         Ok(Stream::new(method, self.shared.clone(), send, response))
     }
 
-    /// Returns the version of the server, such as `3.7.0`. Only the first call sends a request.
-    pub(crate) async fn version(&self, headers: &HeaderMap) -> Result<&str, Error> {
+    /// Returns the version of the server, such as `3.7.0`, after [`ask_version`](Self::ask_version) has succeeded.
+    pub(crate) fn version(&self) -> Option<&str> {
+        self.shared.version.get().map(String::as_str)
+    }
+
+    /// Asks the server for its version. Concurrent calls share one answer.
+    pub(crate) async fn ask_version(&self, headers: &HeaderMap) -> Result<(), Error> {
         let ask = async || Ok(self.call(&StatusRequest {}, headers).await?.version);
-        self.shared.version.get_or_try_init(ask).await.map(String::as_str)
+        self.shared.version.get_or_try_init(ask).await.map(drop)
     }
 
     /// Tells whether the connection uses TLS.

@@ -77,3 +77,22 @@ async fn progress_that_overtakes_events_does_not_move_a_watch() {
         following.abort();
     }
 }
+
+#[tokio::test]
+async fn progress_reaches_a_caller_that_waits_for_less_than_a_round_trip() {
+    let mut server = Server::start().await;
+    let client = Client::new([server.endpoint()]).unwrap();
+    let (watcher, (mut call, _)) = tokio::join!(client.watch("k").open(), created(&mut server));
+    let mut watcher = watcher.unwrap();
+    call.send(&response(ALL_WATCHES, 8));
+    let status = tokio::select! {
+        changes = watcher.next() => panic!("{changes:?} before the version"),
+        status = server.next(Method::Status) => status,
+    };
+    status.answer(&StatusResponse { version: "3.7.0".to_owned(), ..Default::default() });
+    call.send(&response(ALL_WATCHES, 9));
+    tokio::select! {
+        changes = watcher.next() => assert_eq!(changes.unwrap().header.revision, 9),
+        _ = server.next(Method::Status) => panic!("the first answer was dropped"),
+    }
+}
