@@ -14,6 +14,8 @@ use crate::survey::{Cluster, Seen, Silence};
 const METRIC: &str = "stanchion_waiting_for_member";
 /// Time limit for the metrics of a process that has not answered a call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same limit if no endpoint has answered, so that the metrics are the only result. They take up to four round trips.
+const LAST_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn only_votes(metrics: &Metrics) -> bool {
     has_condition(metrics, Damage::Stalled.name())
@@ -27,7 +29,7 @@ pub(crate) fn has_condition(metrics: &Metrics, name: &str) -> bool {
 /// endpoint does.
 pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
     let members = cluster.map_or(&[][..], |cluster| &cluster.members);
-    let waiting = metrics_at(client, silent(client, cluster)).await;
+    let waiting = metrics_at(client, silent(client, cluster), REQUEST_TIMEOUT).await;
     let answering = || members.iter().filter_map(Seen::metrics);
     let (own, mut all) = (waits(answering()), waits(answering().chain(waiting.values())));
     // The command that keeps this cluster precedes that of a second one.
@@ -37,13 +39,13 @@ pub async fn ask(client: &Client, cluster: Option<&Cluster>) -> Vec<Wait> {
 
 /// Says what the processes at the client's endpoints wait for. Returns `None` if none waits for its cluster.
 pub async fn cause_of_silence(client: &Client) -> Option<Silence> {
-    let all = metrics_at(client, silent(client, None)).await;
+    let all = metrics_at(client, silent(client, None), LAST_TIMEOUT).await;
     explanation(&all.values().collect::<Vec<_>>())
 }
 
 /// Replaces the error of each process that waits for its cluster with the cause of the wait.
 pub(crate) async fn explain(client: &Client, cluster: &mut Cluster) {
-    for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster))).await {
+    for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster)), REQUEST_TIMEOUT).await {
         let Some(cause) = explanation(&[&metrics]) else { continue };
         let unusable = cluster.unusable.iter_mut().filter(|(known, _)| *known == endpoint);
         let members = cluster.members.iter_mut().filter(|seen| seen.member.client_ur_ls.contains(&endpoint));
@@ -60,12 +62,16 @@ fn silent(client: &Client, cluster: Option<&Cluster>) -> BTreeSet<String> {
     unusable.chain(down.flat_map(|seen| &seen.member.client_ur_ls)).cloned().collect()
 }
 
-async fn metrics_at(client: &Client, endpoints: BTreeSet<String>) -> BTreeMap<String, Metrics> {
+async fn metrics_at(
+    client: &Client,
+    endpoints: BTreeSet<String>,
+    limit: Duration,
+) -> BTreeMap<String, Metrics> {
     let mut asking = JoinSet::new();
     for endpoint in endpoints {
         let Ok(client) = client.at(&endpoint) else { continue };
         asking.spawn(async move {
-            let metrics = Metrics::fetch(&client, &endpoint, REQUEST_TIMEOUT).await.ok()?;
+            let metrics = Metrics::fetch(&client, &endpoint, limit).await.ok()?;
             Some((endpoint, metrics))
         });
     }
