@@ -158,11 +158,14 @@ func (r *Runner) Run(program, test string, args ...string) (string, error) {
 	return string(out), fmt.Errorf("%w, see %s\n%s", err, log, summary(out))
 }
 
-// summary returns the last lines of a test's output, without those that the server or its starter logged.
+// summary returns the last lines of a test's output, without those that the server or its starter logged. After a timeout, it
+// keeps only the test's own messages and stack frames, which a dump of all goroutines would displace.
 func summary(out []byte) string {
+	hasDump := bytes.Contains(out, []byte("test timed out after"))
 	var kept []string
 	for line := range strings.Lines(string(out)) {
-		if !strings.HasPrefix(line, "{") && !strings.Contains(line, "logger.go:") {
+		isLog := strings.HasPrefix(line, "{") || strings.Contains(line, "logger.go:")
+		if !isLog && (!hasDump || strings.Contains(line, "_test.go:")) {
 			kept = append(kept, line)
 		}
 	}
