@@ -18,6 +18,8 @@ pub struct Condition {
     pub disk: Disk,
     /// The worst damage that it has found in its files since its start.
     pub damage: Option<Damage>,
+    /// Members had different data before it found that damage. Its other rows may be the last right ones.
+    pub has_earlier_dispute: bool,
     /// It refuses all keys, because a second cluster runs on the machines of its list.
     pub yields: bool,
     /// The fault of its disk or its links that delays requests.
@@ -144,6 +146,12 @@ impl Condition {
         self.damage.is_some_and(Damage::is_in_database)
     }
 
+    /// Whether the member knows that members have different data, and may have the right one.
+    #[must_use]
+    pub fn is_disputed(&self) -> bool {
+        self.damage == Some(Damage::Disputed) || self.has_earlier_dispute
+    }
+
     /// Whether the member refuses all requests for keys, so that clients need another one.
     #[must_use]
     pub fn refuses_keys(&self) -> bool {
@@ -188,6 +196,7 @@ impl Condition {
             (self.has_full_disk(), "full-disk"),
             (!self.alarms.is_empty(), "alarm"),
             (self.yields, "second-cluster"),
+            (self.has_earlier_dispute, Damage::Disputed.name()),
         ];
         let names = flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name));
         names.chain(self.damage.map(Damage::name)).chain(self.sickness.map(Sickness::name))

@@ -20,6 +20,9 @@ const DAMAGE_TEXTS: [(Damage, &str); 5] = [
     (Damage::Stalled, "etcdserver: committed entries cannot be applied"),
 ];
 
+/// The text for a dispute next to worse damage. With that of [`Damage::Disputed`], older releases would overlook the damage.
+const EARLIER_DISPUTE: &str = "etcdserver: the members had different data before the damage";
+
 /// The text for a sickness.
 #[must_use]
 pub fn sickness_text(sickness: Sickness) -> &'static str {
@@ -47,6 +50,7 @@ pub fn to_errors(condition: &Condition) -> Vec<String> {
     let damage = DAMAGE_TEXTS.into_iter().filter(|(damage, _)| condition.damage == Some(*damage));
     refusals
         .chain(damage.map(|(_, text)| text.to_owned()))
+        .chain(condition.has_earlier_dispute.then(|| EARLIER_DISPUTE.to_owned()))
         .chain(condition.sickness.map(|sickness| sickness_text(sickness).to_owned()))
         .chain(condition.alarms.iter().map(alarm_text))
         .collect()
@@ -67,6 +71,7 @@ pub fn of_status(status: &StatusResponse) -> Condition {
             () => Disk::Usable,
         },
         damage: named.or(says(&DAMAGED.message).then_some(Damage::Rows)),
+        has_earlier_dispute: says(EARLIER_DISPUTE),
         yields: says(&SECOND_CLUSTER.message),
         sickness: Sickness::ALL.into_iter().find(|sickness| says(sickness_text(*sickness))),
         diversion: None,
@@ -131,6 +136,9 @@ mod tests {
             let condition = Condition { sickness, ..Condition::default() };
             assert_eq!(of_status(&status(to_errors(&condition))), condition);
         }
+        let both =
+            Condition { damage: Some(Damage::Rows), has_earlier_dispute: true, ..Condition::default() };
+        assert_eq!(of_status(&status(to_errors(&both))), both);
         let leaving = Condition { phase: Phase::Leaving, yields: true, ..Condition::default() };
         assert_eq!(of_status(&status(to_errors(&leaving))), leaving);
     }

@@ -100,6 +100,10 @@ impl Damage {
                     now,
                 ));
             }
+            if answer.condition().has_earlier_dispute {
+                let dispute = damage(&Part::Database.to_string(), &Remedy::None.to_string(), now);
+                own.push(Damage { effect: Some(condition::Damage::Disputed), ..dispute });
+            }
             all.extend(own);
         }
         all

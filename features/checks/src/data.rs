@@ -54,9 +54,10 @@ impl Data {
             if revisions.is_empty() { self.hashes.contains_key(&id) } else { revisions.contains_key(&id) }
         };
         let reports = |damage| cluster.answers().any(|(_, it)| it.condition().damage == Some(damage));
+        let is_disputed = cluster.answers().any(|(_, it)| it.condition().is_disputed());
         let may_be_right = match self.damaged() {
             // A damaged member has no hash, and may be the other side of the dispute.
-            [] => reports(Damage::Disputed) && (reports(Damage::Rows) || reports(Damage::Stalled)),
+            [] => is_disputed && (reports(Damage::Rows) || reports(Damage::Stalled)),
             minority => is_ahead || !checksums_allow(cluster, minority, is_compared),
         };
         Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }

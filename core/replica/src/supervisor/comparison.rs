@@ -3,14 +3,13 @@
 //! The member hashes its keys, asks the peers for their hashes at that revision and for their digests, and then looks up its
 //! own digests at their indexes. A read barrier before each step keeps the three in the order of the log.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stanchion_condition::Damage;
 use stanchion_mvcc::KvHash;
 
 use super::duty::{Context, Next, Task};
-use super::verdict::{OwnState, PeerState, Verdict, differs, is_contradicted, judge, other_revision};
+use super::verdict::{OwnState, PeerState, Verdict, is_contradicted, judge, other_revision};
 use super::{Finding, Job, Local, Memory, Outcome};
 use crate::is_mutant;
 use crate::member::Digest;
@@ -37,8 +36,6 @@ pub(super) struct Comparison {
     failures: u32,
     /// The members and the connections at the last tick of a dispute.
     witnesses: (Vec<u64>, Vec<u64>),
-    /// The peers that have had another state during the dispute.
-    dissenters: BTreeSet<u64>,
     /// The last process was outvoted, and no comparison has confirmed the state since.
     pub(super) was_outvoted: bool,
     allows_start: bool,
@@ -69,7 +66,7 @@ struct Evidence {
 impl Task for Comparison {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.state.findings.has_damaged_database() {
-            (self.allows_start, cx.state.lacks_states) = (true, false);
+            self.allows_start = true;
             return Next::Idle;
         }
         self.allows_start |= cx.local.database.is_verified && !self.was_outvoted;
@@ -167,15 +164,14 @@ impl Comparison {
         let verdict = judge(cluster, &own, peers);
         let other_revision = other_revision(cluster, &own, peers);
         // The peer that differs may be the one that has not answered.
-        let is_partial = verdict == Verdict::Confirmed && !has_all_answers(cx, peers, &self.dissenters);
-        cx.state.lacks_states = is_partial && cx.state.is_disputed && !self.was_outvoted;
+        let is_partial = !has_all_answers(cx, peers);
         // A peer without checksums, such as etcd, may have a copy of this database.
         let needs_copies = || {
             let witnesses = peers.iter().filter(|peer| peer.digest.is_some_and(|it| it.is_verified));
             judge(cluster, &own, &witnesses.copied().collect::<Vec<_>>()) != Verdict::Confirmed
         };
         match verdict {
-            Verdict::Confirmed if cx.state.lacks_states => self.retry(),
+            Verdict::Confirmed if is_partial && cx.state.is_disputed && !self.was_outvoted => self.retry(),
             Verdict::Confirmed
                 if self.was_outvoted && (is_partial || is_contradicted(&own, peers)) && needs_copies() =>
             {
@@ -206,7 +202,6 @@ impl Comparison {
                     "the members have different data; this one keeps and serves its own"
                 );
                 self.confirmed_scrubs = None;
-                self.dissenters.extend(peers.iter().filter(|it| differs(&own, it)).map(|it| it.member_id));
                 self.has_new_witnesses(cx.local);
                 if std::mem::replace(&mut cx.state.is_disputed, true) {
                     return self.retry();
@@ -224,8 +219,6 @@ impl Comparison {
     fn confirm(&mut self, cx: &mut Context<'_>) -> Next {
         let (generation, scrubs) = self.subject;
         self.confirmed_scrubs = Some(scrubs);
-        self.dissenters.clear();
-        cx.state.lacks_states = false;
         if std::mem::take(&mut cx.state.is_disputed) {
             tracing::info!("the members have the same data again");
         } else if cx.local.database.is_verified && !self.was_outvoted {
@@ -270,17 +263,10 @@ impl Comparison {
     }
 }
 
-/// Whether each peer has sent its state, has none yet, or cannot send it before its repair. That repair waits for the end of
-/// the dispute. The other rows of a damaged dissenter may be the last right ones, so an operator decides about it.
-fn has_all_answers(cx: &Context<'_>, states: &[PeerState], dissenters: &BTreeSet<u64>) -> bool {
-    let peers = &cx.state.peers;
-    peers.others(&cx.local.cluster).all(|peer| {
-        states.iter().any(|state| state.member_id == peer.id)
-            || peer.is_learner && peer.name.is_empty()
-            || !dissenters.contains(&peer.id)
-                && peers.report(peer).is_some_and(|report| {
-                    report.says(|it| matches!(it.damage, Some(Damage::Rows | Damage::Stalled)))
-                })
+/// Whether each peer has sent its state, or has none yet. A damaged one sends none, and its other rows may be the last right ones.
+fn has_all_answers(cx: &Context<'_>, states: &[PeerState]) -> bool {
+    cx.state.peers.others(&cx.local.cluster).all(|peer| {
+        states.iter().any(|state| state.member_id == peer.id) || peer.is_learner && peer.name.is_empty()
     })
 }
 

@@ -22,6 +22,9 @@ const SCRUB_RETRY: Duration = Duration::from_secs(60);
 const REPAIR_RETRY: Duration = Duration::from_secs(3600);
 /// Minimum time between two transfers of the leadership. A failed one delays writes for an election timeout.
 pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
+/// The reason why a dispute holds back the repair of a database.
+const MAY_BE_RIGHT: &str = "members had different data before the damage, so this database may be the last right one; if the \
+                            others have the right data, stop this member, move member/snap/db away, and start it";
 
 /// Damage that a running member has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -184,9 +187,7 @@ impl Task for Repair {
             if cx.state.is_disputed
                 && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled))
             {
-                let reason = "members had different data before the damage, so this database may be the last right one; if the \
-                              others have the right data, stop this member, move member/snap/db away, and start it";
-                self.waits.note(cx.now, Part::Database, reason);
+                self.waits.note(cx.now, Part::Database, MAY_BE_RIGHT);
             }
             self.pass_leadership(cx);
             return Next::Idle;
@@ -238,7 +239,16 @@ impl Repair {
                     .to_owned(),
             );
         }
-        cx.state.peers.may_leave(cx.now, absence)?;
+        cx.state.peers.may_leave(cx.now, absence).map_err(|reason| {
+            let has_keys = matches!(absence, Absence::Planned { is_empty: false, .. });
+            let is_disputed =
+                cx.state.peers.current_voters(cx.now).any(|(.., it)| it.says(Condition::is_disputed));
+            if database_to_repair(cx).is_some() && has_keys && is_disputed {
+                format!("{reason}; {MAY_BE_RIGHT}")
+            } else {
+                reason
+            }
+        })?;
         // A start looks for a donor only if the log names a spare voter. Otherwise the member would restart without end.
         if !peers_can_repair(&cx.local.cluster, cx.id()) && self.known_from.is_some_and(|end| cx.now < end) {
             return Err("the log has yet to receive the new voters".to_owned());

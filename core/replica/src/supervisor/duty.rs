@@ -72,8 +72,6 @@ pub(super) struct State {
     pub(super) other_revision: Option<i64>,
     /// See [`Memory::alone_at`](super::Memory::alone_at).
     pub(super) alone_at: u64,
-    /// Only the missing state of a peer keeps that dispute open.
-    pub(super) lacks_states: bool,
     /// A volume covers the member's files now.
     pub(super) is_covered: bool,
     /// The member id of a log on that volume.
@@ -100,7 +98,6 @@ impl State {
             laggards: Laggards::default(),
             is_disputed: false,
             alone_at: 0,
-            lacks_states: false,
             other_revision: None,
             is_covered: false,
             covering_log: None,

@@ -328,6 +328,8 @@ impl Supervisor {
             is_learner: local.is_learner(self.state.identity.member_id),
             disk: local.disk,
             damage: self.damage(),
+            has_earlier_dispute: self.state.is_disputed
+                && !matches!(self.damage(), Some(Damage::Disputed | Damage::Diverged)),
             yields: self.yields(),
             sickness: sickness.or_else(|| health::hung_disk(local, &self.config)),
             diversion: self.state.health.diversion(),

@@ -248,13 +248,11 @@ impl Peers {
             _ if report.says(|it| it.phase == Phase::Leaving) || self.has_hung_log(report) => false,
             Absence::Ongoing => true,
             Absence::Planned { .. } if report.says(|it| it.has_full_disk() || it.sickness.is_some()) => false,
+            Absence::Planned { is_empty: false, .. } if report.says(Condition::is_disputed) => false,
             Absence::Planned { known_from, .. } if report.says(awaits_repair) => {
                 time >= known_from && self.identity.is_some_and(|own| own.member_id < id)
             }
-            Absence::Planned { is_empty, .. } if report.says(|it| it.damage == Some(Damage::Disputed)) => {
-                is_empty
-            }
-            Absence::Planned { .. } => !report.says(|condition| condition.damage.is_some()),
+            Absence::Planned { .. } => !report.says(|it| it.damage > Some(Damage::Disputed)),
         };
         let able = self.answering_voters(now).filter(|(voter, _, time, it)| {
             (it.is_current || it.says(only_votes)) && stays(voter.id, *time, it)

@@ -24,7 +24,6 @@ impl Task for Survey {
             || damage::wants_successor(cx)
             || cx.local.disk != Disk::Usable
             || ends_alarms
-            || cx.state.lacks_states
             || cx.state.health.needs_peers
             || has_short_log;
         let peers = &mut cx.state.peers;

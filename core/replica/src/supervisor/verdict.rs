@@ -147,7 +147,7 @@ pub(super) fn is_contradicted(own: &OwnState<'_>, peers: &[PeerState]) -> bool {
 }
 
 /// Whether any comparable part of the peer's state differs.
-pub(super) fn differs(own: &OwnState<'_>, peer: &PeerState) -> bool {
+fn differs(own: &OwnState<'_>, peer: &PeerState) -> bool {
     Subject::ALL.iter().any(|subject| subject.difference(own, peer).is_some_and(|it| it != 0))
 }
 

@@ -147,6 +147,17 @@ fn a_damaged_member_is_not_replaced_while_members_differ() {
 }
 
 #[test]
+fn a_dispute_that_only_the_damaged_member_knows_is_shown() {
+    use stanchion_member::condition::{self, Condition, Damage};
+    let mut cluster = cluster(3);
+    let both = Condition { damage: Some(Damage::Rows), has_earlier_dispute: true, ..Condition::default() };
+    cluster.members[0].answer.as_mut().unwrap().status.errors = condition::to_errors(&both);
+    let found = super::damage::check(&cluster);
+    assert!(found[0].remedy.contains("Members with different data"), "{found:?}");
+    assert_eq!(found[1].fact, "members have different data, and serve it; noticed by m1");
+}
+
+#[test]
 fn voters_with_swapped_volumes_are_named() {
     expect(Severity::Warning, "cut-link", "m2 and m3 have no connection", |cluster| {
         measure(cluster, 1, "etcd_network_active_peers{Remote=\"1\"} 1\n");

@@ -103,27 +103,23 @@ fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
 }
 
 #[test]
-fn a_dispute_ends_without_a_damaged_peer_but_not_without_a_silent_one() {
-    for (third, damage) in [(Peer::Damaged, None), (Peer::Silent, Some(Damage::Disputed))] {
-        let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+fn a_dispute_ends_only_with_the_state_of_each_peer() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    for pause in [SECOND, 4 * SECOND] {
         driver.compare(&[7]);
-        driver.answer(&[Peer::Leads, third]);
-        driver.wait(SECOND);
-        driver.compare(&[7]);
-        assert_eq!(driver.condition().damage, damage);
+        // No probe asks why the state is missing.
+        assert_eq!((driver.condition().damage, driver.take()), (Some(Damage::Disputed), vec![]));
+        driver.wait(pause);
     }
+    driver.compare(&[7, 7]);
+    assert_eq!(driver.condition().damage, None);
 }
 
 #[test]
-fn a_dispute_outlasts_damage_at_the_peer_that_differs() {
+fn damage_does_not_hide_a_dispute() {
     let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
-    driver.compare_with(&[7, 8], Some(Digest { is_verified: true, ..Digest::default() }));
-    driver.wait(SECOND);
-    driver.compare(&[7]);
-    driver.answer(&[Peer::Leads, Peer::Damaged]);
-    driver.wait(4 * SECOND);
-    driver.compare(&[7]);
-    assert_eq!(driver.condition().damage, Some(Damage::Disputed));
+    driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    assert_eq!(driver.condition().causes().collect::<Vec<_>>(), ["disputed", "damaged-rows"]);
 }
 
 #[test]
