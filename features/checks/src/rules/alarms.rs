@@ -122,7 +122,9 @@ fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
         let remedy = removal(cluster, data.damaged());
         findings.push(Finding::new(Severity::Error, "data", cluster.name(*id), fact, remedy));
     }
-    if data.compared == Compared::NoMajority {
+    // With equal hashes, the other side is a damaged member. The rule for damage reports that dispute.
+    let differs = !data.revisions.is_empty() || data.hashes.values().min() != data.hashes.values().max();
+    if data.compared == Compared::NoMajority && differs {
         let list = |values: Vec<(u64, String)>| {
             values
                 .iter()

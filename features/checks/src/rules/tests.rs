@@ -6,7 +6,7 @@ use std::time::Instant;
 use stanchion_client::Error;
 use stanchion_client::proto::{Member, ResponseHeader, StatusResponse};
 use stanchion_member::refusal::DISK_RESERVE;
-use stanchion_replica::corruption::compare;
+use stanchion_replica::corruption::{Compared, compare};
 
 use super::finding::{Finding, Severity};
 use super::{alarms, measurements, membership};
@@ -155,6 +155,12 @@ fn a_dispute_that_only_the_damaged_member_knows_is_shown() {
     let found = super::damage::check(&cluster);
     assert!(found[0].remedy.contains("Members with different data"), "{found:?}");
     assert_eq!(found[1].fact, "members have different data, and serve it; noticed by m1");
+
+    let hashes = BTreeMap::from([(2, 7), (3, 7)]);
+    let compared = compare(&cluster.membership(), &hashes);
+    let data = Data { compared, revision: 2, hashes, skipped: BTreeMap::new(), revisions: BTreeMap::new() };
+    let data = data.weigh(&cluster, BTreeMap::new());
+    assert_eq!((alarms::check(&cluster, Some(&data)).len(), data.compared), (0, Compared::NoMajority));
 }
 
 #[test]
