@@ -6,6 +6,7 @@
 pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod check;
+pub(crate) mod codec;
 pub(crate) mod diversion;
 pub(crate) mod library;
 pub(crate) mod permissions;

@@ -1,6 +1,5 @@
 //! Calls over gRPC: their messages, deadlines and statuses.
 
-pub(crate) mod codec;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod prefixed;
@@ -18,11 +17,11 @@ use prost::Message;
 use stanchion_api::txn;
 use tonic::{Status, Streaming};
 
+use crate::calls::codec::RawDecoder;
 use crate::calls::request::{Arrived, Serve};
 use crate::calls::route::Route;
 use crate::calls::upload::Upload;
 use crate::connection::accept::ClientInfo;
-use crate::grpc::codec::RawDecoder;
 use crate::grpc::message::{Answer, refused};
 use crate::{Front, Inbound, Outbound, Raw, calls};
 use stanchion_member::Encoded;
