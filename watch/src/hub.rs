@@ -59,6 +59,17 @@ impl Flags {
         Flags(flags.iter().filter(|(set, _)| *set).map(|(_, flag)| flag).sum())
     }
 
+    pub(crate) fn options(self, start_revision: i64) -> Options {
+        Options {
+            start_revision,
+            no_put: self.has(Flags::NO_PUT),
+            no_delete: self.has(Flags::NO_DELETE),
+            prev_kv: self.has(Flags::PREV_KV),
+            progress_notify: self.has(Flags::PROGRESS_NOTIFY),
+            fragment: self.has(Flags::FRAGMENT),
+        }
+    }
+
     fn has(self, flag: u8) -> bool {
         self.0 & flag != 0
     }
@@ -466,6 +477,13 @@ impl Hub {
             slow_watchers: watchers - self.synced.len(),
             events: self.events,
         }
+    }
+
+    /// The slot of a watcher, unless a compaction has cancelled it.
+    pub(crate) fn live_slot(&self, stream: StreamId, id: WatchId) -> Option<u32> {
+        let slots = &self.streams.get(&stream)?.watchers;
+        let slot = slots[place(&self.watchers, slots, id).ok()?];
+        (self.watcher(slot).group != Group::Gone).then_some(slot)
     }
 
     /// Whether the watcher has received all events up to the current revision, and its start revision is not in the

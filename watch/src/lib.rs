@@ -32,6 +32,7 @@ mod index;
 pub mod mutant;
 mod range;
 mod slab;
+mod supply;
 mod tree;
 
 pub use catch_up::{

@@ -5,3 +5,4 @@ mod memory;
 mod model;
 mod rules;
 mod store;
+mod supply;
