@@ -1,7 +1,7 @@
 //! Tests that the gRPC proxy keeps the promises of a member during failures, restores and compactions.
 
 use prost::Message as _;
-use stanchion_client::grpc::{Method, Stream};
+use stanchion_client::grpc::{Connection, Method, Stream};
 use stanchion_client::proto::watch_request::RequestUnion;
 use stanchion_client::{Client, Kv as _};
 
@@ -358,7 +358,10 @@ async fn a_quiet_watch_survives_a_compaction_and_the_loss_of_its_member() {
     let mut members = [alone(dir.path())];
     let proxy = proxy_of(&members).await;
     let ([member], client) = (&mut members, proxy.client());
-    let mut watches = Watches::open(&client).await;
+    // This stream requires no leader. The proxy would otherwise end it during a slow restart.
+    let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
+    let connection = Connection::plain(socket, &proxy.address, Default::default()).await.unwrap();
+    let mut watches = Watches(connection.open(Method::Watch, &Default::default()).await.unwrap());
     watches.created("quiet", 0).await;
     let reports = |member: &Member| total(member, "grpc_server_msg_sent_total", "etcdserverpb.Watch");
     // One confirmation is for the watch that observes the leader.
