@@ -201,8 +201,6 @@ struct StreamEnds {
     is_stopping: bool,
     /// Number of times that a sickness has blocked the member.
     interruptions: u64,
-    /// Number of times that the blocked member has become frozen.
-    freezes: u64,
 }
 
 impl Front {

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use stanchion_api::etcdserverpb as pb;
+use stanchion_api::mvccpb::Event;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_auth::{AuthInfo, AuthStore};
 use tokio::sync::mpsc;
@@ -429,6 +430,22 @@ pub trait WatchControl: Send {
 
     /// Queues one [`WatchDelivery::Progress`] for a watcher as soon as it is up to date. Returns false if none will come.
     fn notify_when_synced(&mut self, _id: i64) -> bool {
+        false
+    }
+
+    /// The ids of the watchers that may have a [`continuation`](Self::continuation).
+    fn ids(&self) -> Vec<i64> {
+        Vec::new()
+    }
+
+    /// The parameters with which another member continues a watcher after its queued events.
+    fn continuation(&self, _id: i64) -> Option<NewWatcher> {
+        None
+    }
+
+    /// Queues the events of a continuation up to `revision`, except those that the watcher has got. Returns false if the
+    /// queue is full.
+    fn supply(&mut self, _id: i64, _revision: i64, _events: &[Event]) -> bool {
         false
     }
 }

@@ -81,9 +81,8 @@ impl Policy {
         self.is_frozen && self.diversion.substitute.is_none()
     }
 
-    /// Whether also the watches end that may not be opened again. A waiter with a silent one would hold up its lock for all.
-    fn ends_all_watches(self) -> bool {
-        self.is_frozen && self.diversion.is_blocked
+    pub(crate) fn is_blocked(self) -> bool {
+        self.diversion.is_blocked
     }
 
     pub(crate) fn refuses_keys(self) -> bool {
@@ -209,6 +208,16 @@ impl Diverted {
         self.find(|Policy { diversion, .. }| diversion.substitute.filter(|_| diversion.is_blocked)).await
     }
 
+    /// Waits while the member is blocked without a substitute. Returns that, unless the block has ended.
+    pub(crate) async fn substitute_or_recovery(&self) -> Option<u64> {
+        self.find(
+            |Policy { diversion, .. }| {
+                if diversion.is_blocked { diversion.substitute.map(Some) } else { Some(None) }
+            },
+        )
+        .await
+    }
+
     /// Waits while the member [suspends](Policy::suspends_renewals) renewals. Fails if the client should try another member.
     pub(crate) async fn permit_renewal(&self, can_move: bool) -> Result<(), RpcError> {
         self.find(|policy| match policy.suspends_renewals() {
@@ -233,6 +242,10 @@ impl Diverted {
         self.may_block.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn may_block(&self) -> bool {
+        self.may_block.load(Ordering::Relaxed)
+    }
+
     /// Runs `wait` until the member becomes blocked.
     pub(crate) async fn unless_blocked<T>(
         &self,
@@ -246,7 +259,7 @@ impl Diverted {
     }
 
     async fn blocked(&self) {
-        if self.may_block.load(Ordering::Relaxed) { self.blocking.notified().await } else { pending().await }
+        if self.may_block() { self.blocking.notified().await } else { pending().await }
     }
 
     /// Resolves when a unary call of this method must stop waiting.
@@ -281,9 +294,6 @@ impl Front {
     fn apply(&self, condition: &Condition) {
         let policy = Policy::of(condition);
         let former = self.diverted.replace(policy);
-        if !former.ends_all_watches() && policy.ends_all_watches() {
-            self.stream_ends.send_modify(|ends| ends.freezes += 1);
-        }
         if !former.diversion.is_blocked && policy.diversion.is_blocked {
             self.diverted.blocking.notify_waiters();
             self.stream_ends.send_modify(|ends| ends.interruptions += 1);

@@ -352,12 +352,9 @@ fn answers(
             let mut ends = counted.front.stream_ends.subscribe();
             let running = StreamEnds { is_stopping: false, ..*ends.borrow() };
             let can_move = counted.can_move;
-            let watches_keys = route.concerns_cluster() && !route.renews_leases();
             let has_ended = move |now: &StreamEnds| {
                 route.is_endless
-                    && (now.is_stopping
-                        || now.interruptions != running.interruptions && can_move
-                        || now.freezes != running.freezes && watches_keys)
+                    && (now.is_stopping || now.interruptions != running.interruptions && can_move)
             };
             // Without this adapter, a poll may return before it has stored the waker.
             let stopped = unconstrained(async move {

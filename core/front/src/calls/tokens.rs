@@ -32,6 +32,15 @@ pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {
     }
 }
 
+/// Replaces a valid token with the name of its user, which a substitute still accepts after the token has expired.
+pub(crate) fn lasting_caller(front: &Front, caller: &Caller) -> Caller {
+    front
+        .backend
+        .user(caller)
+        .filter(|name| !name.is_empty())
+        .map_or_else(|| caller.clone(), Caller::CommonName)
+}
+
 pub(crate) fn attest_user(headers: &mut HeaderMap, revision: u64, user: &str) {
     let value = format!("{revision} {}", utf8_percent_encode(user, NON_ALPHANUMERIC));
     headers.insert(TOKEN_USER, HeaderValue::try_from(value).expect("the text is printable ASCII"));

@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use prost::Message as _;
+use prost::Message;
 use stanchion_api::etcdserverpb::{RangeRequest, RangeResponse};
 use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, TIMEOUT};
@@ -30,6 +31,8 @@ const UNREAD_STREAMS: usize = 1024;
 const RATE: f64 = 50e6;
 /// Largest factor of that growth.
 const GROWTH: usize = 16;
+/// Size of the compression flag and the length before each gRPC message.
+const PREFIX_BYTES: usize = 5;
 
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
 pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64) -> Option<OpenTunnel> {
@@ -93,6 +96,35 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
     Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
 }
 
+/// Encodes a message with its gRPC prefix.
+pub(crate) fn framed(message: &impl Message) -> Option<Bytes> {
+    let length = u32::try_from(message.encoded_len()).ok()?.to_be_bytes();
+    Some([&[0][..], &length, &message.encode_to_vec()].concat().into())
+}
+
+/// Begins a gRPC call at `substitute`, with the credentials of `caller`. Keep the tunnel until the response has ended.
+pub(crate) async fn send(
+    front: &Arc<Front>,
+    origin: &Origin,
+    caller: &Caller,
+    substitute: u64,
+    path: &str,
+    body: Body,
+) -> Option<(http::Response<Incoming>, OpenTunnel)> {
+    let mut request =
+        http::Request::post(format!("http://member{path}")).header(CONTENT_TYPE, "application/grpc");
+    if let Caller::Token(token) = caller {
+        request = request.header(TOKEN, &**token);
+    }
+    let mut request = request.body(body).ok()?;
+    attest_token(front, request.headers_mut());
+    if let Caller::CommonName(user) = caller {
+        attest_user(request.headers_mut(), 0, user);
+    }
+    let mut tunnel = tunnel(front, origin, substitute).await?;
+    Some((tunnel.sender.send_request(request).await.ok()?, tunnel))
+}
+
 /// Reads at most one key at `substitute`, with the credentials of `call`. The error is a refusal of the credentials.
 /// Returns `None` after each other failure.
 pub(crate) async fn read_key(
@@ -101,24 +133,14 @@ pub(crate) async fn read_key(
     substitute: u64,
     range: &RangeRequest,
 ) -> Option<Result<RangeResponse, RpcError>> {
-    let prefix = [&[0][..], &u32::try_from(range.encoded_len()).ok()?.to_be_bytes()].concat();
-    let body = Bytes::from([&prefix[..], &range.encode_to_vec()].concat());
-    let mut request =
-        http::Request::post("http://member/etcdserverpb.KV/Range").header(CONTENT_TYPE, "application/grpc");
-    if let Caller::Token(token) = &call.caller {
-        request = request.header(TOKEN, &**token);
-    }
-    let mut request = request.body(Body::new(Full::new(body))).ok()?;
-    attest_token(front, request.headers_mut());
-    if let Caller::CommonName(user) = &call.caller {
-        attest_user(request.headers_mut(), 0, user);
-    }
-    let mut tunnel = tunnel(front, &call.requester.origin, substitute).await?;
-    let (head, body) = tunnel.sender.send_request(request).await.ok()?.into_parts();
+    let (origin, body) = (&call.requester.origin, Body::new(Full::new(framed(range)?)));
+    let (response, _tunnel) =
+        send(front, origin, &call.caller, substitute, "/etcdserverpb.KV/Range", body).await?;
+    let (head, body) = response.into_parts();
     let body = Limited::new(body, front.limits.max_message_bytes()).collect().await.ok()?;
     let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;
     match status.code() {
-        Code::Ok => RangeResponse::decode(body.to_bytes().get(prefix.len()..)?).ok().map(Ok),
+        Code::Ok => RangeResponse::decode(body.to_bytes().get(PREFIX_BYTES..)?).ok().map(Ok),
         code @ (Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument) => {
             Some(Err(RpcError { code, message: status.message().to_owned().into() }))
         }

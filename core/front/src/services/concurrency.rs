@@ -24,11 +24,12 @@ use tonic::{Code, Status};
 use crate::calls::admission::Call;
 use crate::calls::check::name_prefix;
 use crate::calls::permissions::Need;
+use crate::calls::tokens::lasting_caller;
 use crate::calls::tunnel::read_key;
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
-use stanchion_member::{Caller, Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
+use stanchion_member::{Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
 
 /// TTL of the lease for callers without one, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -336,8 +337,7 @@ impl Steps<'_> {
             key: Some(place.key.clone()),
         };
         // The token has just been accepted. It may expire during the wait, and a blocked member would refuse a repeated call.
-        let user = self.front.backend.user(&self.call.caller).filter(|name| !name.is_empty());
-        let caller = user.map_or_else(|| self.call.caller.clone(), Caller::CommonName);
+        let caller = lasting_caller(self.front, &self.call.caller);
         let as_user = Steps { front: self.front, call: &Call { caller, ..self.call.clone() } };
         let own = tokio::select! {
             biased;

@@ -9,5 +9,6 @@ pub(crate) mod grpc_health;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
+mod relay;
 mod replays;
 pub(crate) mod watch;

@@ -24,10 +24,12 @@ use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
 use crate::calls::spans::WatcherSpans;
+use crate::calls::tokens::lasting_caller;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
 use crate::services::fan_out::Keys;
+use crate::services::relay::Relay;
 use crate::services::replays::Replays;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
@@ -102,6 +104,9 @@ struct Session {
     ended: bool,
     /// The number of interruptions at the start, if the next one ends this stream.
     interruptions: Option<u64>,
+    /// The user for a relay, if the stream stays at a blocked member.
+    relay_user: Option<Caller>,
+    relay: Option<Box<Relay>>,
     /// `None` unless the call is sampled.
     spans: Option<Box<WatcherSpans>>,
 }
@@ -131,7 +136,7 @@ impl Stream for Session {
                 return Poll::Ready(Some(Ok(self.next_of(cut))));
             }
             let Some(item) = self.output.pop_front() else {
-                if self.advance(context) || self.prepare_end() {
+                if self.advance(context) || self.prepare_end() || self.take_relayed(context) {
                     continue;
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
@@ -167,6 +172,8 @@ impl Session {
         let checking = front.clone();
         let task = Arc::default();
         let interruptions = call.can_move.then(|| front.stream_ends.borrow().interruptions);
+        let stays = !call.can_move && front.diverted.may_block();
+        let relay_user = stays.then(|| lasting_caller(&front, &call.caller));
         Ok(Session {
             front,
             caller: call.caller.clone(),
@@ -187,6 +194,8 @@ impl Session {
             task,
             ended: false,
             interruptions,
+            relay_user,
+            relay: None,
             spans: WatcherSpans::of_call(),
         })
     }
@@ -203,6 +212,22 @@ impl Session {
             self.interruptions = None;
         }
         moves || rewinds
+    }
+
+    /// Gives the watchers a response of the substitute. Returns `false` if there was none. Each interruption polls the stream.
+    fn take_relayed(&mut self, context: &mut Context<'_>) -> bool {
+        if let (None, Some(user)) = (&self.relay, &self.relay_user)
+            && self.front.diverted.policy().is_blocked()
+        {
+            let (front, origin) = (self.front.clone(), self.requester.origin.clone());
+            self.relay = Some(Box::new(Relay::open(front, origin, user.clone(), &*self.control)));
+        }
+        let Some(relay) = &mut self.relay else { return false };
+        let polled = relay.poll(&mut *self.control, context);
+        if polled == Poll::Ready(None) {
+            self.relay = None;
+        }
+        polled.is_ready()
     }
 
     fn rewind(&mut self) {
@@ -417,6 +442,7 @@ impl Session {
             Err(refused) => self.refuse(Code::InvalidArgument, refused.to_string()),
             Ok(created) => {
                 self.ranges.extend(range.map(|range| (created.id, range)));
+                self.relay.iter_mut().for_each(|relay| relay.add(&*self.control, created.id));
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
@@ -458,6 +484,7 @@ impl Session {
         if !self.control.cancel(id) {
             return;
         }
+        self.relay.iter_mut().for_each(|relay| relay.remove(id));
         if let Some(spans) = &mut self.spans {
             spans.end(id);
         }

@@ -52,7 +52,7 @@ pub(crate) struct State {
     /// The caller of each range.
     pub(crate) readers: Vec<Caller>,
     pub(crate) tunnels: Option<stanchion_member::TunnelAdmission>,
-    watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
+    pub(crate) watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
     ids: u64,
 }
 
@@ -102,7 +102,7 @@ impl State {
         }
     }
 
-    fn put(&mut self, put: pb::PutRequest) -> pb::PutResponse {
+    pub(crate) fn put(&mut self, put: pb::PutRequest) -> pb::PutResponse {
         self.standing.revision += 1;
         let old = self.keys.get(&put.key);
         let kv = KeyValue {
@@ -177,6 +177,7 @@ impl State {
 struct Control {
     fake: Fake,
     used: Vec<i64>,
+    created: Vec<NewWatcher>,
     /// Watchers that have asked for progress notifications.
     notified: Vec<i64>,
     deliveries: mpsc::Sender<WatchDelivery>,
@@ -193,6 +194,7 @@ impl WatchControl for Control {
             return Err(WatcherRefused::DuplicateId);
         }
         self.used.push(id);
+        self.created.push(NewWatcher { id, ..watcher.clone() });
         if watcher.progress_notify {
             self.notified.push(id);
         }
@@ -224,6 +226,23 @@ impl WatchControl for Control {
         if !self.used.is_empty() {
             self.notify(-1);
         }
+    }
+
+    fn ids(&self) -> Vec<i64> {
+        self.used.clone()
+    }
+
+    fn continuation(&self, id: i64) -> Option<NewWatcher> {
+        self.created.iter().rfind(|watcher| watcher.id == id).cloned()
+    }
+
+    fn supply(&mut self, id: i64, revision: i64, events: &[Event]) -> bool {
+        let events: Vec<Bytes> = events.iter().map(|event| event.encode_to_vec().into()).collect();
+        events.is_empty()
+            || self
+                .deliveries
+                .try_send(WatchDelivery::Events { id, revision, events, fragments: Vec::new() })
+                .is_ok()
     }
 }
 
@@ -384,7 +403,13 @@ impl Reads for Fake {
     fn watch_stream(&self, _: usize) -> WatchStream {
         let (deliveries, out) = mpsc::channel(WATCH_STREAM_CAPACITY);
         (
-            Box::new(Control { fake: self.clone(), used: vec![], notified: vec![], deliveries }),
+            Box::new(Control {
+                fake: self.clone(),
+                used: vec![],
+                created: vec![],
+                notified: vec![],
+                deliveries,
+            }),
             Box::pin(ReceiverStream::new(out)),
         )
     }

@@ -45,6 +45,13 @@ impl Pair {
         self.front.clone().follow_condition().await;
     }
 
+    /// Waits until the substitute has watchers of exactly these keys.
+    async fn until_watched(&self, keys: &[&str]) {
+        while !self.substitute.0.lock().unwrap().watchers.iter().map(|(_, key, _)| key).eq(keys) {
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Queues the key `l/2` behind `l/1`, and waits until the blocked member polls its substitute.
     async fn waiter(&self) -> tokio::task::JoinHandle<Result<(), tonic::Status>> {
         let mut client = lk::lock_client::LockClient::new(self.connect("grpc-java"));
@@ -122,15 +129,47 @@ async fn a_frozen_member_suspends_renewals_only_without_a_substitute() {
 }
 
 #[tokio::test]
-async fn nodes_watch_ends_at_a_blocked_member_and_javas_at_a_frozen_one() {
+async fn a_blocked_member_ends_nodes_watch_and_relays_javas() {
     let pair = Pair::new().await;
     let mut java = watch(pair.connect("grpc-java")).await;
     let mut node = watch(pair.connect("grpc-node-js/1")).await;
-    pair.block(Some(2), false).await;
+    for is_frozen in [false, true] {
+        pair.block(Some(2), is_frozen).await;
+        pair.until_watched(&["k"]).await;
+        let put =
+            pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
+        let response = java.message().await.unwrap().unwrap();
+        assert_eq!(response.events[0].kv.as_ref().unwrap().mod_revision, put.header.unwrap().revision);
+        pair.block(None, is_frozen).await;
+        pair.until_watched(&[]).await;
+    }
     while let Ok(Some(_)) = node.message().await {}
-    assert!(futures_util::FutureExt::now_or_never(java.message()).is_none());
-    pair.block(Some(2), true).await;
-    assert_eq!(java.message().await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn a_relay_follows_the_watchers_of_its_stream() {
+    use pb::watch_request::RequestUnion::{CancelRequest, CreateRequest};
+    let pair = Pair::new().await;
+    let (requests, queued) = tokio::sync::mpsc::unbounded_channel();
+    let send = |request| requests.send(pb::WatchRequest { request_union: Some(request) }).unwrap();
+    let create =
+        |key: &'static str| pb::WatchCreateRequest { key: key.into(), watch_id: 7, ..Default::default() };
+    send(CreateRequest(create("a")));
+    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
+    let queued = tokio_stream::wrappers::UnboundedReceiverStream::new(queued);
+    let mut responses = client.watch(queued).await.unwrap().into_inner();
+    let mut next = async || responses.message().await.unwrap().unwrap();
+    assert!(next().await.created);
+    pair.block(Some(2), false).await;
+    pair.until_watched(&["a"]).await;
+
+    send(CancelRequest(pb::WatchCancelRequest { watch_id: 7 }));
+    send(CreateRequest(create("b")));
+    assert!(next().await.canceled && next().await.created);
+    pair.until_watched(&["b"]).await;
+    pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "b".into(), ..Default::default() });
+    let response = next().await;
+    assert_eq!((response.watch_id, response.events.len()), (7, 1));
 }
 
 #[tokio::test]

@@ -169,8 +169,8 @@ func (l *load) rate(period time.Duration) float64 {
 	return float64(l.succeeded.Load()-before) / time.Since(began).Seconds()
 }
 
-// fetch gets a page of the sick member, or posts a message. Any status but 200 is an error.
-func (t *trial) fetch(ctx context.Context, path, token string, message map[string]any) ([]byte, error) {
+// send requests a page of the sick member, or posts a message.
+func (t *trial) send(ctx context.Context, path, token string, message map[string]any) (*http.Response, error) {
 	method, body := http.MethodGet, &bytes.Buffer{}
 	if message != nil {
 		method = http.MethodPost
@@ -186,7 +186,12 @@ func (t *trial) fetch(ctx context.Context, path, token string, message map[strin
 		request.Header.Set("Authorization", token)
 	}
 	// The gateway refuses certificates with a name.
-	response, err := (&http.Transport{TLSClientConfig: t.tls[nameless], DisableKeepAlives: true}).RoundTrip(request)
+	return (&http.Transport{TLSClientConfig: t.tls[nameless], DisableKeepAlives: true}).RoundTrip(request)
+}
+
+// fetch returns the body of the response to `send`. Any status but 200 is an error.
+func (t *trial) fetch(ctx context.Context, path, token string, message map[string]any) ([]byte, error) {
+	response, err := t.send(ctx, path, token, message)
 	if err != nil {
 		return nil, err
 	}
@@ -195,17 +200,61 @@ func (t *trial) fetch(ctx context.Context, path, token string, message map[strin
 	return page, errors.Join(err, expect(response.StatusCode == http.StatusOK, "%s: %s: %s", path, response.Status, page))
 }
 
+// token logs in at the sick member's gateway, if the user needs that.
+func (t *trial) token(ctx context.Context, user string) (string, error) {
+	if !t.hasUsers || user == nameless {
+		return "", nil
+	}
+	var login struct{ Token string }
+	page, err := t.fetch(ctx, "/v3/auth/authenticate", "", map[string]any{"name": user, "password": password})
+	err = errors.Join(err, json.Unmarshal(page, &login))
+	return login.Token, err
+}
+
 // putJSON writes a key through the sick member's gateway.
 func (t *trial) putJSON(ctx context.Context, user, key string) error {
-	var login struct{ Token string }
-	if t.hasUsers && user != nameless {
-		page, err := t.fetch(ctx, "/v3/auth/authenticate", "", map[string]any{"name": user, "password": password})
-		if err = errors.Join(err, json.Unmarshal(page, &login)); err != nil {
+	token, err := t.token(ctx, user)
+	if err == nil {
+		_, err = t.fetch(ctx, "/v3/kv/put", token, map[string]any{"key": []byte(key)})
+	}
+	return err
+}
+
+// opensPlainWatch starts the watch of the session `plain`. The trial fails if it has a gap, or ends.
+func (t *trial) opensPlainWatch(ctx context.Context) error {
+	token, err := t.token(ctx, app)
+	if err != nil {
+		return err
+	}
+	t.plain.watched.Store(t.lone.watched.Load())
+	response, err := t.send(t.all.Ctx(), "/v3/watch", token, map[string]any{"create_request": map[string]any{
+		"key": []byte(prefix), "range_end": []byte(clientv3.GetPrefixRangeEnd(prefix)), "start_revision": t.plain.watched.Load() + 1,
+	}})
+	if err == nil {
+		go func() { t.fail(fmt.Errorf("the JSON watch: %w", t.plain.watchJSON(response.Body))) }()
+	}
+	return err
+}
+
+// watchJSON is `watch` for a response of the gateway.
+func (s *session) watchJSON(body io.ReadCloser) error {
+	defer body.Close()
+	type pair struct {
+		Revision int64 `json:"mod_revision,string"`
+	}
+	for lines := json.NewDecoder(body); ; {
+		var line struct {
+			Result struct{ Events []struct{ Kv pair } }
+		}
+		if err := lines.Decode(&line); err != nil {
 			return err
 		}
+		for _, event := range line.Result.Events {
+			if due := s.watched.Add(1); event.Kv.Revision != due {
+				return fmt.Errorf("revision %d instead of %d", event.Kv.Revision, due)
+			}
+		}
 	}
-	_, err := t.fetch(ctx, "/v3/kv/put", login.Token, map[string]any{"key": []byte(key)})
-	return err
 }
 
 // putGRPC writes a key on a new connection to the sick member.

@@ -31,6 +31,8 @@ type trial struct {
 	member    *members.Member
 	all, lone *session
 	load      load
+	// plain has a JSON watch at the sick member, which is never opened again. It writes through `all`.
+	plain *session
 	// sound ends with the first failure.
 	sound context.Context
 	fail  func(error)
@@ -51,6 +53,7 @@ func play(dir string, s scenario, pause time.Duration, body func(*trial) error) 
 	if t.lone, err = t.open("the client of the sick member", t.fail, t.member.Client); err != nil {
 		return err
 	}
+	t.plain = &session{Client: t.all.Client}
 	t.load.start(t.all, pause)
 	return body(t)
 }
@@ -60,6 +63,7 @@ func (t *trial) judge() error {
 	if !t.hasUsers {
 		t.await("a watched key has no history", t.lone.watchesQuietKey(t.fail), t.lone.watches(), t.lone.watches(), t.all.watches(), t.compacts)
 	}
+	t.await("the JSON watch begins", t.opensPlainWatch, t.plain.watches())
 	repair := t.fault(t.cluster)
 	if t.advice == (advice{}) {
 		t.judgeInaction()
@@ -68,7 +72,7 @@ func (t *trial) judge() error {
 	}
 	repair()
 	t.await("the member returns", t.shows(""), t.probes(true), t.puts(app, prefix, ""))
-	t.await("the clients continue after the repair", t.load.succeeds(), t.all.watches(), t.lone.watches())
+	t.await("the clients continue after the repair", t.load.succeeds(), t.all.watches(), t.lone.watches(), t.plain.watches())
 	t.await("the members have equal data", func(context.Context) error { return t.SameHistory() })
 	return context.Cause(t.sound)
 }
@@ -84,7 +88,7 @@ func (t *trial) judgeReaction() {
 		// The Go client repeats a write only after this text.
 		t.await("the member refuses its clients", t.puts(app, prefix, "there is no connection available"))
 	} else {
-		t.await("the clients of the sick member continue", t.puts(app, prefix, ""), t.lone.watches())
+		t.await("the clients of the sick member continue", t.puts(app, prefix, ""), t.lone.watches(), t.plain.watches())
 		if t.cause != "" {
 			t.await("the member counts forwarded calls", t.hasForwarded)
 		}

@@ -12,10 +12,13 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
+use prost::Message as _;
+use stanchion_api::mvccpb;
 use stanchion_protobuf::varint_len;
 use stanchion_sync::{Condvar, Mutex};
 use stanchion_watch::{
-    Counts, CreateError, Event, Hub, KeyRange, Options, Response, ResponseKind, StreamId, fragments,
+    Counts, CreateError, Event, EventKind, Hub, KeyRange, Options, Response, ResponseKind, StreamId,
+    fragments,
 };
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -467,6 +470,48 @@ impl WatchControl for Control {
         });
         true
     }
+
+    fn ids(&self) -> Vec<i64> {
+        self.hub.state.lock().hub.watch_ids(self.stream)
+    }
+
+    fn continuation(&self, id: i64) -> Option<NewWatcher> {
+        let state = self.hub.state.lock();
+        let (range, options) = state.hub.continuation(self.stream, id)?;
+        let end = range.end().unwrap_or(if range.is_point() { &[] } else { &[0] });
+        let [key, range_end] = [range.begin(), end].map(Bytes::copy_from_slice);
+        let Options { start_revision, no_put, no_delete, prev_kv, progress_notify, fragment } = options;
+        Some(NewWatcher {
+            id,
+            key,
+            range_end,
+            start_revision,
+            no_put,
+            no_delete,
+            prev_kv,
+            progress_notify,
+            fragment,
+        })
+    }
+
+    fn supply(&mut self, id: i64, revision: i64, events: &[mvccpb::Event]) -> bool {
+        let convert = |event: &mvccpb::Event| {
+            let pair = event.kv.as_ref()?;
+            Some(Event {
+                revision: pair.mod_revision,
+                kind: if event.r#type() == mvccpb::event::EventType::Delete {
+                    EventKind::Delete
+                } else {
+                    EventKind::Put
+                },
+                created: pair.version == 1,
+                key: Bytes::copy_from_slice(&pair.key),
+                encoded: event.encode_to_vec().into(),
+            })
+        };
+        let batch = events.iter().filter_map(convert).collect();
+        self.hub.with(|state| state.hub.supply(self.stream, id, revision, batch))
+    }
 }
 
 impl Drop for Control {
@@ -596,6 +641,18 @@ mod tests {
         );
         hub.stop();
         reader.join().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_continuation_has_the_range_and_the_options_of_its_watcher() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let (mut control, _deliveries) = hub.open(usize::MAX);
+        for (id, end) in (1..).zip(["", "l", "\0"]) {
+            let (no_put, no_delete, prev_kv) = (id == 1, id == 2, id == 3);
+            let new = NewWatcher { id, range_end: end.into(), no_put, no_delete, prev_kv, ..watcher(0) };
+            assert!(control.create(new.clone()).is_ok());
+            assert_eq!(control.continuation(id), Some(NewWatcher { start_revision: 7, ..new }));
+        }
     }
 
     #[test]

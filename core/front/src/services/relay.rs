@@ -1,0 +1,167 @@
+//! Fetches the events of a watch stream from the substitute of a blocked member, if the client would not open the stream again.
+//!
+//! The watchers stay at this member, which [takes each revision](WatchControl::supply) from the source that has it first.
+//! So neither a failure of the substitute nor the recovery ends the stream.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use http_body::Frame;
+use http_body_util::StreamBody;
+use stanchion_api::etcdserverpb::watch_create_request::FilterType;
+use stanchion_api::etcdserverpb::watch_request::RequestUnion;
+use stanchion_api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use stanchion_member::{Caller, NewWatcher, WatchControl};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tonic::body::Body;
+
+use crate::Front;
+use crate::calls::codec::RawDecoder;
+use crate::calls::tunnel::{framed, send};
+use crate::connection::origin::Origin;
+
+/// Number of later creations and cancellations that may wait for the substitute. One more ends the relay.
+const CHANGES_MAX: usize = 1024;
+
+/// One watch stream at a substitute. After its end, a new relay continues where the watchers are.
+pub(super) struct Relay {
+    /// The client's watch ids by those at the substitute. These are never reused, so late responses find no watcher.
+    local_ids: HashMap<i64, i64>,
+    /// The inverse of `local_ids`.
+    remote_ids: HashMap<i64, i64>,
+    last_id: i64,
+    requests: mpsc::Sender<RequestUnion>,
+    responses: mpsc::Receiver<WatchResponse>,
+    /// The response for which the client's stream had no room.
+    held: Option<WatchResponse>,
+    task: JoinSet<()>,
+}
+
+impl Relay {
+    /// Starts to fetch the events of all watchers of `control`, with the permissions of `user`.
+    pub(super) fn open(front: Arc<Front>, origin: Origin, user: Caller, control: &dyn WatchControl) -> Relay {
+        let ids = control.ids();
+        let ((requests, queued), (received, responses)) =
+            (mpsc::channel(ids.len() + CHANGES_MAX), mpsc::channel(1));
+        let task = JoinSet::from_iter([async move {
+            let Some(substitute) = front.diverted.substitute_or_recovery().await else { return };
+            let attempt = async {
+                receive(&front, &origin, &user, substitute, queued, &received).await;
+                tokio::time::sleep(front.limits.election_timeout / 2).await;
+            };
+            tokio::select! {
+                () = attempt => {}
+                () = front.diverted.until(|now| now != Some(substitute)) => {}
+            }
+        }]);
+        let (local_ids, remote_ids) = Default::default();
+        let mut relay = Relay { local_ids, remote_ids, last_id: 0, requests, responses, held: None, task };
+        ids.into_iter().for_each(|id| relay.add(control, id));
+        relay
+    }
+
+    pub(super) fn add(&mut self, control: &dyn WatchControl, id: i64) {
+        let Some(watcher) = control.continuation(id) else { return };
+        self.last_id += 1;
+        self.local_ids.insert(self.last_id, id);
+        self.remote_ids.insert(id, self.last_id);
+        self.request(RequestUnion::CreateRequest(creation(self.last_id, watcher)));
+    }
+
+    pub(super) fn remove(&mut self, id: i64) {
+        let Some(watch_id) = self.remote_ids.remove(&id) else { return };
+        self.local_ids.remove(&watch_id);
+        self.request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
+    }
+
+    fn request(&mut self, request: RequestUnion) {
+        if let Err(mpsc::error::TrySendError::Full(_)) = self.requests.try_send(request) {
+            self.task.abort_all();
+        }
+    }
+
+    /// Passes one response to `control`, or returns `None` at the end. While the client's stream is full, its deliveries wake
+    /// the task.
+    pub(super) fn poll(
+        &mut self,
+        control: &mut dyn WatchControl,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<()>> {
+        if self.held.is_none() {
+            self.held = ready!(self.responses.poll_recv(context));
+        }
+        let Some(WatchResponse { watch_id, header, events, .. }) = &self.held else {
+            return Poll::Ready(None);
+        };
+        // The header of a replay is ahead of its events.
+        let revision = match events.last() {
+            Some(last) => last.kv.as_ref().map(|pair| pair.mod_revision),
+            None => header.map(|header| header.revision),
+        };
+        if let Some((id, revision)) = self.local_ids.get(watch_id).zip(revision)
+            && !control.supply(*id, revision, events)
+        {
+            return Poll::Pending;
+        }
+        self.held = None;
+        Poll::Ready(Some(()))
+    }
+}
+
+/// The request for whole responses to a watcher. This member splits them for its client.
+fn creation(watch_id: i64, watcher: NewWatcher) -> WatchCreateRequest {
+    let NewWatcher { key, range_end, start_revision, no_put, no_delete, prev_kv, progress_notify, .. } =
+        watcher;
+    let filters = [no_put.then_some(FilterType::Noput), no_delete.then_some(FilterType::Nodelete)];
+    let filters = filters.into_iter().flatten().map(i32::from).collect();
+    WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        progress_notify,
+        filters,
+        prev_kv,
+        watch_id,
+        fragment: false,
+    }
+}
+
+/// Sends the requests to `substitute`, and passes its events and progress notifications on until the first failure.
+async fn receive(
+    front: &Arc<Front>,
+    origin: &Origin,
+    user: &Caller,
+    substitute: u64,
+    requests: mpsc::Receiver<RequestUnion>,
+    responses: &mpsc::Sender<WatchResponse>,
+) -> Option<Infallible> {
+    let frames =
+        ReceiverStream::new(requests).map_while(|it| framed(&WatchRequest { request_union: Some(it) }));
+    let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
+    let (response, _tunnel) =
+        send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body).await?;
+    // The decoder of requests ignores the final status, which makes no difference here.
+    let (decoder, limit) = (RawDecoder::<WatchResponse>::default(), Some(front.limits.client_memory));
+    let mut messages = Streaming::new_request(decoder, response.into_body(), None, limit);
+    let mut has_warned = false;
+    loop {
+        let response = messages.message().await.ok()??.message;
+        let WatchResponse { created, canceled, compact_revision, cancel_reason: reason, .. } = &response;
+        if !created && !canceled {
+            responses.send(response).await.ok()?;
+        } else if (*compact_revision > 0 || !reason.is_empty()) && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                remote = origin.address(),
+                compact_revision,
+                reason,
+                "another member has refused a watcher, which gets its events when this one recovers"
+            );
+        }
+    }
+}
