@@ -198,7 +198,7 @@ impl Reader {
                 self.follow_entry(entry);
             }
             Record::State(state) if !state.is_empty() => self.state = Some(state),
-            Record::Snapshot(mark) if mark.index == 0 => {
+            Record::Snapshot(mark) if mark.index == 0 && self.is_at_start() => {
                 self.entries.clear();
                 (self.is_complete, self.is_attached) = (true, self.snapshot.index == 0);
             }
@@ -211,6 +211,11 @@ impl Reader {
             Record::Crc(_) => {}
             _ => self.lose(),
         }
+    }
+
+    /// Whether the CRC covers only the metadata, as before the first snapshot record of a log.
+    fn is_at_start(&self) -> bool {
+        self.metadata.as_ref().is_some_and(|metadata| crc32c::crc32c(metadata) == self.crc)
     }
 
     fn follow_entry(&mut self, entry: Entry) {

@@ -84,6 +84,24 @@ fn damage_is_noticed_and_a_salvage_loses_nothing() {
     }
 }
 
+#[test]
+fn a_later_record_of_the_empty_snapshot_drops_no_entry() {
+    let disk = SimDisk::new(1);
+    let mut wal = Wal::create(Arc::new(disk.clone()), DIR, b"member", options()).unwrap();
+    let state = HardState { commit: 2, ..STATE };
+    wal.save(&state, &[1, 2, 3].map(|index| EntryRef::new(index, 2, 0, &[3; 50]))).unwrap();
+    let mark = SnapshotMark::new(2, 2);
+    wal.save_snapshot(&SnapshotMark::default()).unwrap();
+    wal.save_snapshot(&mark).unwrap();
+    let end = wal.end();
+    drop(wal);
+
+    let disk: Arc<dyn Disk> = Arc::new(disk);
+    let rest = Salvaged::read(&*disk, DIR.as_ref(), mark.id(), Some(&end)).unwrap().unwrap();
+    rest.write(&disk, DIR.as_ref(), &mark, false).unwrap();
+    assert_eq!(reopen(&disk, 2, &end).unwrap(), (vec![(3, 2)], state));
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 #[should_panic(expected = "assertion `left == right` failed")]
