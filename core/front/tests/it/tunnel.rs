@@ -129,6 +129,22 @@ async fn a_frozen_member_suspends_renewals_only_without_a_substitute() {
 }
 
 #[tokio::test]
+async fn forwarded_renewals_end_only_after_a_silence() {
+    let pair = Pair::new().await;
+    pair.block(Some(2), false).await;
+    let renewal = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
+    let requests = tokio_stream::StreamExt::chain(renewal, tokio_stream::pending());
+    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-java"));
+    let mut responses = client.lease_keep_alive(requests).await.unwrap().into_inner();
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 30);
+
+    let changed = std::time::Instant::now();
+    pair.block(Some(3), false).await;
+    assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
+    assert!(changed.elapsed() >= Limits::default().election_timeout / 2);
+}
+
+#[tokio::test]
 async fn a_blocked_member_ends_nodes_watch_and_relays_javas() {
     let pair = Pair::new().await;
     let mut java = watch(pair.connect("grpc-java")).await;
