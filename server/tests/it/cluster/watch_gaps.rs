@@ -1,5 +1,7 @@
 //! Tests that watchers skip no events when a damaged or diverged member ends their streams.
 
+use pb::watch_request::RequestUnion;
+
 use super::damage::{BALANCE, file, flip, with_balance};
 use super::*;
 
@@ -8,17 +10,29 @@ const JAVA: &str = "grpc-java-netty/1.70";
 
 /// Opens a stream with a watcher of the key `quiet`.
 async fn watch_as(agent: &str, url: &str, start_revision: i64) -> tonic::Streaming<pb::WatchResponse> {
+    watch_and_send(agent, url, start_revision, None).await
+}
+
+async fn watch_and_send(
+    agent: &str,
+    url: &str,
+    start_revision: i64,
+    second: Option<RequestUnion>,
+) -> tonic::Streaming<pb::WatchResponse> {
     let endpoint = tonic::transport::Channel::from_shared(url.to_owned()).unwrap();
     let mut client = pb::watch_client::WatchClient::new(endpoint.user_agent(agent).unwrap().connect_lazy());
     let create = pb::WatchCreateRequest { key: "quiet".into(), start_revision, ..Default::default() };
-    let create =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    client.watch(futures_util::stream::iter([create])).await.unwrap().into_inner()
+    let requests = std::iter::once(RequestUnion::CreateRequest(create)).chain(second);
+    let requests = requests.map(|it| pb::WatchRequest { request_union: Some(it) });
+    client.watch(futures_util::stream::iter(requests)).await.unwrap().into_inner()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_and_java_resume_before_the_history_that_damage_withholds() {
-    for (agent, expected) in [(NODE, &[3, 1][..]), (JAVA, &[])] {
+    let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+    for (agent, second, expected) in
+        [(NODE, None, &[3, 1][..]), (JAVA, None, &[]), (JAVA, Some(progress), &[])]
+    {
         let dir = tempfile::tempdir().unwrap();
         let member = &mut with_balance(vec![alone(dir.path())]).await[0];
         // The restart empties the write buffer.
@@ -26,7 +40,8 @@ async fn node_and_java_resume_before_the_history_that_damage_withholds() {
         member.start();
         get(member, "other").await;
         flip(&file(member, "member/snap/db"), BALANCE).await;
-        let (mut responses, mut revisions) = (watch_as(agent, &member.client, 2).await, Vec::new());
+        let (mut responses, mut revisions) =
+            (watch_and_send(agent, &member.client, 2, second).await, Vec::new());
         while let Ok(Some(response)) = responses.message().await {
             revisions.push(response.header.unwrap().revision);
         }
