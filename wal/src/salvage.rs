@@ -213,7 +213,7 @@ impl Reader {
         }
     }
 
-    /// Whether the CRC covers only the metadata, as before the first snapshot record of a log.
+    /// Whether the next record is the first snapshot record of a log. The CRC then covers only the metadata.
     fn is_at_start(&self) -> bool {
         self.metadata.as_ref().is_some_and(|metadata| crc32c::crc32c(metadata) == self.crc)
     }
