@@ -50,7 +50,7 @@ impl CallInfo<'_> {
             Library::Go | Library::Patroni => true,
             Library::GrpcGo => !has_token,
             Library::Node => !has_token && !route.renews_leases(),
-            Library::Java | Library::Other => false,
+            Library::Java | Library::Relay | Library::Other => false,
         }
     }
 

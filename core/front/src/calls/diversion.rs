@@ -81,6 +81,11 @@ impl Policy {
         self.is_frozen && self.diversion.substitute.is_none()
     }
 
+    /// Whether a substitute supplies the events of the watch streams that stay here.
+    pub(crate) fn relays(self) -> bool {
+        self.diversion.is_blocked && self.diversion.substitute.is_some()
+    }
+
     pub(crate) fn is_blocked(self) -> bool {
         self.diversion.is_blocked
     }

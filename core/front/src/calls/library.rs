@@ -6,12 +6,16 @@ use http::{HeaderMap, HeaderName};
 /// Only etcd's Go client sends this header.
 pub(crate) const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
+/// The user agent of the calls that a blocked member makes for a client.
+pub(crate) const RELAY_AGENT: &str = "stanchion-relay";
+
 /// A part of each library's user agent.
-const AGENTS: [(&str, Library); 4] = [
+const AGENTS: [(&str, Library); 5] = [
     ("grpc-go/", Library::GrpcGo),
     ("Patroni/", Library::Patroni),
     ("grpc-node-js/", Library::Node),
     ("grpc-java", Library::Java),
+    (RELAY_AGENT, Library::Relay),
 ];
 
 /// A client library.
@@ -27,6 +31,8 @@ pub(crate) enum Library {
     Node,
     /// Java's `jetcd`.
     Java,
+    /// A blocked member. It needs frequent progress notifications, so that a quiet watcher outlasts a compaction.
+    Relay,
     Other,
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, USER_AGENT};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
@@ -19,7 +19,8 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::Front;
-use crate::calls::admission::{Call, TOKEN};
+use crate::calls::admission::TOKEN;
+use crate::calls::library::RELAY_AGENT;
 use crate::calls::tokens::{attest_token, attest_user};
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
 
@@ -111,8 +112,9 @@ pub(crate) async fn send(
     path: &str,
     body: Body,
 ) -> Option<(http::Response<Incoming>, OpenTunnel)> {
-    let mut request =
-        http::Request::post(format!("http://member{path}")).header(CONTENT_TYPE, "application/grpc");
+    let mut request = http::Request::post(format!("http://member{path}"))
+        .header(CONTENT_TYPE, "application/grpc")
+        .header(USER_AGENT, RELAY_AGENT);
     if let Caller::Token(token) = caller {
         request = request.header(TOKEN, &**token);
     }
@@ -125,17 +127,17 @@ pub(crate) async fn send(
     Some((tunnel.sender.send_request(request).await.ok()?, tunnel))
 }
 
-/// Reads at most one key at `substitute`, with the credentials of `call`. The error is a refusal of the credentials.
+/// Reads at most one key at `substitute`, with the credentials of `caller`. The error is a refusal of the credentials.
 /// Returns `None` after each other failure.
 pub(crate) async fn read_key(
     front: &Arc<Front>,
-    call: &Call,
+    origin: &Origin,
+    caller: &Caller,
     substitute: u64,
     range: &RangeRequest,
 ) -> Option<Result<RangeResponse, RpcError>> {
-    let (origin, body) = (&call.requester.origin, Body::new(Full::new(framed(range)?)));
-    let (response, _tunnel) =
-        send(front, origin, &call.caller, substitute, "/etcdserverpb.KV/Range", body).await?;
+    let body = Body::new(Full::new(framed(range)?));
+    let (response, _tunnel) = send(front, origin, caller, substitute, "/etcdserverpb.KV/Range", body).await?;
     let (head, body) = response.into_parts();
     let body = Limited::new(body, front.limits.max_message_bytes()).collect().await.ok()?;
     let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;

@@ -377,7 +377,8 @@ impl Steps<'_> {
     async fn read_at_substitute(&self, range: pb::RangeRequest) -> Result<pb::RangeResponse, RpcError> {
         loop {
             let substitute = self.front.diverted.substitute_while_blocked().await;
-            match Box::pin(read_key(self.front, self.call, substitute, &range)).await {
+            let Call { requester, caller, .. } = self.call;
+            match Box::pin(read_key(self.front, &requester.origin, caller, substitute, &range)).await {
                 Some(found) => return found.map_err(inner),
                 None => self.pause().await,
             }

@@ -8,11 +8,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use stanchion_api::etcdserverpb::watch_create_request::FilterType;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
-use stanchion_api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use stanchion_api::etcdserverpb::{
+    RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use stanchion_member::{Caller, NewWatcher, WatchControl};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -23,11 +26,23 @@ use tonic::body::Body;
 
 use crate::Front;
 use crate::calls::codec::RawDecoder;
-use crate::calls::tunnel::{framed, send};
+use crate::calls::tunnel::{framed, read_key, send};
 use crate::connection::origin::Origin;
 
 /// Number of later creations and cancellations that may wait for the substitute. One more ends the relay.
 const CHANGES_MAX: usize = 1024;
+
+/// The result of [`Relay::poll`].
+pub(super) enum Relayed {
+    /// A watcher has got a response, or needs it no more.
+    Supplied,
+    /// The cluster has compacted the next revision of a watcher, which the caller must cancel.
+    Compacted {
+        id: i64,
+        compact_revision: i64,
+    },
+    Ended,
+}
 
 /// One watch stream at a substitute. After its end, a new relay continues where the watchers are.
 pub(super) struct Relay {
@@ -86,18 +101,24 @@ impl Relay {
         }
     }
 
-    /// Passes one response to `control`, or returns `None` at the end. While the client's stream is full, its deliveries wake
-    /// the task.
+    /// Passes one response to `control`. While the client's stream is full, its deliveries wake the task.
     pub(super) fn poll(
         &mut self,
         control: &mut dyn WatchControl,
         context: &mut Context<'_>,
-    ) -> Poll<Option<()>> {
+    ) -> Poll<Relayed> {
         if self.held.is_none() {
             self.held = ready!(self.responses.poll_recv(context));
         }
+        if let Some(WatchResponse { watch_id, compact_revision, .. }) = self.held.take_if(|it| it.canceled) {
+            let lags =
+                |id: &i64| control.continuation(*id).is_some_and(|it| it.start_revision < compact_revision);
+            let id = self.local_ids.get(&watch_id).copied().filter(lags);
+            // Otherwise this member has supplied the compacted revisions meanwhile, or the watcher is gone.
+            return Poll::Ready(id.map_or(Relayed::Ended, |id| Relayed::Compacted { id, compact_revision }));
+        }
         let Some(WatchResponse { watch_id, header, events, .. }) = &self.held else {
-            return Poll::Ready(None);
+            return Poll::Ready(Relayed::Ended);
         };
         // The header of a replay is ahead of its events.
         let revision = match events.last() {
@@ -110,29 +131,34 @@ impl Relay {
             return Poll::Pending;
         }
         self.held = None;
-        Poll::Ready(Some(()))
+        Poll::Ready(Relayed::Supplied)
     }
+}
+
+/// The revision of the substitute, at which a new watcher of `key` starts. `None` if there is no answer within an election timeout.
+pub(super) async fn current_revision(
+    front: Arc<Front>,
+    origin: Origin,
+    user: Caller,
+    key: Bytes,
+) -> Option<i64> {
+    let range = RangeRequest { key, count_only: true, serializable: true, ..Default::default() };
+    let read = async {
+        let substitute = front.diverted.substitute_or_recovery().await?;
+        read_key(&front, &origin, &user, substitute, &range).await?.ok()?.header
+    };
+    Some(tokio::time::timeout(front.limits.election_timeout, read).await.ok()??.revision)
 }
 
 /// The request for whole responses to a watcher. This member splits them for its client.
 fn creation(watch_id: i64, watcher: NewWatcher) -> WatchCreateRequest {
-    let NewWatcher { key, range_end, start_revision, no_put, no_delete, prev_kv, progress_notify, .. } =
-        watcher;
+    let NewWatcher { key, range_end, start_revision, no_put, no_delete, prev_kv, .. } = watcher;
     let filters = [no_put.then_some(FilterType::Noput), no_delete.then_some(FilterType::Nodelete)];
     let filters = filters.into_iter().flatten().map(i32::from).collect();
-    WatchCreateRequest {
-        key,
-        range_end,
-        start_revision,
-        progress_notify,
-        filters,
-        prev_kv,
-        watch_id,
-        fragment: false,
-    }
+    WatchCreateRequest { key, range_end, start_revision, filters, prev_kv, watch_id, ..Default::default() }
 }
 
-/// Sends the requests to `substitute`, and passes its events and progress notifications on until the first failure.
+/// Sends the requests to `substitute`, and passes its events, progress notifications and compactions on until the first failure.
 async fn receive(
     front: &Arc<Front>,
     origin: &Origin,
@@ -153,12 +179,11 @@ async fn receive(
     loop {
         let response = messages.message().await.ok()??.message;
         let WatchResponse { created, canceled, compact_revision, cancel_reason: reason, .. } = &response;
-        if !created && !canceled {
+        if !created && !canceled || *compact_revision > 0 {
             responses.send(response).await.ok()?;
-        } else if (*compact_revision > 0 || !reason.is_empty()) && !std::mem::replace(&mut has_warned, true) {
+        } else if !reason.is_empty() && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
                 remote = origin.address(),
-                compact_revision,
                 reason,
                 "another member has refused a watcher, which gets its events when this one recovers"
             );

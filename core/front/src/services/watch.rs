@@ -23,13 +23,14 @@ use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
+use crate::calls::library::Library;
 use crate::calls::spans::WatcherSpans;
 use crate::calls::tokens::lasting_caller;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
 use crate::services::fan_out::Keys;
-use crate::services::relay::Relay;
+use crate::services::relay::{Relay, Relayed, current_revision};
 use crate::services::replays::Replays;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
@@ -83,8 +84,9 @@ struct Session {
     building: Option<oneshot::Receiver<Cut>>,
     control: Box<dyn WatchControl>,
     deliveries: Deliveries,
-    /// New watcher of a proxy whose permission the cluster checks. Later requests wait for it.
-    permitting: Option<(Answer<()>, pb::WatchCreateRequest)>,
+    /// New watcher that needs an answer of the cluster: a proxy's permission, or a blocked member's revision. Later requests
+    /// wait for it.
+    permitting: Option<(Answer<Option<i64>>, pb::WatchCreateRequest)>,
     /// `None` after the client has closed its sending side. The stream continues.
     requests: Option<Inbound<pb::WatchRequest>>,
     /// Cancelled watchers of which the member still has deliveries. Those are dropped.
@@ -97,6 +99,10 @@ struct Session {
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
+    /// The client is the relay of another member. Each tick notifies all its watchers.
+    serves_relay: bool,
+    /// Some of them still lack the notification of the last tick.
+    owes_progress: bool,
     /// The task that polls the stream.
     task: Arc<AtomicWaker>,
     /// Wake-ups by the requests and the timers. Most polls are for deliveries only.
@@ -136,7 +142,11 @@ impl Stream for Session {
                 return Poll::Ready(Some(Ok(self.next_of(cut))));
             }
             let Some(item) = self.output.pop_front() else {
-                if self.advance(context) || self.prepare_end() || self.take_relayed(context) {
+                if self.advance(context)
+                    || self.prepare_end()
+                    || self.notify_relay()
+                    || self.take_relayed(context)
+                {
                     continue;
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
@@ -166,7 +176,8 @@ impl Session {
             Some(upstream) => upstream.watch_stream(&call.caller, call.seen.clone(), response_bytes),
             None => front.backend.reader()?.watch_stream(response_bytes),
         };
-        let every = progress_interval(&front);
+        let serves_relay = call.library == Library::Relay;
+        let every = if serves_relay { front.limits.election_timeout } else { progress_interval(&front) };
         let mut ticks = interval_at(tokio::time::Instant::now() + every, every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let checking = front.clone();
@@ -190,6 +201,8 @@ impl Session {
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
+            serves_relay,
+            owes_progress: false,
             for_others: WakeFlag::new(&task),
             task,
             ended: false,
@@ -214,6 +227,13 @@ impl Session {
         moves || rewinds
     }
 
+    /// Prepares the next progress notifications for a relay. Returns whether any were due.
+    fn notify_relay(&mut self) -> bool {
+        let was_due = self.owes_progress;
+        self.owes_progress = was_due && !self.control.request_progress_each();
+        was_due
+    }
+
     /// Gives the watchers a response of the substitute. Returns `false` if there was none. Each interruption polls the stream.
     fn take_relayed(&mut self, context: &mut Context<'_>) -> bool {
         if let (None, Some(user)) = (&self.relay, &self.relay_user)
@@ -223,11 +243,13 @@ impl Session {
             self.relay = Some(Box::new(Relay::open(front, origin, user.clone(), &*self.control)));
         }
         let Some(relay) = &mut self.relay else { return false };
-        let polled = relay.poll(&mut *self.control, context);
-        if polled == Poll::Ready(None) {
-            self.relay = None;
+        let Poll::Ready(relayed) = relay.poll(&mut *self.control, context) else { return false };
+        match relayed {
+            Relayed::Supplied => {}
+            Relayed::Compacted { id, compact_revision } => self.cancel(id, compact_revision, context),
+            Relayed::Ended => self.relay = None,
         }
-        polled.is_ready()
+        true
     }
 
     fn rewind(&mut self) {
@@ -310,6 +332,7 @@ impl Session {
         let has_tick = self.ticks.poll_tick(&mut self.for_others.context()).is_ready();
         if has_tick {
             self.control.progress_tick();
+            self.owes_progress = self.serves_relay;
         }
         if has_request || has_tick {
             // There may be more.
@@ -368,7 +391,7 @@ impl Session {
         }
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
-            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, context),
+            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
             Some(RequestUnion::ProgressRequest(_)) => self.control.request_progress_all(),
             None => {}
         }
@@ -405,16 +428,24 @@ impl Session {
         }
         if let Some(upstream) = self.front.backend.upstream() {
             let permitted = upstream.permit_watch(&self.caller, &create.key, &create.range_end);
-            self.permitting = Some((permitted, create));
+            self.permitting = Some((Box::pin(async { permitted.await.map(|()| None) }), create));
             return Code::Ok;
         }
-        self.create_permitted(create)
+        if let (Some(user), 0) = (&self.relay_user, create.start_revision)
+            && self.front.diverted.policy().relays()
+        {
+            let (front, origin) = (self.front.clone(), self.requester.origin.clone());
+            let revision = current_revision(front, origin, user.clone(), create.key.clone());
+            self.permitting = Some((Box::pin(async { Ok(revision.await) }), create));
+            return Code::Ok;
+        }
+        self.create_permitted(create, None)
     }
 
-    /// Creates a watcher of a proxy after the cluster has decided on its permission.
-    fn create_after(&mut self, permitted: Result<(), RpcError>, create: pb::WatchCreateRequest) {
+    /// Creates a watcher after the cluster has answered.
+    fn create_after(&mut self, permitted: Result<Option<i64>, RpcError>, create: pb::WatchCreateRequest) {
         match permitted {
-            Ok(()) => _ = self.create_permitted(create),
+            Ok(current) => _ = self.create_permitted(create, current),
             // The client repeats the call, as after the loss of a member.
             Err(refusal) if refusal.code == Code::Unavailable => {
                 self.output.push_back(Item::End(refusal.into()));
@@ -423,7 +454,8 @@ impl Session {
         }
     }
 
-    fn create_permitted(&mut self, create: pb::WatchCreateRequest) -> Code {
+    /// With `current`, the watcher starts after that revision of another member.
+    fn create_permitted(&mut self, create: pb::WatchCreateRequest, current: Option<i64>) -> Code {
         let traced = self.spans.as_mut().map(|spans| (spans, create.clone()));
         let range: Option<Keys> = (!create.range_end.is_empty())
             .then(|| [Box::from(&create.key[..]), Box::from(&create.range_end[..])]);
@@ -433,7 +465,7 @@ impl Session {
             no_delete: create.filters.contains(&NO_DELETE),
             key: create.key,
             range_end: create.range_end,
-            start_revision: create.start_revision,
+            start_revision: current.map_or(create.start_revision, |current| current.saturating_add(1)),
             prev_kv: create.prev_kv,
             progress_notify: create.progress_notify,
             fragment: create.fragment,
@@ -447,7 +479,7 @@ impl Session {
                     spans.begin(created.id, &create);
                 }
                 // Only this task reads deliveries, so none of this watcher can precede this response.
-                let header = Some(self.front.backend.header(created.revision));
+                let header = Some(self.front.backend.header(current.unwrap_or(created.revision)));
                 let confirmation =
                     pb::WatchResponse { header, watch_id: created.id, created: true, ..Default::default() };
                 if (1..=created.revision).contains(&create.start_revision) {
@@ -479,7 +511,9 @@ impl Session {
         code
     }
 
-    fn cancel(&mut self, id: i64, context: &mut Context<'_>) {
+    /// Ends a watcher. `compact_revision` is 0 if the client has asked for that.
+    fn cancel(&mut self, id: i64, compact_revision: i64, context: &mut Context<'_>) {
+        self.confirm();
         self.ranges.remove(&id);
         if !self.control.cancel(id) {
             return;
@@ -503,7 +537,13 @@ impl Session {
         }
         self.replays.end(id);
         let header = Some(self.front.header());
-        self.send(pb::WatchResponse { header, watch_id: id, canceled: true, ..Default::default() });
+        self.send(pb::WatchResponse {
+            header,
+            watch_id: id,
+            canceled: true,
+            compact_revision,
+            ..Default::default()
+        });
     }
 
     fn deliver(&mut self, delivery: WatchDelivery) {

@@ -2,7 +2,7 @@
 
 use stanchion_front::Servers;
 use stanchion_member::refusal::PERMISSION_DENIED;
-use stanchion_member::{Backend, Caller, Tunnel, TunnelClient};
+use stanchion_member::{Backend, Caller, Tunnel, TunnelClient, WatchDelivery};
 
 use super::*;
 
@@ -180,12 +180,30 @@ async fn a_relay_follows_the_watchers_of_its_stream() {
     pair.until_watched(&["a"]).await;
 
     send(CancelRequest(pb::WatchCancelRequest { watch_id: 7 }));
+    pair.substitute.0.lock().unwrap().standing.revision = 50;
     send(CreateRequest(create("b")));
-    assert!(next().await.canceled && next().await.created);
+    assert!(next().await.canceled);
+    let response = next().await;
+    assert_eq!((response.created, response.header.unwrap().revision), (true, 50));
     pair.until_watched(&["b"]).await;
     pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "b".into(), ..Default::default() });
     let response = next().await;
     assert_eq!((response.watch_id, response.events.len()), (7, 1));
+
+    let (id, _, deliveries) = pair.substitute.0.lock().unwrap().watchers[0].clone();
+    deliveries.try_send(WatchDelivery::Compacted { id, compact_revision: 60 }).unwrap();
+    let response = next().await;
+    assert_eq!((response.watch_id, response.canceled, response.compact_revision), (7, true, 60));
+}
+
+#[tokio::test]
+async fn a_relay_gets_the_progress_of_its_quiet_watchers() {
+    let pair = Pair::new().await;
+    let mut responses = watch(pair.connect("stanchion-relay")).await;
+    pair.fake.0.lock().unwrap().standing.revision = 50;
+    let progress =
+        async { while responses.message().await.unwrap().unwrap().header.unwrap().revision != 50 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), progress).await.unwrap();
 }
 
 #[tokio::test]
