@@ -164,7 +164,7 @@ impl Comparison {
         let verdict = judge(cluster, &own, peers);
         let other_revision = other_revision(cluster, &own, peers);
         // The peer that differs may be the one that has not answered.
-        let is_partial = !has_all_answers(cx, peers);
+        let is_partial = !has_all_answers(cx, &own, peers);
         // A peer without checksums, such as etcd, may have a copy of this database.
         let needs_copies = || {
             let witnesses = peers.iter().filter(|peer| peer.digest.is_some_and(|it| it.is_verified));
@@ -263,10 +263,11 @@ impl Comparison {
     }
 }
 
-/// Whether each peer has sent its state, or has none yet. A damaged one sends none, and its other rows may be the last right ones.
-fn has_all_answers(cx: &Context<'_>, states: &[PeerState]) -> bool {
+/// Whether each peer has sent a comparable state, or has none yet. A damaged one sends none, and its other rows may be the last right ones.
+fn has_all_answers(cx: &Context<'_>, own: &OwnState<'_>, states: &[PeerState]) -> bool {
     cx.state.peers.others(&cx.local.cluster).all(|peer| {
-        states.iter().any(|state| state.member_id == peer.id) || peer.is_learner && peer.name.is_empty()
+        states.iter().any(|state| state.member_id == peer.id && own.is_comparable(state))
+            || peer.is_learner && peer.name.is_empty()
     })
 }
 

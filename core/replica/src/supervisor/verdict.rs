@@ -41,6 +41,15 @@ pub(super) struct OwnState<'a> {
 }
 
 impl OwnState<'_> {
+    /// Whether an answer shows a difference, or excludes one. A compaction between the two hashes hides that of the keys.
+    pub(super) fn is_comparable(&self, peer: &PeerState) -> bool {
+        self.has_hashed_same_revisions(peer) || differs(self, peer)
+    }
+
+    fn has_hashed_same_revisions(&self, peer: &PeerState) -> bool {
+        KvHash { hash: self.keys.hash, ..peer.keys } == self.keys
+    }
+
     /// Number of revisions by which this member is ahead of a peer at the same index; 0 if that is unknown.
     fn lead(&self, peer: &PeerState) -> i64 {
         let at_same_index = |theirs: Digest| {
@@ -106,8 +115,8 @@ impl Subject {
             }
             Subject::Keys => {
                 let difference = i128::from(peer.keys.hash) - i128::from(own.keys.hash);
-                let is_at_same_place = KvHash { hash: own.keys.hash, ..peer.keys } == own.keys;
-                (is_at_same_place && (own.has_keys || difference == 0)).then_some(difference)
+                (own.has_hashed_same_revisions(peer) && (own.has_keys || difference == 0))
+                    .then_some(difference)
             }
             Subject::Access => hashes(|digest| digest.access),
             Subject::AuthRevision => {

@@ -116,6 +116,20 @@ fn a_dispute_ends_only_with_the_state_of_each_peer() {
 }
 
 #[test]
+fn a_compaction_during_the_comparison_ends_no_dispute() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    let hash = KvHash { hash: 7, compact_revision: 3, revision: 9 };
+    let peers = [(2, hash), (3, KvHash { hash: 8, compact_revision: 4, ..hash })]
+        .map(|(member_id, keys)| PeerState { member_id, revision: 9, keys, digest: None });
+    driver.finish(Outcome::Done);
+    driver.finish(Outcome::Hash { hash, has_keys: true });
+    driver.finish(Outcome::States(peers.into()));
+    driver.finish(Outcome::Done);
+    driver.finish(Outcome::Digests(Vec::new()));
+    assert_eq!(driver.condition().damage, Some(Damage::Disputed));
+}
+
+#[test]
 fn damage_does_not_hide_a_dispute() {
     let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
     driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
