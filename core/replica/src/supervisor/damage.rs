@@ -94,7 +94,7 @@ impl Findings {
 fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
     let Findings { log, database, .. } = &cx.state.findings;
     let can_start = log.is_none() || log_to_repair(cx).is_some();
-    database.as_ref().filter(|_| can_start && (!cx.state.is_disputed || is_mutant!(OutvotedIsReplaced)))
+    database.as_ref().filter(|_| can_start && (!may_be_right(cx) || is_mutant!(OutvotedIsReplaced)))
 }
 
 /// The damage of the log, unless the next start would end the member. Only `--auto-join` starts from a covering volume.
@@ -111,7 +111,17 @@ fn log_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
 
 /// Whether the member could come back with a new id, and would give up no data that only it has.
 fn may_take_new_id(cx: &Context<'_>) -> bool {
-    cx.local.list.is_some() && !cx.is_only_voter() && !cx.state.is_disputed
+    cx.local.list.is_some() && !cx.is_only_voter() && !may_be_right(cx)
+}
+
+/// Whether members differ, and the open database may be the right one.
+fn may_be_right(cx: &Context<'_>) -> bool {
+    cx.state.is_disputed && !is_empty(cx)
+}
+
+/// Whether the member votes without its database. It then has an empty store, whose revision is 1.
+fn is_empty(cx: &Context<'_>) -> bool {
+    cx.state.findings.worst() == Some(Damage::Stalled) && cx.local.database.revision == 1
 }
 
 /// Whether the member has damage that it repairs as soon as it can.
@@ -184,19 +194,17 @@ impl Task for Repair {
             };
         }
         if !wants_repair(cx) {
-            if cx.state.is_disputed
-                && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled))
-            {
+            if may_be_right(cx) && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled)) {
                 self.waits.note(cx.now, Part::Database, MAY_BE_RIGHT);
             }
             self.pass_leadership(cx);
             return Next::Idle;
         }
         let delay = cx.state.peers.time_to_be_known(cx.config.request_timeout);
-        // A member that votes without its database has an empty store, whose revision is 1.
-        let is_empty = cx.state.findings.worst() == Some(Damage::Stalled) && cx.local.database.revision == 1;
-        let absence =
-            Absence::Planned { known_from: *self.known_from.get_or_insert(cx.now + delay), is_empty };
+        let absence = Absence::Planned {
+            known_from: *self.known_from.get_or_insert(cx.now + delay),
+            is_empty: is_empty(cx),
+        };
         let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         // A new id gives up the database too.
         let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);

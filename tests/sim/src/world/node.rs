@@ -236,7 +236,6 @@ impl Node {
         let memory = scenario
             .damage_us
             .map_or_else(Memory::default, |_| Memory::of(&Journal::open(disk.clone(), &layout), is_founder));
-        let memory = Memory { was_disputed: memory.was_disputed && !lacks_database, ..memory };
         let mut supervisor =
             Supervisor::new(Duration::ZERO, booted.identity, with.supervisor.clone(), memory);
         // Simulated members have no client URLs to publish.

@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 use stanchion_member::refusal;
 use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::supervisor::{
-    Action, Condition, Config, Damage, Duty, Exit, Finding, Local, Memory, Outcome, PeerReport, Phase,
-    Supervisor,
+    Action, Condition, Config, Duty, Exit, Finding, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
 };
 use tokio::task::JoinSet;
 
@@ -41,11 +40,9 @@ pub(crate) fn create(
     layout: &Layout,
 ) {
     let memory = supervision.journal.change(|journal| Memory::of(journal, booted.is_founder()));
-    // A database that does not open cannot be the right side of a dispute.
-    let was_disputed = memory.was_disputed && finding.as_ref().is_none_or(|it| it.damage != Damage::Stalled);
     let is_alone = booted.committed_members().voters().map(|voter| voter.id).eq([booted.identity.member_id]);
     let alone_at = if is_alone { booted.start.hard_state.commit } else { 0 };
-    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), was_disputed, alone_at, ..memory };
+    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), alone_at, ..memory };
     let config = Config {
         election_timeout: config.peers.election,
         request_timeout: config.request_timeout,
