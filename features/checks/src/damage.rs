@@ -10,7 +10,7 @@ use stanchion_replica::supervisor::Finding;
 
 use crate::metrics::Metrics;
 use crate::survey::Cluster;
-use crate::waits::only_votes;
+use crate::waits::{is_disputed, only_votes};
 
 /// Time for which a repair is shown, in seconds.
 const SHOWN_SECONDS: u64 = 7 * 24 * 3600;
@@ -116,13 +116,15 @@ impl Damage {
             let Some(endpoint) = seen.member.client_ur_ls.first() else { continue };
             let Ok(client) = client.at(endpoint) else { continue };
             let Ok(metrics) = Metrics::fetch(&client, endpoint, METRICS_TIMEOUT).await else { continue };
-            all.extend(unrepaired_since(&metrics).map(|at| Damage {
+            let Some(at) = unrepaired_since(&metrics) else { continue };
+            let dispute = is_disputed(&metrics).then_some(condition::Damage::Disputed);
+            all.extend([condition::Damage::Stalled].into_iter().chain(dispute).map(|effect| Damage {
                 member: seen.name(),
                 part: Part::Database.to_string(),
                 repair: PENDING.to_owned(),
                 age_seconds: (now() - at) as u64,
                 is_repaired: false,
-                effect: Some(condition::Damage::Stalled),
+                effect: Some(effect),
             }));
         }
         all

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use stanchion_client::proto::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Code, Error, Reason};
-use stanchion_member::condition::Damage;
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
-use crate::survey::{Answer, Cluster};
+use crate::survey::{Answer, Cluster, Silence};
 
 /// Number of rounds. Another one is needed if a member is behind, or if a write or compaction has interfered.
 const ROUNDS: usize = 3;
@@ -53,11 +52,14 @@ impl Data {
         let is_compared = |id| {
             if revisions.is_empty() { self.hashes.contains_key(&id) } else { revisions.contains_key(&id) }
         };
-        let reports = |damage| cluster.answers().any(|(_, it)| it.condition().damage == Some(damage));
-        let is_disputed = cluster.answers().any(|(_, it)| it.condition().is_disputed());
+        let mut started = cluster.members.iter().filter(|seen| !seen.member.name.is_empty());
+        let is_disputed = cluster.members.iter().any(|seen| match &seen.answer {
+            Ok(answer) => answer.condition().is_disputed(),
+            Err(silence) => matches!(silence, Silence::OnlyVotes { is_disputed: true }),
+        });
         let may_be_right = match self.damaged() {
-            // A damaged member has no hash, and may be the other side of the dispute.
-            [] => is_disputed && (reports(Damage::Rows) || reports(Damage::Stalled)),
+            // A damaged or stopped member has no hash, and may be the other side of the dispute.
+            [] => is_disputed && started.any(|seen| !is_compared(seen.member.id)),
             minority => is_ahead || !checksums_allow(cluster, minority, is_compared),
         };
         Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }

@@ -64,7 +64,10 @@ pub enum Silence {
     /// A gRPC proxy answers, which lists itself instead of the members.
     Proxy,
     /// The member votes without its database.
-    OnlyVotes,
+    OnlyVotes {
+        /// Members had different data before.
+        is_disputed: bool,
+    },
     /// The process runs, and serves no clients yet.
     Starts,
     /// The member has no leader, which it needs to finish its start or to learn of a login.
@@ -85,7 +88,9 @@ impl fmt::Display for Silence {
             Silence::Forked => f.write_str("belongs to a second cluster with the same id and another leader"),
             Silence::Unlisted(id) => write!(f, "belongs to {id:x}, which is no longer a member"),
             Silence::Proxy => f.write_str("the endpoint is a gRPC proxy, which does not list the members"),
-            Silence::OnlyVotes => f.write_str("the member has found its database damaged, and only votes"),
+            Silence::OnlyVotes { .. } => {
+                f.write_str("the member has found its database damaged, and only votes")
+            }
             Silence::Starts => f.write_str("the process runs, and serves no clients yet"),
             Silence::WaitsForLeader => f.write_str("the member runs, and waits for a leader"),
             Silence::Waits(awaited) => write!(f, "the process runs, and waits for {awaited}"),

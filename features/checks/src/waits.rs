@@ -21,6 +21,10 @@ pub(crate) fn only_votes(metrics: &Metrics) -> bool {
     has_condition(metrics, Damage::Stalled.name())
 }
 
+pub(crate) fn is_disputed(metrics: &Metrics) -> bool {
+    has_condition(metrics, Damage::Disputed.name())
+}
+
 pub(crate) fn has_condition(metrics: &Metrics, name: &str) -> bool {
     metrics.by_label("stanchion_member_condition", "cause").any(|(cause, _)| cause == name)
 }
@@ -44,7 +48,7 @@ pub async fn cause_of_silence(client: &Client) -> Option<Silence> {
 }
 
 /// Replaces the error of each process that waits for its cluster with the cause of the wait.
-pub(crate) async fn explain(client: &Client, cluster: &mut Cluster) {
+pub async fn explain(client: &Client, cluster: &mut Cluster) {
     for (endpoint, metrics) in metrics_at(client, silent(client, Some(cluster)), REQUEST_TIMEOUT).await {
         let Some(cause) = explanation(&[&metrics]) else { continue };
         let unusable = cluster.unusable.iter_mut().filter(|(known, _)| *known == endpoint);
@@ -88,7 +92,7 @@ fn waits<'a>(all: impl Iterator<Item = &'a Metrics>) -> Vec<Wait> {
 /// Returns the most specific reason why these processes serve no calls.
 fn explanation(all: &[&Metrics]) -> Option<Silence> {
     if all.iter().copied().any(only_votes) {
-        return Some(Silence::OnlyVotes);
+        return Some(Silence::OnlyVotes { is_disputed: all.iter().copied().any(is_disputed) });
     }
     let starting = all.iter().filter(|it| has_condition(it, "starting"));
     let lacks_leader = starting.map(|it| has_condition(it, "no-leader")).max();

@@ -33,7 +33,7 @@ pub fn remedy(silence: &Silence) -> &'static str {
 /// Returns the remedy for a silence that shows that a server runs at the endpoint.
 pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
     match silence {
-        Silence::OnlyVotes => Some(
+        Silence::OnlyVotes { .. } => Some(
             "keep it running and start the missing members; name another member in --endpoints for the details. If all members \
              only vote, see \"Damage on all members\" in docs/emergencies.md",
         ),

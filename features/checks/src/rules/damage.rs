@@ -28,7 +28,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
     let may_have_donor =
         cluster.members.iter().filter(|seen| !seen.member.is_learner).any(|seen| match &seen.answer {
             Ok(answer) => !answer.condition().has_damaged_database(),
-            Err(Silence::OnlyVotes) => false,
+            Err(Silence::OnlyVotes { .. }) => false,
             Err(_) => damage.iter().all(|it| it.member != seen.name()),
         });
     let voters = cluster.membership().voters().count();
@@ -76,7 +76,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
 /// The members that have set a database aside while members had different data.
 fn kept_databases(cluster: &Cluster) -> impl Iterator<Item = Finding> {
     cluster.members.iter().filter_map(|seen| {
-        let fact = "it had other data than the leader, and has kept it as member/snap/db.disputed";
+        let fact = "it had other data than some members, and has kept it as db.disputed in member/snap or member.former/snap";
         let remedy = "compare that file with a new snapshot by `util snapshot diff`; delete it if the cluster has the right data";
         let has_file = seen.metrics()?.value("stanchion_disputed_databases")? > 0.0;
         has_file.then(|| Finding::new(Severity::Warning, "data", seen.name(), fact, remedy))

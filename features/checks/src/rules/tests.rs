@@ -160,7 +160,14 @@ fn a_dispute_that_only_the_damaged_member_knows_is_shown() {
     let compared = compare(&cluster.membership(), &hashes);
     let data = Data { compared, revision: 2, hashes, skipped: BTreeMap::new(), revisions: BTreeMap::new() };
     let data = data.weigh(&cluster, BTreeMap::new());
-    assert_eq!((alarms::check(&cluster, Some(&data)).len(), data.compared), (0, Compared::NoMajority));
+    assert_eq!((alarms::check(&cluster, Some(&data)).len(), &data.compared), (0, &Compared::NoMajority));
+
+    for is_disputed in [false, true] {
+        cluster.members[0].answer = Err(Silence::OnlyVotes { is_disputed });
+        let compared = compare(&cluster.membership(), &data.hashes);
+        let data = Data { compared, ..data.clone() }.weigh(&cluster, BTreeMap::new());
+        assert_eq!(data.compared == Compared::NoMajority, is_disputed);
+    }
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
         Ok(cluster) => cluster,
         Err(error) => {
             let cause = waits::cause_of_silence(client).await.unwrap_or(error);
-            if waits.is_empty() || matches!(cause, Silence::OnlyVotes) {
+            if waits.is_empty() || matches!(cause, Silence::OnlyVotes { .. }) {
                 return Err(unsurveyed(cause));
             }
             let text = format!(

@@ -38,7 +38,8 @@ const PASSING: [Reason; 4] =
 /// Replaces the member `old`, a name or an id, by one with the name `name` and the peer URLs `urls`.
 pub(crate) async fn run(session: &Session, old: &str, name: &str, urls: Vec<String>) -> Result<(), Failure> {
     let request = Replacement { old, name, peer_urls: &urls };
-    let before = survey(&session.client).await?;
+    let mut before = survey(&session.client).await?;
+    stanchion_checks::waits::explain(&session.client, &mut before).await;
     let (plan, promotes) = plan(&session.client, &before, request).await?;
     let old_id = plan.old();
     let client = avoiding(&session.client, &before, old_id);
