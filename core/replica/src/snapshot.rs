@@ -112,7 +112,7 @@ pub(crate) fn keep_disputed(disk: &dyn Disk, db: &Path, index: u64) -> std::io::
         tracing::error!(
             kept = %kept.display(),
             remedy = "compare it with a snapshot: stanchion util snapshot diff",
-            "the members have had different data, and this one needs the leader's database to catch up"
+            "the members have had different data, and this one needs the database of another one"
         );
         disk.rename(db, &kept)?;
     }

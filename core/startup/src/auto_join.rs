@@ -180,7 +180,7 @@ pub fn retire(config: &Config) -> Result<()> {
     set_aside(&RealDisk, &layout).context("the files of the removed member cannot be moved")?;
     tracing::warn!(
         files = %layout.former.display(),
-        "this member was removed or is damaged; it joins again with a new id, and the old files may be deleted when it votes"
+        "this member was removed or is damaged; it joins again with a new id, and the old files may be deleted when `ctl doctor` finds nothing"
     );
     Ok(())
 }

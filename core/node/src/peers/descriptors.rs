@@ -189,7 +189,7 @@ impl Admission {
                 Next::Join { identity, others, has_set_aside } => {
                     if has_set_aside {
                         tracing::warn!(
-                            "the log was missing; the other files are now in member.former, which may be deleted"
+                            "the log was missing; the other files are now in member.former, which may be deleted when `ctl doctor` finds nothing"
                         );
                     }
                     self.check_version(&others).await?;

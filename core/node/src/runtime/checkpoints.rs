@@ -72,7 +72,8 @@ impl Checkpoints {
     /// Reports deleted files, or a volume over them. Returns whether there is such a volume.
     fn look_at_files(&self, was_covered: bool) -> bool {
         let (DatabaseFiles { disk, layout, .. }, supervision) = (&self.files, &self.shared.supervision);
-        if let Ok(names) = disk.list(&layout.snap) {
+        if let Ok(mut names) = disk.list(&layout.snap) {
+            names.extend(disk.list(&layout.former_snap()).unwrap_or_default());
             let disputed = names.iter().filter(|name| name.starts_with("db.disputed")).count();
             self.shared.metrics.server.disputed_databases.set(disputed as i64);
         }

@@ -91,6 +91,12 @@ impl Layout {
             member,
         }
     }
+
+    /// The directory of the databases in [`former`](Self::former).
+    #[must_use]
+    pub fn former_snap(&self) -> PathBuf {
+        self.former.join("snap")
+    }
 }
 
 /// A member after its start.

@@ -18,7 +18,7 @@ use crate::apply::stored_cluster;
 use crate::boot::{BootError, Identity, identity, install_database, record_snapshot};
 use crate::membership::{Cluster, Member};
 use crate::older;
-use crate::snapshot::{UNLISTED, of_image};
+use crate::snapshot::{UNLISTED, keep_disputed, of_image};
 
 /// Free bytes that a fetch needs next to the database, for the snapshot file and the journal.
 const MARGIN: u64 = 1_000_000;
@@ -111,6 +111,11 @@ impl Recipient {
         let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
         // The next attempt needs the space. It replaces a file that remains.
         let snapshot = self.check(&path).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
+        if journal.was_disputed() {
+            let db = &self.start.layout.db;
+            keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
+                .map_err(|source| BootError::Io { path: db.clone(), source })?;
+        }
         set_database_aside(&*self.start.disk, &self.start.layout, self.keep)?;
         #[cfg(feature = "mutants")]
         let snapshot = match crate::mutant::active(crate::mutant::Mutant::FetchedWithoutRecord) {

@@ -37,7 +37,7 @@ pub use rebuild::Rebuild;
 use crate::apply::{Config, Fatal};
 use crate::boot::{BootError, Booted, Bootstrap, Layout, boot, boot_alone};
 use crate::membership::Cluster;
-use crate::snapshot::of_image;
+use crate::snapshot::{keep_disputed, of_image};
 use crate::supervisor::{Damage, Finding};
 
 /// Free space in bytes that damaged files leave, if they are kept.
@@ -169,6 +169,10 @@ impl Start {
     pub fn open(&self, journal: &mut Journal, now: Now) -> Result<Opened, RepairError> {
         journal.renew(now.seconds)?;
         if !stanchion_wal::exists(&*self.disk, &self.layout.wal).map_err(BootError::from)? {
+            if journal.was_disputed() {
+                let db = self.layout.former_snap().join("db");
+                keep_disputed(&*self.disk, &db, 0).map_err(|source| BootError::Io { path: db, source })?;
+            }
             let booted = self.boot()?;
             journal.begin_member()?;
             return Ok(Opened::Sound(Box::new(booted)));

@@ -168,10 +168,9 @@ async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
     is_outvoted_until_its_database_is_moved(&mut members[0]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
+/// Three members that know of their dispute. Only the first one is right.
+async fn in_dispute(dir: &Path) -> Vec<Member> {
+    let mut members = with_balance(three_with(dir, &[("scrub-interval", "100ms")])).await;
     for member in &mut members[1..] {
         member.stop().await;
         let db = file(member, "member/snap/db");
@@ -181,7 +180,43 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
     members[1..].iter_mut().for_each(Member::start);
     for member in &members {
         member.until_said("the members have different data").await;
+        eventually("the record", async || file(member, "member/repairs").exists().then_some(())).await;
     }
+    members
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_it() {
+    for (has_log, kept) in [(true, "member/snap/db.disputed"), (false, "member.former/snap/db.disputed")] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = in_dispute(dir.path()).await;
+        members[0].stop().await;
+        let advice = ctl(&members[1], "doctor").1;
+        assert!(advice.contains("different data") && !advice.contains("member remove"), "{advice}");
+        if has_log {
+            let db = file(&members[0], "member/snap/db");
+            let mut bytes = std::fs::read(&db).unwrap();
+            bytes[..8192].fill(0xff);
+            std::fs::write(db, bytes).unwrap();
+        } else {
+            std::fs::remove_dir_all(file(&members[0], "member/wal")).unwrap();
+            members.iter_mut().for_each(|member| _ = member.set("auto-join", "true"));
+            for member in &mut members[1..] {
+                member.stop().await;
+                member.start();
+            }
+        }
+        members[0].start();
+        eventually(kept, async || ctl(&members[1], "doctor").1.contains("db.disputed").then_some(())).await;
+        let kept = std::fs::read(file(&members[0], kept)).unwrap();
+        assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = in_dispute(dir.path()).await;
     members[1].until_said("the checksums of the database are void").await;
     put(&members[1], "other", "the cluster goes on").await;
     has_balance(&members[0]).await;
