@@ -36,6 +36,7 @@ pub(crate) fn run(input: &[u8]) {
         leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
         is_current: true,
         is_damaged: false,
+        is_disputed: false,
         is_unfit_to_lead: false,
         connected: Vec::new(),
         revision: 5,

@@ -177,6 +177,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         leadership: local.leadership,
         is_current: has_passed_barrier && is_sound && (local.disk == Disk::Usable || is_held),
         is_damaged: cx.state.is_disputed || cx.state.findings.worst().is_some(),
+        is_disputed: cx.state.is_disputed,
         is_unfit_to_lead: cx.now < cx.state.health.unfit_until,
         connected: local.connected.clone(),
         revision: local.database.revision,

@@ -211,6 +211,12 @@ impl<'a> Changes<'a> {
             error => format!("it is refused: {error}"),
         });
         if let Some(Plan::RemoveFirst { old }) = plan? {
+            if self.round.is_disputed() && cluster.voters().any(|voter| voter.id == old) {
+                return Err(format!(
+                    "members have different data, and its files may have the right one; see \"Members with different data\" in \
+                     docs/emergencies.md. To give them up, run 'stanchion ctl member remove {old:x}'"
+                ));
+            }
             let has_not_started = cluster.member(old).is_some_and(|it| it.is_learner && it.name.is_empty());
             let pause = PAUSE_PER_REMOVED.saturating_mul(cluster.removed().count() as u32);
             if has_not_started && self.round.absence(old) < pause {

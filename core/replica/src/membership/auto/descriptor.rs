@@ -75,6 +75,9 @@ pub(super) struct Running {
     /// See [`View::is_damaged`](super::View::is_damaged).
     #[serde(default)]
     pub(super) is_damaged: bool,
+    /// See [`View::is_disputed`](super::View::is_disputed).
+    #[serde(default)]
+    pub(super) is_disputed: bool,
     /// The other members to which its raft has no connection.
     #[serde(default)]
     pub(super) unconnected: Vec<u64>,

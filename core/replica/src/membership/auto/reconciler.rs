@@ -32,6 +32,8 @@ pub struct View {
     pub is_current: bool,
     /// Whether it has damage, or is in a dispute. Its files may then need those of the others.
     pub is_damaged: bool,
+    /// Whether it knows that members have different data.
+    pub is_disputed: bool,
     /// Whether its disk or its links were bad in the last minute. It then has no priority.
     pub is_unfit_to_lead: bool,
     /// Members to which raft has a connection.
@@ -133,6 +135,7 @@ impl Reconciler {
             removed_sides: self.rivals.removed_sides().to_vec(),
             yields: self.rivals.yields(),
             is_damaged: view.is_damaged,
+            is_disputed: view.is_disputed,
             unconnected: view
                 .cluster
                 .members()
@@ -349,6 +352,11 @@ pub(super) struct Round<'a> {
 impl<'a> Round<'a> {
     pub(super) fn descriptor(&self, id: u64) -> Option<(&'a Descriptor, &'a Running)> {
         self.descriptors.get(&id).copied()
+    }
+
+    /// Whether any member knows that members have different data.
+    pub(super) fn is_disputed(&self) -> bool {
+        self.descriptors.values().any(|(_, running)| running.is_disputed)
     }
 
     /// Members without a descriptor have the priority 0.

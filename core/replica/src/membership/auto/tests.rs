@@ -241,6 +241,7 @@ impl Running {
             leadership: self.leadership,
             is_current: !self.lagging.contains(&member_id),
             is_damaged: self.damaged.contains(&member_id),
+            is_disputed: false,
             is_unfit_to_lead: false,
             connected: self.connected.iter().copied().filter(|other| !is_cut(*other)).collect(),
             revision: self.revision,
