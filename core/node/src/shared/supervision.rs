@@ -104,12 +104,7 @@ impl Supervision {
     pub(crate) fn join_dispute(&self) {
         tracing::error!("the members have different data, and this one gets that of the leader");
         self.with(Supervisor::handle_disputed_copy);
-        if let Err(error) = self
-            .journal
-            .change(|journal| journal.record_finding(0, &Finding::new(Damage::Disputed, ""), false))
-        {
-            tracing::warn!(%error, "the dispute could not be recorded");
-        }
+        self.journal.record_dispute();
     }
 
     pub(crate) fn has_damaged_database(&self) -> bool {

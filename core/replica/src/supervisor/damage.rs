@@ -249,9 +249,7 @@ impl Repair {
         }
         cx.state.peers.may_leave(cx.now, absence).map_err(|reason| {
             let has_keys = matches!(absence, Absence::Planned { is_empty: false, .. });
-            let is_disputed =
-                cx.state.peers.current_voters(cx.now).any(|(.., it)| it.says(Condition::is_disputed));
-            if database_to_repair(cx).is_some() && has_keys && is_disputed {
+            if database_to_repair(cx).is_some() && has_keys && cx.state.peers.is_disputed(cx.now) {
                 format!("{reason}; {MAY_BE_RIGHT}")
             } else {
                 reason

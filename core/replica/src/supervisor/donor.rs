@@ -124,6 +124,12 @@ impl DonorSearch {
             && reports.all(|report| report.says(Condition::has_damaged_database))
     }
 
+    /// Whether a voter knows that members have different data. The own database may then be the right one.
+    #[must_use]
+    pub fn is_disputed(&self, now: Duration) -> bool {
+        self.peers.is_disputed(now)
+    }
+
     /// Whether the member returns to its own database, because its links do not carry another one.
     #[must_use]
     pub fn gives_up(&self) -> bool {

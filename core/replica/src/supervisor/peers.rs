@@ -213,6 +213,11 @@ impl Peers {
         })
     }
 
+    /// Whether a current voter knows that members have different data.
+    pub(super) fn is_disputed(&self, now: Duration) -> bool {
+        self.current_voters(now).any(|(.., report)| report.says(Condition::is_disputed))
+    }
+
     /// The other voters that are current now, each with the URL at which it has answered, and its report.
     pub(super) fn current_voters(&self, now: Duration) -> impl Iterator<Item = (&Member, &str, &PeerReport)> {
         let current = self.answering_voters(now).filter(|(.., report)| report.is_current);

@@ -198,6 +198,9 @@ async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_i
             let mut bytes = std::fs::read(&db).unwrap();
             bytes[..8192].fill(0xff);
             std::fs::write(db, bytes).unwrap();
+            // Only its peers know of the dispute.
+            std::fs::remove_file(file(&members[0], "member/repairs")).unwrap();
+            members[0].start();
         } else {
             std::fs::remove_dir_all(file(&members[0], "member/wal")).unwrap();
             members.iter_mut().for_each(|member| _ = member.set("auto-join", "true"));
@@ -205,8 +208,20 @@ async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_i
                 member.stop().await;
                 member.start();
             }
+            members[0].start();
+            let id = eventually("the wait", async || {
+                let status = ctl(&members[1], "status").1;
+                let (_, rest) = status.split_once("To give them up, run 'stanchion ctl member remove ")?;
+                u64::from_str_radix(rest.split_once('\'')?.0, 16).ok()
+            })
+            .await;
+            assert!(file(&members[0], "member/snap/db").exists());
+            let mut cluster = pb::cluster_client::ClusterClient::new(members[1].channel());
+            eventually("the removal", async || {
+                cluster.member_remove(pb::MemberRemoveRequest { id }).await.ok()
+            })
+            .await;
         }
-        members[0].start();
         eventually(kept, async || ctl(&members[1], "doctor").1.contains("db.disputed").then_some(())).await;
         let kept = std::fs::read(file(&members[0], kept)).unwrap();
         assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));

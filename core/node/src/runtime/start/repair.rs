@@ -201,6 +201,9 @@ impl Repair<'_> {
             {
                 return Err(refusal.into());
             }
+            if matches!(plan, Plan::Fetch { .. }) && search.is_disputed(clock.elapsed()) {
+                self.supervision.journal.record_dispute();
+            }
             match plan {
                 Plan::Wait(_) if may_vote && search.should_vote(clock.elapsed()) => {
                     return Ok(Ended::VoteNeeded);
