@@ -459,13 +459,14 @@ impl Session {
         let traced = self.spans.as_mut().map(|spans| (spans, create.clone()));
         let range: Option<Keys> = (!create.range_end.is_empty())
             .then(|| [Box::from(&create.key[..]), Box::from(&create.range_end[..])]);
+        let start_revision = current.map_or(create.start_revision, |current| current.saturating_add(1));
         let created = self.control.create(NewWatcher {
             id: create.watch_id,
             no_put: create.filters.contains(&NO_PUT),
             no_delete: create.filters.contains(&NO_DELETE),
             key: create.key,
             range_end: create.range_end,
-            start_revision: current.map_or(create.start_revision, |current| current.saturating_add(1)),
+            start_revision,
             prev_kv: create.prev_kv,
             progress_notify: create.progress_notify,
             fragment: create.fragment,
@@ -478,8 +479,10 @@ impl Session {
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
+                // Node resumes at this header. The revision of a blocked member would set it back before its start.
+                let floor = if self.front.diverted.policy().relays() { start_revision - 1 } else { 0 };
                 // Only this task reads deliveries, so none of this watcher can precede this response.
-                let header = Some(self.front.backend.header(current.unwrap_or(created.revision)));
+                let header = Some(self.front.backend.header(current.unwrap_or(created.revision.max(floor))));
                 let confirmation =
                     pb::WatchResponse { header, watch_id: created.id, created: true, ..Default::default() };
                 if (1..=created.revision).contains(&create.start_revision) {

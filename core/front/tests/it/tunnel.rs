@@ -194,6 +194,9 @@ async fn a_relay_follows_the_watchers_of_its_stream() {
     deliveries.try_send(WatchDelivery::Compacted { id, compact_revision: 60 }).unwrap();
     let response = next().await;
     assert_eq!((response.watch_id, response.canceled, response.compact_revision), (7, true, 60));
+
+    send(CreateRequest(pb::WatchCreateRequest { start_revision: 61, ..create("b") }));
+    assert_eq!(next().await.header.unwrap().revision, 60);
 }
 
 #[tokio::test]
