@@ -52,14 +52,13 @@ impl Data {
         let is_compared = |id| {
             if revisions.is_empty() { self.hashes.contains_key(&id) } else { revisions.contains_key(&id) }
         };
-        let mut started = cluster.members.iter().filter(|seen| !seen.member.name.is_empty());
         let is_disputed = cluster.members.iter().any(|seen| match &seen.answer {
             Ok(answer) => answer.condition().is_disputed(),
             Err(silence) => matches!(silence, Silence::OnlyVotes { is_disputed: true }),
         });
         let may_be_right = match self.damaged() {
-            // A damaged or stopped member has no hash, and may be the other side of the dispute.
-            [] => is_disputed && started.any(|seen| !is_compared(seen.member.id)),
+            // The hashes cover only the keys of the members that are sound and run.
+            [] => is_disputed,
             minority => is_ahead || !checksums_allow(cluster, minority, is_compared),
         };
         Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }

@@ -122,7 +122,7 @@ fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
         let remedy = removal(cluster, data.damaged());
         findings.push(Finding::new(Severity::Error, "data", cluster.name(*id), fact, remedy));
     }
-    // With equal hashes, the other side is a damaged member. The rule for damage reports that dispute.
+    // The rule for damage reports a dispute that the hashes do not show.
     let differs = !data.revisions.is_empty() || data.hashes.values().min() != data.hashes.values().max();
     if data.compared == Compared::NoMajority && differs {
         let list = |values: Vec<(u64, String)>| {

@@ -162,6 +162,10 @@ fn a_dispute_that_only_the_damaged_member_knows_is_shown() {
     let data = data.weigh(&cluster, BTreeMap::new());
     assert_eq!((alarms::check(&cluster, Some(&data)).len(), &data.compared), (0, &Compared::NoMajority));
 
+    let hashes = BTreeMap::from([(1, 7), (2, 7), (3, 7)]);
+    let same_keys = Data { compared: Compared::Same, hashes, ..data.clone() };
+    assert_eq!(same_keys.weigh(&cluster, BTreeMap::new()).compared, Compared::NoMajority);
+
     for is_disputed in [false, true] {
         cluster.members[0].answer = Err(Silence::OnlyVotes { is_disputed });
         let compared = compare(&cluster.membership(), &data.hashes);
