@@ -224,7 +224,8 @@ impl Health {
         let present = before.and_then(|(_, diversion)| diversion.substitute);
         let substitute = substitute(cx, sickness, witnesses, present);
         let diversion = Diversion { substitute, is_blocked: now >= self.progressed + election * PATIENCE };
-        if before != Some((sickness, diversion)) {
+        // A slow log counts as hung during each long sync, so a new cause alone gets no line.
+        if before.is_none_or(|(_, former)| former != diversion) {
             let to = substitute.map(|id| format!("{id:x}"));
             let (cause, ends_calls) = (sickness.name(), diversion.is_blocked);
             tracing::warn!(cause, forwards_to = to, ends_calls, "this member is sick, and the others serve");
