@@ -34,8 +34,8 @@ pub(super) struct Comparison {
     confirmed_scrubs: Option<u64>,
     /// Number of comparisons without a result since then.
     failures: u32,
-    /// The members and the connections at the last tick of a dispute.
-    witnesses: (Vec<u64>, Vec<u64>),
+    /// The members, the connections and the last compaction at the last tick of a dispute.
+    witnesses: (Vec<u64>, Vec<u64>, Option<KvHash>),
     /// The last process was outvoted, and no comparison has confirmed the state since.
     pub(super) was_outvoted: bool,
     allows_start: bool,
@@ -134,9 +134,11 @@ impl Comparison {
         self.allows_start
     }
 
-    /// Notes the members and the connections during a dispute. Returns whether they have changed, which may have ended it.
+    /// Notes the members, connections and compactions during a dispute. Returns whether they have changed, which may have ended it.
     pub(super) fn has_new_witnesses(&mut self, local: &Local) -> bool {
-        let witnesses = (local.cluster.members().map(|member| member.id).collect(), local.connected.clone());
+        let members = local.cluster.members().map(|member| member.id).collect();
+        let compaction = local.database.compaction_hashes.iter().copied().max_by_key(|it| it.revision);
+        let witnesses = (members, local.connected.clone(), compaction);
         let is_new = std::mem::replace(&mut self.witnesses, witnesses) != self.witnesses;
         if is_new {
             self.failures = 0;

@@ -130,6 +130,16 @@ fn a_compaction_during_the_comparison_ends_no_dispute() {
 }
 
 #[test]
+fn a_compaction_repeats_the_comparison_of_a_dispute() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    driver.compare(&[8, 8]);
+    driver.local.database.compaction_hashes.push(KvHash { hash: 1, compact_revision: 0, revision: 3 });
+    driver.wait(Duration::ZERO);
+    driver.compare(&[7, 7]);
+    assert_eq!(driver.condition().damage, None);
+}
+
+#[test]
 fn damage_does_not_hide_a_dispute() {
     let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
     driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
