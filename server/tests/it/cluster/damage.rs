@@ -203,7 +203,7 @@ async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_i
             members[0].start();
         } else {
             std::fs::remove_dir_all(file(&members[0], "member/wal")).unwrap();
-            members.iter_mut().for_each(|member| _ = member.set("auto-join", "true"));
+            members.iter_mut().for_each(|member| member.set("auto-join", "true"));
             for member in &mut members[1..] {
                 member.stop().await;
                 member.start();

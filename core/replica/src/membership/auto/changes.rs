@@ -59,7 +59,10 @@ impl<'a> Changes<'a> {
     pub(super) fn next(&self, waits: &mut Vec<Wait>) -> Option<Step> {
         let mut possible = Vec::new();
         for (listed, member) in &self.entries {
-            match self.towards_voter(listed, *member) {
+            match self
+                .towards_voter(listed, *member)
+                .and_then(|change| change.map(|it| self.permit(it)).transpose())
+            {
                 Ok(change) => possible.extend(change.map(|change| self.step(change, listed, *member))),
                 // A second cluster has its wait already.
                 Err(_) if waits.iter().any(|wait| wait.member == listed.name) => {}
@@ -69,6 +72,18 @@ impl<'a> Changes<'a> {
         let first = possible.into_iter().min_by_key(|(order, _)| *order).map(|(_, step)| step);
         let step = first.or_else(|| self.shrink(waits));
         step.filter(|_| self.acts())
+    }
+
+    /// Refuses the removal of a voter during a dispute, which would end it in favour of the others.
+    fn permit(&self, change: Change) -> Result<Change, String> {
+        let is_voter = |id| self.round.view.cluster.voters().any(|voter| voter.id == id);
+        match change {
+            Change::Remove(id) if self.round.is_disputed() && is_voter(id) => Err(format!(
+                "members have different data, and its files may have the right one; see \"Members with different data\" in \
+                 docs/emergencies.md. To give them up, run 'stanchion ctl member remove {id:x}'"
+            )),
+            change => Ok(change),
+        }
     }
 
     /// Returns the step for a change that an entry needs, with its place in the order.
@@ -211,12 +226,6 @@ impl<'a> Changes<'a> {
             error => format!("it is refused: {error}"),
         });
         if let Some(Plan::RemoveFirst { old }) = plan? {
-            if self.round.is_disputed() && cluster.voters().any(|voter| voter.id == old) {
-                return Err(format!(
-                    "members have different data, and its files may have the right one; see \"Members with different data\" in \
-                     docs/emergencies.md. To give them up, run 'stanchion ctl member remove {old:x}'"
-                ));
-            }
             let has_not_started = cluster.member(old).is_some_and(|it| it.is_learner && it.name.is_empty());
             let pause = PAUSE_PER_REMOVED.saturating_mul(cluster.removed().count() as u32);
             if has_not_started && self.round.absence(old) < pause {
@@ -265,15 +274,13 @@ impl<'a> Changes<'a> {
             waits.push(Wait::new(called(leaving), format!("it is not listed, and is removed when {cause}")));
             return None;
         }
+        let change = self.permit(Change::Remove(leaving.id));
+        let change = change.map_err(|reason| waits.push(Wait::new(called(leaving), reason))).ok()?;
         if leads(leaving) {
             let to = self.listed().map(|member| member.id).max_by_key(|id| self.round.priority(*id))?;
             return Some(Step::Transfer { to, reason: "the leader is not listed" });
         }
-        Some(Step::Change {
-            change: Change::Remove(leaving.id),
-            name: called(leaving),
-            reason: "it is not listed",
-        })
+        Some(Step::Change { change, name: called(leaving), reason: "it is not listed" })
     }
 
     /// Checks that the listed members can do without `leaving`. The error names the missing condition.

@@ -181,6 +181,7 @@ struct Running {
     priorities: Vec<(u64, u32)>,
     lagging: Vec<u64>,
     damaged: Vec<u64>,
+    disputed: Vec<u64>,
     connected: Vec<u64>,
     /// Pairs of these members that have no connection.
     cuts: Vec<[u64; 2]>,
@@ -203,6 +204,7 @@ impl Running {
             priorities: Vec::new(),
             lagging: Vec::new(),
             damaged: Vec::new(),
+            disputed: Vec::new(),
             connected: Vec::new(),
             cuts: Vec::new(),
             others: Vec::new(),
@@ -241,7 +243,7 @@ impl Running {
             leadership: self.leadership,
             is_current: !self.lagging.contains(&member_id),
             is_damaged: self.damaged.contains(&member_id),
-            is_disputed: false,
+            is_disputed: self.disputed.contains(&member_id),
             is_unfit_to_lead: false,
             connected: self.connected.iter().copied().filter(|other| !is_cut(*other)).collect(),
             revision: self.revision,
@@ -418,6 +420,17 @@ fn a_running_voter_stays_while_one_that_remains_is_damaged() {
     assert!(cluster.waits().contains("is removed when m1 is sound"));
     cluster.damaged = vec![2];
     assert_eq!(cluster.change(), Change::Remove(2));
+}
+
+#[test]
+fn a_stopped_voter_stays_during_a_dispute() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    cluster.give(&[1, 2], &list(&[1, 2]));
+    cluster.disputed = vec![2];
+    cluster.silence(3);
+    assert!(cluster.waits().contains("member remove 3"));
+    cluster.disputed.clear();
+    assert_eq!(cluster.change(), Change::Remove(3));
 }
 
 #[test]
