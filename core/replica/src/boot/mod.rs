@@ -415,7 +415,7 @@ impl Boot<'_> {
             }
             drop(store);
             let journal = Journal::open(self.disk.clone(), self.layout);
-            if journal.was_disputed() || journal.was_outvoted() {
+            if journal.has_differed() {
                 keep_disputed(&*self.disk, &self.layout.db, newest.index)
                     .map_err(|source| BootError::Io { path: self.layout.db.clone(), source })?;
             }

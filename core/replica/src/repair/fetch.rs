@@ -111,7 +111,7 @@ impl Recipient {
         let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
         // The next attempt needs the space. It replaces a file that remains.
         let snapshot = self.check(&path).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
-        if journal.was_disputed() {
+        if journal.has_differed() {
             let db = &self.start.layout.db;
             keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
                 .map_err(|source| BootError::Io { path: db.clone(), source })?;

@@ -293,10 +293,16 @@ impl Journal {
         self.contents.is_disputed
     }
 
+    /// Whether the member is in a dispute, or outvoted. In both cases, its database may be the right one.
+    #[must_use]
+    pub fn has_differed(&self) -> bool {
+        self.was_disputed() || self.was_outvoted()
+    }
+
     /// The last time at which this member knew of different data, in milliseconds since 1970.
     #[must_use]
     pub fn last_disputed_ms(&self, now_ms: u64) -> Option<u64> {
-        if self.was_disputed() || self.was_outvoted() { Some(now_ms) } else { self.contents.settled_ms }
+        if self.has_differed() { Some(now_ms) } else { self.contents.settled_ms }
     }
 
     /// Ends an outvote or a dispute, because a comparison has confirmed the database.

@@ -169,7 +169,7 @@ impl Start {
     pub fn open(&self, journal: &mut Journal, now: Now) -> Result<Opened, RepairError> {
         journal.renew(now.seconds)?;
         if !stanchion_wal::exists(&*self.disk, &self.layout.wal).map_err(BootError::from)? {
-            if journal.was_disputed() {
+            if journal.has_differed() {
                 let db = self.layout.former_snap().join("db");
                 keep_disputed(&*self.disk, &db, 0).map_err(|source| BootError::Io { path: db, source })?;
             }

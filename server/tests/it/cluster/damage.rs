@@ -168,6 +168,32 @@ async fn a_database_is_compared_if_no_write_has_followed_a_compaction() {
     is_outvoted_until_its_database_is_moved(&mut members[0]).await;
 }
 
+fn destroy_meta_pages(member: &Member) {
+    let db = file(member, "member/snap/db");
+    let mut bytes = std::fs::read(&db).unwrap();
+    bytes[..8192].fill(0xff);
+    std::fs::write(db, bytes).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outvoted_database_is_kept_if_it_does_not_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    diverge_first(&mut members).await;
+    let member = &mut members[0];
+    eventually("the record", async || {
+        std::fs::read_to_string(file(member, "member/repairs"))
+            .ok()
+            .filter(|it| it.contains("has other data"))
+    })
+    .await;
+    member.stop().await;
+    destroy_meta_pages(member);
+    member.start();
+    has_balance(member).await;
+    assert!(file(member, "member/snap/db.disputed").exists());
+}
+
 /// Three members that know of their dispute. Only the first one is right.
 async fn in_dispute(dir: &Path) -> Vec<Member> {
     let mut members = with_balance(three_with(dir, &[("scrub-interval", "100ms")])).await;
@@ -191,13 +217,13 @@ async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_i
         let dir = tempfile::tempdir().unwrap();
         let mut members = in_dispute(dir.path()).await;
         members[0].stop().await;
-        let advice = ctl(&members[1], "doctor").1;
-        assert!(advice.contains("different data") && !advice.contains("member remove"), "{advice}");
+        let advice = eventually("the dispute", async || {
+            Some(ctl(&members[1], "doctor").1).filter(|it| it.contains("different data"))
+        })
+        .await;
+        assert!(!advice.contains("member remove"), "{advice}");
         if has_log {
-            let db = file(&members[0], "member/snap/db");
-            let mut bytes = std::fs::read(&db).unwrap();
-            bytes[..8192].fill(0xff);
-            std::fs::write(db, bytes).unwrap();
+            destroy_meta_pages(&members[0]);
             // Only its peers know of the dispute.
             std::fs::remove_file(file(&members[0], "member/repairs")).unwrap();
             members[0].start();
