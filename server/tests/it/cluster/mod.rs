@@ -12,6 +12,7 @@ mod corruption;
 mod damage;
 mod discovery;
 mod disk;
+mod disputes;
 mod failover;
 mod leases;
 mod logins;
