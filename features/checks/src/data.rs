@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stanchion_client::proto::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Code, Error, Reason};
+use stanchion_member::condition::Damage;
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
@@ -56,9 +57,11 @@ impl Data {
             Ok(answer) => answer.condition().is_disputed(),
             Err(silence) => matches!(silence, Silence::OnlyVotes { is_disputed: true }),
         });
+        let diverged = cluster.answers().filter(|(_, it)| it.condition().damage == Some(Damage::Diverged));
+        let diverged: Vec<u64> = diverged.map(|(seen, _)| seen.member.id).collect();
         let may_be_right = match self.damaged() {
             // The hashes cover only the keys of the members that are sound and run.
-            [] => is_disputed,
+            [] => is_disputed || !diverged.is_empty() && !checksums_allow(cluster, &diverged, is_compared),
             minority => is_ahead || !checksums_allow(cluster, minority, is_compared),
         };
         Data { compared: if may_be_right { Compared::NoMajority } else { self.compared }, revisions, ..self }

@@ -164,7 +164,11 @@ fn a_dispute_that_only_the_damaged_member_knows_is_shown() {
 
     let hashes = BTreeMap::from([(1, 7), (2, 7), (3, 7)]);
     let same_keys = Data { compared: Compared::Same, hashes, ..data.clone() };
-    assert_eq!(same_keys.weigh(&cluster, BTreeMap::new()).compared, Compared::NoMajority);
+    for damage in [Damage::Disputed, Damage::Diverged] {
+        let condition = Condition { damage: Some(damage), ..Condition::default() };
+        cluster.members[0].answer.as_mut().unwrap().status.errors = condition::to_errors(&condition);
+        assert_eq!(same_keys.clone().weigh(&cluster, BTreeMap::new()).compared, Compared::NoMajority);
+    }
 
     for is_disputed in [false, true] {
         cluster.members[0].answer = Err(Silence::OnlyVotes { is_disputed });
