@@ -113,6 +113,7 @@ pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
         return Ok(false);
     }
     let move_member = || {
+        rescue_disputed(disk, layout)?;
         clear(former)?;
         if !(stays && is_inside) {
             disk.rename(member, former)?;
@@ -134,10 +135,44 @@ pub fn set_aside(disk: &dyn Disk, layout: &Layout) -> Result<bool, BootError> {
     Ok(true)
 }
 
+/// Moves the disputed databases of the last former id to the member's files, so that they outlast the next one.
+fn rescue_disputed(disk: &dyn Disk, layout: &Layout) -> io::Result<()> {
+    let dir = layout.former_snap();
+    if !disk.exists(&dir)? {
+        return Ok(());
+    }
+    for name in disk.list(&dir)?.iter().filter(|name| name.starts_with("db.disputed")) {
+        let mut to = layout.snap.join(name).into_os_string();
+        while disk.exists(to.as_ref())? {
+            to.push(".former");
+        }
+        disk.create_dir_all(&layout.snap, DIR_MODE)?;
+        disk.rename(&dir.join(name), to.as_ref())?;
+        disk.sync_dir(&layout.snap)?;
+    }
+    Ok(())
+}
+
 fn has_files(disk: &dyn Disk, dir: &Path) -> Result<bool, BootError> {
     Ok(disk.exists(dir).map_err(at(dir))? && !disk.list(dir).map_err(at(dir))?.is_empty())
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> BootError {
     |source| BootError::Io { path: path.to_owned(), source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disputed_databases_outlast_further_ids() {
+        let (disk, layout) = (stanchion_disk::SimDisk::new(1), Layout::new(Path::new("/m"), None));
+        for name in ["db.disputed", "db.disputed", "db", "db"] {
+            disk.create_dir_all(&layout.snap, DIR_MODE).unwrap();
+            small_file::write(&disk, &layout.snap.join(name), b"data").unwrap();
+            assert!(set_aside(&disk, &layout).unwrap());
+        }
+        assert_eq!(disk.list(&layout.former_snap()).unwrap(), ["db", "db.disputed", "db.disputed.former"]);
+    }
 }
