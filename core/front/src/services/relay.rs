@@ -135,7 +135,7 @@ impl Relay {
     }
 }
 
-/// The revision of the substitute, at which a new watcher of `key` starts. `None` if there is no answer within an election timeout.
+/// The revision of the substitute, at which a new watcher of `key` starts. `None` after a failure or an election timeout.
 pub(super) async fn current_revision(
     front: Arc<Front>,
     origin: Origin,
