@@ -124,10 +124,10 @@ pub struct Booted {
 }
 
 impl Booted {
-    /// Whether this start has created an initial member of a cluster.
+    /// Whether this start has created an initial member of a cluster, or rebuilds the database from the first entry.
     #[must_use]
-    pub fn is_founder(&self) -> bool {
-        self.recovery.is_none() && !self.start.entries.is_empty()
+    pub fn begins_empty(&self) -> bool {
+        self.recovery.is_none() && !self.start.entries.is_empty() || self.rebuilt_after == Some(0)
     }
 
     /// Members as of the last committed entry. Raft sends messages to them before the applier reaches that entry.

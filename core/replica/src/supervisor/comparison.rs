@@ -67,6 +67,7 @@ impl Task for Comparison {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.state.findings.has_damaged_database() {
             self.allows_start = true;
+            cx.state.is_disputed |= self.was_outvoted;
             return Next::Idle;
         }
         self.allows_start |= cx.local.database.is_verified && !self.was_outvoted;
@@ -120,7 +121,7 @@ impl Task for Comparison {
 impl Comparison {
     pub(super) fn new(memory: Memory) -> Comparison {
         let confirmed_scrubs =
-            (!memory.is_founder && !memory.was_outvoted && !memory.was_disputed).then_some(0);
+            (!memory.begins_empty && !memory.was_outvoted && !memory.was_disputed).then_some(0);
         Comparison { confirmed_scrubs, was_outvoted: memory.was_outvoted, ..Comparison::default() }
     }
 

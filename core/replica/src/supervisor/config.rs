@@ -78,8 +78,8 @@ pub struct Memory {
     pub was_outvoted: bool,
     /// See [`Journal::was_disputed`].
     pub was_disputed: bool,
-    /// The member has just begun without data, as an initial member. The others may have been restored from a snapshot.
-    pub is_founder: bool,
+    /// The member builds its database from the first entry. The others may have been restored from a snapshot, or damaged.
+    pub begins_empty: bool,
     /// The last value of [`Action::RememberDiskAlarm`](super::Action::RememberDiskAlarm).
     pub has_disk_alarm: bool,
     /// The commit index, if the member is the only voter there, as after `--force-new-cluster`; otherwise 0.
@@ -89,13 +89,13 @@ pub struct Memory {
 impl Memory {
     /// The facts of the journal.
     #[must_use]
-    pub fn of(journal: &Journal, is_founder: bool) -> Memory {
+    pub fn of(journal: &Journal, begins_empty: bool) -> Memory {
         let (had_damage, was_outvoted) = (journal.has_tolerated_damage(), journal.was_outvoted());
         Memory {
             had_damage,
             was_outvoted,
             was_disputed: journal.was_disputed(),
-            is_founder,
+            begins_empty,
             ..Memory::default()
         }
     }

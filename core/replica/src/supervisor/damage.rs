@@ -119,7 +119,7 @@ fn may_be_right(cx: &Context<'_>) -> bool {
     cx.state.is_disputed && !is_empty(cx)
 }
 
-/// Whether the member votes without its database. It then has an empty store, whose revision is 1.
+/// Whether the member votes without its database. It then has an empty store at revision 1.
 fn is_empty(cx: &Context<'_>) -> bool {
     cx.state.findings.worst() == Some(Damage::Stalled) && cx.local.database.revision == 1
 }

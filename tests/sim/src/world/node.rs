@@ -209,7 +209,7 @@ impl Node {
             let end = or_stop!(LogEnd::open(&*disk, &layout, &booted.wal), "start");
             (booted, start.options, Some(end))
         };
-        let (id, is_founder) = (booted.identity.member_id, booted.is_founder());
+        let (id, begins_empty) = (booted.identity.member_id, booted.begins_empty());
         let consensus_config = ConsensusConfig {
             election_ticks: scenario.election_ticks,
             election_timeout: Duration::from_millis(if scenario.confirmations {
@@ -233,9 +233,9 @@ impl Node {
         or_stop!(consensus.start(), "raft");
         let retention = Retention { segments: 1, snapshots: 2 };
         let changes = booted.start.entries.iter().map(Entry::from).filter(Entry::is_conf_change);
-        let memory = scenario
-            .damage_us
-            .map_or_else(Memory::default, |_| Memory::of(&Journal::open(disk.clone(), &layout), is_founder));
+        let memory = scenario.damage_us.map_or_else(Memory::default, |_| {
+            Memory::of(&Journal::open(disk.clone(), &layout), begins_empty)
+        });
         let mut supervisor =
             Supervisor::new(Duration::ZERO, booted.identity, with.supervisor.clone(), memory);
         // Simulated members have no client URLs to publish.

@@ -39,7 +39,7 @@ pub(crate) fn create(
     config: &RuntimeConfig,
     layout: &Layout,
 ) {
-    let memory = supervision.journal.change(|journal| Memory::of(journal, booted.is_founder()));
+    let memory = supervision.journal.change(|journal| Memory::of(journal, booted.begins_empty()));
     let is_alone = booted.committed_members().voters().map(|voter| voter.id).eq([booted.identity.member_id]);
     let alone_at = if is_alone { booted.start.hard_state.commit } else { 0 };
     let memory = Memory { has_disk_alarm: layout.disk_full.exists(), alone_at, ..memory };

@@ -87,7 +87,7 @@ fn a_restart_does_not_end_an_outvote() {
 #[test]
 fn a_member_with_checksums_serves_against_the_majority_until_all_agree() {
     let disputed = Condition { damage: Some(Damage::Disputed), ..Condition::default() };
-    let mut driver = Driver::published(3, true, Memory { is_founder: true, ..Memory::default() });
+    let mut driver = Driver::published(3, true, Memory { begins_empty: true, ..Memory::default() });
     driver.compare(&[8, 8]);
     assert!(matches!(driver.finish(Outcome::Done), Job::Record { is_pending: false, .. }));
     assert_eq!((driver.condition(), driver.take()), (disputed.clone(), vec![]));
@@ -137,6 +137,15 @@ fn a_compaction_repeats_the_comparison_of_a_dispute() {
     driver.wait(Duration::ZERO);
     driver.compare(&[7, 7]);
     assert_eq!(driver.condition().damage, None);
+}
+
+#[test]
+fn damage_after_a_restart_does_not_hide_an_outvote() {
+    let mut driver = Driver::published(3, true, Memory { was_outvoted: true, ..Memory::default() });
+    driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    driver.finish(Outcome::Failed("page 7".into()));
+    driver.wait(SECOND);
+    assert!(driver.condition().is_disputed());
 }
 
 #[test]
