@@ -67,7 +67,6 @@ impl Task for Comparison {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.state.findings.has_damaged_database() {
             self.allows_start = true;
-            cx.state.is_disputed |= self.was_outvoted;
             return Next::Idle;
         }
         self.allows_start |= cx.local.database.is_verified && !self.was_outvoted;
@@ -123,6 +122,17 @@ impl Comparison {
         let confirmed_scrubs =
             (!memory.begins_empty && !memory.was_outvoted && !memory.was_disputed).then_some(0);
         Comparison { confirmed_scrubs, was_outvoted: memory.was_outvoted, ..Comparison::default() }
+    }
+
+    /// Renews the outvote of the last process if damage prevents the comparison that could end it.
+    pub(super) fn renew_outvote(&mut self, cx: &mut Context<'_>) {
+        if self.was_outvoted
+            && cx.state.findings.worst() == Some(Damage::Rows)
+            && cx.state.alone_at == 0
+            && !cx.is_only_voter()
+        {
+            self.refuse_keys(cx, "damage prevents another comparison", None);
+        }
     }
 
     /// Makes a comparison due.

@@ -342,6 +342,7 @@ impl Supervisor {
     fn step(&mut self, now: Duration, local: &Local, duty: Duty, outcome: Option<Outcome>) {
         let Supervisor { config, state, actions, .. } = self;
         let context = &mut Context { now, local, config, state, actions };
+        self.tasks.comparison.renew_outvote(context);
         let next = match outcome {
             None => self.tasks.of(duty).begin(context),
             Some(outcome) => self.tasks.of(duty).resume(context, outcome),

@@ -143,9 +143,8 @@ fn a_compaction_repeats_the_comparison_of_a_dispute() {
 fn damage_after_a_restart_does_not_hide_an_outvote() {
     let mut driver = Driver::published(3, true, Memory { was_outvoted: true, ..Memory::default() });
     driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
-    driver.finish(Outcome::Failed("page 7".into()));
-    driver.wait(SECOND);
-    assert!(driver.condition().is_disputed());
+    driver.wait(Duration::ZERO);
+    assert_eq!(driver.condition().damage, Some(Damage::Diverged));
 }
 
 #[test]
