@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use stanchion_condition::{Condition, Damage};
+use stanchion_condition::{Condition, Damage, Disk};
 
 use super::donor::{WaitLog, choose_donor};
 use super::duty::{Context, Next, Task};
@@ -105,7 +105,9 @@ fn log_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
     }
     cx.state.findings.log.as_ref().filter(|finding| match finding.needs_new_id {
         true => may_take_new_id(cx),
-        false => finding.damage != Damage::Covered || cx.local.list.is_some(),
+        false if finding.damage == Damage::Covered => cx.local.list.is_some(),
+        // The salvage writes a new segment.
+        false => cx.local.disk == Disk::Usable,
     })
 }
 

@@ -274,6 +274,18 @@ fn the_only_voter_restarts_for_its_log_only_if_it_will_start_again() {
 }
 
 #[test]
+fn the_only_voter_waits_for_space_before_it_repairs_its_log() {
+    let mut driver = Driver::serving(1);
+    driver.supervisor.handle_damage(Finding::new(Damage::Log, "segment 0"));
+    driver.supervisor.state.findings.skip_last_record();
+    for disk in [Disk::Full, Disk::Usable] {
+        driver.local.disk = disk;
+        driver.wait(SECOND);
+        assert_eq!(driver.take().contains(&Action::Exit(Exit::Repair(Part::Log))), disk == Disk::Usable);
+    }
+}
+
+#[test]
 fn the_only_voter_stops_when_it_cannot_apply_entries() {
     let mut driver = Driver::serving(1);
     driver.find(Damage::Rows);
