@@ -172,6 +172,8 @@ pub(super) struct Repair {
     is_pending: bool,
     /// Time and target of the last transfer of the leadership.
     transferred: Option<(Duration, u64)>,
+    /// The disk has been full during a dispute, so the journal may lack that.
+    owes_record: bool,
     returns: Returns,
     waits: WaitLog,
 }
@@ -184,6 +186,13 @@ impl Task for Repair {
             // A start repairs a log without peers.
             let is_pending = finding.damage == Damage::Log;
             return Next::Run(Job::Record { finding, is_pending });
+        }
+        if cx.local.disk != Disk::Usable {
+            self.owes_record |= cx.state.is_disputed;
+        } else if std::mem::take(&mut self.owes_record) && cx.state.is_disputed {
+            let outvote = cx.state.findings.database.clone().filter(|it| it.damage == Damage::Diverged);
+            let finding = outvote.unwrap_or_else(|| Finding::new(Damage::Disputed, ""));
+            return Next::Run(Job::Record { finding, is_pending: false });
         }
         // A stalled member never applies the removals of its peers.
         if cx.is_only_voter() || cx.local.applied < cx.state.alone_at {

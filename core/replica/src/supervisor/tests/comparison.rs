@@ -148,6 +148,19 @@ fn damage_after_a_restart_does_not_hide_an_outvote() {
 }
 
 #[test]
+fn a_dispute_is_recorded_again_when_the_disk_has_space() {
+    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
+    let record = Job::Record { finding: Finding::new(Damage::Disputed, ""), is_pending: false };
+    for disk in [Disk::Full, Disk::Usable] {
+        driver.local.disk = disk;
+        driver.supervisor.handle_tick(driver.now, &driver.local);
+        let records =
+            driver.supervisor.actions.iter().any(|it| matches!(it, Action::Run(_, job) if *job == record));
+        assert_eq!(records, disk == Disk::Usable);
+    }
+}
+
+#[test]
 fn damage_does_not_hide_a_dispute() {
     let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
     driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
