@@ -27,7 +27,7 @@ pub(crate) use self::table::{RowSums, put_sums, take_sums};
 use self::table::Place;
 use crate::file::{FileTxn, Image};
 use crate::index::KeyIndex;
-use crate::schema::Table;
+use crate::schema::{APPLIED_KEYS, Table};
 use crate::{Error, KeyRange, Result, Revision, RowKey, Store};
 
 /// The bucket with the [`Totals`] as its sequence number. It is small, so a change of it writes no further page.
@@ -134,6 +134,8 @@ pub(crate) struct Checksums {
     pub(crate) totals: Totals,
     /// Sum over the records of each bucket.
     records: [u32; Table::ALL.len()],
+    /// Checksums of the records with [`APPLIED_KEYS`].
+    applied: [u32; APPLIED_KEYS.len()],
     /// Rows up to this main revision may have been removed.
     compacted: i64,
     /// Main revision of the newest row.
@@ -167,10 +169,17 @@ impl Checksums {
     }
 
     /// Records a change of a record. If the old value is damaged, the sum stays wrong, and the next check fails.
+    ///
+    /// The applied entry comes from memory, so each commit corrects it. Its old value does not count: a flipped bit often gives
+    /// a counter its next value, and the sum would then vouch for the former one.
     pub(crate) fn change_record(&mut self, table: Table, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
         let sum = |value: Option<&[u8]>| value.map_or(0, |value| record_sum(key, value));
+        let old = match APPLIED_KEYS.iter().position(|it| table == Table::Meta && *it == key) {
+            Some(at) => std::mem::replace(&mut self.applied[at], sum(new)),
+            None => sum(old),
+        };
         let total = &mut self.records[table as usize];
-        *total = total.wrapping_sub(sum(old)).wrapping_add(sum(new));
+        *total = total.wrapping_sub(old).wrapping_add(sum(new));
     }
 
     #[inline]

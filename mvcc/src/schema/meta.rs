@@ -16,6 +16,8 @@ pub struct Applied {
 
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 const TERM: &[u8] = b"term";
+/// The keys of the index and the term of the last applied entry.
+pub(crate) const APPLIED_KEYS: [&[u8]; 2] = [CONSISTENT_INDEX, TERM];
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
@@ -63,7 +65,7 @@ pub fn applied(from: &impl ReadRecords) -> Result<Applied> {
 
 /// Stores the last applied entry. Zeros are not stored, because a missing record stands for an unknown value.
 pub(crate) fn put_applied(to: &mut RecordSink<'_>, applied: Applied) {
-    for (key, number) in [(CONSISTENT_INDEX, applied.index), (TERM, applied.term)] {
+    for (key, number) in APPLIED_KEYS.into_iter().zip([applied.index, applied.term]) {
         if number != 0 {
             to(Table::Meta, key, &number.to_be_bytes());
         }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 use stanchion_disk::{Disk as _, OpenOptions, SimDisk};
-use stanchion_mvcc::schema::{self, LeaseRecord};
+use stanchion_mvcc::schema::{self, Applied, LeaseRecord};
 use stanchion_mvcc::{
     CheckpointExtent, CheckpointSizes, CompactionStep, DamageHandler, Error, KeyRange, Put, RangeOptions,
     RecordEditor, Recovered, Store, StoreOptions, StoreSettings,
@@ -244,6 +244,27 @@ fn only_the_commit_checksum_shows_that_a_record_has_changed_before_the_start() {
     let ttl = damaged_ttl();
     set(None);
     assert_eq!(ttl.unwrap(), 57);
+}
+
+#[test]
+fn a_commit_corrects_a_damaged_term_and_its_checksum() {
+    let disk = SimDisk::new(1);
+    let flip_term = || {
+        let file = disk.read(DB.as_ref()).unwrap();
+        for at in (0..file.len()).filter(|at| file[*at..].starts_with(b"term")) {
+            disk.flip_bit(DB.as_ref(), at as u64 + 11, 0).unwrap();
+        }
+    };
+    let store = open(&disk).unwrap();
+    store.set_applied(Applied { index: 1, term: 2 });
+    store.commit().unwrap();
+    flip_term();
+    store.set_applied(Applied { index: 2, term: 3 });
+    store.commit().unwrap();
+    drop(store);
+    assert_eq!(open(&disk).unwrap().applied(), Applied { index: 2, term: 3 });
+    flip_term();
+    assert!(open(&disk).unwrap_err().is_damage());
 }
 
 #[test]
