@@ -81,7 +81,6 @@ impl Rebuild {
     pub fn install(self, applied: Applied, now: Now) -> Result<u64, RepairError> {
         let Self { disk, layout, log, .. } = &self;
         if !self.continues(applied)? {
-            let _ = disk.remove_file(&self.path());
             let Applied { index, term } = applied;
             return Err(RepairError::Unfit(format!(
                 "the log does not continue its entry {index} of term {term}; if other members have gone on, stop all, \
@@ -108,5 +107,31 @@ impl Rebuild {
 
     fn failed(&self, source: std::io::Error) -> BootError {
         BootError::Io { path: self.path(), source }
+    }
+}
+
+impl Drop for Rebuild {
+    /// Frees the space of a database that was not installed.
+    fn drop(&mut self) {
+        let _ = self.disk.remove_file(&self.path());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_rebuild_leaves_no_database() {
+        let disk: Arc<dyn Disk> = Arc::new(stanchion_disk::SimDisk::new(1));
+        let layout = Layout::new("/m".as_ref(), None);
+        disk.create_dir_all(&layout.snap, 0o700).unwrap();
+        let ids = [8, 1, 16, 1];
+        Wal::create(disk.clone(), &layout.wal, &ids, Options::default()).unwrap().close().unwrap();
+        let rebuild = Rebuild::open(disk.clone(), layout).unwrap();
+        let path = rebuild.path();
+        crate::small_file::write(&*disk, &path, b"a part").unwrap();
+        drop(rebuild);
+        assert!(!disk.exists(&path).unwrap());
     }
 }
