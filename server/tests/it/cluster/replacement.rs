@@ -1,6 +1,6 @@
 //! Tests of `ctl member replace` with equal names, equal addresses, and mistakes.
 
-use super::repairs::ctl;
+use super::repairs::{ctl, shell_with};
 use super::*;
 
 /// Replaces `old` through `asked`, and starts the new member with the printed command.
@@ -132,4 +132,50 @@ async fn the_only_endpoint_is_replaced_under_its_own_name() {
     old.ended().await;
     assert_eq!(voters(&new).await, [("m0".to_owned(), url)]);
     assert_eq!(get(&new, "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_user_of_a_certificate_replaces_a_member_through_a_follower() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = stanchion_tls::Authority::new(&dir.path().join("certificates")).unwrap();
+    let root = authority.issue("root", &["127.0.0.1".to_owned()]).unwrap();
+    let [cert, key, ca] =
+        [root.cert_file, root.key_file, authority.certificate()].map(|it| it.display().to_string());
+    let mut members = three(dir.path());
+    let mut new = joining(dir.path(), &members);
+    // The plain URL stays for the test's own calls.
+    for (member, port) in members.iter_mut().zip(ports(3)) {
+        member.kill();
+        let url = format!("https://127.0.0.1:{port}");
+        member.set("listen-client-urls", &format!("{},{url}", member.client));
+        for (name, value) in [
+            ("advertise-client-urls", &url),
+            ("cert-file", &cert),
+            ("key-file", &key),
+            ("trusted-ca-file", &ca),
+        ] {
+            member.set(name, value);
+        }
+        member.set("client-cert-auth", "true");
+        member.start();
+    }
+    put(&members[0], "k", "v").await;
+    let url = flag(&new, "initial-advertise-peer-urls");
+    added(&members[0], &url, true).await;
+    new.start();
+    new.until_said("serving client traffic").await;
+    let first = agreed_leader(&members).await;
+    members.rotate_left(first);
+    for command in ["user add root --no-password", "user grant-role root root", "auth enable"] {
+        assert!(ctl(&members[0], command).0, "{command}");
+    }
+    members[2].kill();
+
+    let line = format!(
+        "timeout {} stanchion ctl --command-timeout=60s --cert={cert} --key={key} --cacert={ca} member replace {} --name=m3 --peer-urls={url} 2>&1",
+        SOON.as_secs(),
+        members[2].name
+    );
+    let (is_done, text) = shell_with(&flag(&members[1], "advertise-client-urls"), &line);
+    assert!(is_done && text.contains("was replaced by m3"), "{text}");
 }

@@ -249,14 +249,27 @@ async fn joined(client: &Client, id: u64, promotes: bool) -> Result<(), Failure>
     }
 }
 
+/// Promotes a learner. A follower cannot pass the user of a certificate to the leader, and times out. The leader then gets the call.
+async fn promote(client: &Client, id: u64) -> Result<(), Refusal> {
+    let promoted = quietly(client, MemberPromoteRequest { id }).await;
+    if promoted.as_ref().is_err_and(|it| it.is(Reason::TimedOut) || it.is_unanswered())
+        && let Ok(cluster) = Survey::new(client).ask().await
+        && let Some((_, answer)) = cluster.answers().find(|(seen, it)| it.status.leader == seen.member.id)
+        && let Ok(leader) = client.at(&answer.endpoint)
+    {
+        return quietly(&leader, MemberPromoteRequest { id }).await.map(drop);
+    }
+    promoted.map(drop)
+}
+
 /// Tries the promotion once, if it is wanted. Returns whether the member has joined, or `None` if it does not exist.
 async fn joining_step(client: &Client, id: u64, promotes: bool) -> Result<Option<bool>, Refusal> {
     let members = quietly(client, MemberListRequest { linearizable: true }).await?.members;
     let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(None) };
     if member.is_learner && promotes {
-        match quietly(client, MemberPromoteRequest { id }).await {
+        match promote(client, id).await {
             Err(refusal) if PASSING.iter().any(|reason| refusal.is(*reason)) => return Ok(Some(false)),
-            promoted => drop(promoted?),
+            promoted => promoted?,
         }
     }
     // A member publishes its name when it starts.
