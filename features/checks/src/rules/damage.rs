@@ -15,7 +15,8 @@ const REBUILD_ONE: &str = "stop it last of all members (if its database is delet
 const UNMOUNT: &str = "to keep the data that it serves, unmount the volume from its data directory or --wal-dir, and only then \
                        restart it. If the volume has the right data, stop all covered members, and only then start \
                        them. With --auto-join and three or more voters, it moves to an empty volume by itself";
-const DIFFERENT_DATA: &str = "remove no member, because it may have the right data; see \"Members with different data\" in docs/emergencies.md";
+const DIFFERENT_DATA: &str = "remove no member, because it may have the right data, until you have compared both sides; \
+                              see \"Members with different data\" in docs/emergencies.md";
 
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     findings(cluster, Damage::of(cluster))

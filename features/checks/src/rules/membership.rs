@@ -99,7 +99,8 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
                 seen.name(),
                 format!("the member is connected to the others, but was not checked, because it does not answer here: {reason}"),
                 connection::specific_remedy(reason).unwrap_or(
-                    "add an address that reaches it to --endpoints; otherwise check its --advertise-client-urls and the firewall",
+                    "add an address that reaches it to --endpoints; otherwise check its --advertise-client-urls and the firewall. \
+                     If it has not finished its start, its log names the cause, such as a full disk",
                 ),
             )),
             Err(reason) if seen.member.name.is_empty() => findings.push(Finding::new(
