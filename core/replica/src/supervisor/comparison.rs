@@ -53,7 +53,6 @@ enum Step {
     SecondBarrier(Evidence),
     Digesting(Evidence),
     Marking,
-    Recording,
 }
 
 #[derive(Debug)]
@@ -89,7 +88,7 @@ impl Task for Comparison {
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
         let (step, next) = match (std::mem::take(&mut self.step), outcome) {
-            (_, Outcome::Failed(_)) | (Step::Recording, _) => return self.retry(),
+            (_, Outcome::Failed(_)) => return self.retry(),
             (Step::FirstBarrier, Outcome::Done) => (Step::Hashing { since: cx.now }, Next::Run(Job::Hash)),
             (Step::Hashing { since }, Outcome::Hash { hash: keys, has_keys }) => {
                 // A peer needs about as long as this member.
@@ -131,7 +130,8 @@ impl Comparison {
             && cx.state.alone_at == 0
             && !cx.is_only_voter()
         {
-            self.refuse_keys(cx, "damage prevents another comparison", None);
+            // The revision of the majority is unknown, so it counts as another one.
+            self.refuse_keys(cx, "damage prevents another comparison", Some(cx.local.database.revision));
         }
     }
 
@@ -216,14 +216,10 @@ impl Comparison {
                 );
                 self.confirmed_scrubs = None;
                 self.has_new_witnesses(cx.local);
-                if std::mem::replace(&mut cx.state.is_disputed, true) {
-                    return self.retry();
+                if !std::mem::replace(&mut cx.state.is_disputed, true) {
+                    cx.state.findings.record_dispute(difference);
                 }
-                self.step = Step::Recording;
-                Next::Run(Job::Record {
-                    finding: Finding::new(Damage::Disputed, difference),
-                    is_pending: false,
-                })
+                self.retry()
             }
             Verdict::Unknown => self.retry(),
         }
@@ -247,7 +243,7 @@ impl Comparison {
         if other_revision.is_some() {
             tracing::error!(
                 remedy = "restart its clients with other endpoints",
-                "this member forwards no calls, because its clients have revisions that the others do not share"
+                "this member forwards no calls, because its clients may have revisions that the others do not share"
             );
         }
         cx.state.other_revision = other_revision;

@@ -75,6 +75,11 @@ impl Findings {
         is_new
     }
 
+    /// Adds a dispute to the journal. It is no damage of this member.
+    pub(super) fn record_dispute(&mut self, difference: String) {
+        self.unrecorded.push_back(Finding::new(Damage::Disputed, difference));
+    }
+
     /// Keeps the last new finding out of the journal.
     pub(super) fn skip_last_record(&mut self) {
         self.unrecorded.pop_back();
@@ -172,8 +177,10 @@ pub(super) struct Repair {
     is_pending: bool,
     /// Time and target of the last transfer of the leadership.
     transferred: Option<(Duration, u64)>,
-    /// The disk has been full during a dispute, so the journal may lack that.
-    owes_record: bool,
+    /// The last finding that has gone to the journal. Its record also saves the earlier ones.
+    last_record: Option<Finding>,
+    /// Time of the next attempt, if that record has failed.
+    record_again_at: Option<Duration>,
     returns: Returns,
     waits: WaitLog,
 }
@@ -182,17 +189,11 @@ impl Task for Repair {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         laggards::update(cx);
         self.returns.update(cx);
-        if let Some(finding) = cx.state.findings.unrecorded.pop_front() {
+        if let Some(finding) = self.next_record(cx) {
+            self.last_record = Some(finding.clone());
             // A start repairs a log without peers.
             let is_pending = finding.damage == Damage::Log;
             return Next::Run(Job::Record { finding, is_pending });
-        }
-        if cx.local.disk != Disk::Usable {
-            self.owes_record |= cx.state.is_disputed;
-        } else if std::mem::take(&mut self.owes_record) && cx.state.is_disputed {
-            let outvote = cx.state.findings.database.clone().filter(|it| it.damage == Damage::Diverged);
-            let finding = outvote.unwrap_or_else(|| Finding::new(Damage::Disputed, ""));
-            return Next::Run(Job::Record { finding, is_pending: false });
         }
         // A stalled member never applies the removals of its peers.
         if cx.is_only_voter() || cx.local.applied < cx.state.alone_at {
@@ -235,15 +236,26 @@ impl Task for Repair {
     }
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
+        let has_failed_before = self.record_again_at.take().is_some();
         if let Outcome::Failed(error) = outcome {
-            // The checks find the damage again.
-            tracing::warn!(error, "the damage could not be recorded");
+            if !has_failed_before {
+                tracing::warn!(error, "the damage could not be recorded; the member keeps trying");
+            }
+            self.record_again_at = Some(cx.now + cx.config.election_timeout);
         }
         self.begin(cx)
     }
 }
 
 impl Repair {
+    /// A finding that the journal lacks. Without it, a restart would hide a difference between the members.
+    fn next_record(&mut self, cx: &mut Context<'_>) -> Option<Finding> {
+        let is_due = self.record_again_at.is_some_and(|time| cx.now >= time);
+        let finding =
+            cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due));
+        finding.filter(|it| it.damage != Damage::Disputed || cx.state.is_disputed)
+    }
+
     /// Whether the member may leave, and then finds what its repair needs. The error is the reason to wait.
     fn may_begin(&self, cx: &Context<'_>, absence: Absence, needs_donor: bool) -> Result<(), String> {
         if is_mutant!(LeavesWithoutSpareVoter) && peers_can_repair(&cx.local.cluster, cx.id()) {

@@ -145,18 +145,22 @@ fn damage_after_a_restart_does_not_hide_an_outvote() {
     driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
     driver.wait(Duration::ZERO);
     assert_eq!(driver.condition().damage, Some(Damage::Diverged));
+    assert!(driver.supervisor.other_revision().is_some(), "forwarded calls could mix revisions");
 }
 
 #[test]
-fn a_dispute_is_recorded_again_when_the_disk_has_space() {
-    let mut driver = Driver::published(3, true, Memory { was_disputed: true, ..Memory::default() });
-    let record = Job::Record { finding: Finding::new(Damage::Disputed, ""), is_pending: false };
-    for disk in [Disk::Full, Disk::Usable] {
-        driver.local.disk = disk;
-        driver.supervisor.handle_tick(driver.now, &driver.local);
-        let records =
-            driver.supervisor.actions.iter().any(|it| matches!(it, Action::Run(_, job) if *job == record));
-        assert_eq!(records, disk == Disk::Usable);
+fn a_failed_record_of_a_difference_is_repeated() {
+    for is_verified in [true, false] {
+        let mut driver =
+            Driver::published(3, is_verified, Memory { begins_empty: true, ..Memory::default() });
+        driver.compare(&[8, 8]);
+        let record = Action::Run(Duty::Repair, driver.finish(Outcome::Failed("no space".to_owned())));
+        assert_eq!(driver.take(), []);
+        driver.wait(SECOND);
+        assert!(driver.take().contains(&record));
+        driver.supervisor.handle_outcome(driver.now, &driver.local, Duty::Repair, Outcome::Done);
+        driver.wait(SECOND);
+        assert!(!driver.take().contains(&record));
     }
 }
 
