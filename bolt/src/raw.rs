@@ -153,6 +153,22 @@ impl RawFile {
         Ok(RawPage { header, bytes })
     }
 
+    /// The root page of a bucket, from its stored form. That of an inline bucket has the id 0; do not write it.
+    ///
+    /// # Errors
+    /// Those of [`Self::page`]; [`Error::Corrupt`] if `stored` is too short.
+    pub fn bucket_page(&self, stored: &[u8]) -> Result<RawPage> {
+        match (bucket_root(stored)?.0, &stored[HEADER_SIZE..]) {
+            (0, bytes) if bytes.len() < HEADER_SIZE => {
+                Err(Error::corrupt(0, "inline bucket has no page header"))
+            }
+            (0, bytes) => {
+                Ok(RawPage { header: Header { id: 0, ..Header::decode(bytes) }, bytes: bytes.to_vec() })
+            }
+            (root, _) => self.page(root),
+        }
+    }
+
     /// The unchecked bytes of one page.
     ///
     /// # Errors
@@ -209,6 +225,21 @@ impl RawFile {
     fn io(&self, operation: &'static str, source: io::Error) -> Error {
         Error::Io { operation, path: self.path.clone(), source }
     }
+}
+
+fn element(page: Page<'_>, i: usize) -> Result<RawElement<'_>> {
+    if !page.is_leaf() {
+        let (start, key) = (page.child(i), crate::search::Keys::key_at(page, i)?);
+        return Ok(RawElement { key, content: RawContent::Page(start) });
+    }
+    let element = page.leaf(i)?;
+    let content = if element.flags & BUCKET_FLAG == 0 {
+        RawContent::Value(element.value)
+    } else {
+        let (root, sequence) = bucket_root(element.value)?;
+        RawContent::Bucket { root, sequence, bytes: element.value }
+    };
+    Ok(RawElement { key: element.key, content })
 }
 
 impl RawPage {
@@ -276,21 +307,15 @@ impl RawPage {
     /// [`Error::Corrupt`] if it is neither, or one of them lies outside the page.
     pub fn elements(&self) -> Result<Vec<RawElement<'_>>> {
         let page = Page::new(&self.bytes, 0, self.header)?;
-        let element = |i| {
-            if !page.is_leaf() {
-                let (start, key) = (page.child(i), crate::search::Keys::key_at(page, i)?);
-                return Ok(RawElement { key, content: RawContent::Page(start) });
-            }
-            let element = page.leaf(i)?;
-            let content = if element.flags & BUCKET_FLAG == 0 {
-                RawContent::Value(element.value)
-            } else {
-                let (root, sequence) = bucket_root(element.value)?;
-                RawContent::Bucket { root, sequence, bytes: element.value }
-            };
-            Ok(RawElement { key: element.key, content })
-        };
-        (0..page.len()).map(element).collect()
+        (0..page.len()).map(|i| element(page, i)).collect()
+    }
+
+    /// Same as [`Self::elements`], but a damaged element does not hide the others. A fault of the whole page comes first.
+    pub fn each_element(&self) -> impl Iterator<Item = Result<RawElement<'_>>> {
+        let fault = Page::new(&self.bytes, 0, self.header).err();
+        let page = Page::sound(&self.bytes, 0, self.header);
+        let elements = page.into_iter().flat_map(|page| (0..page.len()).map(move |i| element(page, i)));
+        fault.map(Err).into_iter().chain(elements)
     }
 
     /// Removes the elements from `from` up to `to`. Pages that the rest does not need no longer belong to it; whether there
