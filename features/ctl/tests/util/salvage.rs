@@ -1,7 +1,7 @@
 //! Tests of `snapshot restore --accept-damage` and `snapshot diff`.
 
 use stanchion_bolt::{Db, Options, RawFile};
-use stanchion_mvcc::{KeyValueRef, RecordEditor};
+use stanchion_mvcc::{DamageHandler, KeyValueRef, RecordEditor, StoreSettings};
 
 use super::*;
 
@@ -76,6 +76,16 @@ fn a_zeroed_branch_costs_no_key() {
 
 #[test]
 fn a_zeroed_root_page_names_the_way_to_the_commit_before() {
+    lose_root_page(0);
+}
+
+#[test]
+fn an_empty_leaf_at_the_root_names_the_way_to_the_commit_before() {
+    lose_root_page(10);
+}
+
+/// Zeroes the root page from this offset on, and follows the advice.
+fn lose_root_page(from: usize) {
     let place = with_keys();
     let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::default()).unwrap();
     let mut tx = db.begin_write().unwrap();
@@ -84,7 +94,7 @@ fn a_zeroed_root_page_names_the_way_to_the_commit_before() {
     drop(db);
     let (_, meta) = RawFile::open(&RealDisk, place.path("db"), false).unwrap().newest_meta().unwrap();
     let mut bytes = place.read("db");
-    bytes[meta.root as usize * PAGE..][..PAGE].fill(0);
+    bytes[meta.root as usize * PAGE..][from..PAGE].fill(0);
     fs::write(place.path("db"), &bytes).unwrap();
     let restore = |file| {
         place.run(&format!("snapshot restore {file} --skip-hash-check --accept-damage --data-dir data"))
@@ -212,4 +222,84 @@ fn keys_after_the_common_revision_are_listed() {
     add_late_key(&place);
     let listed = place.succeed("snapshot diff older db");
     assert!(listed.ends_with("only db has later changes:\n  key \"late\"\n"), "{listed}");
+}
+
+/// Adds a compaction, versions and the user root to a database of [`with_keys`], which gets checksums.
+fn with_all_records() -> Place {
+    let place = with_keys();
+    let settings = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
+    let (store, _) = Store::open_with(Arc::new(RealDisk), &place.path("db"), &settings).unwrap();
+    let mut txn = store.write();
+    schema::put_storage_version(&mut txn, Some("3.7.0"));
+    schema::put_cluster_version(&mut txn, "3.7.0");
+    schema::put_auth_enabled(&mut txn, true);
+    schema::put_auth_revision(&mut txn, 3);
+    schema::put_user(
+        &mut txn,
+        &schema::UserRecord { name: "root".into(), roles: vec!["root".into()], ..Default::default() },
+    );
+    for id in 8..300 {
+        schema::put_lease(&mut txn, schema::LeaseRecord { id, ttl: 60, remaining_ttl: 0 });
+    }
+    txn.compact(5).unwrap();
+    let _ = txn.end();
+    store.mark_verified().unwrap();
+    place
+}
+
+/// Restores a database, which must keep all keys. Returns the log and the new store.
+fn restored(bytes: &[u8]) -> (String, Store) {
+    let place = Place::new();
+    fs::write(place.path("db"), bytes).unwrap();
+    let done = place.run("snapshot restore db --skip-hash-check --accept-damage --data-dir data");
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let (store, _) =
+        Store::open(Arc::new(RealDisk), &place.path("data/member/snap/db"), &StoreOptions::default())
+            .unwrap();
+    assert!((2..KEYS).all(|n| store.get(format!("{n:03}").as_bytes(), 0).unwrap().is_some()), "{done:?}");
+    (done.err, store)
+}
+
+/// Flips bits in the byte at `offset` from each copy of `text`.
+fn flipped(bytes: &[u8], text: &str, offset: usize, bits: u8) -> Vec<u8> {
+    let mut damaged = bytes.to_vec();
+    (0..bytes.len())
+        .filter(|at| bytes[*at..].starts_with(text.as_bytes()))
+        .for_each(|at| damaged[at + offset] ^= bits);
+    assert_ne!(damaged, bytes, "{text}");
+    damaged
+}
+
+#[test]
+fn a_flipped_bit_in_a_name_a_version_or_a_compaction_costs_no_data() {
+    let bytes = with_all_records().read("db");
+    let names = [("authUsers", 8, 1), ("meta", 3, 2), ("key", 2, 1), ("cluster", 0, 16)];
+    let versions = [("storageVersion", 14, 4), ("storageVersion", 16, 8), ("clusterVersion", 14, 4)];
+    let compactions = [("scheduledCompactRev", 19, 128), ("scheduledCompactRev", 27, 1)];
+    for (text, offset, bits) in [&names[..], &versions, &compactions].concat() {
+        let (log, store) = restored(&flipped(&bytes, text, offset, bits));
+        let view = store.read();
+        assert!(
+            schema::auth_enabled(&view).unwrap() && schema::leases(&view).unwrap().len() == 293,
+            "{text}: {log}"
+        );
+        assert!(schema::cluster_version(&view).unwrap().is_none_or(|it| it == "3.7.0"), "{text}: {log}");
+    }
+}
+
+#[test]
+fn a_zeroed_sector_costs_only_its_leases() {
+    let place = with_all_records();
+    let mut bytes = place.read("db");
+    let lease = bytes.windows(10).position(|it| it == [0, 0, 0, 0, 0, 0, 0, 9, 8, 9]).unwrap();
+    bytes[lease / PAGE * PAGE + 512..][..512].fill(0);
+    let (log, store) = restored(&bytes);
+    assert!(log.contains("records are lost"), "{log}");
+    assert_eq!(schema::leases(&store.read()).unwrap().len(), 293 - 512 / 16);
+}
+
+#[test]
+fn the_loss_of_the_last_administrator_turns_access_control_off_with_a_warning() {
+    let (log, store) = restored(&flipped(&with_all_records().read("db"), "root\n", 0, 1));
+    assert!(!schema::auth_enabled(&store.read()).unwrap() && log.contains("access control is off"), "{log}");
 }

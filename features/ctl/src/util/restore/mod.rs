@@ -5,6 +5,7 @@
 pub(super) mod archived;
 mod cluster;
 mod image;
+mod records;
 mod salvage;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::Value;
 use stanchion_disk::{Disk, OpenOptions};
+use stanchion_mvcc::schema::Table;
 use stanchion_mvcc::{DamageHandler, Store, StoreOptions, StoreSettings};
 use stanchion_replica::boot::{BootError, Layout, NewCluster, move_log, restore_member};
 use stanchion_replica::membership::bootstrap_member_id;
@@ -32,6 +34,7 @@ use crate::output::go_text;
 use crate::progress::Ticker;
 use archived::{Archived, Founding};
 use image::Check;
+use records::Records;
 use salvage::Salvage;
 
 #[derive(Debug, Args)]
@@ -216,11 +219,10 @@ fn pad(context: &Context, file: &Path, data_dir: &Path) -> Result<Option<Draft>,
 
 /// Reads a database that may be damaged, and warns about its contents. `file` is `original` or its padded copy.
 fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<Source, Failure> {
-    if has_root_page(context, original, &file)? {
-        check_is_store(context, &file)?;
-    } else {
+    if !has_root_page(context, original, &file)? {
         log::warn(
-            "only keys can be salvaged: all leases, users and roles are lost, access control is off, and deleted keys may return",
+            "the list of buckets is damaged: deleted keys may return; without the other buckets, leases, users and roles are lost, \
+             and access control is off",
             &[("remedy", "check the keys, and create the users again before clients connect".into())],
         );
     }
@@ -232,7 +234,7 @@ fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<S
         );
     }
     let _progress = Ticker::show("checking all pages", 0, || 0);
-    let read = Salvage::read(&*context.disk, &file, &open_for_reading(context, &file)?);
+    let read = Salvage::read(&context.disk, &file, open_for_reading(context, &file)?);
     Ok(match read.map_err(|cause| error(format_args!("{}: {cause}", file.display())))? {
         Some(salvage) => Source::Damaged { file, salvage: Box::new(salvage) },
         None => Source::Snapshot { file, check_hash: false },
@@ -249,26 +251,21 @@ fn damage_of_rows(context: &Context, path: &Path) -> Option<stanchion_mvcc::Erro
 
 /// Whether the list of buckets is readable. The error names the way to the list of the commit before, if only that one is.
 fn has_root_page(context: &Context, original: &Path, path: &Path) -> Result<bool, Failure> {
-    let db = open_for_reading(context, path)?;
-    let key = stanchion_mvcc::schema::Table::Key.name();
-    let Err(cause @ stanchion_bolt::Error::Corrupt { .. }) =
-        db.begin_read().and_then(|tx| tx.bucket(key).map(drop))
-    else {
+    let _lock = open_for_reading(context, path)?;
+    let has_buckets = |is_newest: bool| {
+        let file = stanchion_bolt::RawFile::open(&*context.disk, path, false).ok()?;
+        let (newest, _) = file.newest_meta().ok()?;
+        let root = file.meta(if is_newest { newest } else { 1 - newest }).ok()?.root;
+        Records::read(&file, Ok(file.page(root).ok()?)).bucket(Table::Key).map(drop)
+    };
+    if has_buckets(true).is_some() {
         return Ok(true);
-    };
-    let has_previous = || {
-        let file = stanchion_bolt::RawFile::open(&*context.disk, path, false)?;
-        let (number, newest) = file.newest_meta()?;
-        let root = file.meta(1 - number)?.root;
-        Ok::<_, stanchion_bolt::Error>(
-            root != newest.root && file.page(root)?.elements()?.iter().any(|it| it.key == key.as_bytes()),
-        )
-    };
-    if !has_previous().unwrap_or(false) {
+    }
+    if has_buckets(false).is_none() {
         return Ok(false);
     }
     Err(error(format_args!(
-        "{0} is damaged: {cause}; each commit has its own root page, so run `stanchion util bbolt surgery revert-meta-page \
+        "{0} has lost its root page; each commit has its own root page, so run `stanchion util bbolt surgery revert-meta-page \
          {0} --output previous.db`, and restore that file. It lacks only the last commit",
         original.display()
     )))
@@ -437,7 +434,7 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
         }
     };
     if let Some(file) = &plan.damaged {
-        salvage::drop_unreadable_records(disk, &layout.db)
+        records::drop_unreadable(disk, &layout.db)
             .map(|applied| salvage::log_later_entries(disk, file, applied))
             .map_err(|cause| error(format_args!("{}: {cause}", plan.source)))?;
     }

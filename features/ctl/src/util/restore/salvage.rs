@@ -8,21 +8,19 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use stanchion_bolt::{Db, Options, RawContent, RawFile, ReadTx};
+use stanchion_bolt::{Db, Options, RawContent, RawElement, RawFile, RawPage};
 use stanchion_disk::Disk;
-use stanchion_mvcc::schema::{self, ReadRecords, Table, WriteRecords as _};
-use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey};
+use stanchion_mvcc::schema::{self, Table};
+use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey, Store, StoreOptions};
 use stanchion_wal::newest_snapshot;
 
+use super::records::{REVISION_END, Record, Records, is_readable, log_loss};
 use crate::util::log;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
-/// Key and value.
-type Record = (Vec<u8>, Vec<u8>);
 
 /// All revisions that a store can have.
-const REVISIONS: Range<Revision> = Revision::new(1, 0)..Revision::new(1 << 62, 0);
+const REVISIONS: Range<Revision> = Revision::new(1, 0)..Revision::new(REVISION_END, 0);
 /// The root of a bucket that has no page of its own.
 const INLINE: u64 = 0;
 /// Size of the rows in one transaction, in bytes.
@@ -31,8 +29,10 @@ const TRANSACTION_BYTES: usize = 64 << 20;
 /// The readable contents of a database.
 #[derive(Debug)]
 pub(super) struct Salvage {
-    tx: ReadTx,
+    /// Holds the lock of the file.
+    db: Db,
     file: RawFile,
+    buckets: Records,
     /// The newest row of each key, and its page.
     newest: HashMap<Vec<u8>, (RowKey, u64)>,
     /// The revisions of the pages that cannot be read, each with the cause.
@@ -41,15 +41,23 @@ pub(super) struct Salvage {
 
 impl Salvage {
     /// Reads all rows. Returns `None` if the store can use the file as it is.
-    pub(super) fn read(disk: &dyn Disk, path: &Path, db: &Db) -> Result<Option<Salvage>> {
-        let (tx, file) = (db.begin_read()?, RawFile::open(disk, path, false)?);
-        let mut salvage = Salvage { tx, file, newest: HashMap::new(), gaps: Vec::new() };
+    pub(super) fn read(disk: &Arc<dyn Disk>, path: &Path, db: Db) -> Result<Option<Salvage>> {
+        let file = RawFile::open(&**disk, path, false)?;
+        let buckets =
+            Records::read(&file, file.page(file.newest_meta()?.1.root).map_err(|it| it.to_string()));
+        if buckets.fault.is_none()
+            && Table::ALL.iter().all(|table| buckets.bucket(*table).is_none())
+            && db.begin_read()?.seal().is_none()
+        {
+            return Err("it is a database, but not one of etcd; check the path".into());
+        }
+        let mut salvage = Salvage { db, file, buckets, newest: HashMap::new(), gaps: Vec::new() };
         salvage.walk();
         if salvage.gaps.is_empty() {
-            return Ok((!salvage.tx.check().is_empty()).then_some(salvage));
+            return Ok((!salvage.is_usable(disk, path)?).then_some(salvage));
         }
         let pages = disk.metadata(path)?.len / u64::from(salvage.file.page_size());
-        for page in 2..pages {
+        for page in [INLINE].into_iter().chain(2..pages) {
             for (key, value) in salvage.leaf(page).unwrap_or_default() {
                 let is_missing =
                     |(row, _): &(RowKey, _)| salvage.gaps.iter().any(|(gap, _)| gap.contains(&row.revision));
@@ -61,11 +69,44 @@ impl Salvage {
         Ok(Some(salvage))
     }
 
+    /// Whether a member would find all buckets, and open the file.
+    fn is_usable(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<bool> {
+        let tx = self.db.begin_read()?;
+        let is_whole = |table: Table| match tx.bucket(table.name()) {
+            Ok(Some(_)) => table == Table::Key || self.records(table).fault.is_none(),
+            // A file of etcd may lack a bucket.
+            Ok(None) => tx.seal().is_none() && self.buckets.bucket(table).is_none(),
+            Err(_) => false,
+        };
+        let options = StoreOptions { read_only: true, ..StoreOptions::default() };
+        Ok(tx.check().is_empty()
+            && Table::ALL.into_iter().all(is_whole)
+            && self
+                .records(Table::Meta)
+                .found
+                .iter()
+                .all(|(key, value)| is_readable(Table::Meta, key, value))
+            && !Store::open(disk.clone(), path, &options).is_err_and(|error| error.is_damage()))
+    }
+
+    fn root(&self, table: Table) -> std::result::Result<RawPage, String> {
+        let stored = self.buckets.bucket(table).ok_or("the bucket is missing")?;
+        self.file.bucket_page(stored).map_err(|cause| cause.to_string())
+    }
+
+    fn records(&self, table: Table) -> Records {
+        Records::read(&self.file, self.root(table))
+    }
+
+    fn page(&self, id: u64) -> Result<RawPage> {
+        Ok(if id == INLINE { self.root(Table::Key)? } else { self.file.page(id)? })
+    }
+
     /// Visits the tree of rows in the order of the revisions.
     fn walk(&mut self) {
-        let root = match self.tx.bucket(Table::Key.name()) {
-            Ok(bucket) => bucket.map_or(INLINE, |bucket| bucket.root_page()),
-            Err(cause) => return self.gaps.push((REVISIONS, cause.to_string())),
+        let root = match self.root(Table::Key) {
+            Ok(root) => root.id(),
+            Err(cause) => return self.gaps.push((REVISIONS, cause)),
         };
         let (mut todo, mut seen) = (vec![(root, REVISIONS)], BTreeSet::new());
         while let Some((page, revisions)) = todo.pop() {
@@ -87,8 +128,7 @@ impl Salvage {
             return Err(invalid().into());
         }
         let mut children: Vec<(u64, Range<Revision>)> = Vec::new();
-        let stored = (page != INLINE).then(|| self.file.page(page)).transpose()?;
-        for element in stored.as_ref().map_or(Ok(Vec::new()), |stored| stored.elements())? {
+        for element in self.page(page)?.elements()? {
             let RawContent::Page(child) = element.content else { break };
             let from = match children.last_mut() {
                 None => revisions.start,
@@ -118,12 +158,9 @@ impl Salvage {
 
     /// The records of a leaf.
     fn leaf(&self, page: u64) -> Result<Vec<Record>> {
-        if page == INLINE {
-            return Ok(self.records(Table::Key));
-        }
-        let page = self.file.page(page)?;
-        let records = page.elements()?.into_iter().map(|element| match element.content {
-            RawContent::Value(value) => (element.key.to_vec(), value.to_vec()),
+        let page = self.page(page)?;
+        let records = page.each_element().map(|element| match element {
+            Ok(RawElement { key, content: RawContent::Value(value) }) => (key.to_vec(), value.to_vec()),
             _ => Record::default(),
         });
         Ok(records.collect())
@@ -135,28 +172,23 @@ impl Salvage {
         }
     }
 
-    /// The records of a bucket before and after its damage, which it logs.
-    fn records(&self, table: Table) -> Vec<Record> {
-        let bucket = self.tx.bucket(table.name());
-        let entries = || bucket.iter().flatten().flat_map(|bucket| bucket.iter());
-        let record = |(key, value): (&[u8], Option<&[u8]>)| Some((key.to_vec(), value?.to_vec()));
-        let mut records: Vec<Record> = entries().flatten().filter_map(record).collect();
-        let fault = entries().find_map(|entry| entry.err()).map(|cause| cause.to_string());
-        if let Some(cause) = fault.or(bucket.as_ref().err().map(ToString::to_string)) {
-            log::warn("records are lost", &[("bucket", table.name().into()), ("cause", cause.into())]);
-            records.extend(entries().rev().flatten().filter_map(record));
-        }
-        records
-    }
-
     /// Writes the new database, and logs its gaps.
     pub(super) fn write(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<()> {
         let db = Db::open(disk.clone(), path, Options::default())?;
         let mut tx = db.begin_write()?;
         for table in Table::ALL {
             let mut bucket = tx.create_bucket(table.name())?;
-            let records = if table == Table::Key { Vec::new() } else { self.records(table) };
-            records.into_iter().try_for_each(|(key, value)| bucket.put(key, value))?;
+            let Records { found, fault } =
+                if table == Table::Key { Records::default() } else { self.records(table) };
+            if let Some(cause) = fault {
+                log::warn("records are lost", &[("bucket", table.name().into()), ("cause", cause.into())]);
+            }
+            for (key, value) in found {
+                match is_readable(table, &key, &value) {
+                    true => bucket.put(key, value)?,
+                    false => log_loss(table, &key),
+                }
+            }
         }
         let mut live: Vec<(RowKey, u64)> =
             self.newest.values().copied().filter(|(row, _)| !row.tombstone).collect();
@@ -185,7 +217,7 @@ impl Salvage {
             .values()
             .map(|(row, _)| row.revision)
             .chain(self.gaps.iter().map(|(gap, _)| gap.start));
-        let compacted = schema::scheduled_compaction(&editor)?;
+        let compacted = schema::scheduled_compaction(&editor)?.max(schema::finished_compaction(&editor)?);
         let revision = known.map(|revision| revision.main).chain(compacted).max().unwrap_or(1) + 1;
         editor.skip_to_revision(revision)?;
         editor.commit()?;
@@ -196,25 +228,6 @@ impl Salvage {
         );
         Ok(())
     }
-}
-
-/// Removes and logs the leases, users, roles and alarms with which no member would start. Returns the applied index, if it is readable.
-pub(super) fn drop_unreadable_records(
-    disk: &Arc<dyn Disk>,
-    path: &Path,
-) -> stanchion_mvcc::Result<Option<u64>> {
-    let mut editor = RecordEditor::open(disk.clone(), path, None)?;
-    for table in [Table::Lease, Table::AuthUsers, Table::AuthRoles, Table::Alarm] {
-        for (key, value) in editor.records(table)? {
-            if !is_readable(table, &OneRecord(key.clone(), value)) {
-                let name = key.escape_ascii().to_string();
-                log::warn("a record is lost", &[("bucket", table.name().into()), ("key", name.into())]);
-                editor.delete_record(table, &key);
-            }
-        }
-    }
-    let applied = schema::applied(&editor).ok().map(|applied| applied.index);
-    editor.commit().map(|()| applied)
 }
 
 /// Logs the entries that only the log next to `db` has. They cannot be applied, because their results may depend on lost rows.
@@ -233,33 +246,6 @@ pub(super) fn log_later_entries(disk: &Arc<dyn Disk>, db: &Path, applied: Option
             "the log of this database could not be read; writes that only the log has are lost",
             &[],
         ),
-    }
-}
-
-/// A bucket with only this key and value.
-struct OneRecord(Bytes, Bytes);
-
-impl ReadRecords for OneRecord {
-    fn record(&self, _: Table, key: &[u8]) -> stanchion_mvcc::Result<Option<Bytes>> {
-        Ok((self.0 == key).then(|| self.1.clone()))
-    }
-
-    fn records(&self, _: Table) -> stanchion_mvcc::Result<Vec<(Bytes, Bytes)>> {
-        Ok(vec![(self.0.clone(), self.1.clone())])
-    }
-}
-
-/// Whether a record can be decoded, and has the name or the id of its key.
-fn is_readable(table: Table, record: &OneRecord) -> bool {
-    let is_text = |name: &Bytes| str::from_utf8(name).is_ok();
-    let is_key = |name: &Bytes| *name == record.0 && is_text(name);
-    match table {
-        Table::Lease => schema::leases(record).is_ok_and(|it| record.0[..] == it[0].id.to_be_bytes()),
-        Table::AuthUsers => {
-            schema::users(record).is_ok_and(|it| is_key(&it[0].name) && it[0].roles.iter().all(is_text))
-        }
-        Table::AuthRoles => schema::roles(record).is_ok_and(|it| is_key(&it[0].name)),
-        _ => schema::alarms(record).is_ok(),
     }
 }
 
