@@ -11,6 +11,7 @@ use stanchion_wal::{Options, Prepare, Wal, newest_snapshot, read_entry};
 
 use super::{Event, Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, ignore_missing, set_database_aside};
 use crate::boot::{BootError, Identity, Layout, identity, log_continues};
+use crate::snapshot::keep_disputed;
 
 /// A stopped member that gets another database. It holds the lock of the log.
 #[derive(Debug)]
@@ -91,6 +92,9 @@ impl Rebuild {
         let mut journal = Journal::open(disk.clone(), layout);
         journal.renew(now.seconds)?;
         journal.record(Event::new(now.seconds, Part::Database, "an operator has ordered a rebuild"))?;
+        if journal.has_differed() {
+            keep_disputed(&**disk, &layout.db, applied.index).map_err(|source| self.failed(source))?;
+        }
         set_database_aside(&**disk, layout, now.free >= SPACE_LEFT)?;
         let renamed = disk.rename(&self.path(), &layout.db).and_then(|()| disk.sync_dir(&layout.snap));
         renamed.map_err(|source| self.failed(source))?;
@@ -120,15 +124,32 @@ impl Drop for Rebuild {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::supervisor::{Damage, Finding};
 
-    #[test]
-    fn a_failed_rebuild_leaves_no_database() {
+    fn opened() -> (Arc<dyn Disk>, Rebuild) {
         let disk: Arc<dyn Disk> = Arc::new(stanchion_disk::SimDisk::new(1));
         let layout = Layout::new("/m".as_ref(), None);
         disk.create_dir_all(&layout.snap, 0o700).unwrap();
         let ids = [8, 1, 16, 1];
         Wal::create(disk.clone(), &layout.wal, &ids, Options::default()).unwrap().close().unwrap();
-        let rebuild = Rebuild::open(disk.clone(), layout).unwrap();
+        (disk.clone(), Rebuild::open(disk, layout).unwrap())
+    }
+
+    #[test]
+    fn a_rebuild_keeps_a_disputed_database() {
+        let (disk, rebuild) = opened();
+        let layout = rebuild.layout.clone();
+        crate::small_file::write(&*disk, &layout.db, b"right").unwrap();
+        Journal::open(disk.clone(), &layout)
+            .record_finding(0, &Finding::new(Damage::Disputed, ""), false)
+            .unwrap();
+        rebuild.install(Applied::default(), Now { seconds: 0, free: 0 }).unwrap();
+        assert_eq!(disk.read(&layout.db.with_extension("disputed")).unwrap(), b"right");
+    }
+
+    #[test]
+    fn a_failed_rebuild_leaves_no_database() {
+        let (disk, rebuild) = opened();
         let path = rebuild.path();
         crate::small_file::write(&*disk, &path, b"a part").unwrap();
         drop(rebuild);
