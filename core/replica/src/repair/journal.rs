@@ -163,6 +163,8 @@ pub struct Journal {
     contents: Contents,
     /// Why the file could not be read, until that is recorded.
     fault: Option<String>,
+    /// The last write has failed.
+    is_unsaved: bool,
 }
 
 fn checksum(json: &str) -> String {
@@ -195,7 +197,7 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => (empty, None),
             Err(error) => (empty, Some(format!("{}: {error}", layout.repairs.display()))),
         };
-        Journal { files: Some((disk, layout.clone())), contents, fault }
+        Journal { files: Some((disk, layout.clone())), contents, fault, is_unsaved: false }
     }
 
     /// Replaces a file that could not be read by one with that finding.
@@ -259,6 +261,11 @@ impl Journal {
         }
         let remedy = (!is_pending).then_some(Remedy::None);
         let event = Event { remedy, ..Event::new(seconds, finding.part(), &finding.what) };
+        if self.is_unsaved
+            && self.events().last().is_some_and(|last| Event { at: seconds, ..last.clone() } == event)
+        {
+            return self.save();
+        }
         self.contents.events.pop_if(|last| {
             last.part == event.part
                 && last.remedy == Some(Remedy::None)
@@ -376,12 +383,13 @@ impl Journal {
         self.forget_refused()
     }
 
-    fn save(&self) -> Result<(), BootError> {
+    fn save(&mut self) -> Result<(), BootError> {
         let Some((disk, Layout { repairs: path, .. })) = &self.files else { return Ok(()) };
         let json = serde_json::to_string(&self.contents).expect("a journal has a JSON form");
         let text = format!("{json}\n{}\n", checksum(&json));
-        small_file::write(&**disk, path, text.as_bytes())
-            .map_err(|source| BootError::Io { path: path.clone(), source })
+        let written = small_file::write(&**disk, path, text.as_bytes());
+        self.is_unsaved = written.is_err();
+        written.map_err(|source| BootError::Io { path: path.clone(), source })
     }
 }
 

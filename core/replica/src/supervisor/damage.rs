@@ -195,11 +195,16 @@ impl Task for Repair {
             let is_pending = finding.damage == Damage::Log;
             return Next::Run(Job::Record { finding, is_pending });
         }
+        // The next start would forget the damage, or end because it cannot write files either. A new directory has a new journal.
+        let keeps_directory = !cx.state.is_covered && log_to_repair(cx).is_none_or(|log| !log.needs_new_id);
+        let lacks_journal = self.record_again_at.is_some() && keeps_directory;
         // A stalled member never applies the removals of its peers.
         if cx.is_only_voter() || cx.local.applied < cx.state.alone_at {
             return match cx.state.findings.database.clone() {
                 // The restart is short, and a crash before it could cost the only log. A damaged database may not open again.
-                None if cx.config.repairs && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
+                None if cx.config.repairs && !lacks_journal && log_to_repair(cx).is_some() => {
+                    cx.exit(Exit::Repair(Part::Log))
+                }
                 _ if cx.state.is_covered && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
                 Some(Finding { damage: Damage::Stalled, what, .. }) => cx.exit(Exit::Failed(what)),
                 _ => Next::Idle,
@@ -220,10 +225,16 @@ impl Task for Repair {
         let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         // A new id gives up the database too.
         let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);
-        match (self.may_begin(cx, absence, needs_donor), database) {
+        let may_begin =
+            match lacks_journal {
+                true => Err("member/repairs cannot be written; check the free space, inodes and permissions"
+                    .to_owned()),
+                false => self.may_begin(cx, absence, needs_donor),
+            };
+        match (may_begin, database) {
             // The record may take long, so the member asks again after it.
             (Ok(()), Some(finding)) if !self.is_pending => {
-                self.is_pending = true;
+                (self.is_pending, self.last_record) = (true, Some(finding.clone()));
                 Next::Run(Job::Record { finding, is_pending: true })
             }
             (Ok(()), _) if self.hands_over(cx) => Next::Idle,
@@ -250,10 +261,13 @@ impl Task for Repair {
 impl Repair {
     /// A finding that the journal lacks. Without it, a restart would hide a difference between the members.
     fn next_record(&mut self, cx: &mut Context<'_>) -> Option<Finding> {
+        let holds = |finding: &Finding| finding.damage != Damage::Disputed || cx.state.is_disputed;
+        if !self.last_record.as_ref().is_some_and(holds) {
+            self.record_again_at = None;
+        }
         let is_due = self.record_again_at.is_some_and(|time| cx.now >= time);
-        let finding =
-            cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due));
-        finding.filter(|it| it.damage != Damage::Disputed || cx.state.is_disputed)
+        cx.state.findings.unrecorded.retain(holds);
+        cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due))
     }
 
     /// Whether the member may leave, and then finds what its repair needs. The error is the reason to wait.

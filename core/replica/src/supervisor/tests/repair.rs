@@ -429,3 +429,22 @@ fn a_member_serves_for_an_hour_after_three_broken_downloads() {
     });
     assert_eq!(seconds.map(|it| it / 60), Some(60));
 }
+
+#[test]
+fn a_member_leaves_only_after_it_has_recorded_its_damage() {
+    let failed = || Outcome::Failed("no inodes".to_owned());
+    let mut driver = Driver::serving(1);
+    driver.supervisor.handle_damage(Finding::new(Damage::Log, "entry 7"));
+    driver.wait(Duration::ZERO);
+    driver.finish(failed());
+    assert_eq!(driver.take(), []);
+    driver.wait(SECOND);
+    driver.finish(Outcome::Done);
+    assert_eq!(driver.take(), [Action::Exit(Exit::Repair(Part::Log))]);
+
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    assert!(matches!(driver.finish(failed()), Job::Record { is_pending: true, .. }));
+    assert_eq!(driver.take(), []);
+}
