@@ -77,6 +77,11 @@ pub trait State: Send + Sync + 'static {
     }
     /// Accepts a simple token that another member has accepted at this auth revision, unless the own revision differs.
     fn adopt_token(&self, _token: &str, _user: &str, _revision: u64) {}
+    /// Waits until this member has applied the commits that a slow sync of its log holds back, at most for the request timeout.
+    /// Returns `None` if no wait is necessary.
+    fn await_slow_sync(&self) -> Option<Answer<()>> {
+        None
+    }
     /// Waits until this member has applied the login that issued the caller's token, at most for the request
     /// timeout. Returns `None` if no wait is necessary.
     fn await_token(&self, _caller: &Caller) -> Option<Answer<()>> {

@@ -173,6 +173,13 @@ fn is_safer_here(route: Route, headers: &HeaderMap) -> bool {
     may_lose_login || may_lose_stream || route.renews_leases() || route.logs_in()
 }
 
+/// Whether the client repeats this call after a timeout, and then takes its first attempt for the write of another client.
+///
+/// As with etcd, such a call does not leave the member while its log hangs, and one that has left gets the whole request timeout.
+pub(crate) fn is_repeated_blindly(route: Route, headers: &HeaderMap) -> bool {
+    route.path.ends_with("/Txn") && Library::of(headers) == Library::Node
+}
+
 /// The current [`Policy`], and the signals of its changes. The calls of a sound member take no lock.
 #[derive(Debug, Default)]
 pub(crate) struct Diverted {

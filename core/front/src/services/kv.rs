@@ -14,7 +14,9 @@ use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::check;
+use crate::calls::library::Library;
 use crate::flows::LARGE;
+use crate::services::repeated_campaign;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Encoded, Reader};
@@ -69,11 +71,15 @@ pub(crate) async fn txn(
     }
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
-    if let Some(answer) = front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
-        return Ok(front.until_sent(&call.requester, answer));
-    }
-    let work = work(front.backend.reader()?, &request.message);
-    front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await
+    let is_campaign = call.library == Library::Node && repeated_campaign::is_campaign(&request.message);
+    let answer = match front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
+        Some(answer) => front.until_sent(&call.requester, answer),
+        None => {
+            let work = work(front.backend.reader()?, &request.message);
+            front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await?
+        }
+    };
+    Ok(if is_campaign { repeated_campaign::with_first_revision(answer.decode()?).into() } else { answer })
 }
 
 pub(crate) async fn compact(

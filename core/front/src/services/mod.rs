@@ -10,5 +10,6 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
 mod relay;
+mod repeated_campaign;
 mod replays;
 pub(crate) mod watch;

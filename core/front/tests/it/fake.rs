@@ -34,6 +34,8 @@ pub(crate) struct State {
     /// deliveries.
     pub(crate) leave_late: bool,
     pub(crate) leaving: Vec<(i64, mpsc::Sender<WatchDelivery>)>,
+    /// If set, the log hangs, and this counts the calls that wait for it.
+    pub(crate) sync_waiters: Option<usize>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
     /// If set, ranges of several keys never return, and each needs a whole processor.
@@ -263,6 +265,10 @@ impl Drop for Control {
 impl stanchion_member::State for Fake {
     fn standing(&self) -> Standing {
         self.0.lock().unwrap().standing
+    }
+    fn await_slow_sync(&self) -> Option<Answer<()>> {
+        *self.0.lock().unwrap().sync_waiters.as_mut()? += 1;
+        Some(Box::pin(std::future::pending()))
     }
     fn versions(&self) -> Versions {
         Versions {
