@@ -60,4 +60,9 @@ impl SharedJournal {
             tracing::warn!(%error, "the damage could not be recorded");
         }
     }
+
+    /// See [`Journal::find_damage`].
+    pub(crate) fn find_damage(&self) -> Option<String> {
+        self.journal.lock().find_damage()
+    }
 }

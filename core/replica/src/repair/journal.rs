@@ -208,6 +208,14 @@ impl Journal {
         self.record(Event { remedy: Some(Remedy::Rewritten), ..Event::new(seconds, Part::Journal, what) })
     }
 
+    /// Reads the file again, and describes invalid contents. The next change replaces them.
+    #[must_use]
+    pub fn find_damage(&self) -> Option<String> {
+        let (disk, Layout { repairs: path, .. }) = self.files.as_ref()?;
+        let error = read(&**disk, path).err().filter(|error| error.kind() == io::ErrorKind::Other)?;
+        Some(format!("{}: {error}", path.display()))
+    }
+
     /// The last events, oldest first.
     #[must_use]
     pub fn events(&self) -> &[Event] {
@@ -418,6 +426,20 @@ mod tests {
             panic!("{journal:?}")
         };
         assert!(what.contains("its checksum is wrong") && journal.has_tolerated_damage(), "{what}");
+    }
+
+    #[test]
+    fn an_open_journal_finds_its_damage_and_loses_nothing() {
+        let (disk, layout, open) = opener();
+        let mut journal = open();
+        assert_eq!(journal.find_damage(), None);
+        journal.record_finding(5, &Finding::new(Damage::Disputed, ""), false).unwrap();
+        disk.flip_bit(&layout.repairs, 20, 0).unwrap();
+        let what = journal.find_damage().unwrap();
+        journal
+            .record(Event { remedy: Some(Remedy::Rewritten), ..Event::new(6, Part::Journal, what) })
+            .unwrap();
+        assert!(journal.find_damage().is_none() && open().was_disputed());
     }
 
     /// Whether the journal empties an entry.

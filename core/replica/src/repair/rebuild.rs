@@ -49,10 +49,10 @@ impl Rebuild {
         self.identity
     }
 
-    /// The path at which the caller creates the new database.
+    /// The path at which the caller creates the new database. A start removes files with such names.
     #[must_use]
     pub fn path(&self) -> PathBuf {
-        self.layout.db.with_extension("rebuilt")
+        self.layout.db.with_extension("tmp.0")
     }
 
     /// Reads the entry at an index, if the log still has it.

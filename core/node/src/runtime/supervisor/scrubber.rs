@@ -1,4 +1,4 @@
-//! The scrubber: reads the database, its checkpoint, the log and the newest snapshot file, and checks them.
+//! The scrubber: reads the database, its checkpoint, the log, the journal and the newest snapshot file, and checks them.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -62,6 +62,7 @@ impl Scrubber {
         let store = self.shared.store.now();
         store.verify_checkpoint(&mut self.paced());
         self.check_snapshot(&store);
+        self.check_journal();
         let has_read_log = self.check_log();
         self.check_database(&store) && has_read_log
     }
@@ -94,6 +95,13 @@ impl Scrubber {
             }
             false
         })
+    }
+
+    fn check_journal(&self) {
+        let journal = &self.shared.supervision.journal;
+        if let Some(what) = journal.find_damage() {
+            journal.record_rewritten(Part::Journal, &what);
+        }
     }
 
     fn check_snapshot(&self, store: &Store) {
