@@ -303,3 +303,20 @@ fn the_loss_of_the_last_administrator_turns_access_control_off_with_a_warning() 
     let (log, store) = restored(&flipped(&with_all_records().read("db"), "root\n", 0, 1));
     assert!(!schema::auth_enabled(&store.read()).unwrap() && log.contains("access control is off"), "{log}");
 }
+
+#[test]
+fn a_pointer_to_an_outdated_or_wrong_page_costs_no_key() {
+    let place = with_all_records();
+    add_late_key(&place);
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
+    let root = db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page();
+    let mut bytes = place.read("db");
+    let pointer = [&b"key"[..], &root.to_le_bytes()].concat();
+    let at = bytes.windows(pointer.len()).position(|it| it == pointer).unwrap() + 3;
+    for page in 0..db.stats().pages {
+        bytes[at..][..8].copy_from_slice(&page.to_le_bytes());
+        let (log, store) = restored(&bytes);
+        let exists = |key: &str| store.get(key.as_bytes(), 0).unwrap().is_some();
+        assert!(exists("late") && !exists("001"), "page {page}: {log}");
+    }
+}

@@ -229,7 +229,7 @@ fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<S
     if let Some(cause) = damage_of_rows(context, &file) {
         let remedy = "leases and permissions may be wrong too: check `auth status`, `user get` and `role get` before clients connect";
         log::warn(
-            "values may be wrong, and the file does not tell which",
+            "values may be wrong or missing, and the file does not tell which",
             &[("cause", cause.to_string().into()), ("remedy", remedy.into())],
         );
     }

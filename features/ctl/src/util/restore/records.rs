@@ -113,6 +113,13 @@ impl ReadRecords for OneRecord {
     }
 }
 
+/// The revision in the record of a compaction; 0 for other records of the bucket `meta`, and `None` if it is unreadable.
+pub(super) fn compact_revision(key: &[u8], value: &[u8]) -> Option<i64> {
+    let record = &OneRecord(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+    let found = schema::scheduled_compaction(record).ok()?.or(schema::finished_compaction(record).ok()?);
+    Some(found.unwrap_or(0)).filter(|main| (0..REVISION_END).contains(main))
+}
+
 /// Whether a record can be decoded, has a possible value, and has the name or the id of its key.
 pub(super) fn is_readable(table: Table, key: &[u8], value: &[u8]) -> bool {
     let record = &OneRecord(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
@@ -122,7 +129,6 @@ pub(super) fn is_readable(table: Table, key: &[u8], value: &[u8]) -> bool {
     let is_version = |text: Option<String>| {
         text.is_none_or(|it| Version::parse(&it).is_some_and(|it| it.major == Version::LOWEST.major))
     };
-    let is_revision = |main: Option<i64>| main.is_none_or(|it| (0..REVISION_END).contains(&it));
     match table {
         Table::Lease => schema::leases(record).is_ok_and(|it| it[0].id != 0 && key == it[0].id.to_be_bytes()),
         Table::AuthUsers => {
@@ -137,8 +143,7 @@ pub(super) fn is_readable(table: Table, key: &[u8], value: &[u8]) -> bool {
         Table::Meta => {
             schema::applied(record).is_ok()
                 && schema::storage_version(record).is_ok_and(is_version)
-                && schema::scheduled_compaction(record).is_ok_and(is_revision)
-                && schema::finished_compaction(record).is_ok_and(is_revision)
+                && compact_revision(key, value).is_some()
         }
         // The restore replaces the members.
         _ => true,

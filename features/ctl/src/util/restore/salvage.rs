@@ -14,7 +14,7 @@ use stanchion_mvcc::schema::{self, Table};
 use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey, Store, StoreOptions};
 use stanchion_wal::newest_snapshot;
 
-use super::records::{REVISION_END, Record, Records, is_readable, log_loss};
+use super::records::{REVISION_END, Record, Records, compact_revision, is_readable, log_loss};
 use crate::util::log;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -35,8 +35,43 @@ pub(super) struct Salvage {
     buckets: Records,
     /// The newest row of each key, and its page.
     newest: HashMap<Vec<u8>, (RowKey, u64)>,
-    /// The revisions of the pages that cannot be read, each with the cause.
-    gaps: Vec<(Range<Revision>, String)>,
+    /// The revisions that the newest tree may lack.
+    gaps: Vec<Gap>,
+}
+
+/// Revisions that may be missing, and the cause.
+type Gap = (Range<Revision>, String);
+
+/// The result of a walk through the rows of one commit.
+#[derive(Debug, Default)]
+struct Walk {
+    /// The revisions of the readable rows.
+    revisions: Vec<Revision>,
+    gaps: Vec<Gap>,
+}
+
+impl Walk {
+    /// Adds the gaps that no page shows. After a lost write or with a wrong pointer, a tree has outdated but valid pages.
+    ///
+    /// The revisions above `compacted` are consecutive, and another page has the revision `newest`.
+    fn into_gaps(mut self, compacted: i64, newest: Revision) -> Vec<Gap> {
+        self.revisions.sort_unstable();
+        let mut before = REVISIONS.start;
+        let end = self.revisions.last().is_none_or(|last| *last < newest) && newest > before;
+        for revision in self.revisions.iter().copied().chain(end.then_some(REVISIONS.end)) {
+            let (sibling, next) = (
+                Revision::new(before.main, before.sub + 1),
+                Revision::new(before.main.max(compacted) + 1, 0),
+            );
+            let is_missing = revision == REVISIONS.end || revision > next && revision != sibling;
+            if is_missing && !self.gaps.iter().any(|(gap, _)| gap.start <= next && gap.end >= revision) {
+                let start = if before.main > compacted { before } else { REVISIONS.start };
+                self.gaps.push((start..revision, "the tree lacks these rows".to_owned()));
+            }
+            before = revision;
+        }
+        self.gaps
+    }
 }
 
 impl Salvage {
@@ -52,21 +87,60 @@ impl Salvage {
             return Err("it is a database, but not one of etcd; check the path".into());
         }
         let mut salvage = Salvage { db, file, buckets, newest: HashMap::new(), gaps: Vec::new() };
-        salvage.walk();
-        if salvage.gaps.is_empty() {
-            return Ok((!salvage.is_usable(disk, path)?).then_some(salvage));
+        let current = salvage.walk(salvage.root(Table::Key).map(|root| root.id()));
+        let live = salvage.live();
+        let previous = salvage.walk(salvage.previous_root().map_err(|cause| cause.to_string()));
+
+        let (compacted, pages) =
+            (salvage.compacted(), disk.metadata(path)?.len / u64::from(salvage.file.page_size()));
+        let newest = salvage.scan(pages, |revision| revision.main > compacted);
+        salvage.gaps = current.into_gaps(compacted, newest);
+        if !salvage.gaps.is_empty() {
+            // A compacted row may belong to a deleted key, so it counts only where both trees have a gap.
+            let both = [salvage.gaps.clone(), previous.into_gaps(compacted, REVISIONS.end)];
+            salvage.scan(pages, |it| both.iter().all(|gaps| gaps.iter().any(|(gap, _)| gap.contains(&it))));
+        } else if salvage.live() == live && salvage.is_usable(disk, path)? {
+            return Ok(None);
         }
-        let pages = disk.metadata(path)?.len / u64::from(salvage.file.page_size());
+        Ok(Some(salvage))
+    }
+
+    /// Takes the wanted rows of all pages, free ones included. Returns the newest of their revisions.
+    fn scan(&mut self, pages: u64, is_wanted: impl Fn(Revision) -> bool) -> Revision {
+        let mut newest = REVISIONS.start;
         for page in [INLINE].into_iter().chain(2..pages) {
-            for (key, value) in salvage.leaf(page).unwrap_or_default() {
-                let is_missing =
-                    |(row, _): &(RowKey, _)| salvage.gaps.iter().any(|(gap, _)| gap.contains(&row.revision));
-                if let Some((row, key)) = decode(&key, &value).filter(is_missing) {
-                    salvage.add(key, row, page);
+            for (key, value) in self.leaf(page).unwrap_or_default() {
+                let fits =
+                    |(row, _): &(RowKey, _)| REVISIONS.contains(&row.revision) && is_wanted(row.revision);
+                if let Some((row, key)) = decode(&key, &value).filter(fits) {
+                    self.add(key, row, page);
+                    newest = newest.max(row.revision);
                 }
             }
         }
-        Ok(Some(salvage))
+        newest
+    }
+
+    /// The rows of the keys that exist, and their pages, in the order of the revisions.
+    fn live(&self) -> Vec<(RowKey, u64)> {
+        let mut live: Vec<_> = self.newest.values().copied().filter(|(row, _)| !row.tombstone).collect();
+        live.sort_unstable_by_key(|(row, _)| row.revision);
+        live
+    }
+
+    /// The revision up to which a compaction may have removed rows.
+    fn compacted(&self) -> i64 {
+        let Records { found, fault } = self.records(Table::Meta);
+        let revisions = found.iter().map(|(key, value)| compact_revision(key, value).unwrap_or(REVISION_END));
+        if fault.is_some() { REVISION_END } else { revisions.max().unwrap_or(0) }
+    }
+
+    /// The root of the rows in the commit before the newest one.
+    fn previous_root(&self) -> Result<u64> {
+        let meta = self.file.meta(1 - self.file.newest_meta()?.0)?;
+        let buckets = Records::read(&self.file, Ok(self.file.page(meta.root)?));
+        let root = buckets.bucket(Table::Key).map(|stored| self.file.bucket_page(stored)).transpose()?;
+        Ok(root.map(|root| root.id()).filter(|id| *id != INLINE).ok_or("its rows have no page")?)
     }
 
     /// Whether a member would find all buckets, and open the file.
@@ -103,26 +177,33 @@ impl Salvage {
     }
 
     /// Visits the tree of rows in the order of the revisions.
-    fn walk(&mut self) {
-        let root = match self.root(Table::Key) {
-            Ok(root) => root.id(),
-            Err(cause) => return self.gaps.push((REVISIONS, cause)),
+    fn walk(&mut self, root: std::result::Result<u64, String>) -> Walk {
+        let mut walk = Walk::default();
+        let root = match root {
+            Ok(root) => root,
+            Err(cause) => return Walk { gaps: vec![(REVISIONS, cause)], ..walk },
         };
         let (mut todo, mut seen) = (vec![(root, REVISIONS)], BTreeSet::new());
         while let Some((page, revisions)) = todo.pop() {
             let visited = match seen.insert(page) {
-                true => self.visit(page, &revisions),
+                true => self.visit(page, &revisions, &mut walk),
                 false => Err(format!("page {page} is in the tree twice").into()),
             };
             match visited {
                 Ok(children) => todo.extend(children.into_iter().rev()),
-                Err(cause) => self.gaps.push((revisions, cause.to_string())),
+                Err(cause) => walk.gaps.push((revisions, cause.to_string())),
             }
         }
+        walk
     }
 
     /// Takes the rows of a leaf, or returns the children of a branch with their revisions.
-    fn visit(&mut self, page: u64, revisions: &Range<Revision>) -> Result<Vec<(u64, Range<Revision>)>> {
+    fn visit(
+        &mut self,
+        page: u64,
+        revisions: &Range<Revision>,
+        walk: &mut Walk,
+    ) -> Result<Vec<(u64, Range<Revision>)>> {
         let invalid = || format!("page {page} has an invalid element");
         if page == INLINE && *revisions != REVISIONS {
             return Err(invalid().into());
@@ -145,7 +226,10 @@ impl Salvage {
             let mut is_whole = !rows.is_empty() || *revisions == REVISIONS;
             for (key, value) in &rows {
                 match decode(key, value).filter(|(row, _)| revisions.contains(&row.revision)) {
-                    Some((row, key)) => self.add(key, row, page),
+                    Some((row, key)) => {
+                        self.add(key, row, page);
+                        walk.revisions.push(row.revision);
+                    }
                     None => is_whole = false,
                 }
             }
@@ -190,9 +274,7 @@ impl Salvage {
                 }
             }
         }
-        let mut live: Vec<(RowKey, u64)> =
-            self.newest.values().copied().filter(|(row, _)| !row.tombstone).collect();
-        live.sort_unstable_by_key(|(row, _)| row.revision);
+        let live = self.live();
         let mut bytes = 0;
         for rows in live.chunk_by(|a, b| a.1 == b.1) {
             let wanted: BTreeSet<Revision> = rows.iter().map(|(row, _)| row.revision).collect();
