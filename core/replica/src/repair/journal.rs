@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
-use stanchion_disk::Disk;
+use stanchion_disk::{Disk, OpenOptions};
 use stanchion_wal::Entry;
 
 use crate::boot::{BootError, Layout};
@@ -26,6 +26,8 @@ const EVENTS_MAX: usize = 100;
 const WHAT_MAX: usize = 500;
 /// Size of a file in bytes beyond which it is invalid.
 const FILE_MAX: u64 = 16 << 20;
+/// Upper bound of the files that a repair and its start add to a data directory.
+const REPAIR_FILES: usize = 8;
 const DAY_SECONDS: u64 = 24 * 60 * 60;
 
 /// The word in logs and metrics for an event without a [`Remedy`].
@@ -163,8 +165,8 @@ pub struct Journal {
     contents: Contents,
     /// Why the file could not be read, until that is recorded.
     fault: Option<String>,
-    /// The last write has failed.
-    is_unsaved: bool,
+    /// The last finding since the opening. Its repetition only writes the file again.
+    last_finding: Option<Event>,
 }
 
 fn checksum(json: &str) -> String {
@@ -197,7 +199,7 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => (empty, None),
             Err(error) => (empty, Some(format!("{}: {error}", layout.repairs.display()))),
         };
-        Journal { files: Some((disk, layout.clone())), contents, fault, is_unsaved: false }
+        Journal { files: Some((disk, layout.clone())), contents, fault, last_finding: None }
     }
 
     /// Replaces a file that could not be read by one with that finding.
@@ -214,6 +216,20 @@ impl Journal {
         let (disk, Layout { repairs: path, .. }) = self.files.as_ref()?;
         let error = read(&**disk, path).err().filter(|error| error.kind() == io::ErrorKind::Other)?;
         Some(format!("{}: {error}", path.display()))
+    }
+
+    /// Checks that a repair could create its files, by creating and removing as many empty ones. A start creates a missing directory.
+    pub fn check_directories(&self) -> Result<(), BootError> {
+        let Some((disk, layout)) = &self.files else { return Ok(()) };
+        // A start removes files with these names.
+        let drafts = (1..=REPAIR_FILES).map(|number| layout.snap.join(format!("db.tmp.{number}")));
+        let paths: Vec<_> = drafts.chain([layout.wal.join("1.tmp")]).collect();
+        let created = paths.iter().try_for_each(|path| {
+            super::ignore_missing(disk.open(path, OpenOptions::create()).map(drop))
+                .map_err(|source| BootError::Io { path: path.clone(), source })
+        });
+        paths.iter().for_each(|path| _ = disk.remove_file(path));
+        created
     }
 
     /// The last events, oldest first.
@@ -269,11 +285,12 @@ impl Journal {
         }
         let remedy = (!is_pending).then_some(Remedy::None);
         let event = Event { remedy, ..Event::new(seconds, finding.part(), &finding.what) };
-        if self.is_unsaved
-            && self.events().last().is_some_and(|last| Event { at: seconds, ..last.clone() } == event)
-        {
+        let is_repeated =
+            |last: &Event| Event { at: seconds, ..last.clone() } == event && self.events().contains(last);
+        if self.last_finding.as_ref().is_some_and(is_repeated) {
             return self.save();
         }
+        self.last_finding = Some(event.clone());
         self.contents.events.pop_if(|last| {
             last.part == event.part
                 && last.remedy == Some(Remedy::None)
@@ -391,13 +408,12 @@ impl Journal {
         self.forget_refused()
     }
 
-    fn save(&mut self) -> Result<(), BootError> {
+    fn save(&self) -> Result<(), BootError> {
         let Some((disk, Layout { repairs: path, .. })) = &self.files else { return Ok(()) };
         let json = serde_json::to_string(&self.contents).expect("a journal has a JSON form");
         let text = format!("{json}\n{}\n", checksum(&json));
-        let written = small_file::write(&**disk, path, text.as_bytes());
-        self.is_unsaved = written.is_err();
-        written.map_err(|source| BootError::Io { path: path.clone(), source })
+        small_file::write(&**disk, path, text.as_bytes())
+            .map_err(|source| BootError::Io { path: path.clone(), source })
     }
 }
 
@@ -440,6 +456,16 @@ mod tests {
             .record(Event { remedy: Some(Remedy::Rewritten), ..Event::new(6, Part::Journal, what) })
             .unwrap();
         assert!(journal.find_damage().is_none() && open().was_disputed());
+    }
+
+    #[test]
+    fn the_check_of_the_directories_names_a_file_that_cannot_be_created() {
+        let (disk, layout, open) = opener();
+        disk.create_dir_all(&layout.snap, 0o700).unwrap();
+        open().check_directories().unwrap();
+        disk.create_dir_all(&layout.wal.join("1.tmp"), 0o700).unwrap();
+        assert!(open().check_directories().unwrap_err().to_string().contains("wal/1.tmp"));
+        assert_eq!(disk.list(&layout.snap).unwrap(), [""; 0]);
     }
 
     /// Whether the journal empties an entry.

@@ -181,6 +181,8 @@ pub(super) struct Repair {
     last_record: Option<Finding>,
     /// Time of the next attempt, if that record has failed.
     record_again_at: Option<Duration>,
+    /// End of the last record.
+    recorded_at: Duration,
     returns: Returns,
     waits: WaitLog,
 }
@@ -203,7 +205,7 @@ impl Task for Repair {
             return match cx.state.findings.database.clone() {
                 // The restart is short, and a crash before it could cost the only log. A damaged database may not open again.
                 None if cx.config.repairs && !lacks_journal && log_to_repair(cx).is_some() => {
-                    cx.exit(Exit::Repair(Part::Log))
+                    self.leave(cx, Part::Log)
                 }
                 _ if cx.state.is_covered && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
                 Some(Finding { damage: Damage::Stalled, what, .. }) => cx.exit(Exit::Failed(what)),
@@ -225,12 +227,10 @@ impl Task for Repair {
         let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
         // A new id gives up the database too.
         let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);
-        let may_begin =
-            match lacks_journal {
-                true => Err("member/repairs cannot be written; check the free space, inodes and permissions"
-                    .to_owned()),
-                false => self.may_begin(cx, absence, needs_donor),
-            };
+        let may_begin = match lacks_journal {
+            true => Err("it cannot create files; check the free space, inodes and permissions".to_owned()),
+            false => self.may_begin(cx, absence, needs_donor),
+        };
         match (may_begin, database) {
             // The record may take long, so the member asks again after it.
             (Ok(()), Some(finding)) if !self.is_pending => {
@@ -238,7 +238,7 @@ impl Task for Repair {
                 Next::Run(Job::Record { finding, is_pending: true })
             }
             (Ok(()), _) if self.hands_over(cx) => Next::Idle,
-            (Ok(()), _) => cx.exit(Exit::Repair(if has_damaged_log { Part::Log } else { Part::Database })),
+            (Ok(()), _) => self.leave(cx, if has_damaged_log { Part::Log } else { Part::Database }),
             (Err(reason), database) => {
                 self.wait(cx, &reason, if database.is_some() { Part::Database } else { Part::Log });
                 Next::Idle
@@ -247,6 +247,7 @@ impl Task for Repair {
     }
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
+        self.recorded_at = cx.now;
         let has_failed_before = self.record_again_at.take().is_some();
         if let Outcome::Failed(error) = outcome {
             if !has_failed_before {
@@ -268,6 +269,15 @@ impl Repair {
         let is_due = self.record_again_at.is_some_and(|time| cx.now >= time);
         cx.state.findings.unrecorded.retain(holds);
         cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due))
+    }
+
+    /// Stops for the repair. After a wait, another record first shows whether the member can still create files.
+    fn leave(&self, cx: &mut Context<'_>, part: Part) -> Next {
+        let is_old = cx.now > self.recorded_at + 2 * cx.config.election_timeout;
+        match self.last_record.clone().filter(|_| is_old && !cx.state.is_covered) {
+            Some(finding) => Next::Run(Job::Record { is_pending: finding.damage == Damage::Log, finding }),
+            None => cx.exit(Exit::Repair(part)),
+        }
     }
 
     /// Whether the member may leave, and then finds what its repair needs. The error is the reason to wait.

@@ -84,12 +84,16 @@ async fn on_disk(job: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     })
 }
 
-/// Writes a finding to the journal, with the URLs at which a repair finds the other members.
+/// Writes a finding to the journal, with the URLs at which a repair finds the other members. Also fails if that repair
+/// could not create its files.
 fn record(shared: &Shared, finding: &Finding, is_pending: bool) -> Outcome {
     let others = others(&shared.view.read().cluster, shared.identity.member_id);
     shared.supervision.journal.change(|journal| {
         journal.set_peers(others.into_iter().flat_map(|(_, urls)| urls).collect());
-        journal.record_finding(unix_ms() / 1000, finding, is_pending).into()
+        journal
+            .record_finding(unix_ms() / 1000, finding, is_pending)
+            .and_then(|()| journal.check_directories())
+            .into()
     })
 }
 
