@@ -145,6 +145,25 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
         return Box::pin(async { unknown });
     };
     adopt_token(&front, &client.origin, request.headers());
+    let Some(held) = front.hold(method.route, request.headers()) else {
+        return route_grpc(front, method, request, client);
+    };
+    Box::pin(async move {
+        if let Err(refusal) = held.await {
+            unread::discard(request.into_body());
+            return refused(&refusal.into());
+        }
+        route_grpc(front, method, request, client).await
+    })
+}
+
+/// Executes a gRPC call here or at the substitute.
+fn route_grpc(
+    front: Arc<Front>,
+    method: &'static Method,
+    request: GrpcRequest,
+    client: Arc<ClientInfo>,
+) -> grpc::Serving {
     let Some(substitute) = forward::substitute(&front, method.route, &client.origin, request.headers())
     else {
         return execute_grpc(front, method, request, client);
@@ -251,6 +270,11 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
     }
     let origin = Origin::of(request.extensions());
     adopt_token(&front, &origin, request.headers());
+    if let Some(held) = front.hold(*route, request.headers())
+        && let Err(refusal) = held.await
+    {
+        return gateway::error(&refusal.into());
+    }
     if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
         && let Some(tunnel) = Box::pin(tunnel(&front, &origin, substitute)).await
     {

@@ -75,7 +75,7 @@ pub(crate) struct Call {
     pub(crate) is_at_learner: bool,
     /// Whether it is a stream that the client opens again after its end.
     pub(crate) can_move: bool,
-    /// Known only for streams without an end, and for calls that their client repeats blindly.
+    /// Known only for streams without an end.
     pub(crate) library: Library,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
-use stanchion_member::Caller;
 use stanchion_member::condition::{Condition, Damage, Diversion};
 use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET, RpcError, TIMEOUT};
+use stanchion_member::{Answer, Caller};
 use stanchion_observe::audit::Effect;
 use stanchion_sync::Mutex;
 use tokio::sync::Notify;
@@ -173,11 +173,9 @@ fn is_safer_here(route: Route, headers: &HeaderMap) -> bool {
     may_lose_login || may_lose_stream || route.renews_leases() || route.logs_in()
 }
 
-/// Whether the client repeats this call after a timeout, and then takes its first attempt for the write of another client.
-///
-/// As with etcd, such a call does not leave the member while its log hangs, and one that has left gets the whole request timeout.
+/// Whether the client repeats this write after a timeout, although it may have committed. It gets the whole request timeout.
 pub(crate) fn is_repeated_blindly(route: Route, headers: &HeaderMap) -> bool {
-    route.path.ends_with("/Txn") && Library::of(headers) == Library::Node
+    route.is_write() && Library::of(headers) == Library::Node
 }
 
 /// The current [`Policy`], and the signals of its changes. The calls of a sound member take no lock.
@@ -290,6 +288,23 @@ pub(crate) fn is_probe(range: &RangeRequest) -> bool {
 }
 
 impl Front {
+    /// Holds a write back while the log seems to hang, until that ends or the policy changes. The others would commit the
+    /// write, and this member could not answer it. Returns `None` if no wait is necessary.
+    pub(crate) fn hold(self: &Arc<Self>, route: Route, headers: &HeaderMap) -> Option<Answer<()>> {
+        let synced =
+            (route.is_write() && self.diverted.may_block()).then(|| self.backend.await_slow_sync())??;
+        let (front, headers) = (self.clone(), headers.clone());
+        Some(Box::pin(async move {
+            let is_decided =
+                |it: Policy| (it.is_blocked() || it.substitute(route, &headers).is_some()).then_some(());
+            tokio::select! {
+                biased;
+                () = front.diverted.find(is_decided) => Ok(()),
+                synced = synced => synced,
+            }
+        }))
+    }
+
     /// Applies the member's condition to its calls, now and then after each change.
     pub fn follow_condition(self: Arc<Self>) -> impl Future<Output = ()> {
         let conditions = self.backend.conditions();

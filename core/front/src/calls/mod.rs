@@ -214,7 +214,7 @@ pub(crate) async fn unary(
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.is_unary = true;
     counted.received(request.bytes().len());
-    let is_repeated = front.diverted.may_block() && diversion::is_repeated_blindly(route, call_info.metadata);
+    let is_repeated = diversion::is_repeated_blindly(route, call_info.metadata);
     let answer = {
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
@@ -227,16 +227,9 @@ pub(crate) async fn unary(
                 return Ok(transfers.until_sent(origin, Encoded::from_bytes(answer)));
             }
             let message = request.message();
-            let mut call =
-                front.admit_recorded(call_info, route, "unary", message, &mut counted.line).await?;
+            let call = front.admit_recorded(call_info, route, "unary", message, &mut counted.line).await?;
             if front.flows.has_limits() {
                 Box::pin(counted.await_rate(&mut memory)).await?;
-            }
-            if is_repeated {
-                call.library = library::Library::Node;
-                if let Some(synced) = front.backend.await_slow_sync() {
-                    Box::pin(front.diverted.unless_blocked(synced)).await?;
-                }
             }
             counted.serve(route, call, request).await
         });

@@ -24,6 +24,11 @@ impl Route {
         self.path.ends_with("/Lock") || self.path.ends_with("/Campaign")
     }
 
+    /// Whether a call may change keys or leases, and waits for no other client.
+    pub(crate) fn is_write(self) -> bool {
+        self.effect == Effect::Data && !self.is_endless && !self.queues()
+    }
+
     pub(crate) fn logs_in(self) -> bool {
         self.path.ends_with("/Authenticate")
     }

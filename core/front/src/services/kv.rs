@@ -14,7 +14,6 @@ use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::check;
-use crate::calls::library::Library;
 use crate::flows::LARGE;
 use crate::services::repeated_campaign;
 use crate::{Front, Outbound, Raw};
@@ -71,7 +70,7 @@ pub(crate) async fn txn(
     }
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
-    let is_campaign = call.library == Library::Node && repeated_campaign::is_campaign(&request.message);
+    let is_campaign = front.diverted.may_block() && repeated_campaign::is_campaign(&request.message);
     let answer = match front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
         Some(answer) => front.until_sent(&call.requester, answer),
         None => {

@@ -7,14 +7,21 @@ use stanchion_api::etcdserverpb::request_op::Request::{RequestPut, RequestRange}
 use stanchion_api::etcdserverpb::response_op::Response::ResponseRange;
 use stanchion_api::etcdserverpb::{RequestOp, ResponseOp, TxnRequest, TxnResponse};
 
-/// Whether the transaction puts a key that is named after its lease, or else reads that key.
+/// The beginning of the keys of elections, after the namespace of the client.
+const PREFIX: &[u8] = b"election/";
+
+/// Whether the transaction puts `election/<name>/<lease>`, or else reads that key. A proxy hides the user agent, but only
+/// this library writes the lease as a decimal number.
 pub(super) fn is_campaign(txn: &TxnRequest) -> bool {
     match (&txn.success[..], &txn.failure[..]) {
         (
             [RequestOp { request: Some(RequestPut(put)) }],
             [RequestOp { request: Some(RequestRange(range)) }],
         ) => {
-            put.lease != 0 && range.key == put.key && put.key.ends_with(format!("/{}", put.lease).as_bytes())
+            put.lease != 0
+                && range.key == put.key
+                && put.key.windows(PREFIX.len()).any(|part| part == PREFIX)
+                && put.key.ends_with(format!("/{}", put.lease).as_bytes())
         }
         _ => false,
     }

@@ -250,7 +250,7 @@ async fn a_blocked_substitute_ends_the_watch_streams_of_all_clients() {
 }
 
 #[tokio::test]
-async fn nodes_transaction_runs_only_once_if_the_log_hangs() {
+async fn a_write_waits_for_the_substitute_if_the_log_hangs() {
     let pair = Pair::new().await;
     pair.fake.0.lock().unwrap().sync_waiters = Some(0);
     let txn = async |channel| {
@@ -260,14 +260,13 @@ async fn nodes_transaction_runs_only_once_if_the_log_hangs() {
             pb::TxnRequest { success: vec![pb::RequestOp { request: Some(put) }], ..Default::default() };
         pb::kv_client::KvClient::new(channel).txn(request).await
     };
-    let first = tokio::spawn(txn(pair.connect("grpc-node-js/1")));
+    let first = tokio::spawn(txn(pair.connect("grpc-go/1")));
     while pair.fake.0.lock().unwrap().sync_waiters == Some(0) {
         assert!(!first.is_finished());
         tokio::task::yield_now().await;
     }
     pair.block(Some(2), false).await;
-    assert_eq!(first.await.unwrap().unwrap_err().code(), Code::Unavailable);
-    txn(pair.connect("grpc-node-js/1")).await.unwrap();
+    first.await.unwrap().unwrap();
     assert_eq!([&pair.fake, &pair.substitute].map(|it| it.0.lock().unwrap().proposed.len()), [0, 1]);
 }
 
@@ -276,17 +275,15 @@ async fn only_nodes_repeated_campaign_gets_the_revision_of_its_key() {
     use pb::request_op::Request::{RequestPut, RequestRange};
     let pair = Pair::new().await;
     pair.block(Some(2), false).await;
-    for (agent, key, later) in
-        [("grpc-node-js/1", "a/7", 0), ("grpc-node-js/1", "b/8", 1), ("grpc-java", "c/7", 1)]
-    {
+    for (key, later) in [("app/election/a/26", 0), ("election/a/1a", 1), ("service/26", 1)] {
         let target_union = Some(pb::compare::TargetUnion::CreateRevision(0));
         let only = |request| vec![pb::RequestOp { request: Some(request) }];
         let campaign = pb::TxnRequest {
             compare: vec![pb::Compare { key: key.into(), target_union, ..Default::default() }],
-            success: only(RequestPut(pb::PutRequest { key: key.into(), lease: 7, ..Default::default() })),
+            success: only(RequestPut(pb::PutRequest { key: key.into(), lease: 26, ..Default::default() })),
             failure: only(RequestRange(pb::RangeRequest { key: key.into(), ..Default::default() })),
         };
-        let mut client = pb::kv_client::KvClient::new(pair.connect(agent));
+        let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-go/1"));
         let first = client.txn(campaign.clone()).await.unwrap().into_inner();
         client.put(pb::PutRequest { key: "other".into(), ..Default::default() }).await.unwrap();
         let second = client.txn(campaign).await.unwrap().into_inner();

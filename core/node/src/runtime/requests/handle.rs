@@ -47,8 +47,6 @@ const BACKLOG_MAX: u64 = 5_000;
 /// Maximum number of requests that wait for their result. Beyond it, requests without a queue are rejected, such as
 /// revocations of leases.
 const WAITING_MAX: usize = 100_000;
-/// Time after which a sync may be the beginning of a hang. The wait for a shorter one would cost more than the sync itself.
-const SLOW_SYNC: Duration = Duration::from_millis(10);
 /// Time between two checks whether the window of writes can open.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
 
@@ -197,11 +195,14 @@ impl State for Handle {
     }
 
     fn await_slow_sync(&self) -> Option<Answer<()>> {
-        let (shared, wait) = (self.shared.clone(), self.config.request_timeout);
-        let pending = shared.timers.log.lock().latency(shared.clock.elapsed()).pending;
-        if pending < SLOW_SYNC || shared.supervision.is_stalled() {
+        let Shared { timers, clock, supervision, .. } = &*self.shared;
+        if self.shared.backlog() == 0
+            || !timers.log.lock().is_overdue(clock.elapsed())
+            || supervision.is_stalled()
+        {
             return None;
         }
+        let (shared, wait) = (self.shared.clone(), self.config.request_timeout);
         let committed = shared.raft_status().commit;
         Some(Box::pin(async move {
             timeout(wait, shared.await_applied(committed)).await.map_err(|_| refusal::TIMEOUT)

@@ -13,6 +13,8 @@ const MEMORY: Duration = Duration::from_secs(15);
 const PERIOD: Duration = Duration::from_secs(5);
 /// Shorter syncs do not add up, and a longer one counts only with the upper limit.
 const LONG: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(1);
+/// A shorter sync is never overdue, because a wait for it would cost more than the sync.
+const OVERDUE_MIN: Duration = Duration::from_millis(10);
 
 /// Latencies of a member at one moment. Other releases read them, so fields may only be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +97,13 @@ impl DiskTimer {
     /// Notes the start of a write.
     pub fn begin(&mut self, now: Duration) {
         self.began = Some(now);
+    }
+
+    /// Whether it has taken much longer than the last ones. This may be the beginning of a hang.
+    #[must_use]
+    pub fn is_overdue(&self, now: Duration) -> bool {
+        let usual = self.last[0].max(self.last[1]);
+        self.began.is_some_and(|began| now >= began + OVERDUE_MIN.max(usual * super::MUCH))
     }
 
     /// Notes its end without a sync. Such a write does not show how fast the disk is.

@@ -618,3 +618,16 @@ fn a_member_is_frozen_only_if_the_others_serve() {
         assert_eq!(model.condition(2).is_frozen, expected);
     }
 }
+
+#[test]
+fn a_sync_is_overdue_relative_to_the_last_ones() {
+    let ms = Duration::from_millis;
+    for (usual, limit) in [(1, 10), (300, 1200)] {
+        let mut timer = super::latency::DiskTimer::default();
+        timer.begin(ms(0));
+        timer.synced(ms(usual));
+        assert!(!timer.is_overdue(ms(9000)));
+        timer.begin(ms(9000));
+        assert_eq!([limit - 1, limit].map(|age| timer.is_overdue(ms(9000 + age))), [false, true]);
+    }
+}
