@@ -19,7 +19,8 @@ pub(crate) struct Headers {
 }
 
 impl Headers {
-    fn new(token: Option<&str>) -> Result<Arc<Headers>, Error> {
+    /// With `is_fixed`, the client cannot replace the token. A sick member then keeps its streams open.
+    fn new(token: Option<&str>, is_fixed: bool) -> Result<Arc<Headers>, Error> {
         let mut plain = HeaderMap::new();
         plain.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         plain.insert(header::TE, HeaderValue::from_static("trailers"));
@@ -29,6 +30,9 @@ impl Headers {
                 .map_err(|_| Error::Invalid("the token has characters that no header can hold".to_owned()))?;
             token.set_sensitive(true);
             plain.insert("token", token);
+            if is_fixed {
+                plain.insert("stanchion-fixed-token", HeaderValue::from_static("true"));
+            }
         }
         let mut with_leader = plain.clone();
         with_leader.insert("hasleader", HeaderValue::from_static("true"));
@@ -57,7 +61,7 @@ impl Identity {
         // A token that the caller supplied is never renewed.
         let user = user.filter(|_| token.is_none());
         let user = user.map(|(name, password)| AuthenticateRequest { name, password });
-        let headers = if user.is_some() { None } else { Some(Headers::new(token)?) };
+        let headers = if user.is_some() { None } else { Some(Headers::new(token, true)?) };
         Ok(Identity { user, headers: Mutex::new(headers), renewing: tokio::sync::Mutex::new(()) })
     }
 
@@ -92,11 +96,11 @@ impl Identity {
         {
             return Ok(known);
         }
-        let anonymous = Headers::new(None)?;
+        let anonymous = Headers::new(None, false)?;
         let Some(user) = &self.user else { return Ok(anonymous) };
         let connection = channel.connection().await?;
         let headers = match connection.call(user, &anonymous.plain).await {
-            Ok(answer) => Headers::new(Some(&answer.token))?,
+            Ok(answer) => Headers::new(Some(&answer.token), false)?,
             // Authentication is disabled in the cluster, so calls need no token.
             Err(error) if error.reason() == Some(Reason::AuthDisabled) => anonymous,
             Err(error) => {

@@ -185,6 +185,16 @@ mod tests {
         ));
     }
 
+    #[test]
+    fn a_stream_with_a_fixed_token_cannot_move() {
+        let mut headers = HeaderMap::new();
+        for (name, moves) in [("client-api-version", true), ("token", true), ("stanchion-fixed-token", false)]
+        {
+            headers.insert(name, "1".parse().unwrap());
+            assert_eq!(is_go_stream(&headers), moves, "{name}");
+        }
+    }
+
     #[tokio::test]
     async fn the_search_for_a_probe_leaves_the_body_whole() {
         const PROBE: &[u8] = b"\0\0\0\0\x08\x0a\x06health";

@@ -10,7 +10,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use stanchion_api::version::Version;
 
 use crate::Front;
-use crate::calls::library::{CLIENT_API_VERSION, Library};
+use crate::calls::library::{CLIENT_API_VERSION, FIXED_TOKEN, Library};
 use crate::calls::route::{Route, ServedBy};
 use crate::calls::tokens::attested_user;
 use crate::connection::accept::{ClientInfo, CommonName};
@@ -47,8 +47,8 @@ impl CallInfo<'_> {
     pub(crate) fn reopens_streams(&self, route: Route) -> bool {
         let has_token = matches!(self.caller, Caller::Token(_));
         match Library::of(self.metadata) {
-            Library::Go | Library::Patroni => true,
-            Library::GrpcGo => !has_token,
+            Library::Go | Library::GrpcGo => is_go_stream(self.metadata),
+            Library::Patroni => true,
             Library::Node => !has_token && !route.renews_leases(),
             Library::Java | Library::Relay | Library::Other => false,
         }
@@ -108,7 +108,7 @@ impl RequestCounters {
 pub(crate) fn is_go_stream(metadata: &HeaderMap) -> bool {
     match Library::of(metadata) {
         Library::GrpcGo => matches!(token_caller(metadata), Caller::Anonymous),
-        library => library == Library::Go,
+        library => library == Library::Go && !metadata.contains_key(FIXED_TOKEN),
     }
 }
 

@@ -6,6 +6,9 @@ use http::{HeaderMap, HeaderName};
 /// Only etcd's Go client sends this header.
 pub(crate) const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
+/// The Rust client sends this header if it cannot log in again, for example in the gRPC proxy. Otherwise it behaves like the Go client.
+pub(crate) const FIXED_TOKEN: HeaderName = HeaderName::from_static("stanchion-fixed-token");
+
 /// The user agent of the calls that a blocked member makes for a client.
 pub(crate) const RELAY_AGENT: &str = "stanchion-relay";
 
