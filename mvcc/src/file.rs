@@ -274,6 +274,11 @@ impl Image {
                 return Err(Error::Damaged { what: format!("the bucket {} is missing", table.name()) });
             }
         }
+        // This image has cached the root of the rows. A copy or the next start reads it from the file.
+        let stored = self.tx.root().bucket(Table::Key.name()).map_err(fault(&self.path))?;
+        if stored.map(|it| it.root_page()) != self.bucket(Table::Key)?.map(|it| it.root_page()) {
+            return Err(Error::Damaged { what: "the bucket key has a wrong root page".to_owned() });
+        }
         match findings.first() {
             Some(finding) => Err(Error::Damaged { what: finding.to_string() }),
             None if self.checksums().is_some_and(|checksums| !checksums.has_totals_of(self)) => {

@@ -29,7 +29,7 @@ impl Store {
     /// [`size_in_use`](Self::size_in_use).
     ///
     /// # Errors
-    /// Those of [`commit`](Self::commit).
+    /// Those of [`commit`](Self::commit). A step that meets a damaged page changes nothing, and commits go on.
     pub fn shrink_step(&self, pages: u64) -> Result<ShrinkStep> {
         self.check_no_transaction()?;
         if !self.file.is_read_only() && !self.prepare_removal()? {
@@ -43,7 +43,8 @@ impl Store {
             return Err(Error::ReadOnly { path: self.path.clone() });
         }
         committing.poisoned = true;
-        let step = self.file.shrink_step(pages).map_err(|error| self.file.reports.note(error))?;
+        let step = self.file.shrink_step(pages).map_err(|error| self.file.reports.note(error));
+        let step = step.inspect_err(|error| committing.poisoned = !error.is_damage())?;
         // Replace the published image, because it would prevent the reuse of the moved pages.
         self.publish_image(self.checksums())?;
         committing.poisoned = false;

@@ -478,3 +478,46 @@ fn a_part_that_the_rows_cannot_replace_is_an_error() {
         assert!(error.is_damage() && error.to_string().contains("cannot replace a part"), "{error}");
     }
 }
+
+/// A store with 2,000 keys after as many free pages, and the root page of its rows.
+fn with_branches(disk: &SimDisk) -> (Store, usize) {
+    let store = open(disk).unwrap();
+    put(&store, "0", &"x".repeat(2000 * PAGE));
+    store.commit().unwrap();
+    (0..2000).for_each(|key| put(&store, &key.to_string(), &"v".repeat(500)));
+    store.compact(3).unwrap();
+    while store.compaction_step(1000).unwrap() != CompactionStep::Idle {}
+    let db =
+        stanchion_bolt::Db::open(Arc::new(disk.fork(0).unwrap()), DB, stanchion_bolt::Options::read_only())
+            .unwrap();
+    let root = db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page();
+    (store, root as usize)
+}
+
+/// The pointer to the first child of a branch.
+fn first_child(disk: &SimDisk, page: usize) -> [u8; 8] {
+    *disk.read(DB.as_ref()).unwrap()[page * PAGE + 24..].first_chunk().unwrap()
+}
+
+#[test]
+fn commits_go_on_after_a_shrink_step_has_met_a_damaged_page() {
+    let disk = SimDisk::new(1);
+    let (store, root) = with_branches(&disk);
+    overwrite(&disk, DB, u64::from_le_bytes(first_child(&disk, root)) as usize * PAGE, &[0; PAGE]);
+    assert!((0..100).find_map(|_| store.shrink_step(64).err()).unwrap().is_damage());
+    put(&store, "later", "v");
+    store.commit().unwrap();
+    assert!(store.get(b"later", 0).unwrap().is_some());
+}
+
+#[test]
+fn a_check_finds_a_wrong_root_of_the_rows_without_a_commit() {
+    let disk = SimDisk::new(1);
+    let (store, root) = with_branches(&disk);
+    let (file, pointer) =
+        (disk.read(DB.as_ref()).unwrap(), [&b"key"[..], &(root as u64).to_le_bytes()].concat());
+    for at in (0..file.len()).filter(|at| file[*at..].starts_with(&pointer)) {
+        overwrite(&disk, DB, at + 3, &first_child(&disk, root));
+    }
+    assert!(store.read().verify(&mut || true).unwrap_err().is_damage());
+}

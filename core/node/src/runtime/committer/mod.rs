@@ -318,7 +318,17 @@ impl Committer {
         if store.is_compacting() || began < defragmentation.steps.next {
             return Ok(());
         }
-        let step = store.shrink_step((defragmentation.steps.scale * DEFRAGMENTATION_PAGES) as u64)?;
+        let step = match store.shrink_step((defragmentation.steps.scale * DEFRAGMENTATION_PAGES) as u64) {
+            // The store has reported it, and can still commit.
+            Err(error) if error.is_damage() => {
+                self.shared.set_defragmenting(false);
+                for waiting in self.defragmentation.take().into_iter().flat_map(|it| it.waiting) {
+                    let _ = waiting.send(Err(damaged(&error)));
+                }
+                return Ok(());
+            }
+            step => step?,
+        };
         defragmentation.steps.stepped(began.elapsed(), step.pages_moved > 0);
         if step.pages_moved > 0 {
             // With slow syncs, a commit would be due after each step. Many changes or a full write buffer still cause one.
