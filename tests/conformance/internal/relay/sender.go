@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -20,9 +21,13 @@ func Sender(accepted net.Conn, pids []int) (int, error) {
 		return -1, err
 	}
 	socket := fmt.Sprintf("socket:[%d]", inode)
+	asked := time.Now()
 	lastScan.Lock()
 	defer lastScan.Unlock()
-	if _, isKnown := lastScan.owners[socket]; !isKnown && inode != 0 {
+	// A socket that a later scan lacks is closed. A scan for each of these would make more senders give up, without end.
+	isCurrent := lastScan.began.After(asked) && slices.Equal(lastScan.pids, pids)
+	if _, isKnown := lastScan.owners[socket]; !isKnown && inode != 0 && !isCurrent {
+		lastScan.began, lastScan.pids = time.Now(), pids
 		lastScan.owners = ownersOfFiles(pids)
 	}
 	if pid, isKnown := lastScan.owners[socket]; isKnown {
@@ -34,6 +39,8 @@ func Sender(accepted net.Conn, pids []int) (int, error) {
 // lastScan serves all connections of a burst. A scan for each of a thousand would stall this process for seconds.
 var lastScan struct {
 	sync.Mutex
+	began  time.Time
+	pids   []int
 	owners map[string]int
 }
 
