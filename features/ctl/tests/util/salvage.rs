@@ -225,7 +225,7 @@ fn keys_after_the_common_revision_are_listed() {
 }
 
 /// Adds a compaction, versions and the user root to a database of [`with_keys`], which gets checksums.
-fn with_all_records() -> Place {
+fn with_all_records(compacted: i64) -> Place {
     let place = with_keys();
     let settings = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
     let (store, _) = Store::open_with(Arc::new(RealDisk), &place.path("db"), &settings).unwrap();
@@ -241,7 +241,7 @@ fn with_all_records() -> Place {
     for id in 8..300 {
         schema::put_lease(&mut txn, schema::LeaseRecord { id, ttl: 60, remaining_ttl: 0 });
     }
-    txn.compact(5).unwrap();
+    txn.compact(compacted).unwrap();
     let _ = txn.end();
     store.mark_verified().unwrap();
     place
@@ -272,7 +272,7 @@ fn flipped(bytes: &[u8], text: &str, offset: usize, bits: u8) -> Vec<u8> {
 
 #[test]
 fn a_flipped_bit_in_a_name_a_version_or_a_compaction_costs_no_data() {
-    let bytes = with_all_records().read("db");
+    let bytes = with_all_records(5).read("db");
     let names = [("authUsers", 8, 1), ("meta", 3, 2), ("key", 2, 1), ("cluster", 0, 16)];
     let versions = [("storageVersion", 14, 4), ("storageVersion", 16, 8), ("clusterVersion", 14, 4)];
     let compactions = [("scheduledCompactRev", 19, 128), ("scheduledCompactRev", 27, 1)];
@@ -289,7 +289,7 @@ fn a_flipped_bit_in_a_name_a_version_or_a_compaction_costs_no_data() {
 
 #[test]
 fn a_zeroed_sector_costs_only_its_leases() {
-    let place = with_all_records();
+    let place = with_all_records(5);
     let mut bytes = place.read("db");
     let lease = bytes.windows(10).position(|it| it == [0, 0, 0, 0, 0, 0, 0, 9, 8, 9]).unwrap();
     bytes[lease / PAGE * PAGE + 512..][..512].fill(0);
@@ -300,23 +300,36 @@ fn a_zeroed_sector_costs_only_its_leases() {
 
 #[test]
 fn the_loss_of_the_last_administrator_turns_access_control_off_with_a_warning() {
-    let (log, store) = restored(&flipped(&with_all_records().read("db"), "root\n", 0, 1));
+    let (log, store) = restored(&flipped(&with_all_records(5).read("db"), "root\n", 0, 1));
     assert!(!schema::auth_enabled(&store.read()).unwrap() && log.contains("access control is off"), "{log}");
+}
+
+/// Restores the database with each of its pages as the root of the rows.
+fn with_each_root(place: &Place) -> impl Iterator<Item = (String, Store)> {
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
+    let root = db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page();
+    let (sound, pointer) = (place.read("db"), [&b"key"[..], &root.to_le_bytes()].concat());
+    let copies: Vec<usize> = (0..sound.len()).filter(|at| sound[*at..].starts_with(&pointer)).collect();
+    (0..db.stats().pages).map(move |page| {
+        let mut bytes = sound.clone();
+        copies.iter().for_each(|at| bytes[at + 3..][..8].copy_from_slice(&page.to_le_bytes()));
+        restored(&bytes)
+    })
 }
 
 #[test]
 fn a_pointer_to_an_outdated_or_wrong_page_costs_no_key() {
-    let place = with_all_records();
+    let place = with_all_records(5);
     add_late_key(&place);
-    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
-    let root = db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page();
-    let mut bytes = place.read("db");
-    let pointer = [&b"key"[..], &root.to_le_bytes()].concat();
-    let at = bytes.windows(pointer.len()).position(|it| it == pointer).unwrap() + 3;
-    for page in 0..db.stats().pages {
-        bytes[at..][..8].copy_from_slice(&page.to_le_bytes());
-        let (log, store) = restored(&bytes);
+    for (log, store) in with_each_root(&place) {
         let exists = |key: &str| store.get(key.as_bytes(), 0).unwrap().is_some();
-        assert!(exists("late") && !exists("001"), "page {page}: {log}");
+        assert!(exists("late") && !exists("001"), "{log}");
+    }
+}
+
+#[test]
+fn a_wrong_root_in_both_commits_costs_no_compacted_key() {
+    for (log, store) in with_each_root(&with_all_records(303)) {
+        assert!(store.get(b"001", 0).unwrap().is_none(), "{log}");
     }
 }

@@ -226,7 +226,8 @@ fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<S
             &[("remedy", "check the keys, and create the users again before clients connect".into())],
         );
     }
-    if let Some(cause) = damage_of_rows(context, &file) {
+    let damage = damage_of_rows(context, &file);
+    if let Some(cause) = &damage {
         let remedy = "leases and permissions may be wrong too: check `auth status`, `user get` and `role get` before clients connect";
         log::warn(
             "values may be wrong or missing, and the file does not tell which",
@@ -234,7 +235,7 @@ fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<S
         );
     }
     let _progress = Ticker::show("checking all pages", 0, || 0);
-    let read = Salvage::read(&context.disk, &file, open_for_reading(context, &file)?);
+    let read = Salvage::read(&context.disk, &file, open_for_reading(context, &file)?, damage.is_some());
     Ok(match read.map_err(|cause| error(format_args!("{}: {cause}", file.display())))? {
         Some(salvage) => Source::Damaged { file, salvage: Box::new(salvage) },
         None => Source::Snapshot { file, check_hash: false },

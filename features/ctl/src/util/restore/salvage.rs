@@ -76,7 +76,12 @@ impl Walk {
 
 impl Salvage {
     /// Reads all rows. Returns `None` if the store can use the file as it is.
-    pub(super) fn read(disk: &Arc<dyn Disk>, path: &Path, db: Db) -> Result<Option<Salvage>> {
+    pub(super) fn read(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        db: Db,
+        has_wrong_checksum: bool,
+    ) -> Result<Option<Salvage>> {
         let file = RawFile::open(&**disk, path, false)?;
         let buckets =
             Records::read(&file, file.page(file.newest_meta()?.1.root).map_err(|it| it.to_string()));
@@ -87,12 +92,24 @@ impl Salvage {
             return Err("it is a database, but not one of etcd; check the path".into());
         }
         let mut salvage = Salvage { db, file, buckets, newest: HashMap::new(), gaps: Vec::new() };
-        let current = salvage.walk(salvage.root(Table::Key).map(|root| root.id()));
+        let root = salvage.root(Table::Key).map(|root| root.id());
+        let previous_root = salvage.previous_root().map_err(|cause| cause.to_string());
+        let mut current = salvage.walk(root.clone());
         let live = salvage.live();
-        let previous = salvage.walk(salvage.previous_root().map_err(|cause| cause.to_string()));
+        let mut previous = salvage.walk(previous_root.clone());
 
         let (compacted, pages) =
             (salvage.compacted(), disk.metadata(path)?.len / u64::from(salvage.file.page_size()));
+        if has_wrong_checksum
+            && current.gaps.is_empty()
+            && root.as_ref().is_ok_and(|it| salvage.is_part(*it, &current, pages))
+        {
+            current.gaps.push((REVISIONS, "the tree has a wrong root".to_owned()));
+            // A snapshot has only one commit.
+            if previous_root == root {
+                previous.gaps.clone_from(&current.gaps);
+            }
+        }
         let newest = salvage.scan(pages, |revision| revision.main > compacted);
         salvage.gaps = current.into_gaps(compacted, newest);
         if !salvage.gaps.is_empty() {
@@ -103,6 +120,20 @@ impl Salvage {
             return Ok(None);
         }
         Ok(Some(salvage))
+    }
+
+    /// Whether a tree is only a part of the rows: a branch has its root as a child, or it ends before a row that is compacted.
+    fn is_part(&self, root: u64, tree: &Walk, pages: u64) -> bool {
+        let (first, last, compacted) = (tree.revisions.first(), tree.revisions.last(), self.compacted());
+        let is_outside = |RawElement { key, content }: RawElement<'_>| match content {
+            RawContent::Page(child) => {
+                child == root && RowKey::decode(key).is_some_and(|it| Some(&it.revision) == first)
+            }
+            RawContent::Value(value) => decode(key, value)
+                .is_some_and(|(it, _)| Some(&it.revision) > last && it.revision.main <= compacted),
+            _ => false,
+        };
+        (2..pages).flat_map(|id| self.file.page(id)).any(|page| page.each_element().flatten().any(is_outside))
     }
 
     /// Takes the wanted rows of all pages, free ones included. Returns the newest of their revisions.
