@@ -445,8 +445,7 @@ fn a_member_leaves_only_after_it_has_recorded_its_damage() {
     for damage in [Damage::Rows, Damage::Log] {
         let mut driver = Driver::serving(3);
         driver.find(damage);
-        driver.answer(&[Peer::Leads, Peer::Silent]);
-        driver.wait(10 * SECOND);
+        driver.answer_steadily(&[Peer::Leads, Peer::Hangs]);
         driver.answer(&[Peer::Leads, Peer::Follows]);
         assert!(matches!(driver.finish(failed()), Job::Record { is_pending: true, .. }));
         assert_eq!(driver.take(), []);
