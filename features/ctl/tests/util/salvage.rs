@@ -333,3 +333,40 @@ fn a_wrong_root_in_both_commits_costs_no_compacted_key() {
         assert!(store.get(b"001", 0).unwrap().is_none(), "{log}");
     }
 }
+
+#[test]
+fn compacted_keys_that_a_valid_tree_hides_are_listed() {
+    let place = with_all_records(303);
+    let file = RawFile::open(&RealDisk, place.path("db"), true).unwrap();
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
+    let mut root = file.page(db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page()).unwrap();
+    root.remove_elements(0, 1, file.page_size()).unwrap();
+    file.write_page(&root).unwrap();
+    let done = place.run("snapshot restore db --skip-hash-check --accept-damage --data-dir data");
+    assert!(
+        done.err.contains(r#""from-revision": 4,"#) && done.err.contains(r#""first-key": "002""#),
+        "{done:?}"
+    );
+}
+
+#[test]
+fn a_pointer_that_skips_a_branch_costs_no_compacted_key() {
+    let place = with_all_records(303);
+    let settings = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
+    let (store, _) = Store::open_with(Arc::new(RealDisk), &place.path("db"), &settings).unwrap();
+    let mut txn = store.write();
+    (0..1000).for_each(|n| _ = txn.put(Put::new(format!("more{n}").as_bytes(), &[1; 1000])).unwrap());
+    let _ = txn.end();
+    store.compact(304).unwrap();
+    store.commit().unwrap();
+    store.mark_verified().unwrap();
+    drop(store);
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
+    let first_child = |page: u64| page as usize * PAGE + 24;
+    let to_branch = first_child(db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page());
+    let mut bytes = place.read("db");
+    let to_leaf = first_child(u64::from_le_bytes(*bytes[to_branch..].first_chunk().unwrap()));
+    bytes.copy_within(to_leaf..to_leaf + 8, to_branch);
+    let (log, _) = restored(&bytes);
+    assert!(log.contains("a leaf has the place of a branch"), "{log}");
+}

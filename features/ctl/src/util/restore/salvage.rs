@@ -47,10 +47,19 @@ type Gap = (Range<Revision>, String);
 struct Walk {
     /// The revisions of the readable rows.
     revisions: Vec<Revision>,
+    /// The depth and the revisions of each readable leaf.
+    leaves: Vec<(usize, Range<Revision>)>,
     gaps: Vec<Gap>,
 }
 
 impl Walk {
+    /// Adds a gap for each leaf that is not as deep as the others. A wrong pointer has skipped a branch there.
+    fn add_shallow_leaves(&mut self) {
+        let deepest = self.leaves.iter().map(|(depth, _)| *depth).max();
+        let shallow = self.leaves.iter().filter(|(depth, _)| Some(*depth) < deepest);
+        self.gaps.extend(shallow.map(|(_, it)| (it.clone(), "a leaf has the place of a branch".to_owned())));
+    }
+
     /// Adds the gaps that no page shows. After a lost write or with a wrong pointer, a tree has outdated but valid pages.
     ///
     /// The revisions above `compacted` are consecutive, and another page has the revision `newest`.
@@ -97,6 +106,10 @@ impl Salvage {
         let mut current = salvage.walk(root.clone());
         let live = salvage.live();
         let mut previous = salvage.walk(previous_root.clone());
+        if has_wrong_checksum {
+            current.add_shallow_leaves();
+            previous.add_shallow_leaves();
+        }
 
         let (compacted, pages) =
             (salvage.compacted(), disk.metadata(path)?.len / u64::from(salvage.file.page_size()));
@@ -116,10 +129,36 @@ impl Salvage {
             // A compacted row may belong to a deleted key, so it counts only where both trees have a gap.
             let both = [salvage.gaps.clone(), previous.into_gaps(compacted, REVISIONS.end)];
             salvage.scan(pages, |it| both.iter().all(|gaps| gaps.iter().any(|(gap, _)| gap.contains(&it))));
-        } else if salvage.live() == live && salvage.is_usable(disk, path)? {
-            return Ok(None);
         }
-        Ok(Some(salvage))
+        if has_wrong_checksum {
+            salvage.log_unreachable_keys(pages);
+        }
+        let is_whole = salvage.gaps.is_empty() && salvage.live() == live && salvage.is_usable(disk, path)?;
+        Ok((!is_whole).then_some(salvage))
+    }
+
+    /// Logs the keys whose newest row is on no page of the result. A compaction leaves such rows too, so they are not taken.
+    fn log_unreachable_keys(&mut self, pages: u64) {
+        let taken = std::mem::take(&mut self.newest);
+        self.scan(pages, |_| true);
+        let mut left = std::mem::replace(&mut self.newest, taken);
+        left.retain(|key, (row, _)| {
+            !row.tombstone && self.newest.get(key).is_none_or(|(it, _)| it.revision < row.revision)
+        });
+        let revisions = || left.values().map(|(row, _)| row.revision.main);
+        let (Some(from), Some(to), Some(key)) = (revisions().min(), revisions().max(), left.keys().min())
+        else {
+            return;
+        };
+        log::warn(
+            "writes may be lost: only free pages have their keys, which are either deleted or hidden by damage; keep the old file",
+            &[
+                ("from-revision", from.into()),
+                ("to-revision", to.into()),
+                ("keys", left.len().into()),
+                ("first-key", key.escape_ascii().to_string().into()),
+            ],
+        );
     }
 
     /// Whether a tree is only a part of the rows: a branch has its root as a child, or it ends before a row that is compacted.
@@ -214,14 +253,15 @@ impl Salvage {
             Ok(root) => root,
             Err(cause) => return Walk { gaps: vec![(REVISIONS, cause)], ..walk },
         };
-        let (mut todo, mut seen) = (vec![(root, REVISIONS)], BTreeSet::new());
-        while let Some((page, revisions)) = todo.pop() {
+        let (mut todo, mut seen) = (vec![((root, REVISIONS), 0)], BTreeSet::new());
+        while let Some(((page, revisions), depth)) = todo.pop() {
             let visited = match seen.insert(page) {
                 true => self.visit(page, &revisions, &mut walk),
                 false => Err(format!("page {page} is in the tree twice").into()),
             };
             match visited {
-                Ok(children) => todo.extend(children.into_iter().rev()),
+                Ok(children) if children.is_empty() => walk.leaves.push((depth, revisions)),
+                Ok(children) => todo.extend(children.into_iter().rev().map(|child| (child, depth + 1))),
                 Err(cause) => walk.gaps.push((revisions, cause.to_string())),
             }
         }
