@@ -206,8 +206,8 @@ impl Front {
     }
 
     /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves
-    /// for a call that needs no leader.
-    pub(crate) async fn leader_lost(&self, call: &Call) {
+    /// for a call that needs no leader. With `can_relay`, the leader of the substitute counts too.
+    pub(crate) async fn leader_lost(&self, call: &Call, can_relay: bool) {
         if !call.needs_leader {
             return std::future::pending().await;
         }
@@ -217,7 +217,8 @@ impl Front {
         let mut leaderless = 0;
         while leaderless < LEADERLESS_CHECKS {
             checks.tick().await;
-            leaderless = if self.backend.standing().leader == 0 { leaderless + 1 } else { 0 };
+            let is_relayed = can_relay && self.diverted.policy().relays();
+            leaderless = if self.backend.standing().leader == 0 && !is_relayed { leaderless + 1 } else { 0 };
         }
     }
 }

@@ -7,15 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
+use stanchion_member::Caller;
 use stanchion_member::condition::{Condition, Damage, Diversion};
 use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET, RpcError, TIMEOUT};
-use stanchion_member::{Answer, Caller};
 use stanchion_observe::audit::Effect;
 use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::Front;
 use crate::calls::admission::{is_go_stream, token_caller};
+use crate::calls::hold::HeldWrites;
 use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::has_simple_token;
@@ -186,6 +187,7 @@ pub(crate) struct Diverted {
     is_active: AtomicBool,
     /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
     may_block: AtomicBool,
+    pub(super) held: HeldWrites,
     blocking: Notify,
     changed: Notify,
 }
@@ -237,7 +239,7 @@ impl Diverted {
         .await
     }
 
-    async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
+    pub(super) async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
             if let Some(found) = select(self.policy()) {
@@ -288,23 +290,6 @@ pub(crate) fn is_probe(range: &RangeRequest) -> bool {
 }
 
 impl Front {
-    /// Holds a write back while the log seems to hang, until that ends or the policy changes. The others would commit the
-    /// write, and this member could not answer it. Returns `None` if no wait is necessary.
-    pub(crate) fn hold(self: &Arc<Self>, route: Route, headers: &HeaderMap) -> Option<Answer<()>> {
-        let synced =
-            (route.is_write() && self.diverted.may_block()).then(|| self.backend.await_slow_sync())??;
-        let (front, headers) = (self.clone(), headers.clone());
-        Some(Box::pin(async move {
-            let is_decided =
-                |it: Policy| (it.is_blocked() || it.substitute(route, &headers).is_some()).then_some(());
-            tokio::select! {
-                biased;
-                () = front.diverted.find(is_decided) => Ok(()),
-                synced = synced => synced,
-            }
-        }))
-    }
-
     /// Applies the member's condition to its calls, now and then after each change.
     pub fn follow_condition(self: Arc<Self>) -> impl Future<Output = ()> {
         let conditions = self.backend.conditions();

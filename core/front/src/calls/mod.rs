@@ -8,6 +8,7 @@ pub(crate) mod audit;
 pub(crate) mod check;
 pub(crate) mod codec;
 pub(crate) mod diversion;
+mod hold;
 pub(crate) mod library;
 pub(crate) mod permissions;
 pub(crate) mod pieces;

@@ -87,7 +87,7 @@ pub(crate) async fn keep_alive(
     requests: Inbound<pb::LeaseKeepAliveRequest>,
 ) -> Result<Outbound<pb::LeaseKeepAliveResponse>, RpcError> {
     let (looking, asked) = (front.clone(), call.clone());
-    let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
+    let leader_lost = Box::pin(async move { looking.leader_lost(&asked, false).await });
     let call_span = trace::current();
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {

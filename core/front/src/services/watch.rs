@@ -199,7 +199,7 @@ impl Session {
             replayed_until: 0,
             replays: Replays::new(call.library),
             output: VecDeque::new(),
-            leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
+            leader_lost: Box::pin(async move { checking.leader_lost(&call, !call.can_move).await }),
             ticks,
             serves_relay,
             owes_progress: false,

@@ -34,8 +34,8 @@ pub(crate) struct State {
     /// deliveries.
     pub(crate) leave_late: bool,
     pub(crate) leaving: Vec<(i64, mpsc::Sender<WatchDelivery>)>,
-    /// If set, the log hangs, and this counts the calls that wait for it.
-    pub(crate) sync_waiters: Option<usize>,
+    /// If set, the log hangs, and each of these ends the wait of one call.
+    pub(crate) sync_waiters: Option<Vec<tokio::sync::oneshot::Sender<()>>>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
     /// If set, ranges of several keys never return, and each needs a whole processor.
@@ -267,8 +267,9 @@ impl stanchion_member::State for Fake {
         self.0.lock().unwrap().standing
     }
     fn await_slow_sync(&self) -> Option<Answer<()>> {
-        *self.0.lock().unwrap().sync_waiters.as_mut()? += 1;
-        Some(Box::pin(std::future::pending()))
+        let (sender, synced) = tokio::sync::oneshot::channel();
+        self.0.lock().unwrap().sync_waiters.as_mut()?.push(sender);
+        Some(Box::pin(async { synced.await.map_err(|_| TIMEOUT) }))
     }
     fn versions(&self) -> Versions {
         Versions {

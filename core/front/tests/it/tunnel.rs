@@ -252,7 +252,7 @@ async fn a_blocked_substitute_ends_the_watch_streams_of_all_clients() {
 #[tokio::test]
 async fn a_write_waits_for_the_substitute_if_the_log_hangs() {
     let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().sync_waiters = Some(0);
+    pair.fake.0.lock().unwrap().sync_waiters = Some(Vec::new());
     let txn = async |channel| {
         let put =
             pb::request_op::Request::RequestPut(pb::PutRequest { key: "k".into(), ..Default::default() });
@@ -261,7 +261,7 @@ async fn a_write_waits_for_the_substitute_if_the_log_hangs() {
         pb::kv_client::KvClient::new(channel).txn(request).await
     };
     let first = tokio::spawn(txn(pair.connect("grpc-go/1")));
-    while pair.fake.0.lock().unwrap().sync_waiters == Some(0) {
+    while pair.fake.0.lock().unwrap().sync_waiters.as_ref().unwrap().is_empty() {
         assert!(!first.is_finished());
         tokio::task::yield_now().await;
     }
@@ -290,4 +290,38 @@ async fn only_nodes_repeated_campaign_gets_the_revision_of_its_key() {
         assert!(first.succeeded && !second.succeeded);
         assert_eq!(second.header.unwrap().revision, first.header.unwrap().revision + later, "{key}");
     }
+}
+
+#[tokio::test]
+async fn held_writes_keep_their_order() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().sync_waiters = Some(Vec::new());
+    let client = pb::kv_client::KvClient::new(pair.connect("grpc-go/1"));
+    let mut puts = Vec::new();
+    for _ in 0..3 {
+        let (mut client, put) = (client.clone(), pb::PutRequest { key: "k".into(), ..Default::default() });
+        puts.push(tokio::spawn(async move { client.put(put).await.unwrap().into_inner() }));
+        while pair.fake.0.lock().unwrap().sync_waiters.as_ref().unwrap().len() < puts.len() {
+            tokio::task::yield_now().await;
+        }
+    }
+    let waiters = pair.fake.0.lock().unwrap().sync_waiters.take().unwrap();
+    waiters.into_iter().rev().for_each(|waiter| waiter.send(()).unwrap());
+    for (put, revision) in puts.into_iter().zip(2..) {
+        assert_eq!(put.await.unwrap().header.unwrap().revision, revision);
+    }
+}
+
+#[tokio::test]
+async fn a_watch_that_requires_a_leader_lasts_as_long_as_its_relay() {
+    let pair = Pair::new().await;
+    let mut request = tonic::Request::new(tokio_stream::pending::<pb::WatchRequest>());
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
+    let mut responses = client.watch(request).await.unwrap().into_inner();
+    pair.block(Some(2), false).await;
+    pair.fake.0.lock().unwrap().standing.leader = 0;
+    assert!(tokio::time::timeout(4 * Limits::default().election_timeout, responses.message()).await.is_err());
+    pair.block(None, false).await;
+    assert_eq!(responses.message().await.unwrap_err().message(), "etcdserver: no leader");
 }

@@ -204,9 +204,9 @@ impl State for Handle {
         }
         let (shared, wait) = (self.shared.clone(), self.config.request_timeout);
         let committed = shared.raft_status().commit;
-        Some(Box::pin(async move {
-            timeout(wait, shared.await_applied(committed)).await.map_err(|_| refusal::TIMEOUT)
-        }))
+        // The time counts from now, also if the caller queues first.
+        let applied = timeout(wait, async move { shared.await_applied(committed).await });
+        Some(Box::pin(async { applied.await.map_err(|_| refusal::TIMEOUT) }))
     }
 
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
