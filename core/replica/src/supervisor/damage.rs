@@ -75,7 +75,7 @@ impl Findings {
         is_new
     }
 
-    /// Adds a dispute to the journal. It is no damage of this member.
+    /// Adds a dispute to the journal. This member may be sound.
     pub(super) fn record_dispute(&mut self, difference: String) {
         self.unrecorded.push_back(Finding::new(Damage::Disputed, difference));
     }

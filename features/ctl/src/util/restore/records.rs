@@ -77,7 +77,7 @@ pub(super) fn drop_unreadable(disk: &Arc<dyn Disk>, path: &Path) -> stanchion_mv
     editor.commit().map(|()| applied)
 }
 
-/// Makes sure that the member loads the remaining users, and that somebody can correct them.
+/// Makes sure that the member loads the remaining users, and that an operator can correct them.
 fn keep_administration(editor: &mut RecordEditor) -> stanchion_mvcc::Result<()> {
     if schema::auth_revision(editor)? == 0 {
         schema::put_auth_revision(editor, 1);
@@ -125,7 +125,7 @@ pub(super) fn is_readable(table: Table, key: &[u8], value: &[u8]) -> bool {
     let record = &OneRecord(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
     let is_text = |name: &Bytes| str::from_utf8(name).is_ok();
     let is_key = |name: &Bytes| name == key && is_text(name);
-    // A later minor release is no damage, and the restore refuses it.
+    // A later minor release may be right, and the restore refuses it.
     let is_version = |text: Option<String>| {
         text.is_none_or(|it| Version::parse(&it).is_some_and(|it| it.major == Version::LOWEST.major))
     };

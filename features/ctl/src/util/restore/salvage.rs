@@ -137,7 +137,7 @@ impl Salvage {
         Ok((!is_whole).then_some(salvage))
     }
 
-    /// Logs the keys whose newest row is on no page of the result. A compaction leaves such rows too, so they are not taken.
+    /// Logs the keys with a newer row than that of the result. A compaction leaves such rows too, so they are not taken.
     fn log_unreachable_keys(&mut self, pages: u64) {
         let taken = std::mem::take(&mut self.newest);
         self.scan(pages, |_| true);
