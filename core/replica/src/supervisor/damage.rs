@@ -266,14 +266,18 @@ impl Repair {
         if !self.last_record.as_ref().is_some_and(holds) {
             self.record_again_at = None;
         }
-        let is_due = self.record_again_at.is_some_and(|time| cx.now >= time);
+        let is_due = self.record_again_at.is_some_and(|time| cx.now >= time) && !cx.state.is_covered;
         cx.state.findings.unrecorded.retain(holds);
         cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due))
     }
 
     /// Stops for the repair. After a wait, another record first shows whether the member can still create files.
-    fn leave(&self, cx: &mut Context<'_>, part: Part) -> Next {
+    fn leave(&mut self, cx: &mut Context<'_>, part: Part) -> Next {
         let is_old = cx.now > self.recorded_at + 2 * cx.config.election_timeout;
+        if self.last_record.as_ref().is_some_and(|it| it.damage == Damage::Disputed) {
+            // The dispute may have ended.
+            self.last_record = log_to_repair(cx).or(database_to_repair(cx)).cloned();
+        }
         match self.last_record.clone().filter(|_| is_old && !cx.state.is_covered) {
             Some(finding) => Next::Run(Job::Record { is_pending: finding.damage == Damage::Log, finding }),
             None => cx.exit(Exit::Repair(part)),
