@@ -335,8 +335,21 @@ fn a_wrong_root_in_both_commits_costs_no_compacted_key() {
 }
 
 #[test]
-fn compacted_keys_that_a_valid_tree_hides_are_listed() {
-    let place = with_all_records(303);
+fn compacted_keys_that_a_valid_tree_hides_are_listed_and_can_be_taken() {
+    hide_first_leaf(&with_all_records(303));
+}
+
+#[test]
+fn hidden_keys_are_found_in_a_file_without_checksums() {
+    let place = with_keys();
+    let (store, _) = Store::open(Arc::new(RealDisk), &place.path("db"), &StoreOptions::default()).unwrap();
+    store.compact(303).unwrap();
+    store.commit().unwrap();
+    drop(store);
+    hide_first_leaf(&place);
+}
+
+fn hide_first_leaf(place: &Place) {
     let file = RawFile::open(&RealDisk, place.path("db"), true).unwrap();
     let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
     let mut root = file.page(db.begin_read().unwrap().bucket("key").unwrap().unwrap().root_page()).unwrap();
@@ -347,6 +360,14 @@ fn compacted_keys_that_a_valid_tree_hides_are_listed() {
         done.err.contains(r#""from-revision": 4,"#) && done.err.contains(r#""first-key": "002""#),
         "{done:?}"
     );
+    let done = place
+        .run("snapshot restore db --skip-hash-check --accept-damage --include-free-pages --data-dir all");
+    assert!(done.err.contains(r#""key": "002""#), "{done:?}");
+    let opened = Store::open(Arc::new(RealDisk), &place.path("all/member/snap/db"), &StoreOptions::default());
+    let (store, _) = opened.unwrap();
+    let lost: Vec<_> =
+        (0..KEYS).filter(|n| store.get(format!("{n:03}").as_bytes(), 0).unwrap().is_none()).collect();
+    assert_eq!(lost, [1], "only the deleted key");
 }
 
 #[test]
@@ -369,4 +390,23 @@ fn a_pointer_that_skips_a_branch_costs_no_compacted_key() {
     bytes.copy_within(to_leaf..to_leaf + 8, to_branch);
     let (log, _) = restored(&bytes);
     assert!(log.contains("a leaf has the place of a branch"), "{log}");
+}
+
+#[test]
+fn a_flipped_revision_of_a_deletion_is_listed_and_does_not_become_the_stores() {
+    let deletion = "\0\0\0\0\0\0\x01\x2f_\0\0\0\0\0\0\0\0t";
+    let (log, store) = restored(&flipped(&with_all_records(5).read("db"), deletion, 1, 1));
+    assert!(store.read().revision() <= 304 && log.contains("the newest writes may be lost"), "{log}");
+}
+
+#[test]
+fn a_key_without_its_lease_is_named() {
+    let place = with_keys();
+    add_late_key(&place);
+    assert!(!restored(&place.read("db")).0.contains("lost its lease"));
+    let mut editor = RecordEditor::open(Arc::new(RealDisk), &place.path("db"), None).unwrap();
+    schema::delete_lease(&mut editor, 7);
+    editor.commit().unwrap();
+    let (log, _) = restored(&place.read("db"));
+    assert!(log.contains("lost its lease") && log.contains(r#""key": "late""#), "{log}");
 }

@@ -49,6 +49,9 @@ pub(super) struct Restore {
     /// With --skip-hash-check, also accept a damaged database: keep all readable keys, and list the lost revisions.
     #[arg(long, requires = "skip_hash_check")]
     accept_damage: bool,
+    /// With --accept-damage, also keep the keys that only free pages have. Damage may have hidden them, but deleted keys return too.
+    #[arg(long, requires = "accept_damage")]
+    include_free_pages: bool,
     /// No effect; accepted for compatibility with scripts.
     #[arg(long, default_value_t = 10_737_418_240, hide_default_value = true, value_name = "BYTES")]
     #[arg(value_parser = stanchion_observe::size::parse)]
@@ -178,6 +181,7 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
             context,
             Path::new(file),
             padded.as_ref().map_or(file.into(), |draft| draft.path("db")),
+            restore.include_free_pages,
         )?;
     } else {
         check_is_store(context, Path::new(file))?;
@@ -218,7 +222,12 @@ fn pad(context: &Context, file: &Path, data_dir: &Path) -> Result<Option<Draft>,
 }
 
 /// Reads a database that may be damaged, and warns about its contents. `file` is `original` or its padded copy.
-fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<Source, Failure> {
+fn damaged_source(
+    context: &Context,
+    original: &Path,
+    file: PathBuf,
+    includes_free_pages: bool,
+) -> Result<Source, Failure> {
     if !has_root_page(context, original, &file)? {
         log::warn(
             "the list of buckets is damaged: deleted keys may return; without the other buckets, leases, users and roles are lost, \
@@ -235,7 +244,13 @@ fn damaged_source(context: &Context, original: &Path, file: PathBuf) -> Result<S
         );
     }
     let _progress = Ticker::show("checking all pages", 0, || 0);
-    let read = Salvage::read(&context.disk, &file, open_for_reading(context, &file)?, damage.is_some());
+    let read = Salvage::read(
+        &context.disk,
+        &file,
+        open_for_reading(context, &file)?,
+        damage.is_some(),
+        includes_free_pages,
+    );
     Ok(match read.map_err(|cause| error(format_args!("{}: {cause}", file.display())))? {
         Some(salvage) => Source::Damaged { file, salvage: Box::new(salvage) },
         None => Source::Snapshot { file, check_hash: false },
@@ -437,6 +452,7 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
     if let Some(file) = &plan.damaged {
         records::drop_unreadable(disk, &layout.db)
             .map(|applied| salvage::log_later_entries(disk, file, applied))
+            .and_then(|()| records::log_lost_leases(disk, &layout.db))
             .map_err(|cause| error(format_args!("{}: {cause}", plan.source)))?;
     }
     let made = restore_member(disk.clone(), &layout, &cluster, skip_revisions, wal_options);

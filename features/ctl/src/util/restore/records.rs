@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stanchion_bolt::{MAX_KEY_SIZE, RawContent, RawElement, RawFile, RawPage};
 use stanchion_disk::Disk;
-use stanchion_mvcc::RecordEditor;
 use stanchion_mvcc::schema::{self, ReadRecords, Table, WriteRecords as _};
+use stanchion_mvcc::{RecordEditor, Store, StoreOptions};
 use stanchion_replica::version::Version;
 
 use crate::util::log;
@@ -91,6 +91,18 @@ fn keep_administration(editor: &mut RecordEditor) -> stanchion_mvcc::Result<()> 
     if !is_enabled && (was_enabled || !users.is_empty()) {
         let remedy = "if it was on, check the user root, and run `auth enable` before clients connect";
         log::warn("access control is off", &[("remedy", remedy.into())]);
+    }
+    Ok(())
+}
+
+/// Logs each key whose lease is missing. If it is a lock, nothing would release it.
+pub(super) fn log_lost_leases(disk: &Arc<dyn Disk>, path: &Path) -> stanchion_mvcc::Result<()> {
+    let options = StoreOptions { read_only: true, ..StoreOptions::default() };
+    let (store, recovered) = Store::open(disk.clone(), path, &options)?;
+    let leases: BTreeSet<i64> = schema::leases(&store.read())?.iter().map(|lease| lease.id).collect();
+    for orphan in recovered.lease_keys.iter().filter(|it| !leases.contains(&it.lease)) {
+        let key = orphan.key.escape_ascii().to_string();
+        log::warn("a key has lost its lease, and stays until you delete it", &[("key", key.into())]);
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! A row never changes, so each copy of it is right, also on a page that the tree no longer reaches. The new database has only
 //! the newest row of each key. Its history counts as compacted, so that watchers learn of the gap.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -33,11 +33,15 @@ pub(super) struct Salvage {
     db: Db,
     file: RawFile,
     buckets: Records,
-    /// The newest row of each key, and its page.
-    newest: HashMap<Vec<u8>, (RowKey, u64)>,
+    /// The revision up to which a compaction may have removed rows.
+    compacted: i64,
+    newest: Rows,
     /// The revisions that the newest tree may lack.
     gaps: Vec<Gap>,
 }
+
+/// The newest row of each key, and its page.
+type Rows = HashMap<Vec<u8>, (RowKey, u64)>;
 
 /// Revisions that may be missing, and the cause.
 type Gap = (Range<Revision>, String);
@@ -90,29 +94,34 @@ impl Salvage {
         path: &Path,
         db: Db,
         has_wrong_checksum: bool,
+        includes_free_pages: bool,
     ) -> Result<Option<Salvage>> {
         let file = RawFile::open(&**disk, path, false)?;
         let buckets =
             Records::read(&file, file.page(file.newest_meta()?.1.root).map_err(|it| it.to_string()));
+        let has_checksums = db.begin_read()?.seal().is_some();
         if buckets.fault.is_none()
             && Table::ALL.iter().all(|table| buckets.bucket(*table).is_none())
-            && db.begin_read()?.seal().is_none()
+            && !has_checksums
         {
             return Err("it is a database, but not one of etcd; check the path".into());
         }
-        let mut salvage = Salvage { db, file, buckets, newest: HashMap::new(), gaps: Vec::new() };
+        let mut salvage =
+            Salvage { db, file, buckets, compacted: 0, newest: HashMap::new(), gaps: Vec::new() };
+        salvage.compacted = salvage.read_compacted();
         let root = salvage.root(Table::Key).map(|root| root.id());
         let previous_root = salvage.previous_root().map_err(|cause| cause.to_string());
         let mut current = salvage.walk(root.clone());
         let live = salvage.live();
         let mut previous = salvage.walk(previous_root.clone());
-        if has_wrong_checksum {
+        let may_lack_rows = has_wrong_checksum || !has_checksums;
+        if may_lack_rows {
             current.add_shallow_leaves();
             previous.add_shallow_leaves();
         }
 
         let (compacted, pages) =
-            (salvage.compacted(), disk.metadata(path)?.len / u64::from(salvage.file.page_size()));
+            (salvage.compacted, disk.metadata(path)?.len / u64::from(salvage.file.page_size()));
         if has_wrong_checksum
             && current.gaps.is_empty()
             && root.as_ref().is_ok_and(|it| salvage.is_part(*it, &current, pages))
@@ -130,40 +139,40 @@ impl Salvage {
             let both = [salvage.gaps.clone(), previous.into_gaps(compacted, REVISIONS.end)];
             salvage.scan(pages, |it| both.iter().all(|gaps| gaps.iter().any(|(gap, _)| gap.contains(&it))));
         }
-        if has_wrong_checksum {
-            salvage.log_unreachable_keys(pages);
+        if includes_free_pages {
+            salvage.take_unreachable_keys(pages);
+        } else if may_lack_rows {
+            log_unreachable_keys(&salvage.unreachable_keys(pages));
         }
         let is_whole = salvage.gaps.is_empty() && salvage.live() == live && salvage.is_usable(disk, path)?;
         Ok((!is_whole).then_some(salvage))
     }
 
-    /// Logs the keys with a newer row than that of the result. A compaction leaves such rows too, so they are not taken.
-    fn log_unreachable_keys(&mut self, pages: u64) {
+    /// The keys that the other pages would change. Damage may hide these rows, but a compaction leaves such rows too.
+    fn unreachable_keys(&mut self, pages: u64) -> Rows {
         let taken = std::mem::take(&mut self.newest);
         self.scan(pages, |_| true);
         let mut left = std::mem::replace(&mut self.newest, taken);
-        left.retain(|key, (row, _)| {
-            !row.tombstone && self.newest.get(key).is_none_or(|(it, _)| it.revision < row.revision)
+        left.retain(|key, (row, _)| match self.newest.get(key) {
+            Some((known, _)) => known.revision < row.revision && !(known.tombstone && row.tombstone),
+            None => !row.tombstone,
         });
-        let revisions = || left.values().map(|(row, _)| row.revision.main);
-        let (Some(from), Some(to), Some(key)) = (revisions().min(), revisions().max(), left.keys().min())
-        else {
-            return;
-        };
-        log::warn(
-            "writes may be lost: only free pages have their keys, which are either deleted or hidden by damage; keep the old file",
-            &[
-                ("from-revision", from.into()),
-                ("to-revision", to.into()),
-                ("keys", left.len().into()),
-                ("first-key", key.escape_ascii().to_string().into()),
-            ],
-        );
+        left
+    }
+
+    /// Takes and logs each of the [unreachable keys](Self::unreachable_keys).
+    fn take_unreachable_keys(&mut self, pages: u64) {
+        for (key, (row, page)) in BTreeMap::from_iter(self.unreachable_keys(pages)) {
+            let fields =
+                [("key", key.escape_ascii().to_string().into()), ("revision", row.revision.main.into())];
+            log::info("took a row from a free page", &fields);
+            self.add(&key, row, page);
+        }
     }
 
     /// Whether a tree is only a part of the rows: a branch has its root as a child, or it ends before a row that is compacted.
     fn is_part(&self, root: u64, tree: &Walk, pages: u64) -> bool {
-        let (first, last, compacted) = (tree.revisions.first(), tree.revisions.last(), self.compacted());
+        let (first, last, compacted) = (tree.revisions.first(), tree.revisions.last(), self.compacted);
         let is_outside = |RawElement { key, content }: RawElement<'_>| match content {
             RawContent::Page(child) => {
                 child == root && RowKey::decode(key).is_some_and(|it| Some(&it.revision) == first)
@@ -198,8 +207,7 @@ impl Salvage {
         live
     }
 
-    /// The revision up to which a compaction may have removed rows.
-    fn compacted(&self) -> i64 {
+    fn read_compacted(&self) -> i64 {
         let Records { found, fault } = self.records(Table::Meta);
         let revisions = found.iter().map(|(key, value)| compact_revision(key, value).unwrap_or(REVISION_END));
         if fault.is_some() { REVISION_END } else { revisions.max().unwrap_or(0) }
@@ -311,14 +319,27 @@ impl Salvage {
         Ok(children)
     }
 
-    /// The records of a leaf.
+    /// The records of a leaf. Unreadable ones are empty.
     fn leaf(&self, page: u64) -> Result<Vec<Record>> {
         let page = self.page(page)?;
         let records = page.each_element().map(|element| match element {
             Ok(RawElement { key, content: RawContent::Value(value) }) => (key.to_vec(), value.to_vec()),
             _ => Record::default(),
         });
-        Ok(records.collect())
+        let mut records: Vec<Record> = records.collect();
+        let rows: Vec<_> = records.iter().map(|(key, _)| RowKey::decode(key)).collect();
+        for (at, record) in records.iter_mut().enumerate() {
+            // A deletion does not repeat its revision in its value. But the revisions above a compaction are consecutive.
+            let Some(row) = rows[at].filter(|it| it.tombstone && it.revision.main > self.compacted + 1)
+            else {
+                continue;
+            };
+            let neighbours = [at.wrapping_sub(1), at + 1].into_iter().filter_map(|at| *rows.get(at)?);
+            if neighbours.map(|it| it.revision.main.abs_diff(row.revision.main)).min() > Some(1) {
+                *record = Record::default();
+            }
+        }
+        Ok(records)
     }
 
     fn add(&mut self, key: &[u8], row: RowKey, page: u64) {
@@ -400,6 +421,23 @@ pub(super) fn log_later_entries(disk: &Arc<dyn Disk>, db: &Path, applied: Option
             &[],
         ),
     }
+}
+
+fn log_unreachable_keys(rows: &Rows) {
+    let revisions = || rows.values().map(|(row, _)| row.revision.main);
+    let (Some(from), Some(to), Some(key)) = (revisions().min(), revisions().max(), rows.keys().min()) else {
+        return;
+    };
+    log::warn(
+        "writes may be lost: only free pages have their keys, which are either deleted or hidden by damage",
+        &[
+            ("from-revision", from.into()),
+            ("to-revision", to.into()),
+            ("keys", rows.len().into()),
+            ("first-key", key.escape_ascii().to_string().into()),
+            ("remedy", "if keys are missing, restore again with --include-free-pages".into()),
+        ],
+    );
 }
 
 fn log_gap(gap: &Range<Revision>, cause: &str) {
