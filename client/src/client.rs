@@ -389,6 +389,19 @@ impl Client {
         }
     }
 
+    /// Waits until the server of a stream ends the watches that can move, and then uses another one for the next calls.
+    pub(crate) fn dismissal(&self, open: &Open) -> impl Future<Output = Error> + use<> {
+        let (shared, connection) = (self.shared.clone(), open.connection.clone());
+        async move {
+            let error = match Headers::new(None, false) {
+                Ok(headers) => connection.dismissal(&headers.with_leader).await,
+                Err(error) => error,
+            };
+            shared.channel.leave_after(&error, &connection);
+            error
+        }
+    }
+
     /// Switches to another server or fetches a new token after a stream has failed. Returns an error if neither
     /// can help.
     pub(crate) async fn recover_stream(&self, error: Error, open: &Open) -> Result<Error, Error> {

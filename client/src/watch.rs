@@ -41,13 +41,14 @@ pub struct Watch<'a> {
     /// Namespace prefix, which is removed from the keys of events.
     hidden: Bytes,
     resumes: bool,
+    needs_leader: bool,
 }
 
 impl Client {
     /// Watches a key or a range of keys.
     pub fn watch(&self, key: impl Into<Vec<u8>>) -> Watch<'_> {
         let request = WatchCreateRequest { key: key.into().into(), fragment: true, ..Default::default() };
-        Watch { client: self, request, hidden: Bytes::new(), resumes: true }
+        Watch { client: self, request, hidden: Bytes::new(), resumes: true, needs_leader: true }
     }
 }
 
@@ -105,6 +106,13 @@ impl Watch<'_> {
         self
     }
 
+    /// Keeps the watch at a server without a leader, which gets no events. A watch with a fixed token needs this, because it
+    /// cannot be opened again after the token has expired. [`Watcher::dismissal`] tells when to try another server.
+    pub fn without_leader(mut self) -> Self {
+        self.needs_leader = false;
+        self
+    }
+
     /// Opens the watch and waits for the server's confirmation. All later changes are reported.
     ///
     /// # Errors
@@ -118,6 +126,7 @@ impl Watch<'_> {
             request: self.request,
             hidden: self.hidden.len(),
             resumes: self.resumes,
+            needs_leader: self.needs_leader,
             open: None,
             is_created: false,
             header: ResponseHeader::default(),
@@ -143,6 +152,7 @@ pub struct Watcher {
     request: WatchCreateRequest,
     hidden: usize,
     resumes: bool,
+    needs_leader: bool,
     open: Option<Open>,
     is_created: bool,
     /// Header of the newest response.
@@ -203,6 +213,18 @@ impl Watcher {
         }
     }
 
+    /// Resolves when the present server ends other watches, because it has lost its leader or is sick. This watch may stay open.
+    /// Later calls of the client go to another server.
+    pub fn dismissal(&self) -> impl Future<Output = Error> + use<> {
+        let dismissal = self.open.as_ref().map(|open| self.client.dismissal(open));
+        async {
+            match dismissal {
+                Some(dismissal) => dismissal.await,
+                None => Error::Unreachable { reason: "the watch has no server".to_owned() },
+            }
+        }
+    }
+
     async fn created(&mut self) -> Result<(), Error> {
         while !self.is_created {
             // There are no changes before the confirmation.
@@ -260,7 +282,7 @@ impl Watcher {
 
     async fn reopen(&mut self) -> Result<(), Error> {
         let create = watch_request::RequestUnion::CreateRequest(self.request.clone());
-        let opened = match self.client.open(Method::Watch, true).await {
+        let opened = match self.client.open(Method::Watch, self.needs_leader).await {
             Ok(mut open) => {
                 open.stream.send(&WatchRequest { request_union: Some(create) }, false).map(|()| open)
             }

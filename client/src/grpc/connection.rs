@@ -11,7 +11,7 @@ use h2::{Ping, PingPong};
 use http::uri::{Authority, InvalidUri, Scheme};
 use http::{HeaderMap, Request, Response, Uri};
 use prost::Message;
-use stanchion_api::etcdserverpb::StatusRequest;
+use stanchion_api::etcdserverpb::{StatusRequest, WatchResponse};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OnceCell, oneshot};
 use tokio::time::Instant;
@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) doubt: Notify,
     /// Version of the server, once it is known.
     version: OnceCell<String>,
+    /// The error with which the server has ended a watch stream that can move.
+    dismissal: OnceCell<Error>,
 }
 
 impl fmt::Debug for Connection {
@@ -136,6 +138,15 @@ impl Connection {
         Self::begin(io, &terms).await
     }
 
+    /// Waits until the server ends an empty watch stream with these headers. All callers share one stream.
+    pub(crate) async fn dismissal(&self, headers: &HeaderMap) -> Error {
+        let ended = async || {
+            let next = async { self.open(Method::Watch, headers).await?.next::<WatchResponse>().await };
+            next.await.err().unwrap_or(Error::Unreachable { reason: "the server ended the watch".to_owned() })
+        };
+        self.shared.dismissal.get_or_init(ended).await.clone()
+    }
+
     /// Starts HTTP/2 on `io`. With keep-alive, this method returns only after the server has answered a ping.
     pub(crate) async fn begin<IO>(io: IO, terms: &Terms<'_>) -> Result<Connection, Error>
     where
@@ -158,6 +169,7 @@ impl Connection {
             closed: AtomicBool::new(false),
             doubt: Notify::new(),
             version: OnceCell::new(),
+            dismissal: OnceCell::new(),
         });
         let mut builder = h2::client::Builder::new();
         builder

@@ -49,7 +49,7 @@ pub use services::{
     Administration, Inspection, Leases, Member, MemberHandle, Reader, Reads, State, Users, Writes,
 };
 pub use tunnel::{Duplex, Tunnel, TunnelAdmission, TunnelClient};
-pub use upstream::{ForwardedCall, Responses, SeenRevision, Upstream};
+pub use upstream::{ForwardedCall, Responses, SeenRevision, Upstream, WatchClient};
 
 /// The etcd release that the server is compatible with and reports.
 pub const ETCD_VERSION: &str = "3.7.5";

@@ -58,6 +58,18 @@ pub trait Upstream: State {
     /// confirmation or a later one.
     fn permit_watch(&self, caller: &Caller, key: &Bytes, range_end: &Bytes) -> Answer<()>;
     /// Opens a watch stream for a caller. See [`Reads::watch_stream`](crate::Reads::watch_stream).
-    fn watch_stream(&self, caller: &Caller, seen: Option<SeenRevision>, response_bytes: usize)
-    -> WatchStream;
+    fn watch_stream(&self, client: WatchClient, response_bytes: usize) -> WatchStream;
+}
+
+/// The client of a watch stream.
+#[derive(Debug)]
+pub struct WatchClient {
+    /// Its credentials.
+    pub caller: Caller,
+    /// The highest revision that its connection has received.
+    pub seen: Option<SeenRevision>,
+    /// It opens the stream again after its end, with a new token.
+    pub can_move: bool,
+    /// It expects the end of the stream if the member loses its leader.
+    pub needs_leader: bool,
 }

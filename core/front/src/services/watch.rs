@@ -35,7 +35,9 @@ use crate::services::replays::Replays;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
-use stanchion_member::{Answer, Caller, Deliveries, Encoded, NewWatcher, WatchControl, WatchDelivery};
+use stanchion_member::{
+    Answer, Caller, Deliveries, Encoded, NewWatcher, WatchClient, WatchControl, WatchDelivery,
+};
 
 /// Watch id in responses that belong to no watcher.
 const NO_WATCHER: i64 = -1;
@@ -173,7 +175,10 @@ impl Session {
     fn new(front: Arc<Front>, call: Call, requests: Inbound<pb::WatchRequest>) -> Result<Session, RpcError> {
         let response_bytes = front.limits.max_message_bytes();
         let (control, deliveries) = match front.backend.upstream() {
-            Some(upstream) => upstream.watch_stream(&call.caller, call.seen.clone(), response_bytes),
+            Some(upstream) => {
+                let Call { caller, seen, can_move, needs_leader, .. } = call.clone();
+                upstream.watch_stream(WatchClient { caller, seen, can_move, needs_leader }, response_bytes)
+            }
             None => front.backend.reader()?.watch_stream(response_bytes),
         };
         let serves_relay = call.library == Library::Relay;

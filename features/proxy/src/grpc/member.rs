@@ -10,8 +10,8 @@ use stanchion_client::grpc::Method;
 use stanchion_client::proto as pb;
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{
-    Answer, Caller, ETCD_VERSION, ForwardedCall, Identity, RaftStatus, Responses, SeenRevision, Space,
-    Standing, State, Upstream, Versions, WatchStream,
+    Answer, Caller, ETCD_VERSION, ForwardedCall, Identity, RaftStatus, Responses, Space, Standing, State,
+    Upstream, Versions, WatchClient, WatchStream,
 };
 use stanchion_observe::metrics::Metrics;
 use tonic::Code;
@@ -117,13 +117,8 @@ impl Upstream for Proxy {
         })
     }
 
-    fn watch_stream(
-        &self,
-        caller: &Caller,
-        seen: Option<SeenRevision>,
-        response_bytes: usize,
-    ) -> WatchStream {
-        watch::open(&self.0.feeds, caller, seen, response_bytes)
+    fn watch_stream(&self, client: WatchClient, response_bytes: usize) -> WatchStream {
+        watch::open(&self.0.feeds, client, response_bytes)
     }
 }
 

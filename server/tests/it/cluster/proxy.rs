@@ -276,6 +276,61 @@ async fn renewals_and_watches_leave_a_member_that_hangs() {
     assert_eq!(revisions(&watches.next().await), [revision]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = founders(2, dir.path(), &[("bcrypt-cost", "4")]);
+    agreed_leader(&members).await;
+    let proxy = Proxy::of(address(&members[0]), &[]);
+    let (anyone, root) = (proxy.client(), client(&proxy.address, Some("root")));
+    let (name, password) = (|| "root".to_owned(), || "secret".to_owned());
+    anyone
+        .call(&pb::AuthUserAddRequest { name: name(), password: password(), ..Default::default() })
+        .await
+        .unwrap();
+    anyone.call(&pb::AuthUserGrantRoleRequest { user: name(), role: name() }).await.unwrap();
+    anyone.call(&pb::AuthEnableRequest {}).await.unwrap();
+    let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
+    let connection = Connection::plain(socket, &proxy.address, Default::default()).await.unwrap();
+    let watch = async |header: (&str, &str)| {
+        let login =
+            anyone.call(&pb::AuthenticateRequest { name: name(), password: password() }).await.unwrap();
+        let headers =
+            [("token", &login.token[..]), header].map(|(n, v)| (n.parse().unwrap(), v.parse().unwrap()));
+        let mut watches =
+            Watches(connection.open(Method::Watch, &headers.into_iter().collect()).await.unwrap());
+        watches.created("k", 0).await;
+        watches
+    };
+    let write = async |key: &str| root.put(key, "").await.unwrap().header.unwrap().revision;
+    let of_go = ("client-api-version", "3.7");
+    let (mut other, mut go) = (watch(("user-agent", "other")).await, watch(of_go).await);
+    let first = write("k").await;
+    assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[first]; 2]);
+    // The change voids all tokens.
+    let change =
+        pb::AuthUserChangePasswordRequest { name: name(), password: password(), ..Default::default() };
+    root.call(&change).await.unwrap();
+    let quiet = write("quiet").await;
+
+    let refused =
+        |member: &Member| total(member, "grpc_server_handled_total", r#""Unavailable",grpc_method="Watch""#);
+    members[1].kill();
+    eventually("refused watches", async || (refused(&members[0]) > 10).then_some(())).await;
+    members[1].start();
+    let progress = go.next().await;
+    assert_eq!((progress.watch_id, progress.header.unwrap().revision), (0, quiet));
+    assert!(go.0.next::<pb::WatchResponse>().await.is_err());
+    let second = write("k").await;
+    assert_eq!(revisions(&other.next().await), [second]);
+
+    let started = || total(&members[0], "grpc_server_started_total", r#"grpc_method="Watch""#);
+    let (before, mut go) = (started(), watch(of_go).await);
+    eventually("a successor", async || (started() >= before + 3).then_some(())).await;
+    let third = write("k").await;
+    assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[third]; 2]);
+}
+
 #[tokio::test]
 async fn the_version_is_that_of_a_member() {
     let dir = tempfile::tempdir().unwrap();

@@ -2,18 +2,19 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
-use stanchion_client::{Changes, Code, Error};
+use stanchion_client::{Changes, Code, Error, Reason, Watcher as Source};
 use stanchion_member::{Caller, WATCH_STREAM_CAPACITY};
 use stanchion_sync::Mutex;
 use stanchion_watch::{Hub, StreamId};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::stream::Inbox;
 use super::{Feeds, PROGRESS_PAUSE, REOPEN_PAUSE, WatchedRange, events, history};
@@ -43,6 +44,8 @@ pub(in crate::grpc) struct Feed {
     reports: watch::Sender<()>,
     /// Notified when a watcher needs history.
     pub(super) behind: Notify,
+    /// Notified when a new watcher has brought its credentials.
+    pub(super) joined: Notify,
 }
 
 #[derive(Debug)]
@@ -105,8 +108,8 @@ impl Feed {
             is_interrupted: false,
             is_ended: false,
         });
-        let (asked, behind) = (Notify::new(), Notify::new());
-        Feed { feeds, range, history, state, asked, reports: watch::Sender::new(()), behind }
+        let (asked, behind, joined) = Default::default();
+        Feed { feeds, range, history, state, asked, reports: watch::Sender::new(()), behind, joined }
     }
 
     /// Runs `f` on the state. Then wakes the streams that have responses, and the reader of history if it is needed.
@@ -222,11 +225,11 @@ impl Feed {
         }
     }
 
-    /// Publishes the responses of one watch of the cluster.
-    async fn receive(&self, caller: &Caller) -> Result<Infallible, Error> {
+    /// Opens a watch of the cluster after the current revision, and detects a restore.
+    async fn open(&self, caller: &Caller, needs_leader: bool) -> Result<Source, Error> {
         let cluster = &self.feeds.cluster;
         let known = cluster.standing().revision;
-        let mut source = self.range.open(cluster, caller, self.current() + 1).await?;
+        let source = self.range.open(cluster, caller, self.current() + 1, needs_leader).await?;
         cluster.saw(&source.header());
         if source.header().revision < known {
             let confirmed = cluster.confirm(caller.clone(), self.range.key.clone(), Bytes::new()).await;
@@ -234,7 +237,58 @@ impl Feed {
             confirmed
                 .map_err(|error| Error::Refused { code: code(error.code), message: error.message.into() })?;
         }
+        Ok(source)
+    }
+
+    /// Publishes the responses of a watch of the cluster, and of its successors.
+    async fn receive(&self, caller: &Caller) -> Result<Infallible, Error> {
+        let has_token = matches!(caller, Caller::Token(_));
+        let mut source = self.open(caller, !has_token).await?;
         self.with(|state| state.is_interrupted = false);
+        loop {
+            if has_token {
+                // The first report makes the client ask for the member's version, which needs a valid token.
+                source.request_progress();
+            }
+            let dismissal = source.dismissal();
+            source = tokio::select! {
+                failed = self.publish_all(&mut source) => return failed,
+                successor = async { self.successor(dismissal.await).await }, if has_token => successor,
+            };
+        }
+    }
+
+    /// Opens a watch at a member with a leader, after the present member has ended other watches for this cause.
+    async fn successor(&self, cause: Error) -> Source {
+        if !may_pass(&cause) {
+            return pending().await;
+        }
+        self.reach(self.current()).await;
+        loop {
+            sleep(REOPEN_PAUSE).await;
+            let caller = self.caller();
+            let opening = async {
+                // Only a watch that requires a leader shows that the member has one.
+                self.open(&caller, true).await?;
+                self.open(&caller, false).await
+            };
+            match opening.await {
+                Ok(successor) => return successor,
+                Err(error) if may_pass(&error) || self.caller() != caller => {}
+                Err(error) => {
+                    let key = self.range.key.escape_ascii();
+                    tracing::info!(%key, %cause, %error, "a shared watch stays at its member until it gets a new token");
+                    let is_leaderless = cause.reason() == Some(Reason::NoLeader);
+                    self.with(|state| state.readers.values().for_each(|it| it.inbox.strand(is_leaderless)));
+                    self.joined.notified().await;
+                }
+            }
+        }
+    }
+
+    /// Publishes the responses of one watch of the cluster.
+    async fn publish_all(&self, source: &mut Source) -> Result<Infallible, Error> {
+        let cluster = &self.feeds.cluster;
         loop {
             let next = source.next_revision();
             let changes = tokio::select! {

@@ -115,7 +115,7 @@ impl Scanner {
         let mut cursor = match self.cursor.take() {
             Some(cursor) if (cursor.from..=cursor.source.next_revision()).contains(&from) => cursor,
             _ => {
-                let mut source = feed.range.open(&feed.feeds.cluster, &feed.caller(), from).await?;
+                let mut source = feed.range.open(&feed.feeds.cluster, &feed.caller(), from, true).await?;
                 source.request_progress();
                 Cursor { source, from, events: Vec::new() }
             }

@@ -8,7 +8,8 @@
 //!
 //! The cluster confirms the permission of each new watcher, so users can share a feed. As with a direct connection, a
 //! running watch does not depend on later changes of permissions. If the watch of the cluster must be opened again and its
-//! credentials are refused, the streams of its clients end.
+//! credentials are refused, the streams of its clients end. So a watch with a token leaves a running member only after its
+//! successor is open.
 
 mod feed;
 mod history;
@@ -63,12 +64,19 @@ pub(super) struct WatchedRange {
 
 impl WatchedRange {
     /// Opens a watch of the cluster from revision `next` on. It ends with its first failure.
-    async fn open(&self, cluster: &Cluster, caller: &Caller, next: i64) -> Result<Source, Error> {
+    async fn open(
+        &self,
+        cluster: &Cluster,
+        caller: &Caller,
+        next: i64,
+        needs_leader: bool,
+    ) -> Result<Source, Error> {
         let client = cluster.client_of(caller).map_err(|refusal| Error::Invalid(refusal.to_string()))?;
         let watch = client.watch(&self.key[..]).range_end(&self.range_end[..]).from_revision(next);
         let watch = if self.prev_kv { watch.prev_kv() } else { watch };
         let watch = if self.no_put { watch.no_put() } else { watch };
         let watch = if self.no_delete { watch.no_delete() } else { watch };
+        let watch = if needs_leader { watch } else { watch.without_leader() };
         watch.below(&cluster.prefix).progress_notify().without_resuming().open().await
     }
 }

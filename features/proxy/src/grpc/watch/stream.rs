@@ -14,8 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use stanchion_member::{
-    Caller, NewWatcher, SeenRevision, WatchControl, WatchDelivery, WatchStream, WatcherCreated,
-    WatcherRefused,
+    NewWatcher, WatchClient, WatchControl, WatchDelivery, WatchStream, WatcherCreated, WatcherRefused,
 };
 use stanchion_sync::Mutex;
 use stanchion_watch::{Hub, KeyRange, Options, Response, ResponseKind, StreamId, fragments};
@@ -32,16 +31,10 @@ const EMPTY_RESPONSE_BYTES: usize = 64;
 const EVENT_HEAD_BYTES: usize = 6;
 
 /// Opens a watch stream of a client.
-pub(in crate::grpc) fn open(
-    feeds: &Arc<Feeds>,
-    caller: &Caller,
-    seen: Option<SeenRevision>,
-    response_bytes: usize,
-) -> WatchStream {
+pub(in crate::grpc) fn open(feeds: &Arc<Feeds>, client: WatchClient, response_bytes: usize) -> WatchStream {
     let session = Arc::new(Mutex::new(Session {
         feeds: feeds.clone(),
-        caller: caller.clone(),
-        seen,
+        client,
         response_bytes,
         inbox: Arc::default(),
         watchers: BTreeMap::new(),
@@ -64,6 +57,8 @@ struct News {
     ready: VecDeque<i64>,
     waker: Option<Waker>,
     is_ended: bool,
+    /// A feed needs a new token to leave its member. The value tells whether that member lacks a leader.
+    stranded: Option<bool>,
     /// The compact revision with which all watchers are cancelled before the end.
     cancelled_at: Option<i64>,
 }
@@ -78,6 +73,12 @@ impl Inbox {
 
     pub(super) fn end(&self) {
         self.0.lock().is_ended = true;
+        self.wake();
+    }
+
+    /// Ends the stream if its client returns with a new token, or requires the missing leader.
+    pub(super) fn strand(&self, is_leaderless: bool) {
+        *self.0.lock().stranded.get_or_insert(false) |= is_leaderless;
         self.wake();
     }
 
@@ -121,8 +122,7 @@ impl Drop for Watcher {
 
 struct Session {
     feeds: Arc<Feeds>,
-    caller: Caller,
-    seen: Option<SeenRevision>,
+    client: WatchClient,
     response_bytes: usize,
     inbox: Arc<Inbox>,
     /// By id. The id of a watcher that a compaction has cancelled stays reserved.
@@ -153,7 +153,7 @@ impl Session {
 
     fn raise(&mut self, revision: i64) {
         self.revision = self.revision.max(revision);
-        self.seen.iter().for_each(|seen| seen.raise(revision));
+        self.client.seen.iter().for_each(|seen| seen.raise(revision));
     }
 
     /// Moves a response of a watcher to the output.
@@ -226,6 +226,17 @@ impl Session {
         is_reached
     }
 
+    /// Queues the progress of each watcher. One of a quiet key would otherwise resume at its last event, which may be compacted.
+    fn report_each(&mut self) {
+        let mut responses = Vec::new();
+        for (id, watcher) in self.live() {
+            let drained = watcher
+                .drain(|hub| watcher.start - 1 <= hub.current() && hub.notify_progress(watcher.stream, 0));
+            responses.extend(drained.into_iter().flatten().map(|response| (id, response)));
+        }
+        responses.into_iter().for_each(|(id, response)| self.push(id, response));
+    }
+
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<WatchDelivery>> {
         loop {
             if let Some(delivery) = self.output.pop_front() {
@@ -245,6 +256,13 @@ impl Session {
                 drop(news);
                 let live = std::iter::from_fn(|| self.watchers.pop_first()).find(|(_, it)| it.is_some());
                 return Poll::Ready(live.map(|(id, _)| WatchDelivery::Compacted { id, compact_revision }));
+            }
+            let WatchClient { can_move, needs_leader, .. } = self.client;
+            if news.stranded.take().is_some_and(|is_leaderless| can_move || needs_leader && is_leaderless) {
+                news.is_ended = true;
+                drop(news);
+                self.report_each();
+                continue;
             }
             let is_held = self.round.as_ref().is_some_and(|round| round.holds_events);
             let Some(id) = news.ready.pop_front_if(|_| !is_held) else {
@@ -304,7 +322,7 @@ impl WatchControl for Handle {
             no_put: no_put && progress_notify,
             no_delete: no_delete && progress_notify,
         };
-        let feed = session.feeds.share(range, &session.caller);
+        let feed = session.feeds.share(range, &session.client.caller);
         // Not older than the confirmation of the permission, which was a read.
         let revision = session.feeds.cluster.standing().revision;
         let start = if new.start_revision > 0 { new.start_revision } else { revision + 1 };
@@ -315,12 +333,13 @@ impl WatchControl for Handle {
         let stream = feed.with(|state| {
             let stream = state.hub.open();
             state.readers.insert(stream, reader);
-            state.caller = session.caller.clone();
+            state.caller = session.client.caller.clone();
             if state.hub.create(stream, 0, KeyRange::prefix(HUB_KEY), options).is_err() || state.is_ended {
                 state.end_streams(|_, other| other == stream);
             }
             stream
         });
+        feed.joined.notify_one();
         feed.start(start);
         session.watchers.insert(id, Some(Watcher { feed, stream, start }));
         session.raise(revision);

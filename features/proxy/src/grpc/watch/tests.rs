@@ -16,7 +16,13 @@ async fn watch(watchers: &[(&'static str, i64)]) -> (Arc<Feeds>, WatchStream, Tc
     let cluster = Arc::new(Cluster::new(client, Prefix::default()));
     cluster.saw(&ResponseHeader { cluster_id: 1, revision: 10, ..Default::default() });
     let feeds = Feeds::new(cluster, Arc::new(Metrics::new(false).unwrap()));
-    let mut stream = open(&feeds, &Caller::Anonymous, None, usize::MAX);
+    let client = stanchion_member::WatchClient {
+        caller: Caller::Anonymous,
+        seen: None,
+        can_move: true,
+        needs_leader: false,
+    };
+    let mut stream = open(&feeds, client, usize::MAX);
     for &(key, start_revision) in watchers {
         let (id, key, range_end) = (0, key.into(), Bytes::new());
         let [no_put, no_delete, prev_kv, progress_notify, fragment] = [false; 5];
