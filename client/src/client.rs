@@ -389,17 +389,14 @@ impl Client {
         }
     }
 
-    /// Waits until the server of a stream ends the watches that can move, and then uses another one for the next calls.
-    pub(crate) fn dismissal(&self, open: &Open) -> impl Future<Output = Error> + use<> {
-        let (shared, connection) = (self.shared.clone(), open.connection.clone());
-        async move {
-            let error = match Headers::new(None, false) {
-                Ok(headers) => connection.dismissal(&headers.with_leader).await,
-                Err(error) => error,
-            };
-            shared.channel.leave_after(&error, &connection);
-            error
-        }
+    /// Waits until the server keeps refusing watches, and then uses another one for the next calls.
+    pub(crate) async fn watch_refusal(&self, connection: &Connection) -> Error {
+        let error = match Headers::new(None, false) {
+            Ok(headers) => connection.watch_refusal(&headers.with_leader).await,
+            Err(error) => error,
+        };
+        self.shared.channel.leave_after(&error, connection);
+        error
     }
 
     /// Switches to another server or fetches a new token after a stream has failed. Returns an error if neither
@@ -413,7 +410,7 @@ impl Client {
 #[derive(Debug)]
 pub(crate) struct Open {
     pub(crate) stream: Stream,
-    connection: Connection,
+    pub(crate) connection: Connection,
     headers: Arc<Headers>,
 }
 

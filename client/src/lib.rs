@@ -44,7 +44,7 @@ pub use options::Options;
 pub use reason::Reason;
 #[cfg(feature = "srv")]
 pub use srv::{SrvRecord, discover, discover_records};
-pub use watch::{Changes, Watch, Watcher};
+pub use watch::{Changes, Watch, WatchServer, Watcher};
 
 /// The protobuf messages of the etcd API.
 pub mod proto {

@@ -12,7 +12,7 @@ use stanchion_api::mvccpb::Event;
 
 use crate::client::{Client, Open, jittered};
 use crate::error::{Code, Error};
-use crate::grpc::Method;
+use crate::grpc::{Connection, Method};
 use crate::keys::{interval, move_below};
 use crate::wrap::Prefix;
 
@@ -107,7 +107,7 @@ impl Watch<'_> {
     }
 
     /// Keeps the watch at a server without a leader, which gets no events. A watch with a fixed token needs this, because it
-    /// cannot be opened again after the token has expired. [`Watcher::dismissal`] tells when to try another server.
+    /// cannot be opened again after the token has expired. [`WatchServer::refusal`] tells when to try another server.
     pub fn without_leader(mut self) -> Self {
         self.needs_leader = false;
         self
@@ -141,6 +141,21 @@ impl Watch<'_> {
             Ok(created) => created.map(|()| watcher),
             Err(_) => Err(Error::TimedOut { limit, cause: None }),
         }
+    }
+}
+
+/// The server of an open watch.
+#[derive(Debug)]
+pub struct WatchServer {
+    client: Client,
+    connection: Connection,
+}
+
+impl WatchServer {
+    /// Waits until the server keeps refusing new watches, because it has no leader, or is sick and cannot forward.
+    /// Open watches may stay there without events. Later calls of the client go to another server.
+    pub async fn refusal(&self) -> Error {
+        self.client.watch_refusal(&self.connection).await
     }
 }
 
@@ -213,16 +228,10 @@ impl Watcher {
         }
     }
 
-    /// Resolves when the present server ends other watches, because it has lost its leader or is sick. This watch may stay open.
-    /// Later calls of the client go to another server.
-    pub fn dismissal(&self) -> impl Future<Output = Error> + use<> {
-        let dismissal = self.open.as_ref().map(|open| self.client.dismissal(open));
-        async {
-            match dismissal {
-                Some(dismissal) => dismissal.await,
-                None => Error::Unreachable { reason: "the watch has no server".to_owned() },
-            }
-        }
+    /// Returns the present server, unless the watch is interrupted.
+    #[must_use]
+    pub fn server(&self) -> Option<WatchServer> {
+        Some(WatchServer { client: self.client.clone(), connection: self.open.as_ref()?.connection.clone() })
     }
 
     async fn created(&mut self) -> Result<(), Error> {

@@ -11,12 +11,13 @@ use h2::{Ping, PingPong};
 use http::uri::{Authority, InvalidUri, Scheme};
 use http::{HeaderMap, Request, Response, Uri};
 use prost::Message;
-use stanchion_api::etcdserverpb::{StatusRequest, WatchResponse};
+use stanchion_api::etcdserverpb::StatusRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OnceCell, oneshot};
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::grpc::refusals::WatchRefusals;
 use crate::grpc::{Call, Frame, Method, Stream};
 
 /// Timeout for a ping that is sent because a call is overdue.
@@ -72,8 +73,7 @@ pub(crate) struct Shared {
     pub(crate) doubt: Notify,
     /// Version of the server, once it is known.
     version: OnceCell<String>,
-    /// The error with which the server has ended a watch stream that can move.
-    dismissal: OnceCell<Error>,
+    refusals: WatchRefusals,
 }
 
 impl fmt::Debug for Connection {
@@ -138,13 +138,9 @@ impl Connection {
         Self::begin(io, &terms).await
     }
 
-    /// Waits until the server ends an empty watch stream with these headers. All callers share one stream.
-    pub(crate) async fn dismissal(&self, headers: &HeaderMap) -> Error {
-        let ended = async || {
-            let next = async { self.open(Method::Watch, headers).await?.next::<WatchResponse>().await };
-            next.await.err().unwrap_or(Error::Unreachable { reason: "the server ended the watch".to_owned() })
-        };
-        self.shared.dismissal.get_or_init(ended).await.clone()
+    /// Waits until the server keeps refusing watch streams with these headers.
+    pub(crate) async fn watch_refusal(&self, headers: &HeaderMap) -> Error {
+        self.shared.refusals.next(self, headers).await
     }
 
     /// Starts HTTP/2 on `io`. With keep-alive, this method returns only after the server has answered a ping.
@@ -169,7 +165,7 @@ impl Connection {
             closed: AtomicBool::new(false),
             doubt: Notify::new(),
             version: OnceCell::new(),
-            dismissal: OnceCell::new(),
+            refusals: WatchRefusals::default(),
         });
         let mut builder = h2::client::Builder::new();
         builder

@@ -6,6 +6,7 @@
 
 mod connection;
 mod method;
+mod refusals;
 mod stream;
 
 pub use connection::{Connection, Windows};

@@ -280,8 +280,7 @@ async fn renewals_and_watches_leave_a_member_that_hangs() {
 async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_token() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = founders(2, dir.path(), &[("bcrypt-cost", "4")]);
-    agreed_leader(&members).await;
-    let proxy = Proxy::of(address(&members[0]), &[]);
+    let proxy = proxy_of(&members).await;
     let (anyone, root) = (proxy.client(), client(&proxy.address, Some("root")));
     let (name, password) = (|| "root".to_owned(), || "secret".to_owned());
     anyone
@@ -313,20 +312,21 @@ async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_toke
     root.call(&change).await.unwrap();
     let quiet = write("quiet").await;
 
-    let refused =
-        |member: &Member| total(member, "grpc_server_handled_total", r#""Unavailable",grpc_method="Watch""#);
-    members[1].kill();
-    eventually("refused watches", async || (refused(&members[0]) > 10).then_some(())).await;
-    members[1].start();
+    // The other member continues alone, so that the proxy's member never gets a leader again.
+    let watchers =
+        |member: &&mut Member| metric(address(member), "/metrics", "etcd_debugging_mvcc_watcher_total");
+    let spare = members.iter_mut().min_by_key(watchers).unwrap();
+    client(address(spare), Some("root")).get("k").await.unwrap();
+    spare.stop().await;
+    spare.set("force-new-cluster", "true");
+    spare.set("listen-peer-urls", &format!("http://127.0.0.1:{}", ports(1)[0]));
+    spare.start();
     let progress = go.next().await;
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (0, quiet));
     assert!(go.0.next::<pb::WatchResponse>().await.is_err());
     let second = write("k").await;
+    let mut go = watch(of_go).await;
     assert_eq!(revisions(&other.next().await), [second]);
-
-    let started = || total(&members[0], "grpc_server_started_total", r#"grpc_method="Watch""#);
-    let (before, mut go) = (started(), watch(of_go).await);
-    eventually("a successor", async || (started() >= before + 3).then_some(())).await;
     let third = write("k").await;
     assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[third]; 2]);
 }

@@ -9,12 +9,12 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
-use stanchion_client::{Changes, Code, Error, Reason, Watcher as Source};
+use stanchion_client::{Changes, Code, Error, Reason, WatchServer, Watcher as Source};
 use stanchion_member::{Caller, WATCH_STREAM_CAPACITY};
 use stanchion_sync::Mutex;
 use stanchion_watch::{Hub, StreamId};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::stream::Inbox;
 use super::{Feeds, PROGRESS_PAUSE, REOPEN_PAUSE, WatchedRange, events, history};
@@ -44,8 +44,6 @@ pub(in crate::grpc) struct Feed {
     reports: watch::Sender<()>,
     /// Notified when a watcher needs history.
     pub(super) behind: Notify,
-    /// Notified when a new watcher has brought its credentials.
-    pub(super) joined: Notify,
 }
 
 #[derive(Debug)]
@@ -108,8 +106,8 @@ impl Feed {
             is_interrupted: false,
             is_ended: false,
         });
-        let (asked, behind, joined) = Default::default();
-        Feed { feeds, range, history, state, asked, reports: watch::Sender::new(()), behind, joined }
+        let (asked, behind) = (Notify::new(), Notify::new());
+        Feed { feeds, range, history, state, asked, reports: watch::Sender::new(()), behind }
     }
 
     /// Runs `f` on the state. Then wakes the streams that have responses, and the reader of history if it is needed.
@@ -250,23 +248,29 @@ impl Feed {
                 // The first report makes the client ask for the member's version, which needs a valid token.
                 source.request_progress();
             }
-            let dismissal = source.dismissal();
+            let server = source.server().filter(|_| has_token);
             source = tokio::select! {
                 failed = self.publish_all(&mut source) => return failed,
-                successor = async { self.successor(dismissal.await).await }, if has_token => successor,
+                successor = self.successor(server) => successor,
             };
         }
     }
 
-    /// Opens a watch at a member with a leader, after the present member has ended other watches for this cause.
-    async fn successor(&self, cause: Error) -> Source {
-        if !may_pass(&cause) {
-            return pending().await;
-        }
-        self.reach(self.current()).await;
+    /// Opens a watch at a member with a leader while `server` gets no events.
+    async fn successor(&self, server: Option<WatchServer>) -> Source {
+        let Some(server) = server else { return pending().await };
+        let mut refused = None;
         loop {
-            sleep(REOPEN_PAUSE).await;
-            let caller = self.caller();
+            let (cause, caller) = (server.refusal().await, self.caller());
+            if !may_pass(&cause) || self.feeds.cluster.outage().is_some() {
+                continue;
+            }
+            if refused.as_ref() == Some(&caller) {
+                let is_leaderless = cause.reason() == Some(Reason::NoLeader);
+                self.with(|state| state.readers.values().for_each(|it| it.inbox.strand(is_leaderless)));
+                continue;
+            }
+            self.reach(self.current()).await;
             let opening = async {
                 // Only a watch that requires a leader shows that the member has one.
                 self.open(&caller, true).await?;
@@ -274,13 +278,11 @@ impl Feed {
             };
             match opening.await {
                 Ok(successor) => return successor,
-                Err(error) if may_pass(&error) || self.caller() != caller => {}
+                Err(error) if may_pass(&error) => {}
                 Err(error) => {
                     let key = self.range.key.escape_ascii();
-                    tracing::info!(%key, %cause, %error, "a shared watch stays at its member until it gets a new token");
-                    let is_leaderless = cause.reason() == Some(Reason::NoLeader);
-                    self.with(|state| state.readers.values().for_each(|it| it.inbox.strand(is_leaderless)));
-                    self.joined.notified().await;
+                    tracing::warn!(%key, %cause, %error, "a shared watch cannot leave its member without a new token");
+                    refused = Some(caller);
                 }
             }
         }

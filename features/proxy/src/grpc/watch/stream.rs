@@ -339,7 +339,6 @@ impl WatchControl for Handle {
             }
             stream
         });
-        feed.joined.notify_one();
         feed.start(start);
         session.watchers.insert(id, Some(Watcher { feed, stream, start }));
         session.raise(revision);
