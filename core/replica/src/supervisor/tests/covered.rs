@@ -59,3 +59,14 @@ fn without_auto_join_a_covered_member_stays_and_writes_no_snapshot_file() {
         assert_eq!(driver.condition().damage, Some(Damage::Covered));
     }
 }
+
+#[test]
+fn a_failed_record_is_not_repeated_on_a_covering_volume() {
+    let mut driver = Driver::serving(1);
+    driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
+    driver.wait(Duration::ZERO);
+    driver.finish(Outcome::Failed("no inodes".to_owned()));
+    assert!(driver.supervisor.handle_covering(false, None));
+    driver.wait(SECOND);
+    assert_eq!(driver.take(), []);
+}
