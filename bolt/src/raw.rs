@@ -12,7 +12,7 @@ use crate::check::ids_in;
 use crate::error::{Error, Result};
 use crate::format::{
     BUCKET_FLAG, ELEMENT_SIZE, FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META, HEADER_SIZE, Header,
-    META_PAGE_BYTES, RawMeta,
+    META_PAGE_BYTES, RawMeta, u32_at,
 };
 use crate::open::check_page_size;
 use crate::page::Page;
@@ -150,6 +150,26 @@ impl RawFile {
         }
         let mut bytes = vec![0; pages as usize * self.page_size as usize];
         self.read(&mut bytes, start)?;
+        Ok(RawPage { header, bytes })
+    }
+
+    /// A leaf whose header may be damaged. Its first element gives the number of elements, and its last one the size.
+    ///
+    /// # Errors
+    /// [`Error::Io`]; [`Error::Corrupt`] if the elements reach beyond the first page, or their contents beyond the file.
+    pub fn leaf_without_header(&self, id: u64) -> Result<RawPage> {
+        let (mut bytes, size) = (self.page_bytes(id)?, u64::from(self.page_size));
+        let invalid = || Error::corrupt(id, "the page has no elements of a leaf");
+        let count =
+            u16::try_from(u32_at(&bytes, HEADER_SIZE + 4) as usize / ELEMENT_SIZE).map_err(|_| invalid())?;
+        let at = HEADER_SIZE + usize::from(count.checked_sub(1).ok_or_else(invalid)?) * ELEMENT_SIZE;
+        let last = bytes.get(at..at + ELEMENT_SIZE).ok_or_else(invalid)?;
+        let end = at as u64 + [4, 8, 12].map(|field| u64::from(u32_at(last, field))).iter().sum::<u64>();
+        let pages = Some(end.div_ceil(size)).filter(|pages| id + pages <= self.pages).ok_or_else(invalid)?;
+        bytes.resize((pages * size) as usize, 0);
+        self.read(&mut bytes[size as usize..], (id + 1) * size)?;
+        let header = Header { id, flags: FLAG_LEAF, count, overflow: pages as u32 - 1 };
+        bytes[..HEADER_SIZE].copy_from_slice(&header.encode());
         Ok(RawPage { header, bytes })
     }
 

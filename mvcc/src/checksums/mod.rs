@@ -97,11 +97,18 @@ pub(crate) fn named(error: Error, index: &KeyIndex, range: KeyRange<'_>) -> Erro
 
 /// CRC-32C of a row. Its initial value depends on the row's key.
 #[inline]
-pub(crate) fn row_sum(key: RowKey, value: &[u8]) -> u32 {
+#[must_use]
+pub fn row_sum(key: RowKey, value: &[u8]) -> u32 {
     let Revision { main, sub } = key.revision;
     let mix = |n: u64| (n ^ n >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = mix(mix(main.cast_unsigned()) ^ (sub.cast_unsigned() << 1 | u64::from(key.tombstone)));
     crc32c::crc32c_append((mixed >> 32) as u32, value)
+}
+
+/// The expected sum of [`row_sum`] over all rows of a file with checksums, modulo 2^32. `sequence` reads the sequence number
+/// of a bucket.
+pub fn stored_row_sum(sequence: impl FnOnce(Table) -> Option<u64>) -> Option<u32> {
+    sequence(TOTALS).map(|number| Totals::decode(number).present)
 }
 
 pub(crate) fn record_sum(key: &[u8], value: &[u8]) -> u32 {

@@ -321,6 +321,13 @@ fn with_each_root(place: &Place) -> impl Iterator<Item = (String, Store)> {
 fn a_pointer_to_an_outdated_or_wrong_page_costs_no_key() {
     let place = with_all_records(5);
     add_late_key(&place);
+    // Without checksums, the root of the commit before looks like a sound tree next to an unfinished commit.
+    let without_late = with_each_root(&place).filter(|(_, store)| store.get(b"late", 0).unwrap().is_none());
+    let logs: Vec<String> = without_late.map(|(log, _)| log).collect();
+    assert!(matches!(&logs[..], [log] if log.contains(r#""first-key": "late""#)), "{logs:?}");
+
+    let settings = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
+    Store::open_with(Arc::new(RealDisk), &place.path("db"), &settings).unwrap().0.mark_verified().unwrap();
     for (log, store) in with_each_root(&place) {
         let exists = |key: &str| store.get(key.as_bytes(), 0).unwrap().is_some();
         assert!(exists("late") && !exists("001"), "{log}");
@@ -409,4 +416,76 @@ fn a_key_without_its_lease_is_named() {
     editor.commit().unwrap();
     let (log, _) = restored(&place.read("db"));
     assert!(log.contains("lost its lease") && log.contains(r#""key": "late""#), "{log}");
+}
+
+/// The offset of the root page of a bucket.
+fn root_of(place: &Place, bucket: &str) -> usize {
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::read_only()).unwrap();
+    db.begin_read().unwrap().bucket(bucket).unwrap().unwrap().root_page() as usize * PAGE
+}
+
+#[test]
+fn an_unfinished_commit_is_not_taken() {
+    let place = with_all_records(5);
+    let before = place.read("db");
+    add_late_key(&place);
+    let crashed = [&before[..2 * PAGE], &place.read("db")[2 * PAGE..]].concat();
+    for bytes in [flipped(&crashed, "value-150", 0, 1), crashed] {
+        let (log, store) = restored(&bytes);
+        assert!(store.get(b"late", 0).unwrap().is_none(), "{log}");
+    }
+}
+
+#[test]
+fn a_free_page_of_another_history_replaces_no_row() {
+    let mut bytes = flipped(&with_all_records(5).read("db"), "value-150", 0, 1);
+    let leaf = &bytes[offset(&bytes, "value-200") / PAGE * PAGE..][..PAGE];
+    // It gives the revision of key 200 to key 100.
+    let mut foreign = flipped(leaf, "\n\x03200", 2, b'2' ^ b'1');
+    foreign[..8].copy_from_slice(&((bytes.len() / PAGE) as u64).to_le_bytes());
+    bytes.extend(foreign);
+    let row = restored(&bytes).1.get(b"100", 0).unwrap().unwrap();
+    assert_eq!(KeyValueRef::decode(&row).unwrap().value, value(100).as_bytes());
+}
+
+#[test]
+fn a_damaged_header_of_a_leaf_costs_no_key() {
+    let sound = with_all_records(5).read("db");
+    let leaf = offset(&sound, "value-150") / PAGE * PAGE;
+    for (at, bits) in [(0, 1), (8, 2), (8, 3), (10, sound[leaf + 10] ^ 1), (11, 1), (12, 1), (15, 1)] {
+        let mut bytes = sound.clone();
+        bytes[leaf + at] ^= bits;
+        restored(&bytes);
+    }
+}
+
+#[test]
+fn a_zeroed_branch_costs_no_lease_and_users_return_on_request() {
+    let place = with_all_records(5);
+    let mut editor = RecordEditor::open(Arc::new(RealDisk), &place.path("db"), None).unwrap();
+    for n in 0..200 {
+        let user = schema::UserRecord {
+            name: format!("user{n}").into(),
+            password: "$2a$hash".into(),
+            ..Default::default()
+        };
+        schema::put_user(&mut editor, &user);
+        schema::put_role(
+            &mut editor,
+            &schema::RoleRecord { name: format!("role{n}").into(), permissions: Vec::new() },
+        );
+    }
+    editor.commit().unwrap();
+    let mut bytes = place.read("db");
+    ["lease", "authUsers"].iter().for_each(|bucket| bytes[root_of(&place, bucket)..][..PAGE].fill(0));
+    let (log, store) = restored(&bytes);
+    assert_eq!(
+        (schema::leases(&store.read()).unwrap().len(), schema::users(&store.read()).unwrap().len()),
+        (293, 0)
+    );
+    assert!(log.contains("user199"), "{log}");
+    fs::write(place.path("db"), bytes).unwrap();
+    place.run("snapshot restore db --skip-hash-check --accept-damage --include-free-pages --data-dir all");
+    let all = RecordEditor::open(Arc::new(RealDisk), &place.path("all/member/snap/db"), None).unwrap();
+    assert_eq!(schema::users(&all).unwrap().len(), 200);
 }

@@ -6,9 +6,11 @@ pub(super) mod archived;
 mod cluster;
 mod image;
 mod records;
+mod rows;
 mod salvage;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -49,7 +51,7 @@ pub(super) struct Restore {
     /// With --skip-hash-check, also accept a damaged database: keep all readable keys, and list the lost revisions.
     #[arg(long, requires = "skip_hash_check")]
     accept_damage: bool,
-    /// With --accept-damage, also keep the keys that only free pages have. Damage may have hidden them, but deleted keys return too.
+    /// With --accept-damage, also keep the keys, users and roles that only free pages have. Damage may have hidden them, but deleted ones return too.
     #[arg(long, requires = "accept_damage")]
     include_free_pages: bool,
     /// No effect; accepted for compatibility with scripts.

@@ -1,6 +1,6 @@
 //! Reads the buckets of a damaged database, and drops the records with which no member would start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -50,6 +50,46 @@ impl Records {
             }
         }
         records
+    }
+
+    /// Adds the missing leases, users or roles from other pages. A former lease only expires again. A former user or role could
+    /// grant wrong access, so it needs `includes_access`, and all its copies must be equal.
+    pub(super) fn add_free(
+        &mut self,
+        table: Table,
+        pages: impl Iterator<Item = RawPage>,
+        includes_access: bool,
+    ) {
+        if ![Table::Lease, Table::AuthUsers, Table::AuthRoles].contains(&table) {
+            return;
+        }
+        let mut free: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
+        for page in pages {
+            for RawElement { key, content } in page.each_element().flatten() {
+                if let RawContent::Value(value) = content
+                    && belongs_to(table, key, value)
+                {
+                    free.entry(key.to_vec()).or_default().insert(value.to_vec());
+                }
+            }
+        }
+        self.found.iter().for_each(|(key, _)| _ = free.remove(key));
+        for (key, mut values) in free {
+            let fields = [("bucket", table.name().into()), ("key", key.escape_ascii().to_string().into())];
+            match (table, values.len(), includes_access) {
+                (Table::Lease, ..) => {}
+                (_, 1, true) => log::info("took a record from a free page", &fields),
+                (_, 1, false) => {
+                    log::warn("only a free page has a record; --include-free-pages takes it", &fields);
+                    continue;
+                }
+                _ => {
+                    log_loss(table, &key);
+                    continue;
+                }
+            }
+            self.found.extend(values.pop_first().map(|value| (key, value)));
+        }
     }
 
     /// The stored form of a bucket in this list of buckets. One byte of its name may be wrong.
@@ -130,6 +170,18 @@ pub(super) fn compact_revision(key: &[u8], value: &[u8]) -> Option<i64> {
     let record = &OneRecord(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
     let found = schema::scheduled_compaction(record).ok()?.or(schema::finished_compaction(record).ok()?);
     Some(found.unwrap_or(0)).filter(|main| (0..REVISION_END).contains(main))
+}
+
+/// Whether a record on a page of an unknown bucket has the form of a lease, a user or a role.
+fn belongs_to(table: Table, key: &[u8], value: &[u8]) -> bool {
+    // A role can be decoded as a user without options, whose password is no bcrypt hash.
+    let is_user = || {
+        schema::users(&OneRecord(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))
+            .is_ok_and(|it| it[0].no_password.is_some() || it[0].password.starts_with(b"$2"))
+    };
+    (1..=MAX_KEY_SIZE).contains(&key.len())
+        && is_readable(table, key, value)
+        && (table == Table::Lease || is_user() == (table == Table::AuthUsers))
 }
 
 /// Whether a record can be decoded, has a possible value, and has the name or the id of its key.

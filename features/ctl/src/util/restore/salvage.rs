@@ -1,28 +1,27 @@
 //! Copies the readable keys and records out of a database with damaged pages.
 //!
-//! A row never changes, so each copy of it is right, also on a page that the tree no longer reaches. The new database has only
-//! the newest row of each key. Its history counts as compacted, so that watchers learn of the gap.
+//! The newest tree decides. Rows outside of it only fill its gaps, because free pages also have deleted keys, unfinished commits,
+//! and writes after a restored snapshot. The new database has only the newest row of each key. Its history counts as compacted,
+//! so that watchers learn of the gap.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use stanchion_bolt::{Db, Options, RawContent, RawElement, RawFile, RawPage};
+use stanchion_bolt::{Db, Options, RawContent, RawElement, RawFile};
 use stanchion_disk::Disk;
 use stanchion_mvcc::schema::{self, Table};
-use stanchion_mvcc::{KeyValueRef, RecordEditor, Revision, RowKey, Store, StoreOptions};
+use stanchion_mvcc::{RecordEditor, Revision, RowKey, Store, StoreOptions, stored_row_sum};
 use stanchion_wal::newest_snapshot;
 
-use super::records::{REVISION_END, Record, Records, compact_revision, is_readable, log_loss};
+use super::records::{Records, is_readable, log_loss};
+use super::rows::{Pages, REVISIONS, Row};
+use super::tree::{Gap, Tree};
 use crate::util::log;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// All revisions that a store can have.
-const REVISIONS: Range<Revision> = Revision::new(1, 0)..Revision::new(REVISION_END, 0);
-/// The root of a bucket that has no page of its own.
-const INLINE: u64 = 0;
 /// Size of the rows in one transaction, in bytes.
 const TRANSACTION_BYTES: usize = 64 << 20;
 
@@ -31,59 +30,37 @@ const TRANSACTION_BYTES: usize = 64 << 20;
 pub(super) struct Salvage {
     /// Holds the lock of the file.
     db: Db,
-    file: RawFile,
-    buckets: Records,
-    /// The revision up to which a compaction may have removed rows.
-    compacted: i64,
-    newest: Rows,
+    pages: Pages,
+    newest: Newest,
     /// The revisions that the newest tree may lack.
     gaps: Vec<Gap>,
+    includes_free_pages: bool,
 }
 
-/// The newest row of each key, and its page.
-type Rows = HashMap<Vec<u8>, (RowKey, u64)>;
-
-/// Revisions that may be missing, and the cause.
-type Gap = (Range<Revision>, String);
-
-/// The result of a walk through the rows of one commit.
+/// The newest row of each key.
 #[derive(Debug, Default)]
-struct Walk {
-    /// The revisions of the readable rows.
-    revisions: Vec<Revision>,
-    /// The depth and the revisions of each readable leaf.
-    leaves: Vec<(usize, Range<Revision>)>,
-    gaps: Vec<Gap>,
-}
+struct Newest(HashMap<Box<[u8]>, Row>);
 
-impl Walk {
-    /// Adds a gap for each leaf that is not as deep as the others. A wrong pointer has skipped a branch there.
-    fn add_shallow_leaves(&mut self) {
-        let deepest = self.leaves.iter().map(|(depth, _)| *depth).max();
-        let shallow = self.leaves.iter().filter(|(depth, _)| Some(*depth) < deepest);
-        self.gaps.extend(shallow.map(|(_, it)| (it.clone(), "a leaf has the place of a branch".to_owned())));
+impl Newest {
+    fn add(&mut self, row: Row) {
+        if self.0.get(&row.key).is_none_or(|known| known.revision < row.revision) {
+            self.0.insert(row.key.clone(), row);
+        }
     }
 
-    /// Adds the gaps that no page shows. After a lost write or with a wrong pointer, a tree has outdated but valid pages.
-    ///
-    /// The revisions above `compacted` are consecutive, and another page has the revision `newest`.
-    fn into_gaps(mut self, compacted: i64, newest: Revision) -> Vec<Gap> {
-        self.revisions.sort_unstable();
-        let mut before = REVISIONS.start;
-        let end = self.revisions.last().is_none_or(|last| *last < newest) && newest > before;
-        for revision in self.revisions.iter().copied().chain(end.then_some(REVISIONS.end)) {
-            let (sibling, next) = (
-                Revision::new(before.main, before.sub + 1),
-                Revision::new(before.main.max(compacted) + 1, 0),
-            );
-            let is_missing = revision == REVISIONS.end || revision > next && revision != sibling;
-            if is_missing && !self.gaps.iter().any(|(gap, _)| gap.start <= next && gap.end >= revision) {
-                let start = if before.main > compacted { before } else { REVISIONS.start };
-                self.gaps.push((start..revision, "the tree lacks these rows".to_owned()));
-            }
-            before = revision;
+    /// Whether this row would create, change or delete its key.
+    fn changes_with(&self, row: &Row) -> bool {
+        match self.0.get(&row.key) {
+            Some(known) => known.revision < row.revision && !(known.is_deletion && row.is_deletion),
+            None => !row.is_deletion,
         }
-        self.gaps
+    }
+
+    /// The rows of the keys that exist, in the order of the revisions.
+    fn live(&self) -> Vec<&Row> {
+        let mut live: Vec<_> = self.0.values().filter(|row| !row.is_deletion).collect();
+        live.sort_unstable_by_key(|row| (row.revision, row.page, row.element));
+        live
     }
 }
 
@@ -96,256 +73,66 @@ impl Salvage {
         has_wrong_checksum: bool,
         includes_free_pages: bool,
     ) -> Result<Option<Salvage>> {
-        let file = RawFile::open(&**disk, path, false)?;
-        let buckets =
-            Records::read(&file, file.page(file.newest_meta()?.1.root).map_err(|it| it.to_string()));
-        let has_checksums = db.begin_read()?.seal().is_some();
-        if buckets.fault.is_none()
-            && Table::ALL.iter().all(|table| buckets.bucket(*table).is_none())
+        let mut pages = Pages::new(RawFile::open(&**disk, path, false)?, disk.metadata(path)?.len)?;
+        let tx = db.begin_read()?;
+        let has_checksums = tx.seal().is_some();
+        let total = stored_row_sum(|table| Some(tx.bucket(table.name()).ok()??.sequence()));
+        drop(tx);
+        if pages.buckets.fault.is_none()
+            && Table::ALL.iter().all(|table| pages.buckets.bucket(*table).is_none())
             && !has_checksums
         {
             return Err("it is a database, but not one of etcd; check the path".into());
         }
-        let mut salvage =
-            Salvage { db, file, buckets, compacted: 0, newest: HashMap::new(), gaps: Vec::new() };
-        salvage.compacted = salvage.read_compacted();
-        let root = salvage.root(Table::Key).map(|root| root.id());
-        let previous_root = salvage.previous_root().map_err(|cause| cause.to_string());
-        let mut current = salvage.walk(root.clone());
-        let live = salvage.live();
-        let mut previous = salvage.walk(previous_root.clone());
-        let may_lack_rows = has_wrong_checksum || !has_checksums;
-        if may_lack_rows {
-            current.add_shallow_leaves();
-            previous.add_shallow_leaves();
-        }
+        let mut newest = Newest::default();
+        let mut tree = Tree::walk(&pages, pages.root(Table::Key).map(|it| it.id()), |row| newest.add(row));
+        tree.pages.iter().for_each(|id| pages.check_header(*id));
+        let (missing, others) =
+            rows_outside(&pages, &mut tree, total.filter(|_| has_checksums), has_wrong_checksum);
+        let is_outside = |row: &Row| tree.sum_at(row.revision).is_none();
+        missing.into_iter().for_each(|row| newest.add(row));
 
-        let (compacted, pages) =
-            (salvage.compacted, disk.metadata(path)?.len / u64::from(salvage.file.page_size()));
-        if has_wrong_checksum
-            && current.gaps.is_empty()
-            && root.as_ref().is_ok_and(|it| salvage.is_part(*it, &current, pages))
-        {
-            current.gaps.push((REVISIONS, "the tree has a wrong root".to_owned()));
-            // A snapshot has only one commit.
-            if previous_root == root {
-                previous.gaps.clone_from(&current.gaps);
-            }
-        }
-        let newest = salvage.scan(pages, |revision| revision.main > compacted);
-        salvage.gaps = current.into_gaps(compacted, newest);
-        if !salvage.gaps.is_empty() {
-            // A compacted row may belong to a deleted key, so it counts only where both trees have a gap.
-            let both = [salvage.gaps.clone(), previous.into_gaps(compacted, REVISIONS.end)];
-            salvage.scan(pages, |it| both.iter().all(|gaps| gaps.iter().any(|(gap, _)| gap.contains(&it))));
-        }
-        if includes_free_pages {
-            salvage.take_unreachable_keys(pages);
-        } else if may_lack_rows {
-            log_unreachable_keys(&salvage.unreachable_keys(pages));
-        }
-        let is_whole = salvage.gaps.is_empty() && salvage.live() == live && salvage.is_usable(disk, path)?;
-        Ok((!is_whole).then_some(salvage))
-    }
-
-    /// The keys that the other pages would change. Damage may hide these rows, but a compaction leaves such rows too.
-    fn unreachable_keys(&mut self, pages: u64) -> Rows {
-        let taken = std::mem::take(&mut self.newest);
-        self.scan(pages, |_| true);
-        let mut left = std::mem::replace(&mut self.newest, taken);
-        left.retain(|key, (row, _)| match self.newest.get(key) {
-            Some((known, _)) => known.revision < row.revision && !(known.tombstone && row.tombstone),
-            None => !row.tombstone,
-        });
-        left
-    }
-
-    /// Takes and logs each of the [unreachable keys](Self::unreachable_keys).
-    fn take_unreachable_keys(&mut self, pages: u64) {
-        for (key, (row, page)) in BTreeMap::from_iter(self.unreachable_keys(pages)) {
-            let fields =
-                [("key", key.escape_ascii().to_string().into()), ("revision", row.revision.main.into())];
-            log::info("took a row from a free page", &fields);
-            self.add(&key, row, page);
-        }
-    }
-
-    /// Whether a tree is only a part of the rows: a branch has its root as a child, or it ends before a row that is compacted.
-    fn is_part(&self, root: u64, tree: &Walk, pages: u64) -> bool {
-        let (first, last, compacted) = (tree.revisions.first(), tree.revisions.last(), self.compacted);
-        let is_outside = |RawElement { key, content }: RawElement<'_>| match content {
-            RawContent::Page(child) => {
-                child == root && RowKey::decode(key).is_some_and(|it| Some(&it.revision) == first)
-            }
-            RawContent::Value(value) => decode(key, value)
-                .is_some_and(|(it, _)| Some(&it.revision) > last && it.revision.main <= compacted),
-            _ => false,
+        let mut free = Newest::default();
+        others.into_iter().for_each(|row| free.add(row));
+        free.0.retain(|_, row| newest.changes_with(row));
+        let ends_free_row = |row: &Row| {
+            row.is_deletion
+                && row.revision.main <= pages.compacted
+                && newest.0.get(&row.key).is_some_and(is_outside)
         };
-        (2..pages).flat_map(|id| self.file.page(id)).any(|page| page.each_element().flatten().any(is_outside))
-    }
-
-    /// Takes the wanted rows of all pages, free ones included. Returns the newest of their revisions.
-    fn scan(&mut self, pages: u64, is_wanted: impl Fn(Revision) -> bool) -> Revision {
-        let mut newest = REVISIONS.start;
-        for page in [INLINE].into_iter().chain(2..pages) {
-            for (key, value) in self.leaf(page).unwrap_or_default() {
-                let fits =
-                    |(row, _): &(RowKey, _)| REVISIONS.contains(&row.revision) && is_wanted(row.revision);
-                if let Some((row, key)) = decode(&key, &value).filter(fits) {
-                    self.add(key, row, page);
-                    newest = newest.max(row.revision);
-                }
-            }
+        let (taken, left): (Vec<_>, Vec<_>) =
+            free.0.into_values().partition(|row| includes_free_pages || ends_free_row(row));
+        taken.into_iter().for_each(|row| newest.add(row));
+        if includes_free_pages {
+            newest.live().into_iter().filter(|row| is_outside(row)).for_each(log_free_row);
+        } else if has_wrong_checksum || !has_checksums {
+            log_left_rows(&left);
         }
-        newest
-    }
 
-    /// The rows of the keys that exist, and their pages, in the order of the revisions.
-    fn live(&self) -> Vec<(RowKey, u64)> {
-        let mut live: Vec<_> = self.newest.values().copied().filter(|(row, _)| !row.tombstone).collect();
-        live.sort_unstable_by_key(|(row, _)| row.revision);
-        live
-    }
-
-    fn read_compacted(&self) -> i64 {
-        let Records { found, fault } = self.records(Table::Meta);
-        let revisions = found.iter().map(|(key, value)| compact_revision(key, value).unwrap_or(REVISION_END));
-        if fault.is_some() { REVISION_END } else { revisions.max().unwrap_or(0) }
-    }
-
-    /// The root of the rows in the commit before the newest one.
-    fn previous_root(&self) -> Result<u64> {
-        let meta = self.file.meta(1 - self.file.newest_meta()?.0)?;
-        let buckets = Records::read(&self.file, Ok(self.file.page(meta.root)?));
-        let root = buckets.bucket(Table::Key).map(|stored| self.file.bucket_page(stored)).transpose()?;
-        Ok(root.map(|root| root.id()).filter(|id| *id != INLINE).ok_or("its rows have no page")?)
+        let is_whole = tree.gaps.is_empty() && !newest.0.values().any(is_outside);
+        let salvage = Salvage { db, pages, newest, gaps: tree.gaps, includes_free_pages };
+        Ok((!is_whole || !salvage.is_usable(disk, path)?).then_some(salvage))
     }
 
     /// Whether a member would find all buckets, and open the file.
     fn is_usable(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<bool> {
         let tx = self.db.begin_read()?;
         let is_whole = |table: Table| match tx.bucket(table.name()) {
-            Ok(Some(_)) => table == Table::Key || self.records(table).fault.is_none(),
+            Ok(Some(_)) => table == Table::Key || self.pages.records(table).fault.is_none(),
             // A file of etcd may lack a bucket.
-            Ok(None) => tx.seal().is_none() && self.buckets.bucket(table).is_none(),
+            Ok(None) => tx.seal().is_none() && self.pages.buckets.bucket(table).is_none(),
             Err(_) => false,
         };
         let options = StoreOptions { read_only: true, ..StoreOptions::default() };
         Ok(tx.check().is_empty()
             && Table::ALL.into_iter().all(is_whole)
             && self
+                .pages
                 .records(Table::Meta)
                 .found
                 .iter()
                 .all(|(key, value)| is_readable(Table::Meta, key, value))
             && !Store::open(disk.clone(), path, &options).is_err_and(|error| error.is_damage()))
-    }
-
-    fn root(&self, table: Table) -> std::result::Result<RawPage, String> {
-        let stored = self.buckets.bucket(table).ok_or("the bucket is missing")?;
-        self.file.bucket_page(stored).map_err(|cause| cause.to_string())
-    }
-
-    fn records(&self, table: Table) -> Records {
-        Records::read(&self.file, self.root(table))
-    }
-
-    fn page(&self, id: u64) -> Result<RawPage> {
-        Ok(if id == INLINE { self.root(Table::Key)? } else { self.file.page(id)? })
-    }
-
-    /// Visits the tree of rows in the order of the revisions.
-    fn walk(&mut self, root: std::result::Result<u64, String>) -> Walk {
-        let mut walk = Walk::default();
-        let root = match root {
-            Ok(root) => root,
-            Err(cause) => return Walk { gaps: vec![(REVISIONS, cause)], ..walk },
-        };
-        let (mut todo, mut seen) = (vec![((root, REVISIONS), 0)], BTreeSet::new());
-        while let Some(((page, revisions), depth)) = todo.pop() {
-            let visited = match seen.insert(page) {
-                true => self.visit(page, &revisions, &mut walk),
-                false => Err(format!("page {page} is in the tree twice").into()),
-            };
-            match visited {
-                Ok(children) if children.is_empty() => walk.leaves.push((depth, revisions)),
-                Ok(children) => todo.extend(children.into_iter().rev().map(|child| (child, depth + 1))),
-                Err(cause) => walk.gaps.push((revisions, cause.to_string())),
-            }
-        }
-        walk
-    }
-
-    /// Takes the rows of a leaf, or returns the children of a branch with their revisions.
-    fn visit(
-        &mut self,
-        page: u64,
-        revisions: &Range<Revision>,
-        walk: &mut Walk,
-    ) -> Result<Vec<(u64, Range<Revision>)>> {
-        let invalid = || format!("page {page} has an invalid element");
-        if page == INLINE && *revisions != REVISIONS {
-            return Err(invalid().into());
-        }
-        let mut children: Vec<(u64, Range<Revision>)> = Vec::new();
-        for element in self.page(page)?.elements()? {
-            let RawContent::Page(child) = element.content else { break };
-            let from = match children.last_mut() {
-                None => revisions.start,
-                Some((_, before)) => {
-                    let from = RowKey::decode(element.key).map(|row| row.revision);
-                    before.end = from.filter(|from| before.contains(from)).ok_or_else(invalid)?;
-                    before.end
-                }
-            };
-            children.push((child, from..revisions.end));
-        }
-        if children.is_empty() {
-            let rows = self.leaf(page)?;
-            let mut is_whole = !rows.is_empty() || *revisions == REVISIONS;
-            for (key, value) in &rows {
-                match decode(key, value).filter(|(row, _)| revisions.contains(&row.revision)) {
-                    Some((row, key)) => {
-                        self.add(key, row, page);
-                        walk.revisions.push(row.revision);
-                    }
-                    None => is_whole = false,
-                }
-            }
-            if !is_whole {
-                return Err(invalid().into());
-            }
-        }
-        Ok(children)
-    }
-
-    /// The records of a leaf. Unreadable ones are empty.
-    fn leaf(&self, page: u64) -> Result<Vec<Record>> {
-        let page = self.page(page)?;
-        let records = page.each_element().map(|element| match element {
-            Ok(RawElement { key, content: RawContent::Value(value) }) => (key.to_vec(), value.to_vec()),
-            _ => Record::default(),
-        });
-        let mut records: Vec<Record> = records.collect();
-        let rows: Vec<_> = records.iter().map(|(key, _)| RowKey::decode(key)).collect();
-        for (at, record) in records.iter_mut().enumerate() {
-            // A deletion does not repeat its revision in its value. But the revisions above a compaction are consecutive.
-            let Some(row) = rows[at].filter(|it| it.tombstone && it.revision.main > self.compacted + 1)
-            else {
-                continue;
-            };
-            let neighbours = [at.wrapping_sub(1), at + 1].into_iter().filter_map(|at| *rows.get(at)?);
-            if neighbours.map(|it| it.revision.main.abs_diff(row.revision.main)).min() > Some(1) {
-                *record = Record::default();
-            }
-        }
-        Ok(records)
-    }
-
-    fn add(&mut self, key: &[u8], row: RowKey, page: u64) {
-        if self.newest.get(key).is_none_or(|(known, _)| known.revision < row.revision) {
-            self.newest.insert(key.to_vec(), (row, page));
-        }
     }
 
     /// Writes the new database, and logs its gaps.
@@ -354,28 +141,38 @@ impl Salvage {
         let mut tx = db.begin_write()?;
         for table in Table::ALL {
             let mut bucket = tx.create_bucket(table.name())?;
-            let Records { found, fault } =
-                if table == Table::Key { Records::default() } else { self.records(table) };
-            if let Some(cause) = fault {
+            let mut records =
+                if table == Table::Key { Records::default() } else { self.pages.records(table) };
+            if let Some(cause) = records.fault.take() {
                 log::warn("records are lost", &[("bucket", table.name().into()), ("cause", cause.into())]);
+                records.add_free(table, self.pages.all(), self.includes_free_pages);
             }
-            for (key, value) in found {
+            for (key, value) in records.found {
                 match is_readable(table, &key, &value) {
                     true => bucket.put(key, value)?,
                     false => log_loss(table, &key),
                 }
             }
         }
-        let live = self.live();
-        let mut bytes = 0;
-        for rows in live.chunk_by(|a, b| a.1 == b.1) {
-            let wanted: BTreeSet<Revision> = rows.iter().map(|(row, _)| row.revision).collect();
+        let live = self.newest.live();
+        let (mut bytes, mut next) = (0, REVISIONS.start);
+        for rows in live.chunk_by(|a, b| a.page == b.page) {
+            let page = self.pages.page(rows[0].page)?;
+            let elements: Vec<_> = page.each_element().collect();
             let mut bucket = tx.bucket_mut(Table::Key.name())?;
-            for (key, value) in self.leaf(rows[0].1)? {
-                if decode(&key, &value).is_some_and(|(row, _)| wanted.contains(&row.revision)) {
-                    bytes += value.len();
-                    bucket.put(key, value)?;
-                }
+            for row in rows {
+                let Some(Ok(RawElement { content: RawContent::Value(value), .. })) =
+                    elements.get(row.element)
+                else {
+                    return Err(
+                        format!("page {} has changed; copy the file to another disk", row.page).into()
+                    );
+                };
+                // Damage can give two keys the same revision.
+                let revision = row.revision.max(next);
+                next = Revision::new(revision.main, revision.sub + 1);
+                bucket.put(RowKey { revision, tombstone: false }.encode(), value)?;
+                bytes += value.len();
             }
             if bytes >= TRANSACTION_BYTES {
                 tx.commit()?;
@@ -386,11 +183,8 @@ impl Salvage {
         drop(db);
 
         let mut editor = RecordEditor::open(disk.clone(), path, None)?;
-        let known = self
-            .newest
-            .values()
-            .map(|(row, _)| row.revision)
-            .chain(self.gaps.iter().map(|(gap, _)| gap.start));
+        let known =
+            self.newest.0.values().map(|row| row.revision).chain(self.gaps.iter().map(|(gap, _)| gap.start));
         let compacted = schema::scheduled_compaction(&editor)?.max(schema::finished_compaction(&editor)?);
         let revision = known.map(|revision| revision.main).chain(compacted).max().unwrap_or(1) + 1;
         editor.skip_to_revision(revision)?;
@@ -402,6 +196,68 @@ impl Salvage {
         );
         Ok(())
     }
+}
+
+/// Returns the rows of all pages whose revisions `tree` lacks: those that belong to it, and the others. Completes its gaps.
+///
+/// `total` is the stored sum over all rows.
+fn rows_outside(
+    pages: &Pages,
+    tree: &mut Tree,
+    total: Option<u32>,
+    has_wrong_checksum: bool,
+) -> (Vec<Row>, Vec<Row>) {
+    let mut previous = Tree::walk(pages, pages.previous_root().ok_or_else(String::new), drop);
+    let mut rows: Vec<Row> = pages
+        .all()
+        .flat_map(|page| pages.rows(&page).into_iter().flatten())
+        .filter(|row| tree.sum_at(row.revision).is_none())
+        .collect();
+    rows.sort_unstable_by_key(|row| (row.revision, !previous.pages.contains(&row.page), row.sum));
+    rows.dedup_by_key(|row| (row.revision, row.sum));
+
+    let (compacted, last) = (pages.compacted, tree.last());
+    let lacking = total.map(|total| total.wrapping_sub(tree.sum()));
+    // After a lost write, the tree can be older than that of the previous commit. A wrong value alone does not suggest that.
+    let is_outdated = has_wrong_checksum
+        && (lacking == Some(0) || !tree.gaps.is_empty())
+        && previous.gaps.is_empty()
+        && previous.last() > last;
+    let root = pages.root(Table::Key).ok().map(|it| it.id());
+    let ends_early =
+        has_wrong_checksum && rows.iter().any(|row| row.revision > last && row.revision.main <= compacted);
+    if lacking != Some(0)
+        && tree.gaps.is_empty()
+        && (ends_early || root.is_some_and(|root| tree.is_subtree(pages, root)))
+    {
+        tree.gaps.push((REVISIONS, "the tree has a wrong root".to_owned()));
+        // A snapshot has only one commit.
+        if pages.previous_root() == root {
+            previous.gaps.clone_from(&tree.gaps);
+        }
+    }
+    tree.add_skipped_revisions(compacted, is_outdated);
+    previous.add_skipped_revisions(compacted, true);
+
+    // A compacted row may belong to a deleted key, so it counts only where both trees have a gap.
+    let (mut missing, mut others): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| {
+        row.revision.main > compacted && (row.revision > last || tree.may_lack(row.revision))
+            || previous.sum_at(row.revision) == Some(row.sum)
+            || tree.may_lack(row.revision) && previous.may_lack(row.revision)
+    });
+    let proven = lacking.filter(|_| !is_outdated).and_then(|lacking| rows_with_sum(&missing, lacking));
+    let fits = |row: &&Row| row.revision < last || tree.may_lack(row.revision);
+    others.extend(missing.split_off(proven.unwrap_or_else(|| missing.iter().take_while(fits).count())));
+    (missing, others)
+}
+
+/// The number of leading rows whose checksums have this sum.
+fn rows_with_sum(rows: &[Row], sum: u32) -> Option<usize> {
+    let rests = rows.iter().scan(sum, |rest, row| {
+        *rest = rest.wrapping_sub(row.sum);
+        Some(*rest)
+    });
+    [sum].into_iter().chain(rests).position(|rest| rest == 0)
 }
 
 /// Logs the entries that only the log next to `db` has. They cannot be applied, because their results may depend on lost rows.
@@ -423,13 +279,20 @@ pub(super) fn log_later_entries(disk: &Arc<dyn Disk>, db: &Path, applied: Option
     }
 }
 
-fn log_unreachable_keys(rows: &Rows) {
-    let revisions = || rows.values().map(|(row, _)| row.revision.main);
-    let (Some(from), Some(to), Some(key)) = (revisions().min(), revisions().max(), rows.keys().min()) else {
+fn log_free_row(row: &Row) {
+    let key = row.key.escape_ascii().to_string();
+    log::info("took a key from a free page", &[("key", key.into()), ("revision", row.revision.main.into())]);
+}
+
+fn log_left_rows(rows: &[Row]) {
+    let revisions = || rows.iter().map(|row| row.revision.main);
+    let (Some(from), Some(to), Some(key)) =
+        (revisions().min(), revisions().max(), rows.iter().map(|row| &row.key).min())
+    else {
         return;
     };
     log::warn(
-        "writes may be lost: only free pages have their keys, which are either deleted or hidden by damage",
+        "writes may be lost: only free pages have their keys, which are deleted, newer than this file, or hidden by damage",
         &[
             ("from-revision", from.into()),
             ("to-revision", to.into()),
@@ -451,16 +314,4 @@ fn log_gap(gap: &Range<Revision>, cause: &str) {
         let to = ("to-revision", (gap.end.main - i64::from(gap.end.sub == 0)).into());
         log::warn("writes may be lost: their keys are missing, older or not deleted", &[from, to, cause]);
     }
-}
-
-/// Returns the revision and the user's key of a row that the store accepts.
-fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(RowKey, &'a [u8])> {
-    let (row, pair) = (RowKey::decode(key)?, KeyValueRef::decode(value).ok()?);
-    // A restore that skips revisions writes a row without a value.
-    let fits = row.tombstone || value.is_empty() || pair.mod_revision == row.revision.main;
-    let are_in_range =
-        [pair.create_revision, pair.version].iter().all(|it| (0..REVISIONS.end.main).contains(it));
-    // The store skips zeros after the last field, but clients cannot decode them.
-    let is_exact = pair.encoded_len() == value.len();
-    (fits && is_exact && are_in_range && u32::try_from(row.revision.sub).is_ok()).then_some((row, pair.key))
 }
