@@ -1,5 +1,6 @@
 //! Decides whether the log can bring a missing or old database up to date, and from which snapshot record.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -27,16 +28,16 @@ pub(super) fn for_replay(
     // precede its snapshot record. Every running member has written other entries before its first snapshot.
     let mut began_empty = base.index > 0 || first.is_none();
     let (end, mut last) = (newest(marks), base.index);
-    // A leader's snapshot replaces entries of another term, but they stay in the files.
-    let mut leads_to_end = base.index == end.index;
+    // A leader's snapshot replaces entries of another term, but they stay in the files. Later entries may follow them without a gap.
+    let later = || marks.iter().filter(|mark| mark.index > base.index);
+    let mut terms: BTreeMap<u64, Option<u64>> = later().map(|mark| (mark.index, None)).collect();
     for entry in Replay::open(disk, wal, base.index, base.term).ok()? {
         let entry = entry.ok()?;
         last = entry.index;
-        if entry.index == end.index {
-            leads_to_end = entry.term == end.term;
-        }
+        terms.entry(entry.index).and_modify(|term| *term = Some(entry.term));
         began_empty |= entry.kind == ENTRY_NORMAL && first.is_some_and(|first| entry.index <= first);
     }
+    let leads_to_end = later().all(|mark| terms[&mark.index] == Some(mark.term));
     (began_empty && leads_to_end && last >= end.index).then_some(base)
 }
 
@@ -59,8 +60,19 @@ mod tests {
             let marks = [SnapshotMark::default(), SnapshotMark { index: 4, term, ..SnapshotMark::default() }];
             wal.save_snapshot(&marks[1]).unwrap();
             wal.append(&HardState { term, vote: 1, commit: 4 }, &[]).unwrap();
+            wal.sync().unwrap();
+            assert_eq!(for_replay(disk.clone(), path, &marks, 2).is_some(), is_replayed, "term {term}");
+
+            let own = SnapshotMark::new(5, term);
+            wal.append(&HardState { term, vote: 1, commit: 5 }, &[EntryRef::new(5, term, 0, b"")]).unwrap();
+            wal.save_snapshot(&own).unwrap();
             wal.close().unwrap();
-            assert_eq!(for_replay(disk, path, &marks, 2).is_some(), is_replayed, "term {term}");
+            let marks = [&marks[..], &[own]].concat();
+            assert_eq!(
+                for_replay(disk, path, &marks, 2).is_some(),
+                is_replayed,
+                "term {term}, later snapshot"
+            );
         }
     }
 }
