@@ -489,3 +489,27 @@ fn a_zeroed_branch_costs_no_lease_and_users_return_on_request() {
     let all = RecordEditor::open(Arc::new(RealDisk), &place.path("all/member/snap/db"), None).unwrap();
     assert_eq!(schema::users(&all).unwrap().len(), 200);
 }
+
+#[test]
+fn the_writes_that_a_restore_has_dropped_do_not_return() {
+    let place = with_keys();
+    let db = Db::open(Arc::new(RealDisk), place.path("db"), Options::default()).unwrap();
+    for size in [50 * PAGE, 0] {
+        let mut tx = db.begin_write().unwrap();
+        tx.bucket_mut("meta").unwrap().put("filler", vec![0xee; size]).unwrap();
+        tx.commit().unwrap();
+    }
+    drop(db);
+    let mut snapshot = place.read("db");
+    add_late_key(&place);
+    let later = place.read("db");
+    let free = snapshot.chunks(PAGE).position(|page| page == [0xee; PAGE]).unwrap() + 25;
+    let leaf = &later[offset(&later, "THE-END") / PAGE * PAGE..][8..PAGE];
+    snapshot[free * PAGE..][..PAGE].copy_from_slice(&[&(free as u64).to_le_bytes(), leaf].concat());
+    assert!(restored(&snapshot).0.contains(r#""first-key": "late""#));
+
+    fs::write(place.path("db"), snapshot).unwrap();
+    assert_eq!(place.run("snapshot restore db --skip-hash-check --data-dir data").code, Some(0));
+    let (log, _) = restored(&place.read("data/member/snap/db"));
+    assert!(!log.contains("free pages"), "{log}");
+}

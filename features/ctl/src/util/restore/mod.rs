@@ -5,6 +5,7 @@
 pub(super) mod archived;
 mod cluster;
 mod image;
+mod later_rows;
 mod records;
 mod rows;
 mod salvage;
@@ -457,10 +458,14 @@ fn make(disk: &Arc<dyn Disk>, plan: &Plan, wal_options: Options) -> Result<(), F
             .and_then(|()| records::log_lost_leases(disk, &layout.db))
             .map_err(|cause| error(format_args!("{}: {cause}", plan.source)))?;
     }
+    let erased = later_rows::erase(disk, &layout.db);
     let made = restore_member(disk.clone(), &layout, &cluster, skip_revisions, wal_options);
     // A wrong checksum is also the cause of any error above.
     check.finish()?;
     let identity = made.map_err(|cause: BootError| error(format_args!("{}: {cause}", plan.source)))?;
+    if let Err(cause) = erased {
+        log::warn("the pages of the database could not be checked", &[("cause", cause.to_string().into())]);
+    }
     for (_, urls) in &cluster.members {
         log::info(
             "added member",
