@@ -153,7 +153,7 @@ impl RawFile {
         Ok(RawPage { header, bytes })
     }
 
-    /// A leaf whose header may be damaged. Its first element gives the number of elements, and its last one the size.
+    /// Reads a leaf despite a damaged header. Its first element gives the number of elements, and its last one the size.
     ///
     /// # Errors
     /// [`Error::Io`]; [`Error::Corrupt`] if the elements reach beyond the first page, or their contents beyond the file.

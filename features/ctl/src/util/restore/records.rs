@@ -135,7 +135,7 @@ fn keep_administration(editor: &mut RecordEditor) -> stanchion_mvcc::Result<()> 
     Ok(())
 }
 
-/// Logs each key whose lease is missing. If it is a lock, nothing would release it.
+/// Logs each key with a missing lease. If it is a lock, nothing would release it.
 pub(super) fn log_lost_leases(disk: &Arc<dyn Disk>, path: &Path) -> stanchion_mvcc::Result<()> {
     let options = StoreOptions { read_only: true, ..StoreOptions::default() };
     let (store, recovered) = Store::open(disk.clone(), path, &options)?;
@@ -174,7 +174,7 @@ pub(super) fn compact_revision(key: &[u8], value: &[u8]) -> Option<i64> {
 
 /// Whether a record on a page of an unknown bucket has the form of a lease, a user or a role.
 fn belongs_to(table: Table, key: &[u8], value: &[u8]) -> bool {
-    // A role can be decoded as a user without options, whose password is no bcrypt hash.
+    // A role can be decoded as a user without options and without a bcrypt hash.
     let is_user = || {
         schema::users(&OneRecord(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))
             .is_ok_and(|it| it[0].no_password.is_some() || it[0].password.starts_with(b"$2"))

@@ -198,7 +198,7 @@ impl Salvage {
     }
 }
 
-/// Returns the rows of all pages whose revisions `tree` lacks: those that belong to it, and the others. Completes its gaps.
+/// Returns the rows of all pages with a revision that `tree` lacks: those that belong to it, and the others. Completes its gaps.
 ///
 /// `total` is the stored sum over all rows.
 fn rows_outside(
@@ -251,7 +251,7 @@ fn rows_outside(
     (missing, others)
 }
 
-/// The number of leading rows whose checksums have this sum.
+/// The number of leading rows with this sum of checksums.
 fn rows_with_sum(rows: &[Row], sum: u32) -> Option<usize> {
     let rests = rows.iter().scan(sum, |rest, row| {
         *rest = rest.wrapping_sub(row.sum);
