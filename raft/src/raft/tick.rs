@@ -32,7 +32,12 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
         self.election_elapsed = 0;
-        self.hup()
+        self.hup()?;
+        if self.is_apply_stalled && self.role == Role::Follower {
+            // This node will never campaign. Each timeout would renew the lease of its silent leader, which refuses all votes.
+            self.become_follower(self.term, NONE);
+        }
+        Ok(())
     }
 
     fn tick_leader(&mut self) {

@@ -130,3 +130,16 @@ fn mixed_terms_and_logs_do_not_block_each_other_for_ever() {
     long.node.campaign().unwrap();
     assert_eq!(long.work()[0].term, 10, "now it asks for a term that counts");
 }
+
+#[test]
+fn a_stalled_node_that_cannot_campaign_forgets_its_silent_leader() {
+    use stanchion_raft::{ConfChange, ConfChangeType, Entry};
+    let mut n = Solo::tuned(&[1], |config| config.check_quorum = true);
+    n.node.set_apply_stalled(true);
+    let change =
+        |index| Entry { index, term: 2, ..ConfChange::new(ConfChangeType::AddNode, index + 2).to_entry() };
+    n.node.step(Message { entries: vec![change(2), change(3)], ..append(2, 2, (1, 1), &[], 3) }).unwrap();
+    assert_eq!(n.node.leader(), 2);
+    (0..100).for_each(|_| n.node.tick().unwrap());
+    assert_eq!((n.role(), n.node.leader()), (Role::Follower, 0));
+}
