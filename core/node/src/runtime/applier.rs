@@ -25,6 +25,7 @@ use stanchion_sync::{Mutex, Queue};
 
 use crate::inboxes::{Found, Inboxes, Question, ToApplier, ToCommitter, ToRaft};
 use crate::peers::Peers;
+use crate::runtime::catch_up::CatchUp;
 use crate::runtime::config::{AppliedObserver, RuntimeConfig};
 use crate::runtime::fatal::Guarded;
 use crate::runtime::watch::WatchHub;
@@ -43,6 +44,7 @@ pub(crate) struct ApplierLoop {
     peers: Arc<Peers>,
     clock: Instant,
     apply_metrics: ApplyMetrics,
+    catch_up: CatchUp,
     observer: Option<Arc<dyn AppliedObserver>>,
     /// The applier's thread wakes for the next round of lease expiry.
     leases_are_scheduled: bool,
@@ -93,6 +95,7 @@ impl ApplierLoop {
             watch,
             peers,
             clock: Instant::now(),
+            catch_up: CatchUp::new(config.quota_bytes),
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
@@ -187,6 +190,12 @@ impl ApplierLoop {
             // Readers see the data of the next entry at once, so they must know the permissions before.
             if let Some(Ok(Reply::Auth(AuthReply { tokens, .. }))) = effect.map(|effect| &effect.result) {
                 access.publish(machine.applier().auth(), tokens.as_ref());
+            }
+            // The store reports damage itself, and ends the compaction.
+            if let Err(error) = self.catch_up.applied(&self.shared, machine.applier().store(), entry, effect)
+                && !error.is_damage()
+            {
+                self.inboxes.committer.push(ToCommitter::Failed(error));
             }
             // Later questions wait for the next entry, so they cannot hold back the writes.
             let questions = &self.inboxes.questions;

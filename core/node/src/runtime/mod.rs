@@ -14,6 +14,7 @@
 //! This module takes no decisions about data. The inboxes are unbounded; `requests` limits the load at admission.
 
 mod applier;
+mod catch_up;
 mod checkpoints;
 mod committer;
 mod config;

@@ -150,3 +150,24 @@ async fn free_space_ends_the_alarms_of_absent_members_and_keeps_history() {
     let (is_kept, text) = ctl(&members[0], &format!("get k --rev={first}"));
     assert!(is_kept, "{text}");
 }
+
+#[tokio::test]
+async fn the_replay_of_a_long_log_stays_within_the_quota() {
+    const QUOTA: i64 = 16 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = founders(1, dir.path(), &[("quota-backend-bytes", &QUOTA.to_string())]);
+    agreed_leader(&members).await;
+    let (member, value) = (&mut members[0], "x".repeat(1 << 20));
+    for _ in 0..40 {
+        let revision = put(member, "k", &value).await;
+        member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    }
+    member.stop().await;
+    std::fs::remove_file(Path::new(&flag(member, "data-dir")).join("member/snap/db")).unwrap();
+    member.start();
+    agreed_leader(&members).await;
+    let revision = put(&members[0], "k", "").await;
+    members[0].kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let status = members[0].status().await.unwrap();
+    assert!(revision == 42 && status.db_size < QUOTA && status.errors.is_empty(), "{status:?}");
+}
