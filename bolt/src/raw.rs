@@ -299,6 +299,12 @@ impl RawPage {
         self.bytes.len()
     }
 
+    /// The offset in this page at which a key or a value of its elements ends.
+    #[must_use]
+    pub fn end_of(&self, part: &[u8]) -> usize {
+        part.as_ptr_range().end.addr().wrapping_sub(self.bytes.as_ptr().addr())
+    }
+
     /// The same content for another place of the file.
     #[must_use]
     pub fn with_id(mut self, id: u64) -> Self {

@@ -407,14 +407,15 @@ fn a_flipped_revision_of_a_deletion_is_listed_and_does_not_become_the_stores() {
 }
 
 #[test]
-fn a_key_without_its_lease_is_named() {
-    let place = with_keys();
+fn the_missing_lease_of_a_key_is_taken_from_a_free_page_or_named() {
+    let place = with_all_records(5);
     add_late_key(&place);
     assert!(!restored(&place.read("db")).0.contains("lost its lease"));
     let mut editor = RecordEditor::open(Arc::new(RealDisk), &place.path("db"), None).unwrap();
     schema::delete_lease(&mut editor, 7);
     editor.commit().unwrap();
-    let (log, _) = restored(&place.read("db"));
+    assert_eq!(schema::leases(&restored(&place.read("db")).1.read()).unwrap()[0].id, 7);
+    let (log, _) = restored(&flipped(&place.read("db"), "\0\0\x07\x08\x07", 0, 1));
     assert!(log.contains("lost its lease") && log.contains(r#""key": "late""#), "{log}");
 }
 
@@ -512,4 +513,24 @@ fn the_writes_that_a_restore_has_dropped_do_not_return() {
     assert_eq!(place.run("snapshot restore db --skip-hash-check --data-dir data").code, Some(0));
     let (log, _) = restored(&place.read("data/member/snap/db"));
     assert!(!log.contains("free pages"), "{log}");
+}
+
+#[test]
+fn a_value_with_another_page_in_it_is_dropped_and_listed() {
+    let place = with_keys();
+    let (store, _) = Store::open(Arc::new(RealDisk), &place.path("db"), &StoreOptions::default()).unwrap();
+    let mut txn = store.write();
+    txn.put(Put::new(b"large", &[0xee; 3 * PAGE])).unwrap();
+    let _ = txn.end();
+    store.commit().unwrap();
+    drop(store);
+    let mut bytes = place.read("db");
+    let (inner, leaf) = (
+        bytes.chunks(PAGE).position(|page| page == [0xee; PAGE]).unwrap(),
+        offset(&bytes, "value-150") / PAGE,
+    );
+    bytes.copy_within(leaf * PAGE..(leaf + 1) * PAGE, inner * PAGE);
+    bytes[inner * PAGE..][..8].copy_from_slice(&(inner as u64).to_le_bytes());
+    let (log, store) = restored(&bytes);
+    assert!(store.get(b"large", 0).unwrap().is_none() && log.contains("writes may be lost"), "{log}");
 }

@@ -21,6 +21,7 @@ pub(super) struct Row {
     pub(super) is_deletion: bool,
     /// The user's key.
     pub(super) key: Box<[u8]>,
+    pub(super) lease: i64,
     pub(super) sum: u32,
     pub(super) page: u64,
     /// Its position among the [elements](RawPage::each_element) of the page.
@@ -74,11 +75,17 @@ impl Pages {
         page.map_err(|cause| cause.to_string())
     }
 
-    /// All readable pages, free ones included, unless a later page has replaced one of their overflow pages.
+    /// All readable pages, free ones included.
     pub(super) fn all(&self) -> impl Iterator<Item = RawPage> {
-        let is_whole =
-            |page: &RawPage| (1..=page.overflow()).all(|n| self.file.page(page.id() + u64::from(n)).is_err());
-        [INLINE].into_iter().chain(2..self.count).flat_map(|id| self.page(id)).filter(is_whole)
+        [INLINE].into_iter().chain(2..self.count).flat_map(|id| self.page(id))
+    }
+
+    /// The number of bytes of a page before the first of its overflow pages that another page has replaced.
+    pub(super) fn own_bytes(&self, page: &RawPage) -> usize {
+        let is_page =
+            |id| self.file.page(id).is_ok_and(|it| it.elements().is_ok() || it.free_pages().is_ok());
+        let size = self.file.page_size() as usize;
+        (1..page.size() / size).find(|n| is_page(page.id() + *n as u64)).map_or(page.size(), |n| n * size)
     }
 
     /// Reads a page without its header from now on, if that differs and hides no row.
@@ -93,14 +100,15 @@ impl Pages {
 
     /// The rows of a leaf, with `None` for each unreadable one.
     pub(super) fn rows(&self, page: &RawPage) -> Vec<Option<Row>> {
-        let elements: Vec<_> = page.each_element().map(Result::ok).collect();
+        let (elements, own): (Vec<_>, _) =
+            (page.each_element().map(Result::ok).collect(), self.own_bytes(page));
         let key_at = |at: usize| RowKey::decode(elements.get(at)?.as_ref()?.key);
         let row_at = |element: usize| {
             let RawElement { content: RawContent::Value(value), .. } = elements[element]? else {
                 return None;
             };
             let row @ RowKey { revision, tombstone: is_deletion } = key_at(element)?;
-            let key = user_key(row, value)?.into();
+            let pair = decode(row, value).filter(|_| page.end_of(value) <= own)?;
             // A deletion does not repeat its revision in its value. But the revisions above a compaction are consecutive.
             let neighbours = [element.wrapping_sub(1), element + 1].into_iter().filter_map(key_at);
             let is_misplaced = is_deletion
@@ -109,7 +117,8 @@ impl Pages {
             (!is_misplaced).then(|| Row {
                 revision,
                 is_deletion,
-                key,
+                key: pair.key.into(),
+                lease: pair.lease,
                 sum: row_sum(row, value),
                 page: page.id(),
                 element,
@@ -119,8 +128,8 @@ impl Pages {
     }
 }
 
-/// Returns the user's key of a row that the store accepts.
-fn user_key(row: RowKey, value: &[u8]) -> Option<&[u8]> {
+/// Decodes a row that the store accepts.
+fn decode(row: RowKey, value: &[u8]) -> Option<KeyValueRef<'_>> {
     let pair = KeyValueRef::decode(value).ok()?;
     // A restore that skips revisions writes a row without a value.
     let fits = row.tombstone || value.is_empty() || pair.mod_revision == row.revision.main;
@@ -129,5 +138,5 @@ fn user_key(row: RowKey, value: &[u8]) -> Option<&[u8]> {
     // The store skips zeros after the last field, but clients cannot decode them.
     let is_exact = pair.encoded_len() == value.len();
     let is_possible = REVISIONS.contains(&row.revision) && u32::try_from(row.revision.sub).is_ok();
-    (fits && is_exact && are_in_range && is_possible).then_some(pair.key)
+    (fits && is_exact && are_in_range && is_possible).then_some(pair)
 }

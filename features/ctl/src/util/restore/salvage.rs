@@ -4,7 +4,7 @@
 //! and writes after a restored snapshot. The new database has only the newest row of each key. Its history counts as compacted,
 //! so that watchers learn of the gap.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -114,11 +114,24 @@ impl Salvage {
         Ok((!is_whole || !salvage.is_usable(disk, path)?).then_some(salvage))
     }
 
+    /// The records of a bucket other than rows. An outdated page of leases shows only in their keys.
+    fn records(&self, table: Table) -> Records {
+        let mut records = if table == Table::Key { Records::default() } else { self.pages.records(table) };
+        if table == Table::Lease {
+            let ids: HashSet<&[u8]> = records.found.iter().map(|(id, _)| &id[..]).collect();
+            if self.newest.0.values().any(|row| row.lease != 0 && !ids.contains(&row.lease.to_be_bytes()[..]))
+            {
+                records.fault.get_or_insert_with(|| "the lease of a key is missing".to_owned());
+            }
+        }
+        records
+    }
+
     /// Whether a member would find all buckets, and open the file.
     fn is_usable(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<bool> {
         let tx = self.db.begin_read()?;
         let is_whole = |table: Table| match tx.bucket(table.name()) {
-            Ok(Some(_)) => table == Table::Key || self.pages.records(table).fault.is_none(),
+            Ok(Some(_)) => self.records(table).fault.is_none(),
             // A file of etcd may lack a bucket.
             Ok(None) => tx.seal().is_none() && self.pages.buckets.bucket(table).is_none(),
             Err(_) => false,
@@ -141,11 +154,11 @@ impl Salvage {
         let mut tx = db.begin_write()?;
         for table in Table::ALL {
             let mut bucket = tx.create_bucket(table.name())?;
-            let mut records =
-                if table == Table::Key { Records::default() } else { self.pages.records(table) };
+            let mut records = self.records(table);
             if let Some(cause) = records.fault.take() {
                 log::warn("records are lost", &[("bucket", table.name().into()), ("cause", cause.into())]);
-                records.add_free(table, self.pages.all(), self.includes_free_pages);
+                let whole = self.pages.all().filter(|page| self.pages.own_bytes(page) == page.size());
+                records.add_free(table, whole, self.includes_free_pages);
             }
             for (key, value) in records.found {
                 match is_readable(table, &key, &value) {
