@@ -76,6 +76,12 @@ pub enum Caller {
 }
 
 impl Caller {
+    /// Whether the caller has a simple token. That has two parts, and a JSON Web Token has three.
+    #[must_use]
+    pub fn has_simple_token(&self) -> bool {
+        matches!(self, Caller::Token(token) if token.split('.').count() == 2)
+    }
+
     /// Creates a caller from a token in the metadata, with or without the prefix `Bearer`.
     #[must_use]
     pub fn from_token(text: &str) -> Caller {

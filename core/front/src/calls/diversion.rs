@@ -19,7 +19,6 @@ use crate::calls::admission::{is_go_stream, token_caller};
 use crate::calls::hold::HeldWrites;
 use crate::calls::library::Library;
 use crate::calls::route::Route;
-use crate::calls::tokens::has_simple_token;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
@@ -168,7 +167,7 @@ impl Policy {
 fn is_safer_here(route: Route, headers: &HeaderMap) -> bool {
     // The substitute may refuse a simple token after a change of users. The Go client then logs in again.
     let may_lose_login =
-        has_simple_token(&token_caller(headers)) && (route.is_endless || Library::of(headers) != Library::Go);
+        token_caller(headers).has_simple_token() && (route.is_endless || Library::of(headers) != Library::Go);
     // A stream never leaves its tunnel, and other clients may not open it again if the substitute fails.
     let may_lose_stream = route.is_endless && !is_go_stream(headers);
     may_lose_login || may_lose_stream || route.renews_leases() || route.logs_in()

@@ -24,7 +24,7 @@ pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {
     headers.remove(TOKEN_USER);
     let caller = token_caller(headers);
     // Unlike `user`, `identify` would log a token that only the substitute knows.
-    if has_simple_token(&caller)
+    if caller.has_simple_token()
         && front.backend.user(&caller).is_some()
         && let Ok(Some(identity)) = front.backend.identify(&caller)
     {
@@ -62,15 +62,10 @@ pub(crate) fn adopt_token(front: &Front, origin: &Origin, headers: &HeaderMap) {
     }
 }
 
-/// A simple token has two parts, and a JSON Web Token has three.
-pub(crate) fn has_simple_token(caller: &Caller) -> bool {
-    matches!(caller, Caller::Token(token) if token.split('.').count() == 2)
-}
-
 /// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
 /// token, and the client's other calls may use it only at other members.
 pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
-    (origin.is_tunnel() && has_simple_token(caller)).then(|| {
+    (origin.is_tunnel() && caller.has_simple_token()).then(|| {
         let (front, caller) = (front.clone(), caller.clone());
         JoinSet::from_iter([async move {
             loop {

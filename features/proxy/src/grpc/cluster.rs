@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tonic::Code;
 
 use super::namespace;
+use super::tokens::UsedTokens;
 
 /// The cluster behind the proxy.
 #[derive(Debug)]
@@ -26,6 +27,7 @@ pub(super) struct Cluster {
     pub(super) client: Client,
     /// Prefix of all keys that clients can access.
     pub(super) prefix: Prefix,
+    pub(super) tokens: UsedTokens,
     standing: Mutex<Standing>,
     /// The reason why no member confirms a leader.
     outage: Mutex<Option<Error>>,
@@ -38,7 +40,14 @@ impl Cluster {
         // A leader is assumed until a member denies it. Otherwise early clients would be refused.
         let standing = Standing { leader: 1, revision: 1, ..Standing::default() };
         let (standing, outage) = (Mutex::new(standing), Mutex::default());
-        Cluster { client, prefix, standing, outage, history: watch::Sender::new(0) }
+        Cluster {
+            client,
+            prefix,
+            tokens: UsedTokens::default(),
+            standing,
+            outage,
+            history: watch::Sender::new(0),
+        }
     }
 
     /// Returns the status as of the newest response.
@@ -124,6 +133,7 @@ impl Cluster {
         let request = namespace::enter(&self.prefix, method, &call.request)?;
         let (history, known) = (self.history(), self.standing().revision);
         let answer = client.forward(method, &request, call.needs_leader).await.map_err(refusal)?;
+        self.tokens.add(&call.caller);
         let header = header(&answer);
         self.saw(&header);
         if (1..known).contains(&header.revision) && is_linearizable(method, request) {

@@ -31,6 +31,7 @@ mod namespace;
 mod pages;
 mod registration;
 mod renewals;
+mod tokens;
 mod watch;
 
 use std::net::IpAddr;
@@ -164,6 +165,8 @@ impl GrpcProxy {
         let mut tasks = JoinSet::new();
         tasks.spawn(leader::observe(shared.cluster.clone()));
         tasks.spawn(clean_up(shared.clone()));
+        let cluster = shared.cluster.clone();
+        tasks.spawn(async move { cluster.tokens.refresh(&cluster.client).await });
         if !start.endpoints_auto_sync_interval.is_zero() {
             tasks.spawn(sync_endpoints(shared.cluster.clone(), start.endpoints_auto_sync_interval));
         }

@@ -62,7 +62,7 @@ impl Renewals {
     pub(super) async fn renew(&self, caller: &Caller, id: i64) -> Result<i64, RpcError> {
         let (result, renewed) = oneshot::channel();
         self.queue(caller, Renewal { id, asked: Instant::now(), result })?;
-        renewed.await.unwrap_or(Err(STOPPED))
+        renewed.await.unwrap_or(Err(STOPPED)).inspect(|_| self.cluster.tokens.add(caller))
     }
 
     /// Queues a renewal in the stream of the caller. Starts the stream if there is none.

@@ -211,6 +211,14 @@ async fn a_paused_client_is_not_cancelled_by_an_earlier_compaction() {
     assert_eq!(received, written);
 }
 
+async fn enable_auth(client: &Client) {
+    let user =
+        pb::AuthUserAddRequest { name: "root".into(), password: "secret".into(), ..Default::default() };
+    client.call(&user).await.unwrap();
+    client.call(&pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }).await.unwrap();
+    client.call(&pb::AuthEnableRequest {}).await.unwrap();
+}
+
 async fn grant(client: &Client) -> i64 {
     client.call(&pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().id
 }
@@ -283,12 +291,7 @@ async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_toke
     let proxy = proxy_of(&members).await;
     let (anyone, root) = (proxy.client(), client(&proxy.address, Some("root")));
     let (name, password) = (|| "root".to_owned(), || "secret".to_owned());
-    anyone
-        .call(&pb::AuthUserAddRequest { name: name(), password: password(), ..Default::default() })
-        .await
-        .unwrap();
-    anyone.call(&pb::AuthUserGrantRoleRequest { user: name(), role: name() }).await.unwrap();
-    anyone.call(&pb::AuthEnableRequest {}).await.unwrap();
+    enable_auth(&anyone).await;
     let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
     let connection = Connection::plain(socket, &proxy.address, Default::default()).await.unwrap();
     let watch = async |header: (&str, &str)| {
@@ -329,6 +332,25 @@ async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_toke
     assert_eq!(revisions(&other.next().await), [second]);
     let third = write("k").await;
     assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[third]; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_in_use_stays_valid_at_all_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = founders(2, dir.path(), &[("bcrypt-cost", "4"), ("auth-token-ttl", "20")]);
+    let proxy = proxy_of(&members).await;
+    enable_auth(&proxy.client()).await;
+    let login = async || client(&proxy.address, Some("root")).token().await.unwrap().unwrap();
+    let (used, idle) = (login().await, login().await);
+    let read = async |address, token| client(address, None).with_token(token).unwrap().get("k").await;
+    for _ in 0..25 {
+        read(&proxy.address, &used).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    for member in &members {
+        read(address(member), &used).await.unwrap();
+        read(address(member), &idle).await.unwrap_err();
+    }
 }
 
 #[tokio::test]
