@@ -192,7 +192,7 @@ impl ApplierLoop {
                 access.publish(machine.applier().auth(), tokens.as_ref());
             }
             // The store reports damage itself, and ends the compaction.
-            if let Err(error) = self.catch_up.applied(&self.shared, machine.applier().store(), entry, effect)
+            if let Err(error) = self.catch_up.applied(&self.shared, machine.applier(), entry, effect)
                 && !error.is_damage()
             {
                 self.inboxes.committer.push(ToCommitter::Failed(error));
