@@ -24,6 +24,9 @@ use crate::grpc::cluster::may_pass;
 const QUEUES_BYTES_MAX: usize = 256 << 20;
 /// Bounds of one watcher's share of this limit.
 const SHARE_BYTES: (usize, usize) = (64 << 10, 4 << 20);
+/// Bounds for the events that a feed with a token keeps for its slow watchers, in bytes, and the memory of a small revision.
+const BACKLOG_BYTES: (usize, usize) = (4 << 20, 64 << 20);
+const REVISION_BYTES: usize = 256;
 /// Time for a progress report if the known revision suffices. etcd sends none until a new watch has reached its first revision.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time without a response after which a feed requests progress. After the loss of its member, it thus continues at a recent
@@ -116,6 +119,11 @@ impl Feed {
         let share = QUEUES_BYTES_MAX / self.feeds.watchers.load(Ordering::Relaxed).max(1);
         let memory = share.clamp(SHARE_BYTES.0, SHARE_BYTES.1) * state.readers.len().max(1);
         state.hub.set_memory(memory);
+        if matches!(state.caller, Caller::Token(_)) {
+            // The events after a stall come at once, and a scan of history fails if the token has expired.
+            let bytes = (share * state.readers.len()).clamp(BACKLOG_BYTES.0, BACKLOG_BYTES.1);
+            state.hub.set_backlog(bytes / REVISION_BYTES, bytes);
+        }
         let result = f(&mut state);
         let ready = state.hub.take_ready();
         let readers = ready.iter().filter_map(|stream| state.readers.get(stream));

@@ -99,3 +99,16 @@ async fn progress_separates_the_events_of_all_ranges() {
     publish(&a, 15, false);
     assert_eq!(queued(&mut deliveries), [(0, 13), (-1, 14), (0, 15)]);
 }
+
+#[tokio::test]
+async fn a_burst_needs_no_history_if_the_feed_has_a_token() {
+    let (feeds, (_control, mut deliveries), _listener) = watch(&[("a", 0)]).await;
+    let feed = feed(&feeds, "a");
+    feed.with(|state| state.caller = Caller::from_token("old.7"));
+    (11..10_011).for_each(|revision| publish(&feed, revision, true));
+    let mut received = 0;
+    while let Some(Some(WatchDelivery::Events { events, .. })) = deliveries.next().now_or_never() {
+        received += events.len();
+    }
+    assert_eq!(received, 10_000);
+}
