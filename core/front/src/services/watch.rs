@@ -34,7 +34,7 @@ use crate::services::relay::{Relay, Relayed, current_revision};
 use crate::services::replays::Replays;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
-use stanchion_member::refusal::{COMPACTED, INVALID_TOKEN, NO_LEADER, RpcError, STOPPED};
+use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
 use stanchion_member::{
     Answer, Caller, Deliveries, Encoded, NewWatcher, WatchClient, WatchControl, WatchDelivery,
 };
@@ -89,8 +89,6 @@ struct Session {
     /// New watcher that needs an answer of the cluster: a proxy's permission, or a blocked member's revision. Later requests
     /// wait for it.
     permitting: Option<(Answer<Option<i64>>, pb::WatchCreateRequest)>,
-    /// The cluster has accepted the token for a watcher, and the client can open the stream again with a new one.
-    can_renew_token: bool,
     /// `None` after the client has closed its sending side. The stream continues.
     requests: Option<Inbound<pb::WatchRequest>>,
     /// Cancelled watchers of which the member still has deliveries. Those are dropped.
@@ -200,7 +198,6 @@ impl Session {
             control,
             deliveries,
             permitting: None,
-            can_renew_token: false,
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
@@ -354,7 +351,7 @@ impl Session {
             let permitted = permitted.as_mut().poll(&mut self.for_others.context());
             let Poll::Ready(permitted) = permitted else { return false };
             if let Some((_, create)) = self.permitting.take() {
-                self.create_after(permitted, create, context);
+                self.create_after(permitted, create);
             }
             return true;
         }
@@ -451,23 +448,9 @@ impl Session {
     }
 
     /// Creates a watcher after the cluster has answered.
-    fn create_after(
-        &mut self,
-        permitted: Result<Option<i64>, RpcError>,
-        create: pb::WatchCreateRequest,
-        context: &mut Context<'_>,
-    ) {
+    fn create_after(&mut self, permitted: Result<Option<i64>, RpcError>, create: pb::WatchCreateRequest) {
         match permitted {
-            Ok(current) => {
-                self.can_renew_token = self.interruptions.is_some();
-                self.create_permitted(create, current);
-            }
-            // A proxy may have changed to a member that lacks this token.
-            Err(refusal) if refusal == INVALID_TOKEN && self.can_renew_token => {
-                self.control.request_progress_each();
-                self.take_deliveries(context);
-                self.end(STOPPED);
-            }
+            Ok(current) => _ = self.create_permitted(create, current),
             // The client repeats the call, as after the loss of a member.
             Err(refusal) if refusal.code == Code::Unavailable => {
                 self.output.push_back(Item::End(refusal.into()));

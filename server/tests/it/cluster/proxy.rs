@@ -332,15 +332,6 @@ async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_toke
     assert_eq!(revisions(&other.next().await), [second]);
     let third = write("k").await;
     assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[third]; 2]);
-
-    root.call(&change).await.unwrap();
-    [&mut other, &mut go].into_iter().for_each(|watches| watches.create("new", 0));
-    assert!(other.next().await.canceled);
-    assert_eq!(go.next().await.header.unwrap().revision, third);
-    assert_eq!(
-        go.0.next::<pb::WatchResponse>().await.unwrap_err().code(),
-        Some(stanchion_client::Code::Unavailable)
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -364,11 +364,6 @@ impl WatchControl for Handle {
     /// The feeds pass on the cluster's periodic reports, so the proxy needs no interval of its own.
     fn progress_tick(&mut self) {}
 
-    fn request_progress_each(&mut self) -> bool {
-        self.0.lock().report_each();
-        true
-    }
-
     fn request_progress_all(&mut self) {
         let session = &mut *self.0.lock();
         session.is_asked |= session.watchers.values().any(Option::is_some);
