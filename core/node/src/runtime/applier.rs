@@ -45,6 +45,7 @@ pub(crate) struct ApplierLoop {
     clock: Instant,
     apply_metrics: ApplyMetrics,
     catch_up: CatchUp,
+    quota: Option<u64>,
     observer: Option<Arc<dyn AppliedObserver>>,
     /// The applier's thread wakes for the next round of lease expiry.
     leases_are_scheduled: bool,
@@ -96,6 +97,7 @@ impl ApplierLoop {
             peers,
             clock: Instant::now(),
             catch_up: CatchUp::new(config.quota_bytes),
+            quota: config.quota_bytes,
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
@@ -177,6 +179,7 @@ impl ApplierLoop {
         let now_ms = self.now_ms();
         self.machine.limit_ranges(self.shared.response_bytes_max());
         self.machine.skip_foreign_ranges();
+        self.machine.set_quota(self.quota.filter(|_| self.shared.enforces_quota()));
         self.apply_metrics.begin();
         let (apply_metrics, Shared { access, supervision, .. }) = (&mut self.apply_metrics, &*self.shared);
         let (mut refused, mut recorded) = (Vec::new(), Ok(()));

@@ -528,6 +528,11 @@ impl Applier {
         Reply::Done
     }
 
+    /// Replaces the quota. It only decides about alarms and responses, so members may have different ones.
+    pub fn set_quota(&mut self, bytes: Option<u64>) {
+        self.config.quota_bytes = bytes;
+    }
+
     /// Whether a request fits into the quota. A request without cost always does.
     #[must_use]
     pub fn fits(&self, cost: u64) -> bool {

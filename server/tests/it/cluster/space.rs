@@ -171,3 +171,25 @@ async fn the_replay_of_a_long_log_stays_within_the_quota() {
     let status = members[0].status().await.unwrap();
     assert!(revision == 42 && status.db_size < QUOTA && status.errors.is_empty(), "{status:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_cannot_compact_raises_no_alarm() {
+    use super::damage::{file, flip, with_balance};
+    const QUOTA: i64 = 8 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let members = founders(2, dir.path(), &[("quota-backend-bytes", &QUOTA.to_string())]);
+    let leader = agreed_leader(&members).await;
+    let members = with_balance(members).await;
+    let (sound, damaged, value) = (&members[leader], &members[1 - leader], "x".repeat(512 << 10));
+    for _ in 0..4 {
+        put(sound, "k", &value[..8000]).await;
+    }
+    // The key of the row with revision 2 loses its separator.
+    flip(&file(damaged, "member/snap/db"), "\0\0\0\0\0\0\0\x02_\0\0\0").await;
+    for _ in 0..24 {
+        let revision = put(sound, "k", &value).await;
+        sound.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    }
+    eventually("a large database", async || damaged.status().await.filter(|it| it.db_size > QUOTA)).await;
+    assert_eq!([refusal(damaged, vec![1]).await, refusal(sound, vec![1]).await], [None, None]);
+}

@@ -171,7 +171,10 @@ impl State for Handle {
     }
 
     fn space(&self) -> Space {
-        Space { allocated: self.shared.store.now().size(), quota: self.config.quota_bytes }
+        Space {
+            allocated: self.shared.store.now().size(),
+            quota: self.config.quota_bytes.filter(|_| self.shared.enforces_quota()),
+        }
     }
 
     fn refresh(&self, metrics: &Metrics) {
