@@ -85,7 +85,12 @@ impl Recent {
     ) {
         self.bytes += weight(&batch);
         self.batches.push_back((revision, batch));
-        while self.batches.len() > batches_max || self.bytes > bytes_max {
+        self.drop_while(|it| it.batches.len() > batches_max || it.bytes > bytes_max);
+    }
+
+    /// Drops the oldest batch while the condition holds.
+    fn drop_while(&mut self, condition: impl Fn(&Recent) -> bool) {
+        while condition(self) {
             let Some((revision, batch)) = self.batches.pop_front() else { break };
             self.bytes -= weight(&batch);
             self.base = revision;
@@ -197,6 +202,28 @@ impl Hub {
                 Group::Unsynced | Group::Victim | Group::Parked | Group::Gone => {}
             }
         }
+    }
+
+    /// Frees the events of the [backlog](Self::set_backlog) that no present watcher can use, and returns the bytes of the others.
+    /// It visits each watcher. Call it if many hubs share the memory.
+    pub fn trim_backlog(&mut self) -> usize {
+        let (base, mut needed_after) = (self.recent.base, self.current);
+        for slot in 0..self.watchers.slots() as u32 {
+            let Some(watcher) = self.watchers.get_mut(slot) else { continue };
+            match watcher.group {
+                Group::Scanned => needed_after = base,
+                Group::Victim | Group::Parked if watcher.seen >= base => {
+                    needed_after = needed_after.min(watcher.seen)
+                }
+                _ => {}
+            }
+        }
+        self.recent
+            .drop_while(|it| it.batches.front().is_some_and(|(revision, _)| *revision <= needed_after));
+        if self.recent.batches.is_empty() {
+            self.recent.batches.shrink_to_fit();
+        }
+        self.recent.bytes
     }
 
     /// Resumes watchers that waited for room in this stream, until the stream is full again.

@@ -24,8 +24,9 @@ use crate::grpc::cluster::may_pass;
 const QUEUES_BYTES_MAX: usize = 256 << 20;
 /// Bounds of one watcher's share of this limit.
 const SHARE_BYTES: (usize, usize) = (64 << 10, 4 << 20);
-/// Bounds for the events that a feed with a token keeps for its slow watchers, in bytes, and the memory of a small revision.
-const BACKLOG_BYTES: (usize, usize) = (4 << 20, 64 << 20);
+/// Limit for the events that a feed with a token keeps for its slow watchers, in bytes.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// Memory of a small revision, in bytes.
 const REVISION_BYTES: usize = 256;
 /// Time for a progress report if the known revision suffices. etcd sends none until a new watch has reached its first revision.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
@@ -62,6 +63,10 @@ pub(super) struct State {
     pub(super) is_silent: bool,
     /// The newest revision that has changed the range, or that the feed has not seen.
     changed: i64,
+    /// This feed's part of [`Feeds::backlog_bytes`].
+    backlog_bytes: usize,
+    /// Time at which the backlog began or last shrank. `None` without one.
+    pub(super) backlog_since: Option<Instant>,
     /// Number of failures of the cluster's watch.
     failures: u64,
     is_interrupted: bool,
@@ -105,6 +110,8 @@ impl Feed {
             is_reachable: false,
             is_silent: false,
             changed: revision,
+            backlog_bytes: 0,
+            backlog_since: None,
             failures: 0,
             is_interrupted: false,
             is_ended: false,
@@ -119,11 +126,6 @@ impl Feed {
         let share = QUEUES_BYTES_MAX / self.feeds.watchers.load(Ordering::Relaxed).max(1);
         let memory = share.clamp(SHARE_BYTES.0, SHARE_BYTES.1) * state.readers.len().max(1);
         state.hub.set_memory(memory);
-        if matches!(state.caller, Caller::Token(_)) {
-            // The events after a stall come at once, and a scan of history fails if the token has expired.
-            let bytes = (share * state.readers.len()).clamp(BACKLOG_BYTES.0, BACKLOG_BYTES.1);
-            state.hub.set_backlog(bytes / REVISION_BYTES, bytes);
-        }
         let result = f(&mut state);
         let ready = state.hub.take_ready();
         let readers = ready.iter().filter_map(|stream| state.readers.get(stream));
@@ -195,7 +197,28 @@ impl Feed {
             state.failures += 1;
             state.is_interrupted = true;
             state.end_streams(|_, _| true);
+            self.trim_backlog(state);
         });
+    }
+
+    /// Frees the backlog. The slow watchers read history instead.
+    pub(super) fn drop_backlog(&self) {
+        self.with(|state| {
+            state.hub.restore(state.hub.current());
+            self.trim_backlog(state);
+        });
+    }
+
+    /// Frees the events that no slow watcher can use, and counts the others.
+    fn trim_backlog(&self, state: &mut State) {
+        let bytes = state.hub.trim_backlog();
+        if state.backlog_bytes == 0 || bytes < state.backlog_bytes {
+            state.backlog_since = (bytes > 0).then(Instant::now);
+        }
+        self.feeds.backlog_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.feeds
+            .backlog_bytes
+            .fetch_sub(std::mem::replace(&mut state.backlog_bytes, bytes), Ordering::Relaxed);
     }
 
     /// Receives events until the credentials are refused or the history is replaced.
@@ -343,6 +366,10 @@ impl Feed {
             if next > hub.current() + 1 {
                 return None;
             }
+            if matches!(state.caller, Caller::Token(_)) {
+                // The events after a stall come at once, and a scan of history fails if the token has expired.
+                hub.set_backlog(BACKLOG_BYTES_MAX / REVISION_BYTES, BACKLOG_BYTES_MAX);
+            }
             for batch in events.chunk_by(|a, b| a.revision == b.revision) {
                 if batch[0].revision > hub.current() {
                     hub.publish(batch[0].revision, batch.into());
@@ -357,14 +384,12 @@ impl Feed {
                     hub.notify_progress(*stream, 0);
                 }
             }
-            if hub.counts().slow_watchers == 0 {
-                // Frees the recent events, of which each of many hubs would keep megabytes.
-                hub.restore(hub.current());
-            }
+            self.trim_backlog(state);
             state.is_reachable = !is_periodic;
             state.is_silent &= is_periodic || !events.is_empty();
             Some(state.merged())
         });
+        self.feeds.limit_backlogs();
         if events.is_empty() {
             self.reports.send_replace(());
         }

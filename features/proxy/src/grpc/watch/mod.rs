@@ -19,7 +19,7 @@ mod tests;
 
 use std::collections::HashMap;
 use std::ops::Deref;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(200);
 const PROGRESS_PAUSE: Duration = Duration::from_millis(25);
 /// Time after which a progress request remains unanswered. As with a member, a client must then ask again.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limit for the events that all feeds together keep for their slow watchers, in bytes.
+const BACKLOGS_BYTES_MAX: usize = 128 << 20;
 /// The key of all events and watchers in a hub. The cluster has selected the events of the range already.
 const HUB_KEY: &[u8] = b"*";
 
@@ -105,6 +107,8 @@ pub(super) struct Feeds {
     scans: Semaphore,
     /// Number of watchers of all feeds.
     watchers: AtomicUsize,
+    /// Size of the events that all feeds keep for their slow watchers.
+    backlog_bytes: AtomicUsize,
 }
 
 impl Feeds {
@@ -117,6 +121,7 @@ impl Feeds {
             by_range: Mutex::default(),
             scans: Semaphore::new(history::SCANS_MAX),
             watchers: AtomicUsize::new(0),
+            backlog_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -153,10 +158,24 @@ impl Feeds {
         }
     }
 
+    fn all(&self) -> Vec<Arc<Share>> {
+        self.by_range.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Frees backlogs until the rest is within the limit. Those of paused clients come first, because they are the oldest.
+    fn limit_backlogs(&self) {
+        let is_too_much = || self.backlog_bytes.load(Ordering::Relaxed) > BACKLOGS_BYTES_MAX;
+        if is_too_much() {
+            let with_age = |feed: Arc<Share>| Some((feed.with(|state| state.backlog_since)?, feed));
+            let mut feeds: Vec<_> = self.all().into_iter().filter_map(with_age).collect();
+            feeds.sort_by_key(|(since, _)| *since);
+            feeds.iter().take_while(|_| is_too_much()).for_each(|(_, feed)| feed.drop_backlog());
+        }
+    }
+
     /// Updates the gauges.
     pub(super) fn refresh(&self) {
-        let feeds: Vec<Arc<Share>> = self.by_range.lock().values().filter_map(Weak::upgrade).collect();
-        let merged: usize = feeds.iter().map(|feed| feed.with(|state| state.merged())).sum();
+        let merged: usize = self.all().iter().map(|feed| feed.with(|state| state.merged())).sum();
         self.metrics.proxy.watchers_coalescing.set(i64::try_from(merged).unwrap_or(i64::MAX));
     }
 }

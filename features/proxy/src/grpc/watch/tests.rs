@@ -1,5 +1,7 @@
 //! Tests with a cluster that never answers, so that only the test publishes events.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use futures_util::{FutureExt as _, StreamExt as _};
 use stanchion_client::Client;
 use stanchion_client::proto::{self as pb, ResponseHeader};
@@ -105,10 +107,26 @@ async fn a_burst_needs_no_history_if_the_feed_has_a_token() {
     let (feeds, (_control, mut deliveries), _listener) = watch(&[("a", 0)]).await;
     let feed = feed(&feeds, "a");
     feed.with(|state| state.caller = Caller::from_token("old.7"));
-    (11..10_011).for_each(|revision| publish(&feed, revision, true));
+    feeds.watchers.fetch_add(1000, Relaxed);
+    (11..30_011).for_each(|revision| publish(&feed, revision, true));
     let mut received = 0;
     while let Some(Some(WatchDelivery::Events { events, .. })) = deliveries.next().now_or_never() {
         received += events.len();
     }
-    assert_eq!(received, 10_000);
+    assert_eq!(received, 30_000);
+    publish(&feed, 30_011, false);
+    assert_eq!(feeds.backlog_bytes.load(Relaxed), 0);
+}
+
+#[tokio::test]
+async fn the_oldest_backlog_makes_room_and_does_not_grow_again() {
+    let (feeds, _stream, _listener) = watch(&[("old", 0), ("new", 0)]).await;
+    let both = [feed(&feeds, "old"), feed(&feeds, "new")];
+    for feed in &both {
+        feed.with(|state| state.caller = Caller::from_token("old.7"));
+        (11..2_000).for_each(|revision| publish(feed, revision, true));
+    }
+    feeds.backlog_bytes.store(BACKLOGS_BYTES_MAX, Relaxed);
+    both.iter().rev().for_each(|feed| publish(feed, 2_000, true));
+    assert_eq!(both.map(|feed| feed.with(|state| state.backlog_since.is_some())), [false, true]);
 }
