@@ -8,6 +8,7 @@
 //! leaves open which rows are obsolete.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 use crate::checksums::RowSums;
 use crate::commit::put_all;
@@ -54,6 +55,8 @@ pub(crate) struct Queue {
     unfinished: bool,
     /// Whether a compaction has ended at a failed step.
     is_stopped: bool,
+    /// Size of the values that the last finished compaction of this process has kept, in bytes.
+    kept_bytes: u64,
 }
 
 /// A compaction that has been accepted.
@@ -88,6 +91,8 @@ enum Phase {
 struct Removal {
     next: Revision,
     kept: Kept,
+    /// Size of the values of the kept rows so far, in bytes.
+    kept_bytes: u64,
     hasher: KvHasher,
     /// The checksums of the kept rows below `boundary`. They replace the others at the end.
     kept_sums: RowSums,
@@ -110,11 +115,21 @@ impl Queue {
         if scheduled > finished {
             waiting.push_back(Job { revision: scheduled, previous: finished, hashed: false });
         }
-        Self { last: finished.max(scheduled), unfinished: !waiting.is_empty(), is_stopped: false, waiting }
+        Self {
+            last: finished.max(scheduled),
+            unfinished: !waiting.is_empty(),
+            is_stopped: false,
+            kept_bytes: 0,
+            waiting,
+        }
     }
 
     fn push(&mut self, revision: i64) {
-        self.waiting.push_back(Job { revision, previous: self.last, hashed: !self.unfinished });
+        match self.waiting.back_mut().filter(|job| !job.hashed) {
+            // Each job costs a scan and several syncs, so a slow disk would fall further behind with each one.
+            Some(job) => job.revision = revision,
+            None => self.waiting.push_back(Job { revision, previous: self.last, hashed: !self.unfinished }),
+        }
         self.last = revision;
         self.unfinished = true;
     }
@@ -159,9 +174,30 @@ impl Store {
         self.compactions.lock().is_stopped
     }
 
+    /// Estimates [`size_in_use`](Self::size_in_use) after the accepted compactions, in bytes. A quota on this value does not depend
+    /// on the speed of the disk, or on open snapshots.
+    ///
+    /// The estimate is low while a compaction is unfinished or stopped, and before [`finish_opening`](Self::finish_opening). It then
+    /// counts the writes after the last accepted one or the opening, or what the last finished one has kept if that is more.
+    #[must_use]
+    pub fn size_needed(&self) -> u64 {
+        // The size is read last, because a compaction may end meanwhile.
+        let queue = self.compactions.lock();
+        let (is_compacted, kept_bytes) = (!queue.unfinished && !queue.is_stopped, queue.kept_bytes);
+        drop(queue);
+        if is_compacted && self.knows_free_pages.load(Ordering::Acquire) {
+            return self.size_in_use();
+        }
+        let recent_bytes = self.published.read().recent_bytes;
+        // The sum could count rows that were deleted and written again twice.
+        self.size_in_use().min(kept_bytes.max(recent_bytes))
+    }
+
     /// Performs the next step of the oldest unfinished compaction. A step removes at most `rows` rows of the file, and
     /// commits the removals. It examines up to four times as many, or 16 times as many keys of the index. Reads and puts
     /// continue meanwhile. The caller chooses the pause between steps.
+    ///
+    /// Compactions that wait behind another one run as one, at the newest of their revisions.
     ///
     /// # Errors
     /// Those of [`commit`](Self::commit). After an error of the file, later steps remove nothing until the store is opened
@@ -194,6 +230,7 @@ impl Store {
                     running.phase = Phase::Rows(Box::new(Removal {
                         next: Revision::default(),
                         kept: Kept::new(std::mem::take(kept)),
+                        kept_bytes: 0,
                         hasher: KvHasher::new(revision, previous),
                         kept_sums: RowSums::default(),
                         boundary: image
@@ -294,12 +331,15 @@ impl Store {
                 removal.next = at;
                 Ok(None)
             }
-            None => Ok(Some(removal.hasher.finish())),
+            None => {
+                self.compactions.lock().kept_bytes = removal.kept_bytes;
+                Ok(Some(removal.hasher.finish()))
+            }
         }
     }
 
     fn find_stale(&self, job: Job, removal: &mut Removal, rows: usize) -> Result<Found> {
-        let Removal { next: from, kept, hasher, kept_sums, boundary, has_damage } = removal;
+        let Removal { next: from, kept, kept_bytes, hasher, kept_sums, boundary, has_damage } = removal;
         let image = self.published.read().rows.image.clone();
         let mut found = Found { stale: Vec::new(), stale_sum: 0, scanned: 0, next: None };
         let nothing_kept = kept.is_empty();
@@ -333,7 +373,10 @@ impl Store {
                 doubt = doubt.or(damage);
                 found.stale.push(row);
                 found.stale_sum = found.stale_sum.wrapping_add(scan.sum());
-            } else if row.revision < *boundary {
+                continue;
+            }
+            *kept_bytes += value.len() as u64;
+            if row.revision < *boundary {
                 kept_sums.push(row.revision, scan.sum());
             }
         }

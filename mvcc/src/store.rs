@@ -150,6 +150,8 @@ pub struct Store {
     pub(crate) is_verified: AtomicBool,
     /// Whether no part of the index waits in the checkpoint.
     pub(crate) has_whole_index: AtomicBool,
+    /// Whether [`Store::size_in_use`] leaves out the pages that were free at the opening.
+    pub(crate) knows_free_pages: AtomicBool,
     ranges: RangeCache,
     /// Held while the rest of the index is loaded and free pages are searched. True after that.
     opening: CheckedMutex<bool>,
@@ -168,6 +170,8 @@ pub(crate) struct Published {
     pub(crate) applied: Applied,
     /// Number of changes since the buffer was frozen; see [`Store::pending`].
     pub(crate) pending: usize,
+    /// Size of the pairs that were written since the opening or the last accepted compaction, in bytes.
+    pub(crate) recent_bytes: u64,
 }
 
 /// Additional state of the writer.
@@ -281,6 +285,7 @@ impl Store {
                 rows,
                 applied,
                 pending: 0,
+                recent_bytes: 0,
             }),
             writer: CheckedMutex::new(Writer { applied_frozen: applied, ..Writer::default() }),
             next_writer: Mutex::default(),
@@ -291,6 +296,7 @@ impl Store {
             checkpoints,
             is_verified: is_verified.into(),
             has_whole_index: has_whole_index.into(),
+            knows_free_pages: (is_new || !file_options.defer_free_pages).into(),
             ranges: RangeCache::default(),
             opening: CheckedMutex::default(),
         };
@@ -337,6 +343,7 @@ impl Store {
         }
         self.has_whole_index.store(true, Ordering::Relaxed);
         *is_finished = self.file.find_free_pages(go_on).map_err(|error| self.file.reports.note(error))?;
+        self.knows_free_pages.fetch_or(*is_finished, Ordering::Release);
         Ok(*is_finished)
     }
 
@@ -535,7 +542,7 @@ impl Store {
         }
     }
 
-    /// File size in bytes up to the highest page in use. The quota applies to this value.
+    /// File size in bytes up to the highest page in use.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.file.size()

@@ -379,11 +379,12 @@ impl<'s> WriteTxn<'s> {
         };
         published.current = revision;
         published.pending += pending;
+        published.recent_bytes += events.iter().map(|event| event.kv.len() as u64).sum::<u64>();
         if let Some(applied) = self.applied {
             published.applied = applied;
         }
         if let Some(compacted) = self.compaction {
-            published.compacted = compacted;
+            (published.compacted, published.recent_bytes) = (compacted, 0);
         }
         drop(published);
         drop(replaced);

@@ -279,6 +279,29 @@ fn rows_leave_in_small_batches_one_compaction_after_the_other() {
     assert!(value_at(world.store(), "beside", 0).is_some());
 }
 
+#[test]
+fn waiting_compactions_run_as_one_and_their_rows_need_no_space() {
+    let (world, value) = (World::new(), "v".repeat(100_000));
+    let store = world.store();
+    put(store, "kept", &value);
+    for _ in 0..20 {
+        put(store, "k", &value);
+        store.compact(store.revision()).unwrap();
+    }
+    put(store, "recent", &value);
+    store.commit().unwrap();
+    assert!(store.size_in_use() > 2_200_000);
+    assert_eq!(store.size_needed() / 100_000, 1);
+    let (_reader, mut finished) = (store.read(), Vec::new());
+    while store.is_compacting() {
+        if let stanchion_mvcc::CompactionStep::Finished(progress) = store.compaction_step(7).unwrap() {
+            finished.push((progress.revision, store.size_needed() / 100_000));
+        }
+    }
+    assert_eq!(finished, [(3, 2), (22, 3)]);
+    assert_eq!(store.size_needed(), store.size_in_use());
+}
+
 /// Main and sub revision and key of an event, and the value of a put.
 type Told = (i64, i64, Vec<u8>, Option<Vec<u8>>);
 
