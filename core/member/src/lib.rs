@@ -318,9 +318,9 @@ pub struct Versions {
 /// Size and quota of the database, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// Size of the database file.
+    /// Size of the database without free pages and compacted revisions.
     pub allocated: u64,
-    /// Maximum size of the file. `None` if the quota is disabled.
+    /// Maximum of that size. `None` if the quota is disabled.
     pub quota: Option<u64>,
 }
 

@@ -32,7 +32,7 @@ pub fn txn_cost(request: &TxnRequest) -> u64 {
     branch(&request.success).max(branch(&request.failure))
 }
 
-/// Whether a request with this `cost` fits into a database file of `size` bytes. Without a quota every request fits, and
+/// Whether a request with this `cost` fits into a database of `size` bytes. Without a quota every request fits, and
 /// a request without cost always does.
 #[must_use]
 pub fn fits(cost: u64, size: u64, quota: Option<u64>) -> bool {

@@ -71,8 +71,6 @@ pub(crate) struct Peers {
     pub(super) batches: Batches,
     /// Limits the databases that are on their way to damaged members.
     pub(super) donations: Arc<tokio::sync::Semaphore>,
-    /// Size of the database at which a donation has broken off. Each further attempt would bring it closer to its quota.
-    pub(super) full_at: Mutex<Option<u64>>,
     /// Peers and their URLs as registered with the transport.
     pub(super) known: Mutex<BTreeMap<u64, Vec<String>>>,
     pub(super) tokio: tokio::runtime::Handle,
@@ -119,7 +117,6 @@ impl Peers {
             lease_requests: tokio::sync::Semaphore::new(LEASE_REQUESTS_MAX),
             batches: Batches::new(),
             donations: Arc::new(tokio::sync::Semaphore::new(1)),
-            full_at: Mutex::default(),
             known: Mutex::default(),
             tokio,
         });

@@ -45,7 +45,6 @@ pub(crate) struct ApplierLoop {
     clock: Instant,
     apply_metrics: ApplyMetrics,
     catch_up: CatchUp,
-    quota: Option<u64>,
     observer: Option<Arc<dyn AppliedObserver>>,
     /// The applier's thread wakes for the next round of lease expiry.
     leases_are_scheduled: bool,
@@ -97,7 +96,6 @@ impl ApplierLoop {
             peers,
             clock: Instant::now(),
             catch_up: CatchUp::new(config.quota_bytes),
-            quota: config.quota_bytes,
             observer: config.observer.clone(),
             leases_are_scheduled: false,
             published_settings: u64::MAX,
@@ -179,7 +177,6 @@ impl ApplierLoop {
         let now_ms = self.now_ms();
         self.machine.limit_ranges(self.shared.response_bytes_max());
         self.machine.skip_foreign_ranges();
-        self.machine.set_quota(self.quota.filter(|_| self.shared.enforces_quota()));
         self.apply_metrics.begin();
         let (apply_metrics, Shared { access, supervision, .. }) = (&mut self.apply_metrics, &*self.shared);
         let (mut refused, mut recorded) = (Vec::new(), Ok(()));
@@ -195,7 +192,7 @@ impl ApplierLoop {
                 access.publish(machine.applier().auth(), tokens.as_ref());
             }
             // The store reports damage itself, and ends the compaction.
-            if let Err(error) = self.catch_up.applied(&self.shared, machine.applier(), entry, effect)
+            if let Err(error) = self.catch_up.applied(&self.shared, machine.applier().store(), entry, effect)
                 && !error.is_damage()
             {
                 self.inboxes.committer.push(ToCommitter::Failed(error));

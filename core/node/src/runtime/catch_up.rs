@@ -1,56 +1,69 @@
-//! Makes a member that catches up finish each compaction before it applies later entries.
+//! Makes a starting member finish each compaction before it applies later entries.
 //!
-//! A member that replays hours of its log would otherwise write faster than it compacts. Its database would pass the quota, and
-//! the alarm `NOSPACE` would stop the writes of the whole cluster.
-
-use std::mem::{replace, take};
-use std::time::Instant;
+//! A member that replays hours of its log would otherwise write faster than it compacts. Its database could fill the disk.
+//! The log lacks the defragmentations of these hours, so the member repeats them. Its half-empty pages could otherwise reach the quota.
 
 use stanchion_api::raft_request::RequestKind;
 use stanchion_member::condition::Phase;
-use stanchion_mvcc::CompactionStep;
+use stanchion_mvcc::{CompactionStep, Store};
 use stanchion_raft::Entry;
-use stanchion_replica::apply::{Applier, Effect};
+use stanchion_replica::apply::Effect;
 
 use crate::shared::Shared;
 
-/// Entries of less than this part of the quota cause no wait. A serving follower catches up if it applies as much per second.
+/// Entries of less than this part of the quota do not delay the start.
 const QUOTA_PARTS: u64 = 32;
-/// Number of rows that a step removes.
+/// Number of rows that a step removes, or of pages that it moves. No client waits for it.
 const STEP_ROWS: usize = 10_000;
 
 pub(super) struct CatchUp {
-    quota: u64,
-    /// Size of the entries since the last decision, in bytes.
+    /// Size of the entries since the last wait, and the size from which the member waits again, in bytes.
     bytes: u64,
-    decided: Instant,
+    bytes_min: u64,
+    /// Size in use at the first entry or after the last defragmentation, in bytes.
+    packed_size: Option<u64>,
 }
 
 impl CatchUp {
     pub(super) fn new(quota: Option<u64>) -> CatchUp {
-        CatchUp { quota: quota.unwrap_or(u64::MAX), bytes: 0, decided: Instant::now() }
+        CatchUp {
+            bytes: 0,
+            packed_size: None,
+            bytes_min: quota.map_or(u64::MAX, |quota| quota / QUOTA_PARTS),
+        }
     }
 
     /// Counts an applied entry, and runs the compactions if they are due.
     pub(super) fn applied(
         &mut self,
         shared: &Shared,
-        applier: &Applier,
+        store: &Store,
         entry: &Entry,
         effect: Option<&Effect>,
     ) -> stanchion_mvcc::Result<()> {
+        let packed_size = self.packed_size.get_or_insert_with(|| store.size_in_use());
         self.bytes += entry.data.len() as u64;
-        let (store, part) = (applier.store(), self.quota / QUOTA_PARTS);
-        if effect.is_none_or(|it| it.kind != Some(RequestKind::Compaction)) || self.bytes < part {
-            return Ok(());
-        }
-        let rate =
-            take(&mut self.bytes) as f64 / replace(&mut self.decided, Instant::now()).elapsed().as_secs_f64();
-        let is_starting = shared.supervision.conditions.borrow().phase == Phase::Starting;
-        if is_starting || rate >= part as f64 && !applier.lessor().is_primary() {
+        if effect.is_some_and(|it| it.kind == Some(RequestKind::Compaction))
+            && self.bytes >= self.bytes_min
+            && shared.supervision.conditions.borrow().phase == Phase::Starting
+        {
+            self.bytes = 0;
             while !matches!(store.compaction_step(STEP_ROWS)?, CompactionStep::Idle) {}
-            self.decided = Instant::now();
+            if store.size_in_use() > *packed_size + 2 * self.bytes_min && !store.is_compaction_stopped() {
+                defragment(store)?;
+                *packed_size = store.size_in_use();
+            }
         }
         Ok(())
+    }
+}
+
+/// Defragments as far as that is possible without a wait for readers.
+fn defragment(store: &Store) -> stanchion_mvcc::Result<()> {
+    loop {
+        let step = store.shrink_step(STEP_ROWS as u64)?;
+        if step.done || step.waits_for_readers && step.pages_moved == 0 {
+            return Ok(());
+        }
     }
 }

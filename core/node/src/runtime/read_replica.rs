@@ -194,7 +194,7 @@ impl State for ReadReplica {
     }
 
     fn space(&self) -> Space {
-        Space { allocated: self.shared.store.now().size(), quota: None }
+        Space { allocated: self.shared.store.now().size_needed(), quota: None }
     }
 
     fn refresh(&self, metrics: &Metrics) {

@@ -439,11 +439,6 @@ impl Shared {
     pub(crate) fn response_bytes_max(&self) -> usize {
         self.response_limit.get().map_or(usize::MAX, |Callback(limit)| limit())
     }
-
-    /// Whether the size of this database may stop the cluster. If damage has ended its compactions, only that of the others may.
-    pub(crate) fn enforces_quota(&self) -> bool {
-        !self.store.now().is_compaction_stopped() || self.view.read().cluster.members().count() == 1
-    }
 }
 
 /// Version of the etcd release that this release is compatible with.

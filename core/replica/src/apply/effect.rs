@@ -49,7 +49,7 @@ pub struct Effect {
     pub result: Result<Reply, ApplyError>,
     /// Revision and its events, if the entry created a revision.
     pub events: Option<(i64, Arc<[stanchion_watch::Event]>)>,
-    /// The file exceeds its quota: propose the alarm.
+    /// The database exceeds its quota: propose the alarm.
     pub raise_no_space: bool,
     /// Size of all keys and values that were put, in bytes.
     pub put_bytes: u64,

@@ -528,15 +528,10 @@ impl Applier {
         Reply::Done
     }
 
-    /// Replaces the quota. It only decides about alarms and responses, so members may have different ones.
-    pub fn set_quota(&mut self, bytes: Option<u64>) {
-        self.config.quota_bytes = bytes;
-    }
-
     /// Whether a request fits into the quota. A request without cost always does.
     #[must_use]
     pub fn fits(&self, cost: u64) -> bool {
-        quota::fits(cost, self.store.size(), self.config.quota_bytes)
+        quota::fits(cost, self.store.size_needed(), self.config.quota_bytes)
     }
 
     /// Number of learners above which an addition is refused.

@@ -138,11 +138,6 @@ impl StateMachine {
         Ok(AppliedBatch { effects, report, requests })
     }
 
-    /// See [`Applier::set_quota`].
-    pub fn set_quota(&mut self, bytes: Option<u64>) {
-        self.applier.set_quota(bytes);
-    }
-
     /// See [`Applier::limit_ranges`].
     pub fn limit_ranges(&mut self, bytes: usize) {
         self.applier.limit_ranges(bytes);

@@ -185,6 +185,7 @@ impl Start {
             // An earlier start may have refused the same log as too short.
             journal.withdraw_log_damage()?;
         }
+        let lacks_database = !self.disk.metadata(&self.layout.db).is_ok_and(|file| file.len > 0);
         // Each part is repaired at most once, so the loop ends.
         let mut repaired = Vec::new();
         loop {
@@ -198,6 +199,11 @@ impl Start {
                         }
                         if booted.rebuilt_after == Some(0) {
                             journal.end_outvote()?;
+                            if lacks_database && !repaired.contains(&Part::Database) {
+                                let what = format!("{} was missing or empty", self.layout.db.display());
+                                let event = Event::new(now.seconds, Part::Database, what);
+                                journal.record(Event { remedy: Some(Remedy::Replayed), ..event })?;
+                            }
                         }
                         journal.blank_refused(&mut booted.start.entries);
                         return Ok(Opened::Sound(Box::new(booted)));

@@ -32,6 +32,8 @@ pub struct Config {
     pub holds_version: bool,
     /// The history that automatic compactions keep.
     pub retention: AutoCompaction,
+    /// The quota of the database in bytes.
+    pub quota: Option<u64>,
     /// The quota in bytes that `--auto-free-space` keeps the database below.
     pub freed_quota: Option<u64>,
     /// Maximum size of a request in bytes.
@@ -61,6 +63,7 @@ impl Config {
             release,
             holds_version: false,
             retention: AutoCompaction::Off,
+            quota: None,
             freed_quota: None,
             max_request_bytes: 0,
             avoids_sick_members: false,

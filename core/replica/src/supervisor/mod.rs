@@ -72,6 +72,7 @@ struct Tasks {
     compaction_check: leader_checks::CompactionCheck,
     compaction: space::Compaction,
     quota: space::Quota,
+    shrink: space::Shrink,
 }
 
 impl Tasks {
@@ -91,6 +92,7 @@ impl Tasks {
             Duty::CompactionCheck => &mut self.compaction_check,
             Duty::Compaction => &mut self.compaction,
             Duty::Quota => &mut self.quota,
+            Duty::Shrink => &mut self.shrink,
         }
     }
 }
@@ -114,6 +116,7 @@ impl Supervisor {
             compaction_check: leader_checks::CompactionCheck::default(),
             compaction: space::Compaction::new(config.retention),
             quota: space::Quota::new(&config),
+            shrink: space::Shrink,
         };
         let mut state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
         state.is_disputed = memory.was_disputed;

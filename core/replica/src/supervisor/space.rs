@@ -1,4 +1,4 @@
-//! The duties for space: the alarm for a full disk, automatic compaction, and `--auto-free-space`.
+//! The duties for space: the alarm for a full disk, automatic compaction, files beyond the quota, and `--auto-free-space`.
 //!
 //! [`crate::space`] has the rules.
 
@@ -18,6 +18,8 @@ use crate::space::retention::{History, Schedule};
 
 /// Time between two checks of a full disk, and maximum time between two checks of the database's size.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause after the defragmentation of a file beyond the quota. An open snapshot may have blocked it.
+const SHRINK_PAUSE: Duration = Duration::from_secs(15);
 
 /// Keeps this member's alarm `NOSPACE` in line with the disks.
 #[derive(Debug)]
@@ -136,6 +138,31 @@ fn has_compacted(revision: i64, outcome: &Outcome, done: &str) -> bool {
         _ => tracing::info!(revision, "{done}"),
     }
     matches!(outcome, Outcome::Done)
+}
+
+/// Defragments a file that exceeds the quota only by its free pages. A member of etcd would raise `NOSPACE` with a copy of it.
+#[derive(Debug)]
+pub(super) struct Shrink;
+
+impl Task for Shrink {
+    fn begin(&mut self, cx: &mut Context<'_>) -> Next {
+        let (size, in_use, quota) = (cx.local.database.size, cx.local.database.in_use, cx.config.quota);
+        // A defragmentation leaves a few per cent of free pages.
+        let helps = quota.is_some_and(|quota| size >= quota && in_use < quota.min(size / 10 * 9));
+        let is_sound = !cx.state.findings.has_damaged_database() && cx.state.health.sick.is_none();
+        if !helps || !is_sound || !cx.local.alarms.is_empty() {
+            return Next::Idle;
+        }
+        tracing::info!(size, in_use, quota, "defragmenting a database file that exceeds the quota");
+        Next::Run(Job::Defragment)
+    }
+
+    fn resume(&mut self, _: &mut Context<'_>, outcome: Outcome) -> Next {
+        if let Outcome::Failed(error) = outcome {
+            tracing::warn!(error, "failed to defragment");
+        }
+        Next::Sleep(SHRINK_PAUSE)
+    }
 }
 
 /// Runs the steps of `--auto-free-space`. It never compacts revisions that the retention protects.

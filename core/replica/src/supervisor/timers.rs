@@ -40,11 +40,13 @@ pub enum Duty {
     Compaction,
     /// Frees space below the quota.
     Quota,
+    /// Defragments a file that has grown beyond the quota.
+    Shrink,
 }
 
 impl Duty {
     /// The order within a tick. A duty comes after those whose results it uses.
-    pub(super) const ALL: [Duty; 14] = [
+    pub(super) const ALL: [Duty; 15] = [
         Duty::Scrub,
         Duty::Comparison,
         Duty::Health,
@@ -59,6 +61,7 @@ impl Duty {
         Duty::CompactionCheck,
         Duty::Compaction,
         Duty::Quota,
+        Duty::Shrink,
     ];
 
     /// The stage at which the duty starts, and the delay of its first run. Without a delay, the duty is off.
@@ -76,6 +79,7 @@ impl Duty {
             Duty::CompactionCheck => (Stage::Serving, config.compaction_check),
             Duty::Compaction => (Stage::Serving, at_once(config.retention != AutoCompaction::Off)),
             Duty::Quota => (Stage::Serving, at_once(config.freed_quota.is_some())),
+            Duty::Shrink => (Stage::Serving, at_once(config.quota.is_some())),
         }
     }
 }

@@ -57,7 +57,7 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
         80.0.. => Severity::Warning,
         _ => return None,
     };
-    // The quota counts the whole file, also its free pages.
+    // etcd's quota also counts free pages.
     let remedy = if (answer.status.db_size_in_use as f64) < quota / 2.0 {
         format!("stanchion ctl defrag --endpoints={}", shell_word(&answer.endpoint))
     } else {
@@ -68,7 +68,7 @@ fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
         "quota",
         seen.name(),
         format!(
-            "the database has {} of its quota of {} ({share:.0} %); at 100 % the cluster refuses writes",
+            "the database has {} of its quota of {} ({share:.0} %); at 100 % the cluster can refuse writes",
             size(answer.status.db_size.unsigned_abs()),
             size(quota as u64)
         ),

@@ -96,7 +96,7 @@ async fn the_commands_of_doctor_solve_the_problems_of_a_member() {
     repaired(&member, "no-compaction", "stanchion ctl compact", &[]).await;
 
     while client.put("k", vec![0; 1 << 20]).await.is_ok() {}
-    // Most of the file is free after a compaction, but the quota counts the whole file.
+    // Most of the file is free after a compaction, but the alarm stays.
     let revision = member.status().await.unwrap().header.unwrap().revision;
     assert!(shell(&member, &format!("stanchion ctl compact {}", revision - 2)).0);
     repaired(&member, "fragmentation", "stanchion ctl defrag", &[]).await;

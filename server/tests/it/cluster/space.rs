@@ -193,3 +193,65 @@ async fn a_member_that_cannot_compact_raises_no_alarm() {
     eventually("a large database", async || damaged.status().await.filter(|it| it.db_size > QUOTA)).await;
     assert_eq!([refusal(damaged, vec![1]).await, refusal(sound, vec![1]).await], [None, None]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_compactions_raise_no_alarm_and_the_file_shrinks_afterwards() {
+    const QUOTA: i64 = 8 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("quota-backend-bytes", &*QUOTA.to_string()), ("compaction-sleep-interval", "1h")];
+    let mut members = founders(1, dir.path(), &flags);
+    agreed_leader(&members).await;
+    let (member, value) = (&mut members[0], "x".repeat(512 << 10));
+    for _ in 0..32 {
+        let revision = put(member, "k", &value).await;
+        member.kv().compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+    }
+    eventually("a large file", async || member.status().await.filter(|it| it.db_size > QUOTA)).await;
+    assert_eq!(refusal(member, vec![1]).await, None);
+    member.stop().await;
+    member.set("compaction-sleep-interval", "1ms");
+    member.start();
+    agreed_leader(&members).await;
+    assert_eq!(refusal(&members[0], vec![1]).await, None);
+    eventually("a small file", async || members[0].status().await.filter(|it| it.db_size < QUOTA)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_quota_holds_during_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("quota-backend-bytes", "4000000"), ("compaction-sleep-interval", "1h")];
+    let members = founders(1, dir.path(), &flags);
+    agreed_leader(&members).await;
+    let revision = put(&members[0], "k", "").await;
+    members[0].kv().compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+    let refused = eventually("a refusal", async || refusal(&members[0], vec![1; 512 << 10]).await).await;
+    assert!(refused.contains("database space exceeded"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_replay_repeats_the_defragmentations_and_doctor_shows_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = founders(1, dir.path(), &[("quota-backend-bytes", "4000000")]);
+    agreed_leader(&members).await;
+    let member = &mut members[0];
+    for round in 0..135 {
+        let put = |n| {
+            let key = if n % 3 == 0 { format!("kept/{round}/{n}") } else { format!("hot/{n}") };
+            let put = pb::PutRequest { key: key.into(), value: vec![1; 400].into(), ..Default::default() };
+            pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+        };
+        let txn = pb::TxnRequest { success: (0..120).map(put).collect(), ..Default::default() };
+        let revision = member.kv().txn(txn).await.unwrap().into_inner().header.unwrap().revision;
+        if round % 9 == 8 {
+            member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+            assert!(ctl(member, "defrag").0);
+        }
+    }
+    member.stop().await;
+    std::fs::remove_file(Path::new(&flag(member, "data-dir")).join("member/snap/db")).unwrap();
+    member.start();
+    agreed_leader(&members).await;
+    assert_eq!(refusal(&members[0], vec![1]).await, None);
+    let (_, findings) = ctl(&members[0], "doctor");
+    assert!(findings.contains("rebuilt the database from the log"), "{findings}");
+}

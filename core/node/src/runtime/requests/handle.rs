@@ -171,10 +171,7 @@ impl State for Handle {
     }
 
     fn space(&self) -> Space {
-        Space {
-            allocated: self.shared.store.now().size(),
-            quota: self.config.quota_bytes.filter(|_| self.shared.enforces_quota()),
-        }
+        Space { allocated: self.shared.store.now().size_needed(), quota: self.config.quota_bytes }
     }
 
     fn refresh(&self, metrics: &Metrics) {

@@ -15,7 +15,6 @@ use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
 use stanchion_replica::supervisor::{Damage, DonorSearch, FetchFailure, Finding, Plan};
 use stanchion_snap::Receiver;
 
-use crate::peers::donation::DONOR_IS_FULL;
 use crate::peers::{search_round, until_missed};
 use crate::runtime::config::RuntimeConfig;
 use crate::runtime::disk_space;
@@ -260,7 +259,6 @@ impl Repair<'_> {
             let failure = match error {
                 AskError::Refused { status: StatusCode::NOT_FOUND, .. } => FetchFailure::Unsupported,
                 AskError::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. } => FetchFailure::Busy,
-                _ if error.to_string().contains(DONOR_IS_FULL) => FetchFailure::Broken,
                 _ => FetchFailure::Other,
             };
             Failure::Retry(failure, error.to_string())

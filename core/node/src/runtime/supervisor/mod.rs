@@ -55,6 +55,7 @@ pub(crate) fn create(
         release: own_version(),
         holds_version: config.hold_cluster_version,
         retention: config.auto_compaction,
+        quota: config.quota_bytes,
         freed_quota: config.quota_bytes.filter(|_| config.auto_free_space),
         max_request_bytes: config.max_request_bytes as u64,
         avoids_sick_members: config.peers.avoids_sick_members,
