@@ -26,7 +26,7 @@ pub(super) fn check(cluster: &Cluster, now: f64) -> Vec<Finding> {
     let mut findings = Vec::new();
     for seen in &cluster.members {
         let Ok(answer) = &seen.answer else { continue };
-        findings.extend(quota(seen, answer));
+        findings.extend(late_space(cluster, seen, answer).or_else(|| quota(seen, answer)));
         findings.extend(disk_space(seen, answer));
         findings.extend(fragmentation(seen, answer));
         match &answer.metrics {
@@ -47,6 +47,22 @@ pub(super) fn check(cluster: &Cluster, now: f64) -> Vec<Finding> {
     findings.extend(history(cluster));
     findings.extend(clocks(cluster));
     findings
+}
+
+/// Finds a file of Stanchion that exceeds its quota, although the data of the cluster does not.
+fn late_space(cluster: &Cluster, seen: &Seen, answer: &Answer) -> Option<Finding> {
+    let (quota, is_stanchion) = (answer.quota()?, answer.disk_free().is_some());
+    let has_room = cluster.answers().any(|(_, it)| it.status.db_size_in_use < quota / 10 * 9);
+    (is_stanchion && has_room && answer.status.db_size > quota && answer.alarms().next().is_none()).then(|| {
+        let [file, quota] = [answer.status.db_size, quota].map(|bytes| size(bytes.unsigned_abs()));
+        Finding::new(
+            Severity::Warning,
+            "quota",
+            seen.name(),
+            format!("the database file has {file}, more than its quota of {quota}; writes go on, but the disk can fill"),
+            "look for a slow disk, damage or a running snapshot; the file shrinks by itself afterwards",
+        )
+    })
 }
 
 fn quota(seen: &Seen, answer: &Answer) -> Option<Finding> {
