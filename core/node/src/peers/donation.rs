@@ -7,13 +7,17 @@ use std::time::Duration;
 use stanchion_member::MemberHandle;
 use stanchion_member::refusal::RpcError;
 use stanchion_peer::{Donation, DonationError};
+use stanchion_replica::space::disk::has_room_to_donate;
 
 use super::layer::Peers;
 use crate::inboxes::ToRaft;
-use crate::runtime::open_image;
+use crate::runtime::{disk_space, open_image};
 
 /// Time that a repaired member needs for its start, and the bytes per second that it receives and checks at least.
 const REPAIR: (Duration, u64) = (Duration::from_secs(10), 32 << 20);
+/// The refusal of a donor with little free space. The recipient counts it like a broken download.
+pub(crate) const DONOR_LACKS_SPACE: &str =
+    "the download could fill the donor's disk; free as much space there as its database takes";
 
 impl Peers {
     /// Opens a copy of the database for the member `to`. Only one copy is open at a time.
@@ -31,6 +35,10 @@ impl Peers {
             return refused("the id belongs to no other member");
         } else if shared.connected_since.lock().contains_key(&to) {
             return refused("the member still runs");
+        } else if disk_space::free(store.path())
+            .is_some_and(|free| !has_room_to_donate(free, store.size(), store.size_in_use()))
+        {
+            return refused(DONOR_LACKS_SPACE);
         } else if let Err(reason) = shared.supervision.with(|it| it.may_donate(store.is_verified())) {
             return refused(reason);
         }

@@ -6,7 +6,7 @@
 
 mod compatibility;
 mod descriptors;
-mod donation;
+pub(crate) mod donation;
 mod endpoints;
 mod inbox;
 mod join_error;

@@ -19,7 +19,7 @@ mod checkpoints;
 mod committer;
 mod config;
 mod directories;
-mod disk_space;
+pub(crate) mod disk_space;
 mod fatal;
 mod log_writer;
 mod raft;

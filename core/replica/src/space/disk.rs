@@ -41,6 +41,13 @@ impl FreeSpace {
     }
 }
 
+/// Whether a disk with `free` bytes stays usable during a download of a database of `size` bytes. The download holds the pages
+/// that are `in_use`, and clients may replace all of them meanwhile.
+#[must_use]
+pub fn has_room_to_donate(free: u64, size: u64, in_use: u64) -> bool {
+    free >= FULL_BELOW + (2 * in_use).saturating_sub(size)
+}
+
 /// A change of this member's alarm `NOSPACE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlarmStep {

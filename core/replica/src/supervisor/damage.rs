@@ -69,7 +69,9 @@ impl Findings {
             .as_ref()
             .is_none_or(|known| (known.damage, known.needs_new_id) < (finding.damage, finding.needs_new_id));
         if is_new {
-            *known = Some(finding.clone());
+            // A member that stalls after each start would otherwise leave without a pause.
+            let is_postponed = finding.is_postponed || known.as_ref().is_some_and(|it| it.is_postponed);
+            *known = Some(Finding { is_postponed, ..finding.clone() });
             self.unrecorded.push_back(finding);
         }
         is_new
@@ -294,7 +296,7 @@ impl Repair {
             && self.known_from.is_some_and(|time| cx.now < time + REPAIR_RETRY)
         {
             return Err(
-                "its downloads have broken off; the next attempt follows after an hour, or after a restart"
+                "its downloads were refused or have broken off; the next attempt follows after an hour, or after a restart"
                     .to_owned(),
             );
         }

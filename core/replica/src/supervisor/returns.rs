@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use stanchion_condition::{Damage, Phase};
 
+use super::Latencies;
 use super::duty::{Context, Stage};
 use super::peers::PeerReport;
 use crate::membership::Member;
@@ -20,7 +21,7 @@ const STEADY: u32 = 5;
 pub(super) struct Returns {
     /// The connections at the last tick. All are new when this member begins to serve.
     connected: Vec<u64>,
-    /// For each peer, the last time at which it has connected, or has failed a probe.
+    /// For each peer, the last time at which it has connected, has failed a probe, or had a slow log.
     times: BTreeMap<u64, Duration>,
 }
 
@@ -31,8 +32,13 @@ impl Returns {
             return;
         }
         let (peers, connected) = (&cx.state.peers, &cx.local.connected);
+        // A sickness has gaps, such as after a restart.
+        let is_slow =
+            |its: &Latencies| its.log.is_much_slower(&cx.local.latencies.log, cx.config.election_timeout);
         let is_back = |report: &PeerReport| {
-            report.is_current && !report.says(|it| it.phase != Phase::Serving)
+            report.is_current
+                && !report.says(|it| it.phase != Phase::Serving)
+                && !report.latencies().is_some_and(is_slow)
                 || report.says(|it| it.damage == Some(Damage::Stalled))
         };
         self.times.retain(|_, time| cx.now < *time + STEADY * cx.config.election_timeout);
@@ -57,6 +63,6 @@ impl Returns {
             return Ok(());
         }
         let names: Vec<String> = recent.into_iter().map(called).collect();
-        Err(format!("members may be restarting in turn; not steady yet: {}", names.join(", ")))
+        Err(format!("members may be slow, or restarting in turn; not steady yet: {}", names.join(", ")))
     }
 }

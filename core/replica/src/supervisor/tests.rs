@@ -47,6 +47,7 @@ enum Peer {
     Stalled,
     FullDisk,
     Hangs,
+    Slow,
     Unlinked,
     Stops,
     Lags,
@@ -76,10 +77,11 @@ impl Peer {
                 leads: self == Peer::Leads,
                 size: 50_000_000,
                 condition,
-                latencies: matches!(self, Peer::Hangs | Peer::Unlinked).then(|| Latencies {
+                latencies: matches!(self, Peer::Hangs | Peer::Slow | Peer::Unlinked).then(|| Latencies {
                     links: [(2, SECOND * u32::from(self == Peer::Unlinked))].into(),
                     log: DiskLatency {
                         pending: SECOND * u32::from(self == Peer::Hangs),
+                        at_least: SECOND / 2 * u32::from(self == Peer::Slow),
                         ..DiskLatency::default()
                     },
                     ..Latencies::default()

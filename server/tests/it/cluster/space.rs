@@ -192,6 +192,8 @@ async fn a_member_that_cannot_compact_raises_no_alarm() {
     }
     eventually("a large database", async || damaged.status().await.filter(|it| it.db_size > QUOTA)).await;
     assert_eq!([refusal(damaged, vec![1]).await, refusal(sound, vec![1]).await], [None, None]);
+    let (_, findings) = ctl(sound, "doctor");
+    assert!(findings.contains("writes go on, but the disk can fill"), "{findings}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -254,4 +256,31 @@ async fn a_replay_repeats_the_defragmentations_and_doctor_shows_it() {
     assert_eq!(refusal(&members[0], vec![1]).await, None);
     let (_, findings) = ctl(&members[0], "doctor");
     assert!(findings.contains("rebuilt the database from the log"), "{findings}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
+    use super::damage::{file, flip};
+    let dir = tempfile::tempdir().unwrap();
+    let disks = Disks::new(dir.path());
+    let members = three_with(&disks.path, &[("scrub-interval", "1s")]);
+    agreed_leader(&members).await;
+    put(&members[0], "account", "balance=1000000").await;
+    for n in 0..8 {
+        put(&members[0], &format!("k{n}"), &"x".repeat(1 << 20)).await;
+    }
+    for donor in &members[..2] {
+        eventually("the commit", async || donor.status().await.filter(|it| it.db_size > 8 << 20)).await;
+        let ballast = std::fs::File::create(disks.ballast(donor)).unwrap();
+        let space = rustix::fs::fstatvfs(&ballast).unwrap();
+        let bytes = space.f_bavail * space.f_frsize - 66_000_000;
+        rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
+    }
+    flip(&file(&members[2], "member/snap/db"), "balance=1000000").await;
+    eventually("the refusals", async || {
+        (members[2].lines(&["could fill the donor's disk"]) >= 3).then_some(())
+    })
+    .await;
+    assert_eq!(members[2].lines(&["fetching the database"]), 0);
+    assert_eq!(refusal(&members[0], vec![1]).await, None);
 }

@@ -73,6 +73,11 @@ pub struct DiskLatency {
 }
 
 impl DiskLatency {
+    /// Whether this disk is slow, and much slower than `other`.
+    pub(crate) fn is_much_slower(&self, other: &DiskLatency, election_timeout: Duration) -> bool {
+        self.at_least >= election_timeout / super::HEARTBEATS && other.at_most < self.at_least / super::MUCH
+    }
+
     fn lower(self, other: DiskLatency) -> DiskLatency {
         DiskLatency {
             pending: self.pending.min(other.pending),

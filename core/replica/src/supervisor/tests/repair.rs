@@ -451,3 +451,12 @@ fn a_member_leaves_only_after_it_has_recorded_its_damage() {
         assert_eq!(driver.take(), []);
     }
 }
+
+#[test]
+fn a_damaged_member_stays_next_to_a_slow_one_that_is_not_sick_yet() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.answer_steadily(&[Peer::Leads, Peer::Slow]);
+    driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
+    driver.assert_leaves_for_its_database();
+}
