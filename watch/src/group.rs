@@ -140,6 +140,13 @@ impl Hub {
         Some(CatchUp { token, readers, to: self.current, bytes_max: self.scan_bytes_max() })
     }
 
+    /// The stream of each watcher in a running scan. Other slow watchers may need no history.
+    pub fn scanned_streams(&self) -> impl Iterator<Item = StreamId> + '_ {
+        let watchers = self.slow.jobs.iter().flat_map(|job| &job.watchers);
+        let present = watchers.filter_map(|(slot, generation)| self.same(*slot, *generation));
+        present.filter(|watcher| watcher.group == Group::Scanned).map(|watcher| watcher.stream)
+    }
+
     /// Whether a watcher waits for a scan.
     pub fn needs_catch_up(&self) -> bool {
         !self.slow.unsynced.is_empty() || self.slow.jobs.iter().any(Job::is_dropped)
@@ -204,10 +211,16 @@ impl Hub {
         }
     }
 
-    /// Frees the events of the [backlog](Self::set_backlog) that no present watcher can use, and returns the bytes of the others.
-    /// It visits each watcher. Call it if many hubs share the memory.
-    pub fn trim_backlog(&mut self) -> usize {
-        let (base, mut needed_after) = (self.recent.base, self.current);
+    /// The oldest revision of the [backlog](Self::set_backlog), unless that is empty.
+    #[must_use]
+    pub fn backlog_start(&self) -> Option<i64> {
+        self.recent.batches.front().map(|(revision, _)| *revision)
+    }
+
+    /// Frees the events of the backlog up to `revision`, and all that no present watcher can use then. Returns the bytes of the
+    /// others. It visits each watcher. Call it if many hubs share the memory.
+    pub fn trim_backlog(&mut self, revision: i64) -> usize {
+        let (base, mut needed_after) = (self.recent.base.max(revision), self.current);
         for slot in 0..self.watchers.slots() as u32 {
             let Some(watcher) = self.watchers.get_mut(slot) else { continue };
             match watcher.group {

@@ -65,8 +65,6 @@ pub(super) struct State {
     changed: i64,
     /// This feed's part of [`Feeds::backlog_bytes`].
     backlog_bytes: usize,
-    /// Time at which the backlog began or last shrank. `None` without one.
-    pub(super) backlog_since: Option<Instant>,
     /// Number of failures of the cluster's watch.
     failures: u64,
     is_interrupted: bool,
@@ -89,10 +87,8 @@ impl State {
     }
 
     /// Ends the client streams of the selected watchers. Each client opens another one with its own credentials.
-    pub(super) fn end_streams(&mut self, mut is_selected: impl FnMut(&mut Hub, StreamId) -> bool) {
-        let selected: Vec<_> =
-            self.readers.extract_if(|stream, _| is_selected(&mut self.hub, *stream)).collect();
-        for (stream, reader) in selected {
+    pub(super) fn end_streams(&mut self, selected: Vec<StreamId>) {
+        for (stream, reader) in selected.iter().filter_map(|stream| self.readers.remove_entry(stream)) {
             self.hub.close(stream);
             reader.inbox.end();
         }
@@ -111,7 +107,7 @@ impl Feed {
             is_silent: false,
             changed: revision,
             backlog_bytes: 0,
-            backlog_since: None,
+
             failures: 0,
             is_interrupted: false,
             is_ended: false,
@@ -196,25 +192,14 @@ impl Feed {
             state.is_ended = true;
             state.failures += 1;
             state.is_interrupted = true;
-            state.end_streams(|_, _| true);
-            self.trim_backlog(state);
+            state.end_streams(state.readers.keys().copied().collect());
+            self.trim_backlog(state, 0);
         });
     }
 
-    /// Frees the backlog. The slow watchers read history instead.
-    pub(super) fn drop_backlog(&self) {
-        self.with(|state| {
-            state.hub.restore(state.hub.current());
-            self.trim_backlog(state);
-        });
-    }
-
-    /// Frees the events that no slow watcher can use, and counts the others.
-    fn trim_backlog(&self, state: &mut State) {
-        let bytes = state.hub.trim_backlog();
-        if state.backlog_bytes == 0 || bytes < state.backlog_bytes {
-            state.backlog_since = (bytes > 0).then(Instant::now);
-        }
+    /// Frees the events up to `revision` and those that no slow watcher can use, and counts the others.
+    pub(super) fn trim_backlog(&self, state: &mut State, revision: i64) {
+        let bytes = state.hub.trim_backlog(revision);
         self.feeds.backlog_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.feeds
             .backlog_bytes
@@ -384,7 +369,7 @@ impl Feed {
                     hub.notify_progress(*stream, 0);
                 }
             }
-            self.trim_backlog(state);
+            self.trim_backlog(state, 0);
             state.is_reachable = !is_periodic;
             state.is_silent &= is_periodic || !events.is_empty();
             Some(state.merged())

@@ -100,8 +100,7 @@ impl History for Scanner {
             error => {
                 if !may_pass(&error) && feed.caller() == caller {
                     tracing::info!(key = %feed.range.key.escape_ascii(), %error, "a watch of past events has ended");
-                    // The hub reports progress only to watchers that need no history.
-                    feed.with(|state| state.end_streams(|hub, stream| !hub.request_progress(stream)));
+                    feed.with(|state| state.end_streams(state.hub.scanned_streams().collect()));
                 }
                 HistoryError::Failed(error.to_string())
             }

@@ -17,7 +17,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -162,14 +162,18 @@ impl Feeds {
         self.by_range.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Frees backlogs until the rest is within the limit. Those of paused clients come first, because they are the oldest.
+    /// Frees the oldest events until the backlogs are within their limit. The slowest watchers then read history.
     fn limit_backlogs(&self) {
         let is_too_much = || self.backlog_bytes.load(Ordering::Relaxed) > BACKLOGS_BYTES_MAX;
-        if is_too_much() {
-            let with_age = |feed: Arc<Share>| Some((feed.with(|state| state.backlog_since)?, feed));
-            let mut feeds: Vec<_> = self.all().into_iter().filter_map(with_age).collect();
-            feeds.sort_by_key(|(since, _)| *since);
-            feeds.iter().take_while(|_| is_too_much()).for_each(|(_, feed)| feed.drop_backlog());
+        if !is_too_much() {
+            return;
+        }
+        let feeds = self.all();
+        let start = |at: usize| Some((feeds[at].with(|state| state.hub.backlog_start())?, at));
+        let mut starts: BTreeSet<_> = (0..feeds.len()).filter_map(start).collect();
+        while let Some((revision, at)) = starts.pop_first().filter(|_| is_too_much()) {
+            feeds[at].with(|state| feeds[at].trim_backlog(state, revision));
+            starts.extend(start(at));
         }
     }
 

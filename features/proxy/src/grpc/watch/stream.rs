@@ -335,7 +335,7 @@ impl WatchControl for Handle {
             state.readers.insert(stream, reader);
             state.caller = session.client.caller.clone();
             if state.hub.create(stream, 0, KeyRange::prefix(HUB_KEY), options).is_err() || state.is_ended {
-                state.end_streams(|_, other| other == stream);
+                state.end_streams(vec![stream]);
             }
             stream
         });

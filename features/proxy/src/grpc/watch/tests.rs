@@ -119,14 +119,21 @@ async fn a_burst_needs_no_history_if_the_feed_has_a_token() {
 }
 
 #[tokio::test]
-async fn the_oldest_backlog_makes_room_and_does_not_grow_again() {
-    let (feeds, _stream, _listener) = watch(&[("old", 0), ("new", 0)]).await;
-    let both = [feed(&feeds, "old"), feed(&feeds, "new")];
+async fn only_the_slowest_watcher_loses_its_backlog() {
+    let (feeds, (_control, mut deliveries), _listener) = watch(&[("a", 0), ("a", 1_000), ("b", 500)]).await;
+    let both = [feed(&feeds, "a"), feed(&feeds, "b")];
     for feed in &both {
         feed.with(|state| state.caller = Caller::from_token("old.7"));
-        (11..2_000).for_each(|revision| publish(feed, revision, true));
+        (11..3_000).for_each(|revision| publish(feed, revision, true));
     }
     feeds.backlog_bytes.store(BACKLOGS_BYTES_MAX, Relaxed);
-    both.iter().rev().for_each(|feed| publish(feed, 2_000, true));
-    assert_eq!(both.map(|feed| feed.with(|state| state.backlog_since.is_some())), [false, true]);
+    both.iter().rev().for_each(|feed| publish(feed, 3_000, true));
+    let received = queued(&mut deliveries);
+    assert_eq!([0, 1, 2].map(|id| received.contains(&(id, 3_000))), [false, true, true]);
+    // A failed scan ends only this watcher, although the other one is slow again.
+    (3_001..5_000).for_each(|revision| publish(&both[0], revision, true));
+    both[0].with(|state| {
+        let _scan = state.hub.begin_catch_up();
+        assert_eq!(state.hub.scanned_streams().map(|it| state.readers[&it].id).collect::<Vec<_>>(), [0]);
+    });
 }
