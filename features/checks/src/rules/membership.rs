@@ -281,8 +281,9 @@ fn progress(seen: &Seen, answer: &Answer, committed: Option<u64>, is_on_trial: b
     let behind = committed.unwrap_or_default().saturating_sub(status.raft_index);
     let waiting = status.raft_index.saturating_sub(status.raft_applied_index);
     let watch = "stanchion ctl endpoint status --cluster -w table";
+    let is_sound = seen.sickness().is_none() && answer.condition().damage.is_none();
     // Without a leader, the progress of a learner is unknown.
-    if status.is_learner && committed.is_some() && !is_on_trial && seen.sickness().is_none() {
+    if status.is_learner && committed.is_some() && !is_on_trial && is_sound {
         let condition = if answer.metrics.is_ok() { "" } else { "unless it is on trial: " };
         let promote = format!("{condition}stanchion ctl member promote {:x}", seen.member.id);
         // Servers accept the promotion of a learner that has 90 % of the log.
