@@ -11,7 +11,6 @@ use stanchion_peer::{AskError, Asker, MemberInfo};
 use stanchion_replica::boot::Identity;
 use stanchion_replica::membership::{Cluster, Member};
 use stanchion_replica::supervisor::{DonorSearch, Latencies, PeerReport, PeerStatus, Plan};
-use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 /// Asks the process at `url` for its report. Returns `None` if it does not answer.
@@ -62,30 +61,34 @@ pub(crate) async fn search_round(
 }
 
 /// Returns when the members at `urls` [need the vote](DonorSearch::is_missed) of `own`. A probe would wait for their quorum.
-/// A member counts as silent if a sync of its log has lasted for the time `hung`, or if its disk becomes full. They also
-/// need the vote if none of them has passed a read barrier for that time.
+/// A member counts as silent if a sync of its log has lasted for the time `hung`. They also need the vote if none of them has
+/// passed a read barrier for that time, or if they lose their majority with free space.
 pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>, hung: Duration) {
-    let had_space = Mutex::new(BTreeSet::new());
-    let has_filled = async |url: String| {
-        let Some(status) = asker.report(&url).await.ok().and_then(|report| report.status) else {
-            return false;
-        };
-        if condition::of_status(&status).has_full_disk() {
-            return had_space.lock().contains(&url);
-        }
-        had_space.lock().insert(url);
-        false
-    };
     let ask = async |url: String| {
-        let (members, latencies, is_full) =
-            tokio::join!(asker.members(&url), latencies(asker, &url), has_filled(url.clone()));
+        let (members, latencies, report) =
+            tokio::join!(asker.members(&url), latencies(asker, &url), asker.report(&url));
         let hangs = latencies.is_ok_and(|it| it.is_some_and(|it| it.log.pending >= hung));
-        let answer =
-            members.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id && !hangs && !is_full);
-        (url, answer.map(|(_, members)| Cluster::new(members.into_iter().map(member), [])))
+        let status = report.ok().and_then(|report| report.status);
+        let answer = members.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id && !hangs);
+        let list = answer.map(|(_, members)| Cluster::new(members.into_iter().map(member), []));
+        (url, list, status.is_some_and(|it| condition::of_status(&it).has_full_disk()))
     };
     let silence = async {
-        while !DonorSearch::is_missed(own.member_id, &join_all(urls.clone().into_iter().map(ask)).await) {
+        // A member whose database does not open may begin without such a majority. Its repair then restores one.
+        let mut had_space = false;
+        loop {
+            let answers = join_all(urls.clone().into_iter().map(ask)).await;
+            let full: Vec<_> = answers
+                .iter()
+                .filter(|(.., is_full)| *is_full)
+                .map(|(url, ..)| (url.clone(), None))
+                .collect();
+            let lists: Vec<_> = answers.into_iter().map(|(url, list, _)| (url, list)).collect();
+            let lacks_space = DonorSearch::is_missed(own.member_id, &[&lists[..], &full].concat());
+            if had_space && lacks_space || DonorSearch::is_missed(own.member_id, &lists) {
+                return;
+            }
+            had_space = !lacks_space;
             tokio::time::sleep(DonorSearch::PAUSE).await;
         }
     };

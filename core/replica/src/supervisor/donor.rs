@@ -1,6 +1,6 @@
 //! The decisions of a member that cannot start without its peers: it needs the database of a donor, or a new id.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stanchion_condition::Condition;
@@ -14,8 +14,8 @@ use crate::repair::Part;
 
 /// Interval at which an unchanged reason to wait is logged.
 const REMINDER: Duration = Duration::from_secs(30);
-/// Number of broken downloads after which a member gives up. It has then tried two donors.
-const DOWNLOADS_MAX: u32 = 3;
+/// Number of broken downloads after which a member gives up. With more donors, it tries each.
+const DOWNLOADS_MAX: usize = 3;
 
 /// The next step of a member without a usable database or log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,9 +57,9 @@ pub struct DonorSearch {
     peers: Peers,
     /// Members with a release that cannot send a database.
     unable: BTreeSet<u64>,
-    /// The donor of the last failed fetch.
-    failed: Option<u64>,
-    broken_downloads: u32,
+    /// Number of failed fetches from each donor.
+    failures: BTreeMap<u64, u64>,
+    broken_downloads: usize,
     /// Time for which the member waits without a vote.
     grace: Duration,
     waits: WaitLog,
@@ -79,7 +79,7 @@ impl DonorSearch {
             identity,
             peers,
             unable: BTreeSet::new(),
-            failed: None,
+            failures: BTreeMap::new(),
             broken_downloads: 0,
             grace,
             waits: WaitLog::default(),
@@ -133,7 +133,11 @@ impl DonorSearch {
     /// Whether the member returns to its own database, because its links do not carry another one.
     #[must_use]
     pub fn gives_up(&self) -> bool {
-        self.broken_downloads >= DOWNLOADS_MAX
+        let donors = self
+            .peers
+            .members()
+            .map_or(0, |it| self.peers.others(it).filter(|peer| !peer.is_learner).count());
+        self.broken_downloads >= DOWNLOADS_MAX.max(donors)
     }
 
     /// Returns the URLs to probe. `hints` are those at which members have been; the members that answer know better.
@@ -161,11 +165,9 @@ impl DonorSearch {
         match failure {
             FetchFailure::Busy => {}
             FetchFailure::Unsupported => _ = self.unable.insert(donor),
-            FetchFailure::Broken => {
-                (self.failed, self.broken_downloads) = (Some(donor), self.broken_downloads + 1)
-            }
-            FetchFailure::Other => self.failed = Some(donor),
+            FetchFailure::Broken | FetchFailure::Other => *self.failures.entry(donor).or_default() += 1,
         }
+        self.broken_downloads += usize::from(failure == FetchFailure::Broken);
         self.waits.note(now, Part::Database, reason);
     }
 
@@ -179,7 +181,8 @@ impl DonorSearch {
             Err(reason) if !is_mutant!(RepairWithoutMajority) => Plan::Wait(reason),
             _ if self.identity.is_none() => Plan::NewId,
             _ => {
-                let rank = |id| (!self.unable.contains(&id)).then_some(u8::from(self.failed == Some(id)));
+                let rank =
+                    |id| (!self.unable.contains(&id)).then_some(self.failures.get(&id).copied().unwrap_or(0));
                 choose_donor(&self.peers, now, rank)
             }
         }
@@ -190,7 +193,7 @@ impl DonorSearch {
 ///
 /// All damaged members choose the same donor, which sends one database at a time. The leader is preferred, because it can keep
 /// the entries that the member needs afterwards. etcd sends a database only to a member with a short log.
-pub(super) fn choose_donor(peers: &Peers, now: Duration, rank: impl Fn(u64) -> Option<u8>) -> Plan {
+pub(super) fn choose_donor(peers: &Peers, now: Duration, rank: impl Fn(u64) -> Option<u64>) -> Plan {
     let sound =
         || peers.current_voters(now).filter(|(.., report)| !report.says(Condition::has_damaged_database));
     let donors = sound().filter_map(|(voter, url, report)| {

@@ -266,8 +266,8 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
     let members = three_with(&disks.path, &[("scrub-interval", "1s")]);
     agreed_leader(&members).await;
     put(&members[0], "account", "balance=1000000").await;
-    for n in 0..8 {
-        put(&members[0], &format!("k{n}"), &"x".repeat(1 << 20)).await;
+    for n in 0..128 {
+        put(&members[0], &format!("k{n}"), &"x".repeat(64 << 10)).await;
     }
     for donor in &members[..2] {
         eventually("the commit", async || donor.status().await.filter(|it| it.db_size > 8 << 20)).await;

@@ -460,3 +460,16 @@ fn a_damaged_member_stays_next_to_a_slow_one_that_is_not_sick_yet() {
     driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
     driver.assert_leaves_for_its_database();
 }
+
+#[test]
+fn a_member_tries_each_donor_before_it_gives_up() {
+    let (mut search, members, mut donors) = (DonorSearch::new(Some(OWN), SECOND), cluster(5, 0), Vec::new());
+    while !search.gives_up() {
+        search.begin_round(&(2..=5).map(url).collect());
+        let answers = (2..=5).map(|id| (url(id), Peer::Follows.report(id, &members))).collect();
+        let Plan::Fetch { donor, .. } = search.end_round(SECOND, answers) else { panic!("no donor") };
+        search.handle_failure(SECOND, donor, FetchFailure::Broken, "no space");
+        donors.push(donor);
+    }
+    assert_eq!(donors, [2, 3, 4, 5]);
+}
