@@ -12,13 +12,13 @@ use super::{Action, Config, Job, Outcome};
 use crate::apply::NO_SPACE;
 use crate::member::OwnRequest;
 use crate::space::AutoCompaction;
-use crate::space::disk::{AlarmStep, DiskAlarm};
+use crate::space::disk::{AlarmStep, DiskAlarm, RESERVE};
 use crate::space::quota::{FreeSpace, Situation, Step};
 use crate::space::retention::{History, Schedule};
 
 /// Time between two checks of a full disk, and maximum time between two checks of the database's size.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after the defragmentation of a file beyond the quota. An open snapshot may have blocked it.
+/// Pause after the defragmentation of a file that is too large. An open snapshot may have blocked it.
 const SHRINK_PAUSE: Duration = Duration::from_secs(15);
 
 /// Keeps this member's alarm `NOSPACE` in line with the disks.
@@ -140,20 +140,24 @@ fn has_compacted(revision: i64, outcome: &Outcome, done: &str) -> bool {
     matches!(outcome, Outcome::Done)
 }
 
-/// Defragments a file that exceeds the quota only by its free pages. A member of etcd would raise `NOSPACE` with a copy of it.
+/// Defragments a file that fills the disk or exceeds the quota by its free pages. Both can lead to `NOSPACE`, the second
+/// when a member of etcd gets a copy.
 #[derive(Debug)]
 pub(super) struct Shrink;
 
 impl Task for Shrink {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         let (size, in_use, quota) = (cx.local.database.size, cx.local.database.in_use, cx.config.quota);
+        let exceeds_quota =
+            quota.is_some_and(|quota| size >= quota && in_use < quota) && cx.local.alarms.is_empty();
+        let fills_disk = cx.local.disk == Disk::Full && size >= in_use + RESERVE;
         // A defragmentation leaves a few per cent of free pages.
-        let helps = quota.is_some_and(|quota| size >= quota && in_use < quota.min(size / 10 * 9));
+        let helps = (exceeds_quota || fills_disk) && in_use < size / 10 * 9;
         let is_sound = !cx.state.findings.has_damaged_database() && cx.state.health.sick.is_none();
-        if !helps || !is_sound || !cx.local.alarms.is_empty() {
+        if !helps || !is_sound {
             return Next::Idle;
         }
-        tracing::info!(size, in_use, quota, "defragmenting a database file that exceeds the quota");
+        tracing::info!(size, in_use, quota, "defragmenting a database file that is too large");
         Next::Run(Job::Defragment)
     }
 

@@ -102,7 +102,7 @@ struct Driver {
 
 impl Driver {
     fn opened(voters: u64, memory: Memory) -> Driver {
-        let config = Config::new(Version::parse("3.7.0").unwrap());
+        let config = Config { quota: Some(2 << 30), ..Config::new(Version::parse("3.7.0").unwrap()) };
         let local = Local {
             cluster: cluster(voters, 0),
             leadership: Leadership { leader: 2, role: Role::Follower, term: 1, ..Leadership::default() },
@@ -349,6 +349,18 @@ fn a_full_disk_has_an_alarm_only_while_no_majority_has_space() {
     driver.answer(&[Peer::Leads, Peer::Etcd]);
     driver.finish(Outcome::Done);
     assert_eq!(driver.finish(Outcome::Done), Job::Propose(OwnRequest::disarm(NO_SPACE, 1)));
+}
+
+#[test]
+fn free_pages_return_to_a_full_disk_despite_its_alarm() {
+    let mut driver = Driver::serving(3);
+    (driver.local.database.size, driver.local.database.in_use) = (100 << 20, 10 << 20);
+    driver.local.alarms = vec![AlarmMember { member_id: 1, alarm: NO_SPACE }];
+    for disk in [Disk::Usable, Disk::Full] {
+        driver.local.disk = disk;
+        driver.wait(Duration::ZERO);
+        assert_eq!(driver.take().contains(&Action::Run(Duty::Shrink, Job::Defragment)), disk == Disk::Full);
+    }
 }
 
 #[test]

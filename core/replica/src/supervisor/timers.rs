@@ -40,7 +40,7 @@ pub enum Duty {
     Compaction,
     /// Frees space below the quota.
     Quota,
-    /// Defragments a file that has grown beyond the quota.
+    /// Defragments a file that exceeds the quota or fills the disk.
     Shrink,
 }
 
