@@ -174,11 +174,11 @@ impl Store {
         self.compactions.lock().is_stopped
     }
 
-    /// Estimates [`size_in_use`](Self::size_in_use) after the accepted compactions, in bytes. A quota on this value does not depend
-    /// on the speed of the disk, or on open snapshots.
+    /// Estimates [`size_in_use`](Self::size_in_use) after the accepted compactions, in bytes. Neither a slow disk nor an open
+    /// snapshot raises this value.
     ///
     /// The estimate is low while a compaction is unfinished or stopped, and before [`finish_opening`](Self::finish_opening). It then
-    /// counts the writes after the last accepted one or the opening, or what the last finished one has kept if that is more.
+    /// counts the writes after the last accepted one or the opening, or the kept rows of the last finished one if these are larger.
     #[must_use]
     pub fn size_needed(&self) -> u64 {
         // The size is read last, because a compaction may end meanwhile.

@@ -74,7 +74,7 @@ pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<S
         (url, list, status.is_some_and(|it| condition::of_status(&it).has_full_disk()))
     };
     let silence = async {
-        // A member whose database does not open may begin without such a majority. Its repair then restores one.
+        // A member with an unusable database may begin without such a majority. Its repair then restores one.
         let mut had_space = false;
         loop {
             let answers = join_all(urls.clone().into_iter().map(ask)).await;

@@ -107,7 +107,6 @@ impl Feed {
             is_silent: false,
             changed: revision,
             backlog_bytes: 0,
-
             failures: 0,
             is_interrupted: false,
             is_ended: false,
