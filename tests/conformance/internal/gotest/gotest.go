@@ -30,6 +30,8 @@ type Runner struct {
 	bin string
 	// namespaces are the options of `unshare` for a network and, if that is allowed, a process table.
 	namespaces []string
+	// inMemory puts the files of a test on a tmpfs.
+	inMemory bool
 }
 
 // NewRunner prepares the programs. It fails if the tests cannot run here.
@@ -111,6 +113,8 @@ func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) erro
 	if err != nil {
 		return err
 	}
+	// These tests allow a login 2 s, and one sync can take longer next to a build. The mount needs its own namespace.
+	runner.inMemory = slices.Contains(runner.namespaces, "--mount-proc")
 	random := rand.New(rand.NewPCG(harness.Seed(), 0))
 	random.Shuffle(len(tests), func(a, b int) { tests[a], tests[b] = tests[b], tests[a] })
 	for longest, began := harness.Seconds(limit), time.Now(); len(tests) > 0 && time.Since(began) < longest; tests = tests[1:] {
@@ -135,7 +139,11 @@ func (r *Runner) Run(program, test string, args ...string) (string, error) {
 	defer os.RemoveAll(temp)
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	command := append(slices.Clone(r.namespaces), "sh", "-c", `ip link set lo up && exec "$@"`, "sh",
+	script := `ip link set lo up && exec "$@"`
+	if r.inMemory {
+		script = `mount -t tmpfs -o mode=700 tmpfs "$TMPDIR" && ` + script
+	}
+	command := append(slices.Clone(r.namespaces), "sh", "-c", script, "sh",
 		program, "-test.v", "-test.count=1", "-test.run=^"+test+"$", "-bin-dir="+r.bin)
 	cmd := exec.CommandContext(ctx, "unshare", append(command, args...)...)
 	cmd.Dir = filepath.Dir(program)
