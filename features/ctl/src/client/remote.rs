@@ -125,7 +125,7 @@ impl Refusal {
                 return Some(format!("fix: {}", connection_remedy(&Silence::Failed(self.0.clone()))));
             }
             Error::TimedOut { .. } => {
-                let advice = "The member may have no leader: see 'endpoint status --cluster'. --command-timeout gives it more time.";
+                let advice = "The member may have no leader: see 'endpoint status --cluster'. --command-timeout gives it more time, or --dial-timeout for a login.";
                 return Some(advice.to_owned());
             }
             refused @ Error::Refused { .. } => match refused.reason()? {
