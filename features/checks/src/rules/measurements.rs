@@ -11,6 +11,8 @@ use crate::text::{shell_word, size};
 const FREE_BYTES_MAX: i64 = 100 << 20;
 /// Limit for WAL syncs in seconds: the default heartbeat interval.
 const FSYNC_MAX: f64 = 0.1;
+/// Limit for commits of the database in seconds. Each has two syncs, and clients rarely wait for it.
+const COMMIT_MAX: f64 = 0.5;
 /// Limit for peer round trips in seconds, from etcd's alert rule for slow members.
 const ROUND_TRIP_MAX: f64 = 0.15;
 /// Minimum number of samples for a meaningful 99th percentile.
@@ -31,7 +33,7 @@ pub(super) fn check(cluster: &Cluster, now: f64) -> Vec<Finding> {
         findings.extend(fragmentation(seen, answer));
         match &answer.metrics {
             Ok(metrics) => {
-                findings.extend(disk(seen, metrics));
+                findings.extend(log_disk(seen, metrics).or_else(|| database_disk(seen, metrics)));
                 findings.extend(peers(cluster, seen, metrics));
                 findings.extend(certificates(seen, metrics, now));
             }
@@ -121,7 +123,7 @@ fn fragmentation(seen: &Seen, answer: &Answer) -> Option<Finding> {
     })
 }
 
-fn disk(seen: &Seen, metrics: &Metrics) -> Option<Finding> {
+fn log_disk(seen: &Seen, metrics: &Metrics) -> Option<Finding> {
     let time = slow(&metrics.histogram("etcd_disk_wal_fsync_duration_seconds", None), FSYNC_MAX)?;
     Some(Finding::new(
         Severity::Warning,
@@ -129,6 +131,17 @@ fn disk(seen: &Seen, metrics: &Metrics) -> Option<Finding> {
         seen.name(),
         format!("1 % of the writes to the log take more than {:.0} ms", time * 1e3),
         "move the log to a faster disk with --wal-dir, and see who else uses the disk: iostat -x 1",
+    ))
+}
+
+fn database_disk(seen: &Seen, metrics: &Metrics) -> Option<Finding> {
+    let time = slow(&metrics.histogram("etcd_disk_backend_commit_duration_seconds", None), COMMIT_MAX)?;
+    Some(Finding::new(
+        Severity::Warning,
+        "slow-disk",
+        seen.name(),
+        format!("1 % of the commits of the database take more than {:.0} ms", time * 1e3),
+        "move the data directory to a faster disk, and see who else uses the disk: iostat -x 1",
     ))
 }
 

@@ -522,6 +522,9 @@ fn mistakes_are_found_in_the_metrics() {
     expect(Warning, "slow-disk", "m1: 1 % of the writes", |cluster| {
         measure(cluster, 0, &slow("etcd_disk_wal_fsync_duration_seconds", "").replace(" 200", " 65"));
     });
+    expect(Warning, "slow-disk", "m1: 1 % of the commits of the database take more", |cluster| {
+        measure(cluster, 0, &slow("etcd_disk_backend_commit_duration_seconds", "").replace("0.256", "1.024"));
+    });
     expect(Warning, "slow-peer", "m1: 1 % of the round trips to m3 take more", |cluster| {
         measure(cluster, 0, &slow("etcd_network_peer_round_trip_time_seconds", "To=\"3\","));
     });
