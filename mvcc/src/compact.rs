@@ -22,6 +22,8 @@ use crate::{Error, Result, Revision, RowKey};
 const KEYS_PER_ROW: usize = 16;
 /// Number of rows that a step examines for each row that it may remove.
 const EXAMINED_PER_REMOVED: usize = 4;
+/// Size of the kept values after which a step ends, in bytes. Its commit may write their pages again.
+const KEPT_BYTES_MAX: u64 = 32 << 20;
 
 /// Result of one compaction step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,6 +168,12 @@ impl Store {
     #[must_use]
     pub fn is_compacting(&self) -> bool {
         self.compactions.lock().unfinished
+    }
+
+    /// Whether a compaction waits that was accepted before the previous one had finished, or before the store was opened.
+    #[must_use]
+    pub fn has_late_compaction(&self) -> bool {
+        self.compactions.lock().waiting.back().is_some_and(|job| !job.hashed)
     }
 
     /// Whether a compaction has ended at a failed step. It and all later ones leave old revisions in the file.
@@ -342,7 +350,7 @@ impl Store {
         let Removal { next: from, kept, kept_bytes, hasher, kept_sums, boundary, has_damage } = removal;
         let image = self.published.read().rows.image.clone();
         let mut found = Found { stale: Vec::new(), stale_sum: 0, scanned: 0, next: None };
-        let nothing_kept = kept.is_empty();
+        let (nothing_kept, kept_bytes_max) = (kept.is_empty(), *kept_bytes + KEPT_BYTES_MAX);
         let mut scan = image.rows_from(*from)?;
         // The damage of a row that seems stale. Its revision may be wrong, until a sound row follows and no kept one is missing.
         let mut doubt = None;
@@ -356,7 +364,10 @@ impl Store {
                 {
                     return Err(image.note(Error::MissingRow { revision }));
                 }
-                if found.stale.len() >= rows || found.scanned >= rows.saturating_mul(EXAMINED_PER_REMOVED) {
+                if found.stale.len() >= rows
+                    || found.scanned >= rows.saturating_mul(EXAMINED_PER_REMOVED)
+                    || *kept_bytes >= kept_bytes_max
+                {
                     found.next = Some(row.revision);
                     break;
                 }

@@ -284,9 +284,10 @@ fn waiting_compactions_run_as_one_and_their_rows_need_no_space() {
     let (world, value) = (World::new(), "v".repeat(100_000));
     let store = world.store();
     put(store, "kept", &value);
-    for _ in 0..20 {
+    for round in 0..20 {
         put(store, "k", &value);
         store.compact(store.revision()).unwrap();
+        assert_eq!(store.has_late_compaction(), round > 0);
     }
     put(store, "recent", &value);
     store.commit().unwrap();
@@ -300,6 +301,22 @@ fn waiting_compactions_run_as_one_and_their_rows_need_no_space() {
     }
     assert_eq!(finished, [(3, 2), (22, 3)]);
     assert_eq!(store.size_needed(), store.size_in_use());
+    assert!(!store.has_late_compaction());
+}
+
+#[test]
+fn a_step_of_a_compaction_ends_after_32_mib_of_kept_rows() {
+    let (world, value) = (World::new(), "v".repeat(1 << 20));
+    let store = world.store();
+    for key in 0..33 {
+        put(store, &key.to_string(), &value);
+    }
+    store.compact(store.revision()).unwrap();
+    let mut scanned = 0;
+    while let stanchion_mvcc::CompactionStep::Working(progress) = store.compaction_step(1000).unwrap() {
+        scanned = progress.rows_scanned;
+    }
+    assert_eq!(scanned, 32);
 }
 
 /// Main and sub revision and key of an event, and the value of a put.

@@ -24,8 +24,12 @@ use crate::shared::{Fatal, Shared, damaged};
 
 /// Number of rows that the first compaction step removes, as in etcd.
 const COMPACTION_ROWS: usize = 1000;
+/// Largest compaction step, as a multiple of the first one. It must keep up with the writes if its syncs take seconds.
+const COMPACTION_SCALE_MAX: usize = 256;
 /// Number of pages that the first defragmentation step moves. This is about as much as a normal commit writes.
 const DEFRAGMENTATION_PAGES: usize = 256;
+/// Largest defragmentation step, as a multiple of the first one.
+const DEFRAGMENTATION_SCALE_MAX: usize = 16;
 /// Maximum time that a defragmentation waits for open read transactions, such as a slow snapshot download.
 /// Then it fails.
 const READERS_MAX: Duration = Duration::from_secs(10);
@@ -304,7 +308,7 @@ impl Committer {
                 smallest: (size_before, Duration::ZERO),
                 blocked_at: None,
                 waiting: Vec::new(),
-                steps: Steps::new(),
+                steps: Steps::new(DEFRAGMENTATION_SCALE_MAX),
             }
         });
         defragmentation.waiting.push(reply);
@@ -376,9 +380,12 @@ impl Committer {
         if !store.is_compacting() {
             return Ok(());
         }
-        let mut steps = steps.unwrap_or_else(Steps::new);
+        let mut steps = steps.unwrap_or_else(|| Steps::new(COMPACTION_SCALE_MAX));
         let began = Instant::now();
         if began >= steps.next {
+            if store.has_late_compaction() {
+                steps.hurry();
+            }
             let rows = self.config.compaction_batch.unwrap_or(steps.scale * COMPACTION_ROWS);
             let has_removed = self.compact(&store, rows)?;
             steps.stepped(began.elapsed(), has_removed);

@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 const PAUSE: Duration = Duration::from_millis(1);
 /// Time that the size of a step may add to it.
 const EXTRA_TIME: Duration = Duration::from_millis(20);
-/// Largest step, as a multiple of the first one.
-const SCALE_MAX: usize = 16;
 
 /// The steps of one piece of bulk work.
 pub(crate) struct Steps {
@@ -19,14 +17,20 @@ pub(crate) struct Steps {
     pub(crate) next: Instant,
     /// Size of the next step, as a multiple of the first one.
     pub(crate) scale: usize,
+    scale_max: usize,
     /// Time of the last step of the first size that has changed the file. A minimum would make all later steps small after
     /// one with quick syncs.
     base: Duration,
 }
 
 impl Steps {
-    pub(crate) fn new() -> Steps {
-        Steps { next: Instant::now(), scale: 1, base: Duration::ZERO }
+    pub(crate) fn new(scale_max: usize) -> Steps {
+        Steps { next: Instant::now(), scale: 1, scale_max, base: Duration::ZERO }
+    }
+
+    /// Skips the small steps for work that is late. The slower the syncs are, the larger the next step is.
+    pub(crate) fn hurry(&mut self) {
+        self.scale = (self.base.div_duration_f64(EXTRA_TIME) as usize).clamp(self.scale, self.scale_max);
     }
 
     /// Plans the next step after one that took `worked`. Only a step that has changed the file tells how long a larger one
@@ -35,8 +39,13 @@ impl Steps {
         if has_written && self.scale == 1 {
             self.base = worked;
         }
-        let grows = has_written && worked < self.base + self.base.max(EXTRA_TIME);
-        self.scale = if grows { 2 * self.scale } else { self.scale / 2 }.clamp(1, SCALE_MAX);
+        let is_quick = worked < self.base + self.base.max(EXTRA_TIME);
+        self.scale = match (is_quick, has_written) {
+            (true, true) => (2 * self.scale).min(self.scale_max),
+            // With slow syncs, growing again would take long.
+            (true, false) if self.base > EXTRA_TIME => self.scale,
+            _ => self.scale.div_ceil(2),
+        };
         self.next = Instant::now() + PAUSE;
     }
 }
@@ -55,15 +64,28 @@ mod tests {
 
     #[test]
     fn steps_stay_short_if_their_syncs_are() {
-        let mut steps = Steps::new();
+        let mut steps = Steps::new(16);
         assert_eq!(scales(&mut steps, [1; 6]), [2, 4, 8, 4, 8, 4]);
         steps.stepped(Duration::ZERO, false);
         assert_eq!(steps.scale, 2);
     }
 
     #[test]
+    fn late_work_has_large_steps_if_syncs_are_slow() {
+        for (syncs_ms, expected) in [(5, 2), (1000, 50), (9000, 256)] {
+            let mut steps = Steps::new(256);
+            steps.stepped(Duration::from_millis(syncs_ms), true);
+            steps.hurry();
+            assert_eq!(steps.scale, expected);
+        }
+    }
+
+    #[test]
     fn steps_grow_with_slow_and_uneven_syncs() {
-        assert_eq!(scales(&mut Steps::new(), [600; 6]), [2, 4, 8, 16, 16, 16]);
-        assert_eq!(scales(&mut Steps::new(), [10, 100, 90, 140, 60, 120]), [2, 1, 2, 4, 8, 16]);
+        let mut steps = Steps::new(16);
+        assert_eq!(scales(&mut steps, [600; 6]), [2, 4, 8, 16, 16, 16]);
+        steps.stepped(Duration::ZERO, false);
+        assert_eq!(steps.scale, 16);
+        assert_eq!(scales(&mut Steps::new(16), [10, 100, 90, 140, 60, 120]), [2, 1, 2, 4, 8, 16]);
     }
 }
