@@ -41,6 +41,12 @@ impl FreeSpace {
     }
 }
 
+/// Bytes by which the pages that are `in_use` in a database of `size` bytes can grow before a disk with `free` bytes is full.
+#[must_use]
+pub fn room_to_grow(free: u64, size: u64, in_use: u64) -> u64 {
+    free.saturating_sub(FULL_BELOW) + size.saturating_sub(in_use)
+}
+
 /// Whether a disk with `free` bytes stays usable during a download of a database of `size` bytes. The download holds the pages
 /// that are `in_use`, and clients may replace all of them meanwhile.
 #[must_use]

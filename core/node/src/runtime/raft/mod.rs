@@ -2,6 +2,7 @@
 //!
 //! `thread` has the loop, and `step` one step of it. `lost_proposals` ends calls after the loss of their proposal with its leader.
 
+mod held_reports;
 pub(super) mod lost_proposals;
 pub(super) mod metrics;
 pub(super) mod step;

@@ -8,14 +8,16 @@ use std::time::{Duration, Instant};
 
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_raft::MessageType;
-use stanchion_replica::consensus::{AppendWork, ApplyWork, Consensus, ConsensusError};
+use stanchion_replica::consensus::{AppendWork, ApplyWork, Consensus, ConsensusError, Report};
 use stanchion_sync::pipeline::First;
 use tokio::sync::oneshot;
 
 use crate::inboxes::{Inboxes, ToApplier, ToCommitter, ToRaft, ToWriter};
 use crate::peers::Peers;
 use crate::runtime::config::RuntimeConfig;
+use crate::runtime::disk_space::DiskSpace;
 use crate::runtime::fatal::Guarded;
+use crate::runtime::raft::held_reports::HeldReports;
 use crate::runtime::raft::lost_proposals::LostProposals;
 use crate::runtime::raft::metrics::RaftMetrics;
 use crate::shared::{Fatal, Shared, Step};
@@ -42,6 +44,7 @@ pub(crate) struct RaftLoop {
     /// At the last tick, this member followed a leader and had received a message since the tick before.
     hears_leader: bool,
     lost_proposals: LostProposals,
+    held_reports: HeldReports,
     /// Callers that wait for the end of a truncation.
     truncations: Vec<oneshot::Sender<()>>,
     /// Value of `reads_are_free` that was last published in `shared`.
@@ -57,6 +60,7 @@ impl RaftLoop {
         inboxes: Inboxes,
         peers: Arc<Peers>,
         shared: Arc<Shared>,
+        disk: Arc<DiskSpace>,
         config: Arc<RuntimeConfig>,
     ) -> RaftLoop {
         RaftLoop {
@@ -70,6 +74,7 @@ impl RaftLoop {
             heard: false,
             hears_leader: false,
             lost_proposals: LostProposals::default(),
+            held_reports: HeldReports::new(disk),
             truncations: Vec::new(),
             reads_are_free: false,
             stopped: false,
@@ -123,6 +128,7 @@ impl RaftLoop {
         self.notice_pause(now);
         self.metrics.record_tick(now - self.next_tick, self.config.tick, self.shared.is_leader());
         self.consensus.set_apply_stalled(self.shared.supervision.is_stalled());
+        self.handle_applied(None)?;
         self.consensus.handle_tick(now - self.shared.clock)?;
         self.metrics.record_state(&self.consensus);
         *self.shared.lags.lock() = self.consensus.lags().collect();
@@ -179,6 +185,7 @@ impl RaftLoop {
                 if message.msg_type == MessageType::App && self.shared.supervision.pauses_appends() {
                     return Ok(());
                 }
+                self.held_reports.count_appended(&self.shared, &message.entries);
                 self.lost_proposals.handle_message(&message);
                 if message.msg_type == MessageType::Prop {
                     self.notice_pause(Instant::now());
@@ -214,16 +221,25 @@ impl RaftLoop {
                 let _ = reply.send(matched.map(|matched| (matched, own)));
             }
             ToRaft::Read(reader) => raft.read(reader),
-            ToRaft::Written(writes) => raft.handle_written(writes)?,
-            ToRaft::Applied(report) => {
-                let opened_term = report.opened_term.is_some();
-                raft.handle_applied(report)?;
-                if opened_term && self.lost_proposals.are_known() {
-                    self.tick_within(EARLY_TICK);
-                }
+            ToRaft::Written(writes) => {
+                self.handle_applied(None)?;
+                self.consensus.handle_written(writes)?;
             }
+            ToRaft::Applied(report) => self.handle_applied(Some(report))?,
             ToRaft::Truncated(truncation) => raft.handle_truncated(&truncation)?,
             ToRaft::Stop => unreachable!("taken before"),
+        }
+        Ok(())
+    }
+
+    /// Passes the held reports of the applier and a new one to raft, unless they must wait.
+    fn handle_applied(&mut self, new: Option<Report>) -> Result<(), ConsensusError> {
+        for report in self.held_reports.release(&self.shared, new) {
+            let opened_term = report.opened_term.is_some();
+            self.consensus.handle_applied(report)?;
+            if opened_term && self.lost_proposals.are_known() {
+                self.tick_within(EARLY_TICK);
+            }
         }
         Ok(())
     }

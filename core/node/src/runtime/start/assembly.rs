@@ -85,7 +85,14 @@ pub(crate) fn assemble(
         config,
     );
     let applier = Arc::new(Mutex::new(applier));
-    let raft = RaftLoop::new(consensus, inboxes.clone(), peers.clone(), shared.clone(), config.clone());
+    let raft = RaftLoop::new(
+        consensus,
+        inboxes.clone(),
+        peers.clone(),
+        shared.clone(),
+        disk.clone(),
+        config.clone(),
+    );
     let raft = Arc::new(RaftPipeline::new(raft, inboxes.raft.clone(), applier.clone()));
     let log = LogThread {
         writer,
