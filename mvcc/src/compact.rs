@@ -22,8 +22,6 @@ use crate::{Error, Result, Revision, RowKey};
 const KEYS_PER_ROW: usize = 16;
 /// Number of rows that a step examines for each row that it may remove.
 const EXAMINED_PER_REMOVED: usize = 4;
-/// Size of the kept values after which a step ends, in bytes. Its commit may write their pages again.
-const KEPT_BYTES_MAX: u64 = 32 << 20;
 
 /// Result of one compaction step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +135,13 @@ impl Queue {
     }
 }
 
+/// The arguments of [`Store::compaction_step_within`].
+#[derive(Clone, Copy)]
+struct StepLimits {
+    rows: usize,
+    kept_bytes: u64,
+}
+
 /// Result of examining some rows of the file.
 struct Found {
     stale: Vec<RowKey>,
@@ -173,7 +178,8 @@ impl Store {
     /// Whether a compaction waits that was accepted before the previous one had finished, or before the store was opened.
     #[must_use]
     pub fn has_late_compaction(&self) -> bool {
-        self.compactions.lock().waiting.back().is_some_and(|job| !job.hashed)
+        let queue = self.compactions.lock();
+        !queue.is_stopped && queue.waiting.back().is_some_and(|job| !job.hashed)
     }
 
     /// Whether a compaction has ended at a failed step. It and all later ones leave old revisions in the file.
@@ -211,6 +217,15 @@ impl Store {
     /// Those of [`commit`](Self::commit). After an error of the file, later steps remove nothing until the store is opened
     /// again.
     pub fn compaction_step(&self, rows: usize) -> Result<CompactionStep> {
+        self.compaction_step_within(rows, u64::MAX)
+    }
+
+    /// Like [`compaction_step`](Self::compaction_step), but also ends after `kept_bytes` of values that stay. The commit may
+    /// copy their pages, so this limits its memory and the growth of the file.
+    ///
+    /// # Errors
+    /// Those of [`compaction_step`](Self::compaction_step).
+    pub fn compaction_step_within(&self, rows: usize, kept_bytes: u64) -> Result<CompactionStep> {
         self.check_no_transaction()?;
         let rows = rows.max(1);
         let keys = rows.saturating_mul(KEYS_PER_ROW);
@@ -251,7 +266,8 @@ impl Store {
                 None
             }
             Phase::Rows(removal) => {
-                let finished = self.compact_rows(running.job, removal, rows, &mut running.progress);
+                let limits = StepLimits { rows, kept_bytes: kept_bytes.max(1) };
+                let finished = self.compact_rows(running.job, removal, limits, &mut running.progress);
                 running.job.hashed &= !removal.has_damage;
                 finished.inspect_err(|_| running.phase = Phase::Stopped)?
             }
@@ -297,19 +313,19 @@ impl Store {
         Some(cursor)
     }
 
-    /// Removes at most `rows` obsolete rows. Returns the hash of the compaction after the last row.
+    /// Removes the next obsolete rows. Returns the hash of the compaction after the last row.
     fn compact_rows(
         &self,
         job: Job,
         removal: &mut Removal,
-        rows: usize,
+        limits: StepLimits,
         progress: &mut CompactionProgress,
     ) -> Result<Option<KvHash>> {
         // Rows must not be removed before a checkpoint includes them.
         if !self.prepare_removal()? || !self.checkpoint_before_removal(job.revision)? {
             return Ok(None);
         }
-        let found = self.find_stale(job, removal, rows)?;
+        let found = self.find_stale(job, removal, limits)?;
         let last = found.next.is_none();
         if last || !found.stale.is_empty() {
             self.commit_with(Some(|txn: &mut FileTxn<'_>| {
@@ -346,11 +362,11 @@ impl Store {
         }
     }
 
-    fn find_stale(&self, job: Job, removal: &mut Removal, rows: usize) -> Result<Found> {
+    fn find_stale(&self, job: Job, removal: &mut Removal, limits: StepLimits) -> Result<Found> {
         let Removal { next: from, kept, kept_bytes, hasher, kept_sums, boundary, has_damage } = removal;
         let image = self.published.read().rows.image.clone();
         let mut found = Found { stale: Vec::new(), stale_sum: 0, scanned: 0, next: None };
-        let (nothing_kept, kept_bytes_max) = (kept.is_empty(), *kept_bytes + KEPT_BYTES_MAX);
+        let (nothing_kept, kept_bytes_max) = (kept.is_empty(), kept_bytes.saturating_add(limits.kept_bytes));
         let mut scan = image.rows_from(*from)?;
         // The damage of a row that seems stale. Its revision may be wrong, until a sound row follows and no kept one is missing.
         let mut doubt = None;
@@ -364,8 +380,8 @@ impl Store {
                 {
                     return Err(image.note(Error::MissingRow { revision }));
                 }
-                if found.stale.len() >= rows
-                    || found.scanned >= rows.saturating_mul(EXAMINED_PER_REMOVED)
+                if found.stale.len() >= limits.rows
+                    || found.scanned >= limits.rows.saturating_mul(EXAMINED_PER_REMOVED)
                     || *kept_bytes >= kept_bytes_max
                 {
                     found.next = Some(row.revision);

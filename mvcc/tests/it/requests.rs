@@ -305,18 +305,21 @@ fn waiting_compactions_run_as_one_and_their_rows_need_no_space() {
 }
 
 #[test]
-fn a_step_of_a_compaction_ends_after_32_mib_of_kept_rows() {
-    let (world, value) = (World::new(), "v".repeat(1 << 20));
-    let store = world.store();
-    for key in 0..33 {
-        put(store, &key.to_string(), &value);
+fn a_limit_for_kept_rows_limits_the_growth_of_the_file() {
+    for (kept_bytes, stays_small) in [(0, true), (20_000, true), (u64::MAX, false)] {
+        let (world, value) = (World::new(), "v".repeat(900));
+        let store = world.store();
+        for key in 0..1000 {
+            put(store, &(key * (key % 4).min(1)).to_string(), &value);
+        }
+        store.compact(store.revision()).unwrap();
+        store.commit().unwrap();
+        let before = store.size();
+        while store.is_compacting() {
+            store.compaction_step_within(1000, kept_bytes).unwrap();
+        }
+        assert_eq!(store.size() < before + 200_000, stays_small, "{kept_bytes}");
     }
-    store.compact(store.revision()).unwrap();
-    let mut scanned = 0;
-    while let stanchion_mvcc::CompactionStep::Working(progress) = store.compaction_step(1000).unwrap() {
-        scanned = progress.rows_scanned;
-    }
-    assert_eq!(scanned, 32);
 }
 
 /// Main and sub revision and key of an event, and the value of a put.

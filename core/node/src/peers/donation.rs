@@ -8,6 +8,7 @@ use stanchion_member::MemberHandle;
 use stanchion_member::refusal::RpcError;
 use stanchion_peer::{Donation, DonationError};
 use stanchion_replica::space::disk::has_room_to_donate;
+use stanchion_replica::supervisor::DonorSearch;
 
 use super::layer::Peers;
 use crate::inboxes::ToRaft;
@@ -15,11 +16,13 @@ use crate::runtime::{disk_space, open_image};
 
 /// Time that a repaired member needs for its start, and the bytes per second that it receives and checks at least.
 const REPAIR: (Duration, u64) = (Duration::from_secs(10), 32 << 20);
-/// The refusal of a donor with little free space. The recipient counts it like a broken download.
-pub(crate) const DONOR_LACKS_SPACE: &str =
-    "the download could fill the donor's disk; free as much space there as its database takes";
 
 impl Peers {
+    /// Whether a copy of the database is open for a damaged member.
+    pub(crate) fn is_donating(&self) -> bool {
+        self.donations.available_permits() == 0
+    }
+
     /// Opens a copy of the database for the member `to`. Only one copy is open at a time.
     pub(super) async fn donate(
         self: Arc<Self>,
@@ -38,7 +41,7 @@ impl Peers {
         } else if disk_space::free(store.path())
             .is_some_and(|free| !has_room_to_donate(free, store.size(), store.size_in_use()))
         {
-            return refused(DONOR_LACKS_SPACE);
+            return refused(DonorSearch::LACKS_SPACE);
         } else if let Err(reason) = shared.supervision.with(|it| it.may_donate(store.is_verified())) {
             return refused(reason);
         }

@@ -6,7 +6,7 @@
 
 mod compatibility;
 mod descriptors;
-pub(crate) mod donation;
+mod donation;
 mod endpoints;
 mod inbox;
 mod join_error;

@@ -8,12 +8,14 @@ use stanchion_member::condition::Phase;
 use stanchion_mvcc::{CompactionStep, Store};
 use stanchion_raft::Entry;
 use stanchion_replica::apply::Effect;
+use stanchion_replica::space::disk::{step_bytes_max, step_pages_max};
 
+use crate::runtime::disk_space::free;
 use crate::shared::Shared;
 
 /// Entries of less than this part of the quota do not delay the start.
 const QUOTA_PARTS: u64 = 32;
-/// Number of rows that a step removes, or of pages that it moves. No client waits for it.
+/// Number of rows that a step removes. No client waits for it.
 const STEP_ROWS: usize = 10_000;
 
 pub(super) struct CatchUp {
@@ -48,7 +50,8 @@ impl CatchUp {
             && shared.supervision.conditions.borrow().phase == Phase::Starting
         {
             self.bytes = 0;
-            while !matches!(store.compaction_step(STEP_ROWS)?, CompactionStep::Idle) {}
+            let kept_bytes = step_bytes_max(free(store.path()));
+            while store.compaction_step_within(STEP_ROWS, kept_bytes)? != CompactionStep::Idle {}
             if store.size_in_use() > *packed_size + 2 * self.bytes_min && !store.is_compaction_stopped() {
                 defragment(store)?;
                 *packed_size = store.size_in_use();
@@ -61,7 +64,7 @@ impl CatchUp {
 /// Defragments as far as that is possible without a wait for readers.
 fn defragment(store: &Store) -> stanchion_mvcc::Result<()> {
     loop {
-        let step = store.shrink_step(STEP_ROWS as u64)?;
+        let step = store.shrink_step(step_pages_max(free(store.path())))?;
         if step.done || step.waits_for_readers && step.pages_moved == 0 {
             return Ok(());
         }

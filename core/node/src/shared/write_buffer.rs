@@ -1,18 +1,23 @@
 //! The memory of applied entries that the database file lacks. It hastens commits, and delays writes while they lag.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Size of the store's write buffer, estimated from the log entries.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct WriteBuffer {
     bytes: AtomicUsize,
     /// Size at which writes wait. A commit needs as much memory again for its pages.
     bytes_max: AtomicUsize,
+    /// The throttle waits for a commit.
+    is_requested: AtomicBool,
+    is_throttled: AtomicBool,
+    /// Many entries wait behind the throttle.
+    has_backlog: AtomicBool,
 }
 
 impl WriteBuffer {
     pub(crate) fn unlimited() -> WriteBuffer {
-        WriteBuffer { bytes: AtomicUsize::new(0), bytes_max: AtomicUsize::new(usize::MAX) }
+        WriteBuffer { bytes_max: AtomicUsize::new(usize::MAX), ..WriteBuffer::default() }
     }
 
     /// Sets the memory for the buffer and its commit, in bytes.
@@ -28,7 +33,22 @@ impl WriteBuffer {
 
     /// Whether a commit should begin before its interval has passed.
     pub(crate) fn is_due(&self) -> bool {
-        self.bytes() > self.bytes_max() / 2
+        self.bytes() > self.bytes_max() / 2 || self.is_requested.load(Ordering::SeqCst)
+    }
+
+    /// Makes a commit due, and delays writes until one has ended. Returns whether the request is new.
+    pub(crate) fn request_commit(&self) -> bool {
+        !self.is_requested.swap(true, Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_throttled(&self, is_throttled: bool, has_backlog: bool) {
+        self.is_throttled.store(is_throttled, Ordering::Relaxed);
+        self.has_backlog.store(has_backlog, Ordering::Relaxed);
+    }
+
+    /// Whether the throttle has delayed writes recently.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.is_throttled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -38,11 +58,17 @@ impl WriteBuffer {
     /// Takes the result of [`bytes`](Self::bytes) from before a commit.
     pub(crate) fn committed(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::SeqCst);
+        self.is_requested.store(false, Ordering::SeqCst);
     }
 
     /// Whether further writes should wait for a commit.
+    pub(crate) fn delays_writes(&self) -> bool {
+        self.is_full() || self.is_requested.load(Ordering::SeqCst)
+    }
+
+    /// Whether the entries that wait for a commit have used up their memory.
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes() > self.bytes_max()
+        self.bytes() > self.bytes_max() || self.has_backlog.load(Ordering::Relaxed)
     }
 
     fn bytes_max(&self) -> usize {

@@ -41,10 +41,25 @@ impl FreeSpace {
     }
 }
 
-/// Bytes by which the pages that are `in_use` in a database of `size` bytes can grow before a disk with `free` bytes is full.
+/// Size of the entries that a commit may add while compactions are late, in bytes. The disk has `free` bytes, and the database
+/// `size` bytes with `in_use` ones. A quarter of the room allows for half-full pages, and for a commit that runs.
 #[must_use]
-pub fn room_to_grow(free: u64, size: u64, in_use: u64) -> u64 {
-    free.saturating_sub(FULL_BELOW) + size.saturating_sub(in_use)
+pub fn commit_bytes_max(free: u64, size: u64, in_use: u64) -> u64 {
+    let room = free.saturating_sub(FULL_BELOW) + size.saturating_sub(in_use);
+    (room / 4).max(1 << 20)
+}
+
+/// Size of the rows that a step of a compaction or defragmentation may write again, in bytes. The copies of two steps must fit
+/// into the `free` bytes, also in half-full pages. The upper limit is for the memory.
+#[must_use]
+pub fn step_bytes_max(free: Option<u64>) -> u64 {
+    (free.unwrap_or(u64::MAX) / 16).clamp(256 << 10, 32 << 20)
+}
+
+/// The same in pages of the usual size.
+#[must_use]
+pub fn step_pages_max(free: Option<u64>) -> u64 {
+    step_bytes_max(free) / 4096
 }
 
 /// Whether a disk with `free` bytes stays usable during a download of a database of `size` bytes. The download holds the pages

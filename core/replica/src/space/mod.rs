@@ -1,6 +1,5 @@
 //! Decisions about space: on the disk of a member, and within the quota of its database.
 
-pub mod backpressure;
 pub mod disk;
 pub mod quota;
 pub(crate) mod retention;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stanchion_condition::{Condition, Damage, Disk};
 
-use super::donor::{WaitLog, choose_donor};
+use super::donor::{WaitLog, check_donors, choose_donor};
 use super::duty::{Context, Next, Task};
 use super::peers::{Absence, PeerReport};
 use super::returns::Returns;
@@ -130,7 +130,7 @@ fn may_be_right(cx: &Context<'_>) -> bool {
 
 /// Whether the member votes without its database. It then has an empty store at revision 1.
 fn is_empty(cx: &Context<'_>) -> bool {
-    cx.state.findings.worst() == Some(Damage::Stalled) && cx.local.database.revision == 1
+    cx.is_stalled() && cx.local.database.revision == 1
 }
 
 /// Whether the member has damage that it repairs as soon as it can.
@@ -326,6 +326,7 @@ impl Repair {
                 if let Some((status, free)) = status.zip(cx.local.free) {
                     check_space(status.size, free).map_err(|error| error.to_string())?;
                 }
+                check_donors(&cx.state.peers, cx.now)?;
                 self.returns.check(cx)
             }
             _ => self.returns.check(cx),
@@ -356,7 +357,7 @@ impl Repair {
             return;
         }
         // A member with damaged rows still leads well. A successor without a link to a voter would cut that one off.
-        let is_stalled = cx.state.findings.worst() == Some(Damage::Stalled);
+        let is_stalled = cx.is_stalled();
         if let Some(successor) = self.successor(cx).filter(|id| is_stalled || !reaches_fewer(cx, *id)) {
             self.transferred = Some((cx.now, successor));
             cx.transfer_leader(successor, "the database of the leader is damaged");
@@ -367,7 +368,7 @@ impl Repair {
     fn successor(&self, cx: &Context<'_>) -> Option<u64> {
         let peers = &cx.state.peers;
         let has_all_answers = peers.others(&cx.local.cluster).all(|member| peers.has_probed(member));
-        let is_stalled = cx.state.findings.worst() == Some(Damage::Stalled);
+        let is_stalled = cx.is_stalled();
         let sound = self.choose(cx, has_all_answers, |it| !it.says(Condition::has_damaged_database));
         if sound.is_some() || !is_stalled || !has_all_answers {
             return sound;

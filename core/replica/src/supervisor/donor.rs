@@ -68,6 +68,9 @@ pub struct DonorSearch {
 impl DonorSearch {
     /// Pause between two rounds.
     pub const PAUSE: Duration = Duration::from_millis(200);
+    /// The refusal of a donor with little free space. The recipient counts it like a broken download.
+    pub const LACKS_SPACE: &str =
+        "the download could fill the donor's disk; free as much space there as its database takes";
 
     /// Creates the search of the member `identity`. Without one, it only waits until the member may take a new id.
     #[must_use]
@@ -208,6 +211,21 @@ pub(super) fn choose_donor(peers: &Peers, now: Duration, rank: impl Fn(u64) -> O
         names if names.is_empty() && sound().next().is_some() => Plan::NewId,
         names => Plan::Wait(format!("no member can send its database; missing: {}", names.join(", "))),
     }
+}
+
+/// Fails if a member that leaves now would get no database at once. A donor that reports no latencies counts as ready.
+pub(super) fn check_donors(peers: &Peers, now: Duration) -> Result<(), String> {
+    let donors = || {
+        let voters = peers.current_voters(now).map(|(voter, _, report)| (voter, report));
+        voters.filter(|(_, it)| it.status.is_some() && !it.says(Condition::has_damaged_database))
+    };
+    if let Some((busy, _)) = donors().find(|(_, it)| it.latencies().is_some_and(|it| it.is_donating)) {
+        return Err(format!("{} sends its database to another member", called(busy)));
+    }
+    if donors().all(|(_, it)| it.latencies().is_some_and(|it| it.lacks_room_to_donate)) {
+        return Err(DonorSearch::LACKS_SPACE.to_owned());
+    }
+    Ok(())
 }
 
 /// Logs why a repair waits: each new reason, and the same one after [`REMINDER`].

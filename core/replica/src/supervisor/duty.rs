@@ -136,6 +136,10 @@ impl Context<'_> {
         self.local.leadership.role == Role::Leader
     }
 
+    pub(super) fn is_stalled(&self) -> bool {
+        self.state.findings.worst() == Some(super::Damage::Stalled)
+    }
+
     pub(super) fn is_only_voter(&self) -> bool {
         self.local.cluster.voters().map(|voter| voter.id).eq([self.id()])
     }

@@ -40,8 +40,11 @@ impl Task for DiskAlarmTask {
             self.is_proposing = true;
             return Next::Run(Job::Propose(OwnRequest::disarm(NO_SPACE, orphan.member_id)));
         }
-        // After a start, the alarm may be in entries that are not applied yet.
-        if self.alarm.is_raised || cx.local.disk != Disk::Usable { cx.barrier() } else { Next::Idle }
+        if !self.alarm.is_raised && cx.local.disk == Disk::Usable {
+            return Next::Idle;
+        }
+        // After a start, the alarm may be in entries that are not applied yet. A stalled member passes no barrier.
+        if cx.is_stalled() { self.resume(cx, Outcome::Done) } else { cx.barrier() }
     }
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
@@ -65,7 +68,11 @@ impl DiskAlarmTask {
         let own = cx.id();
         let is_needed = cx.local.disk != Disk::Usable && !cx.local.is_learner(own) && !others_have_space(cx)?;
         let was_raised = self.alarm.is_raised;
-        let step = self.alarm.step(is_needed, cx.local.has_alarm(own, NO_SPACE));
+        let step = if cx.is_stalled() {
+            self.step_by_reports(cx, is_needed)
+        } else {
+            self.alarm.step(is_needed, cx.local.has_alarm(own, NO_SPACE))
+        };
         if self.alarm.is_raised != was_raised {
             cx.act(Action::RememberDiskAlarm(self.alarm.is_raised));
         }
@@ -79,6 +86,17 @@ impl DiskAlarmTask {
                 OwnRequest::disarm(NO_SPACE, own)
             }
         })
+    }
+
+    /// The step of a member that applies no alarms. It takes them from a current peer.
+    fn step_by_reports(&mut self, cx: &Context<'_>, is_needed: bool) -> Option<AlarmStep> {
+        let statuses = cx.state.peers.current_voters(cx.now).map(|(.., report)| report.status.as_ref());
+        let status = statuses.max_by_key(Option::is_some)?;
+        let own = AlarmMember { member_id: cx.id(), alarm: NO_SPACE };
+        let (was_raised, is_active) =
+            (self.alarm.is_raised, status.is_some_and(|it| it.condition.alarms.contains(&own)));
+        // The report may be older than the last proposal, and etcd reports no alarms to its peers.
+        self.alarm.step(is_needed, is_active).or((was_raised && !is_needed).then_some(AlarmStep::Disarm))
     }
 }
 

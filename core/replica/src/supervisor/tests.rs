@@ -46,6 +46,8 @@ enum Peer {
     Damaged,
     Stalled,
     FullDisk,
+    Donates,
+    LacksRoom,
     Hangs,
     Slow,
     Unlinked,
@@ -77,8 +79,14 @@ impl Peer {
                 leads: self == Peer::Leads,
                 size: 50_000_000,
                 condition,
-                latencies: matches!(self, Peer::Hangs | Peer::Slow | Peer::Unlinked).then(|| Latencies {
-                    links: [(2, SECOND * u32::from(self == Peer::Unlinked))].into(),
+                latencies: matches!(
+                    self,
+                    Peer::Hangs | Peer::Slow | Peer::Unlinked | Peer::Donates | Peer::LacksRoom
+                )
+                .then(|| Latencies {
+                    is_donating: self == Peer::Donates,
+                    lacks_room_to_donate: self == Peer::LacksRoom,
+                    links: [(2, SECOND * u32::from(self == Peer::Unlinked)), (3, Duration::ZERO)].into(),
                     log: DiskLatency {
                         pending: SECOND * u32::from(self == Peer::Hangs),
                         at_least: SECOND / 2 * u32::from(self == Peer::Slow),

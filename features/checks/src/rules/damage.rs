@@ -93,5 +93,7 @@ fn lack_of_space(cluster: &Cluster, damage: &Damage) -> Option<String> {
     let peers = cluster.answers().filter(|(seen, _)| seen.member.id != own.member.id);
     let size = peers.map(|(_, answer)| answer.status.db_size).max()?;
     let lack = check_space(size.try_into().ok()?, free as u64).err()?;
-    Some(format!("free some space on its disk, and keep its database: {lack}"))
+    Some(format!(
+        "free some space on its disk, and keep its database: {lack}; a defragmentation of the others can lower that"
+    ))
 }

@@ -20,7 +20,7 @@ pub fn sickness_fact(sickness: Sickness) -> &'static str {
     match sickness {
         Sickness::SlowLog => "syncs its log much more slowly than the others",
         Sickness::HungLog => "waits for the disk of its log, which does not answer",
-        Sickness::HungDatabase => "waits for the disk of its database, which does not answer",
+        Sickness::HungDatabase => "waits for the disk of its database, which hangs or is too slow",
         Sickness::CutOff => "does not reach the leader that the others have",
     }
 }

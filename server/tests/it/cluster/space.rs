@@ -263,7 +263,8 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
     use super::damage::{file, flip};
     let dir = tempfile::tempdir().unwrap();
     let disks = Disks::new(dir.path());
-    let members = three_with(&disks.path, &[("scrub-interval", "1s")]);
+    // With reports of the donors, the member would not leave.
+    let members = three_with(&disks.path, &[("scrub-interval", "1s"), ("avoid-sick-members", "false")]);
     agreed_leader(&members).await;
     put(&members[0], "account", "balance=1000000").await;
     for n in 0..128 {
@@ -283,4 +284,43 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
     .await;
     assert_eq!(members[2].lines(&["fetching the database"]), 0);
     assert_eq!(refusal(&members[0], vec![1]).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_compactions_on_quick_disks_cause_commits_and_stop_no_client() {
+    let dir = tempfile::tempdir().unwrap();
+    let disks = Disks::new(dir.path());
+    let flags = [("compaction-sleep-interval", "1h"), ("backend-batch-interval", "1h")];
+    let members = founders(2, &disks.path, &flags);
+    let (follower, value) = (&members[1 - agreed_leader(&members).await], "x".repeat(512 << 10));
+    for _ in 0..48 {
+        let revision = put(follower, "k", &value).await;
+        follower.kv().compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+        assert!(get(follower, "k").await.is_some());
+    }
+    for member in &members {
+        member.until_said("writes wait for commits").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_member_raises_and_disarms_the_alarm_for_its_disk() {
+    use super::damage::{file, flip};
+    let dir = tempfile::tempdir().unwrap();
+    let disks = Disks::new(dir.path());
+    let members = founders(2, &disks.path, &[("scrub-interval", "1s")]);
+    let leader = agreed_leader(&members).await;
+    let (sound, stalled) = (&members[leader], &members[1 - leader]);
+    put(sound, "account", "balance=1000000").await;
+    flip(&file(stalled, "member/snap/db"), "balance=1000000").await;
+    stalled.until_said("found damage").await;
+    let touch = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
+    answered(async || sound.kv().put(touch.clone()).await).await.unwrap();
+    stalled.until_said("a committed entry cannot be applied").await;
+
+    disks.fill(stalled);
+    let refused = eventually("the alarm", async || refusal(sound, Vec::new()).await).await;
+    assert!(refused.contains("space exceeded"), "{refused}");
+    std::fs::remove_file(disks.ballast(stalled)).unwrap();
+    eventually("a write", async || refusal(sound, Vec::new()).await.is_none().then_some(())).await;
 }

@@ -11,6 +11,7 @@ use stanchion_member::refusal::{self, RpcError};
 use stanchion_mvcc::{CommitSchedule, Committed, CompactionStep, Store};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::consensus::Truncation;
+use stanchion_replica::space::disk::{step_bytes_max, step_pages_max};
 use stanchion_replica::supervisor::Damage;
 use stanchion_snap::Snapshotter;
 use stanchion_sync::Queue;
@@ -322,7 +323,8 @@ impl Committer {
         if store.is_compacting() || began < defragmentation.steps.next {
             return Ok(());
         }
-        let step = match store.shrink_step((defragmentation.steps.scale * DEFRAGMENTATION_PAGES) as u64) {
+        let pages = (defragmentation.steps.scale * DEFRAGMENTATION_PAGES) as u64;
+        let step = match store.shrink_step(pages.min(step_pages_max(self.disk.free_for_database()))) {
             // The store has reported it, and can still commit.
             Err(error) if error.is_damage() => {
                 self.shared.set_defragmenting(false);
@@ -402,7 +404,7 @@ impl Committer {
     /// Removes up to `rows` rows. Returns whether there were any.
     fn compact(&mut self, store: &Store, rows: usize) -> stanchion_mvcc::Result<bool> {
         let began = Instant::now();
-        let step = match store.compaction_step(rows) {
+        let step = match store.compaction_step_within(rows, step_bytes_max(self.disk.free_for_database())) {
             // The store has reported it, and ends the compaction.
             Err(error) if error.is_damage() => return Ok(false),
             step => step?,

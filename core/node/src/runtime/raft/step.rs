@@ -17,9 +17,9 @@ use crate::peers::Peers;
 use crate::runtime::config::RuntimeConfig;
 use crate::runtime::disk_space::DiskSpace;
 use crate::runtime::fatal::Guarded;
-use crate::runtime::raft::held_reports::HeldReports;
 use crate::runtime::raft::lost_proposals::LostProposals;
 use crate::runtime::raft::metrics::RaftMetrics;
+use crate::runtime::raft::throttle::Throttle;
 use crate::shared::{Fatal, Shared, Step};
 
 /// Maximum number of inputs that one step processes as a batch.
@@ -44,7 +44,7 @@ pub(crate) struct RaftLoop {
     /// At the last tick, this member followed a leader and had received a message since the tick before.
     hears_leader: bool,
     lost_proposals: LostProposals,
-    held_reports: HeldReports,
+    throttle: Throttle,
     /// Callers that wait for the end of a truncation.
     truncations: Vec<oneshot::Sender<()>>,
     /// Value of `reads_are_free` that was last published in `shared`.
@@ -65,6 +65,7 @@ impl RaftLoop {
     ) -> RaftLoop {
         RaftLoop {
             consensus,
+            throttle: Throttle::new(shared.clone(), disk, inboxes.committer.clone()),
             inboxes,
             peers,
             metrics: RaftMetrics::new(shared.metrics.clone()),
@@ -74,7 +75,6 @@ impl RaftLoop {
             heard: false,
             hears_leader: false,
             lost_proposals: LostProposals::default(),
-            held_reports: HeldReports::new(disk),
             truncations: Vec::new(),
             reads_are_free: false,
             stopped: false,
@@ -129,6 +129,7 @@ impl RaftLoop {
         self.metrics.record_tick(now - self.next_tick, self.config.tick, self.shared.is_leader());
         self.consensus.set_apply_stalled(self.shared.supervision.is_stalled());
         self.handle_applied(None)?;
+        self.throttle.handle_tick(self.election_timeout());
         self.consensus.handle_tick(now - self.shared.clock)?;
         self.metrics.record_state(&self.consensus);
         *self.shared.lags.lock() = self.consensus.lags().collect();
@@ -185,7 +186,7 @@ impl RaftLoop {
                 if message.msg_type == MessageType::App && self.shared.supervision.pauses_appends() {
                     return Ok(());
                 }
-                self.held_reports.count_appended(&self.shared, &message.entries);
+                self.throttle.handle_appended(&message.entries);
                 self.lost_proposals.handle_message(&message);
                 if message.msg_type == MessageType::Prop {
                     self.notice_pause(Instant::now());
@@ -234,7 +235,7 @@ impl RaftLoop {
 
     /// Passes the held reports of the applier and a new one to raft, unless they must wait.
     fn handle_applied(&mut self, new: Option<Report>) -> Result<(), ConsensusError> {
-        for report in self.held_reports.release(&self.shared, new) {
+        for report in self.throttle.release(new) {
             let opened_term = report.opened_term.is_some();
             self.consensus.handle_applied(report)?;
             if opened_term && self.lost_proposals.are_known() {

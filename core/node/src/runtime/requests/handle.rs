@@ -335,7 +335,9 @@ impl Writes for Handle {
     fn write(&self, caller: Caller, kind: RequestKind, request: Bytes) -> Answer<Encoded<()>> {
         // Revoking leases frees space, so revocations may exceed the limit by a factor of two.
         let backlog = if kind == RequestKind::LeaseRevoke { 2 * BACKLOG_MAX } else { BACKLOG_MAX };
-        if !has_queue(kind) {
+        // The alarm for a full disk must also leave a member that lags or is stalled.
+        let is_own_alarm = kind == RequestKind::Alarm && caller == Caller::Server;
+        if !has_queue(kind) && !is_own_alarm {
             let waiting = self.shared.waiters.len();
             // The writes of this member's window must not keep out the requests that run the cluster.
             if self.shared.backlog() > backlog + waiting as u64 || waiting > WAITING_MAX {
@@ -349,7 +351,7 @@ impl Writes for Handle {
             return refused(refusal::SECOND_CLUSTER);
         }
         match self.shared.supervision.refuses_keys() {
-            true if self.shared.supervision.is_stalled() => return refused(UNTRUSTED),
+            true if self.shared.supervision.is_stalled() && !is_own_alarm => return refused(UNTRUSTED),
             // The response could show the different data. Clients take `CORRUPT` for a fault of all members.
             true if has_queue(kind) => {
                 let is_corrupt = self.shared.alarms().iter().any(|it| it.alarm() == pb::AlarmType::Corrupt);
@@ -399,7 +401,7 @@ impl Writes for Handle {
     fn await_backlog(&self) -> Option<Answer<()>> {
         // A full disk or damage ends the commits, and further proposals get its error.
         let lags = |shared: &Shared| {
-            (shared.backlog() > BACKLOG_MAX / 2 || shared.write_buffer.is_full())
+            (shared.backlog() > BACKLOG_MAX / 2 || shared.write_buffer.delays_writes())
                 && !shared.disk_is_full.load(Ordering::Relaxed)
                 && !shared.supervision.is_stalled()
                 && !shared.waiters.are_closed()

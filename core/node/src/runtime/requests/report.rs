@@ -15,6 +15,7 @@ use stanchion_member::Answer;
 use stanchion_member::condition::{self, Condition, Disk};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::membership::Cluster;
+use stanchion_replica::space::disk::has_room_to_donate;
 use stanchion_replica::supervisor::{Database, Latencies, Local};
 use stanchion_replica::version::Version;
 
@@ -58,6 +59,7 @@ impl Reports {
             committed: self.shared.committed.load(Ordering::Relaxed),
             applied: self.shared.applied(),
             has_full_buffer: self.shared.write_buffer.is_full(),
+            is_throttled: self.shared.write_buffer.is_throttled(),
             longest_lease: Duration::from_secs(self.shared.timers.longest_lease.load(Ordering::Relaxed)),
             sent_bytes: self.shared.timers.sent_bytes.load(Ordering::Relaxed),
             cluster_version: view.cluster_version.as_deref().and_then(Version::parse),
@@ -73,7 +75,17 @@ impl Reports {
         let log = timers.log.lock().latency(now);
         let database = timers.database.lock().latency(now);
         let links = timers.links.lock().latencies(now, self.config.peers.ping_interval(), cluster);
-        Latencies { log, database, links, ..Latencies::default() }
+        let (store, free) = (self.shared.store.now(), self.disk.free_for_database());
+        let lacks_room_to_donate =
+            free.is_some_and(|free| !has_room_to_donate(free, store.size(), store.size_in_use()));
+        Latencies {
+            log,
+            database,
+            links,
+            is_donating: self.peers.is_donating(),
+            lacks_room_to_donate,
+            ..Latencies::default()
+        }
     }
 
     /// The condition at this moment.

@@ -15,7 +15,6 @@ use stanchion_replica::repair::{Now, Opened, Recipient, RepairError, Start};
 use stanchion_replica::supervisor::{Damage, DonorSearch, FetchFailure, Finding, Plan};
 use stanchion_snap::Receiver;
 
-use crate::peers::donation::DONOR_LACKS_SPACE;
 use crate::peers::{search_round, until_missed};
 use crate::runtime::config::RuntimeConfig;
 use crate::runtime::disk_space;
@@ -263,7 +262,7 @@ impl Repair<'_> {
             let failure = match error {
                 AskError::Refused { status: StatusCode::NOT_FOUND, .. } => FetchFailure::Unsupported,
                 AskError::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. } => FetchFailure::Busy,
-                _ if error.to_string().contains(DONOR_LACKS_SPACE) => FetchFailure::Broken,
+                _ if error.to_string().contains(DonorSearch::LACKS_SPACE) => FetchFailure::Broken,
                 _ => FetchFailure::Other,
             };
             Failure::Retry(failure, error.to_string())

@@ -16,7 +16,8 @@ const LONG: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::fr
 /// A shorter sync is never overdue, because a wait for it would cost more than the sync.
 const OVERDUE_MIN: Duration = Duration::from_millis(10);
 
-/// Latencies of a member at one moment. Other releases read them, so fields may only be added.
+/// Latencies of a member at one moment, with other facts that only its peers need. Other releases read them, so fields may only
+/// be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Latencies {
@@ -30,6 +31,10 @@ pub struct Latencies {
     pub has_handed_over: bool,
     /// Leases from the time of that handover may still exist.
     pub has_extended_leases: bool,
+    /// It sends its database to a damaged member.
+    pub is_donating: bool,
+    /// See [`has_room_to_donate`](crate::space::disk::has_room_to_donate).
+    pub lacks_room_to_donate: bool,
 }
 
 impl Latencies {

@@ -90,6 +90,8 @@ struct Witness {
     own: Best,
     /// This member has had no leader since the probe began.
     is_alone: bool,
+    /// See [`Local::is_throttled`].
+    is_throttled: bool,
 }
 
 impl Witness {
@@ -98,12 +100,14 @@ impl Witness {
         let Latencies { log, database, .. } = self.own.latencies;
         match (sickness, &self.latencies) {
             (Sickness::CutOff, _) => self.is_alone,
-            (Sickness::SlowLog | Sickness::HungLog, _) if log.at_least < election / HEARTBEATS => false,
-            (Sickness::HungDatabase, _) if database.pending < election => false,
-            (Sickness::SlowLog | Sickness::HungLog, Some(its)) => its.log.at_most < log.at_least / MUCH,
+            (Sickness::HungDatabase, its) if database.pending < election => {
+                self.is_throttled
+                    && its.as_ref().is_some_and(|its| database.is_much_slower(&its.database, election))
+            }
+            (Sickness::SlowLog | Sickness::HungLog, Some(its)) => log.is_much_slower(&its.log, election),
             (Sickness::HungDatabase, Some(its)) => its.database.at_most < database.pending / MUCH,
             (Sickness::SlowLog, None) => false,
-            (Sickness::HungLog, None) => self.own.is_stuck,
+            (Sickness::HungLog, None) => self.own.is_stuck && log.at_least >= election / HEARTBEATS,
             // etcd passes no barrier while it commits.
             (Sickness::HungDatabase, None) => true,
         }
@@ -131,8 +135,9 @@ impl Task for Health {
                 return Next::Idle;
             }
             // No commit needs a learner, so it needs no evidence.
-            cx.state.health.pauses_appends =
-                cx.local.has_full_buffer && cx.local.latencies.database.pending >= cx.config.election_timeout;
+            cx.state.health.pauses_appends = cx.local.has_full_buffer
+                && (cx.local.is_throttled
+                    || cx.local.latencies.database.pending >= cx.config.election_timeout);
             return pause(cx);
         }
         let election = cx.config.election_timeout;
@@ -182,6 +187,7 @@ impl Health {
                 latencies: report.latencies().cloned(),
                 own: self.history.best(asked, cx.config.election_timeout)?,
                 is_alone: !self.history.best(asked, Duration::ZERO)?.had_leader,
+                is_throttled: cx.local.is_throttled,
             })
         };
         let sound = cx.state.peers.current_voters(cx.now).filter(|(.., report)| !report.says(is_unfit));
@@ -241,7 +247,7 @@ fn symptoms(cx: &Context<'_>, own: &Best) -> Vec<Sickness> {
     let is_slow = own.latencies.log.at_least >= election / HEARTBEATS;
     let all = [
         (is_slow && cx.local.latencies.log.pending >= election, Sickness::HungLog),
-        (own.latencies.database.pending >= election, Sickness::HungDatabase),
+        (own.latencies.database.pending >= election || cx.local.is_throttled, Sickness::HungDatabase),
         (cx.local.leadership.leader == 0, Sickness::CutOff),
         (is_slow, Sickness::SlowLog),
     ];

@@ -45,6 +45,7 @@ struct Machine {
     probes: Vec<(Duration, String, Option<PeerReport>)>,
     runs_etcd: bool,
     has_full_buffer: bool,
+    is_throttled: bool,
     /// It has yet to learn of its election.
     is_candidate: bool,
 }
@@ -86,6 +87,7 @@ impl Model {
                 probes,
                 runs_etcd: false,
                 has_full_buffer: false,
+                is_throttled: false,
                 is_candidate: false,
             }
         };
@@ -150,6 +152,7 @@ impl Model {
             committed: logs[logs.len() / 2],
             applied: stored(machine).min(logs[logs.len() / 2]),
             has_full_buffer: machine.has_full_buffer,
+            is_throttled: machine.is_throttled,
             longest_lease: self.longest_lease,
             sent_bytes: self.traffic * now.as_millis() as u64,
             ..Local::default()
@@ -274,6 +277,17 @@ fn a_slow_log_is_better_than_a_long_tunnel() {
     model.machine(2).log.takes = ms(300);
     model.run(5_000);
     assert_eq!(model.verdict(2), Some((Sickness::SlowLog, None, false)));
+}
+
+#[test]
+fn a_slow_database_is_a_sickness_if_it_throttles_only_its_member() {
+    for (slow, is_throttled, leader) in [(1, false, 1), (3, true, 1), (0, true, 1), (1, true, 3)] {
+        let mut model = Model::new(3);
+        (1..=slow).for_each(|id| model.machine(id).database.takes = ms(600));
+        model.machine(1).is_throttled = is_throttled;
+        model.run(5_000);
+        assert_eq!((model.leader, model.has_diverted), (leader, leader != 1), "{slow} {is_throttled}");
+    }
 }
 
 #[test]

@@ -15,6 +15,18 @@ fn a_damaged_member_stays_while_the_others_could_not_commit() {
 }
 
 #[test]
+fn a_damaged_member_stays_until_a_donor_is_ready() {
+    for peers in [[Peer::Donates, Peer::Follows], [Peer::LacksRoom; 2], [Peer::LacksRoom, Peer::Etcd]] {
+        let mut driver = Driver::serving(3);
+        driver.find(Damage::Rows);
+        driver.answer_steadily(&peers);
+        assert_eq!(driver.take(), [], "{peers:?}");
+        driver.answer(&[Peer::LacksRoom, Peer::Follows]);
+        driver.assert_leaves_for_its_database();
+    }
+}
+
+#[test]
 fn a_damaged_member_stays_until_a_sound_majority_can_serve_without_it() {
     let mut driver = Driver::serving(3);
     assert!(!driver.find(Damage::Rows));
