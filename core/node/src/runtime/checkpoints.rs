@@ -18,6 +18,7 @@ use crate::inboxes::{CommitterInbox, ToCommitter};
 use crate::pacer::paced;
 use crate::runtime::Directories;
 use crate::runtime::disk_space::{self, DiskSpace};
+use crate::runtime::replaced_files::ReplacedFiles;
 use crate::shared::Shared;
 
 /// Interval at which the thread checks whether a checkpoint is due.
@@ -57,10 +58,10 @@ pub(crate) struct Checkpoints {
 impl Checkpoints {
     pub(crate) fn run(self) {
         let mut last = None;
-        let mut is_covered = false;
+        let (mut is_covered, mut replaced) = (false, ReplacedFiles::default());
         while self.stop.is_empty() {
             self.disk.measure(self.shared.store.now().size());
-            is_covered = self.look_at_files(is_covered);
+            is_covered = self.look_at_files(is_covered, &mut replaced);
             if let Err(error) = self.keep(&self.shared.store.now(), &mut last) {
                 // The store refuses further commits. The committer decides whether the member can serve reads.
                 return self.to_committer.push(ToCommitter::Failed(error));
@@ -69,8 +70,8 @@ impl Checkpoints {
         }
     }
 
-    /// Reports deleted files, or a volume over them. Returns whether there is such a volume.
-    fn look_at_files(&self, was_covered: bool) -> bool {
+    /// Reports deleted or replaced files, or a volume over them. Returns whether there is such a volume.
+    fn look_at_files(&self, was_covered: bool, replaced: &mut ReplacedFiles) -> bool {
         let (DatabaseFiles { disk, layout, .. }, supervision) = (&self.files, &self.shared.supervision);
         if let Ok(mut names) = disk.list(&layout.snap) {
             names.extend(disk.list(&layout.former_snap()).unwrap_or_default());
@@ -97,7 +98,8 @@ impl Checkpoints {
         } else if was_covered {
             supervision.with(Supervisor::handle_uncovering);
         } else {
-            deleted.into_iter().for_each(|finding| supervision.report_finding(finding));
+            let replaced = replaced.look(&**disk, layout, &self.shared);
+            deleted.into_iter().chain(replaced).for_each(|finding| supervision.report_finding(finding));
         }
         is_covered
     }

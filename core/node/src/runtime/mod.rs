@@ -24,6 +24,7 @@ mod fatal;
 mod log_writer;
 mod raft;
 mod read_replica;
+mod replaced_files;
 mod requests;
 mod start;
 mod supervisor;

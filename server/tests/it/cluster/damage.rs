@@ -115,6 +115,25 @@ async fn deleted_files_are_damage_except_for_the_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_in_the_place_of_an_open_file_is_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = with_balance(three(dir.path())).await;
+    let replace = async |member: &Member, path: std::path::PathBuf| {
+        // The member has looked at its files before its first checkpoint.
+        eventually("a checkpoint", async || file(member, "member/index-checkpoint").exists().then_some(()))
+            .await;
+        std::fs::copy(&path, dir.path().join("copy")).unwrap();
+        std::fs::rename(dir.path().join("copy"), path).unwrap();
+        member.until_said("another file has its name").await;
+    };
+    replace(&members[1], file(&members[1], "member/snap/db")).await;
+    members[1].until_said("fetched the database of a peer").await;
+    has_balance(&members[1]).await;
+    replace(&members[2], first_segment(&members[2])).await;
+    assert!(ctl(&members[0], "status").1.starts_with("AT RISK: the log of m2"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_log_is_deleted_keeps_the_quorum_through_its_snapshots() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("snapshot-count", "5")])).await;
