@@ -11,6 +11,7 @@ use super::laggards::Laggards;
 use super::peers::Peers;
 use super::{Action, Config, Exit, Finding, Job, Local, Outcome};
 use crate::boot::Identity;
+use crate::space::disk::DiskAlarm;
 
 /// The work of one duty: a sequence of jobs that its timer starts.
 pub(super) trait Task {
@@ -66,6 +67,7 @@ pub(super) struct State {
     pub(super) health: health::Verdict,
     pub(super) findings: Findings,
     pub(super) laggards: Laggards,
+    pub(super) disk_alarm: DiskAlarm,
     /// A comparison has shown that members differ. The own database may then be the last right one.
     pub(super) is_disputed: bool,
     /// See [`Supervisor::other_revision`](super::Supervisor::other_revision).
@@ -96,6 +98,7 @@ impl State {
             health: health::Verdict::default(),
             findings,
             laggards: Laggards::default(),
+            disk_alarm: DiskAlarm::default(),
             is_disputed: false,
             alone_at: 0,
             other_revision: None,

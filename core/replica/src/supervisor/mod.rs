@@ -106,7 +106,7 @@ impl Supervisor {
             survey: survey::Survey,
             repair: damage::Repair::default(),
             scrub: damage::Scrub,
-            disk_alarm: space::DiskAlarmTask::new(memory.has_disk_alarm),
+            disk_alarm: space::DiskAlarmTask::default(),
             membership: membership::Rounds::new(config.membership.clone().unwrap_or_default()),
             quorum: quorum::QuorumLog::default(),
             comparison: comparison::Comparison::new(memory),
@@ -121,6 +121,7 @@ impl Supervisor {
         let mut state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
         state.is_disputed = memory.was_disputed;
         state.alone_at = memory.alone_at;
+        state.disk_alarm.is_raised = memory.has_disk_alarm;
         let mut timers = Timers::default();
         timers.start(now, Stage::Opened, &config);
         if memory.had_damage && config.scrub_interval.is_some() {
@@ -377,6 +378,8 @@ impl Supervisor {
     }
 }
 
-fn is_unfit_to_lead(condition: &Condition) -> bool {
+/// Whether a member in this condition should lead only if no other one can.
+#[must_use]
+pub fn is_unfit_to_lead(condition: &Condition) -> bool {
     condition.damage.is_some() || condition.has_full_disk() || condition.sickness.is_some()
 }

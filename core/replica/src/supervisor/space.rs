@@ -12,7 +12,7 @@ use super::{Action, Config, Job, Outcome};
 use crate::apply::NO_SPACE;
 use crate::member::OwnRequest;
 use crate::space::AutoCompaction;
-use crate::space::disk::{AlarmStep, DiskAlarm, RESERVE};
+use crate::space::disk::{AlarmStep, RESERVE};
 use crate::space::quota::{FreeSpace, Situation, Step};
 use crate::space::retention::{History, Schedule};
 
@@ -22,9 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SHRINK_PAUSE: Duration = Duration::from_secs(15);
 
 /// Keeps this member's alarm `NOSPACE` in line with the disks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DiskAlarmTask {
-    alarm: DiskAlarm,
     is_proposing: bool,
 }
 
@@ -40,7 +39,7 @@ impl Task for DiskAlarmTask {
             self.is_proposing = true;
             return Next::Run(Job::Propose(OwnRequest::disarm(NO_SPACE, orphan.member_id)));
         }
-        if !self.alarm.is_raised && cx.local.disk == Disk::Usable {
+        if !cx.state.disk_alarm.is_raised && cx.local.disk == Disk::Usable {
             return Next::Idle;
         }
         // After a start, the alarm may be in entries that are not applied yet. A stalled member passes no barrier.
@@ -51,7 +50,7 @@ impl Task for DiskAlarmTask {
         let has_proposed = std::mem::take(&mut self.is_proposing);
         if let Outcome::Failed(error) = outcome {
             tracing::debug!(error, "the alarm for the disk is not settled");
-        } else if !has_proposed && let Some(request) = self.decide(cx) {
+        } else if !has_proposed && let Some(request) = Self::decide(cx) {
             self.is_proposing = true;
             return Next::Run(Job::Propose(request));
         }
@@ -60,21 +59,17 @@ impl Task for DiskAlarmTask {
 }
 
 impl DiskAlarmTask {
-    pub(super) fn new(is_raised: bool) -> DiskAlarmTask {
-        DiskAlarmTask { alarm: DiskAlarm { is_raised }, is_proposing: false }
-    }
-
-    fn decide(&mut self, cx: &mut Context<'_>) -> Option<OwnRequest> {
+    fn decide(cx: &mut Context<'_>) -> Option<OwnRequest> {
         let own = cx.id();
         let is_needed = cx.local.disk != Disk::Usable && !cx.local.is_learner(own) && !others_have_space(cx)?;
-        let was_raised = self.alarm.is_raised;
+        let was_raised = cx.state.disk_alarm.is_raised;
         let step = if cx.is_stalled() {
-            self.step_by_reports(cx, is_needed)
+            Self::step_by_reports(cx, is_needed)
         } else {
-            self.alarm.step(is_needed, cx.local.has_alarm(own, NO_SPACE))
+            cx.state.disk_alarm.step(is_needed, cx.local.has_alarm(own, NO_SPACE))
         };
-        if self.alarm.is_raised != was_raised {
-            cx.act(Action::RememberDiskAlarm(self.alarm.is_raised));
+        if cx.state.disk_alarm.is_raised != was_raised {
+            cx.act(Action::RememberDiskAlarm(cx.state.disk_alarm.is_raised));
         }
         Some(match step? {
             AlarmStep::Raise => {
@@ -89,22 +84,30 @@ impl DiskAlarmTask {
     }
 
     /// The step of a member that applies no alarms. It takes them from a current peer.
-    fn step_by_reports(&mut self, cx: &Context<'_>, is_needed: bool) -> Option<AlarmStep> {
+    fn step_by_reports(cx: &mut Context<'_>, is_needed: bool) -> Option<AlarmStep> {
         let statuses = cx.state.peers.current_voters(cx.now).map(|(.., report)| report.status.as_ref());
         let status = statuses.max_by_key(Option::is_some)?;
         let own = AlarmMember { member_id: cx.id(), alarm: NO_SPACE };
         let (was_raised, is_active) =
-            (self.alarm.is_raised, status.is_some_and(|it| it.condition.alarms.contains(&own)));
+            (cx.state.disk_alarm.is_raised, status.is_some_and(|it| it.condition.alarms.contains(&own)));
         // The report may be older than the last proposal, and etcd reports no alarms to its peers.
-        self.alarm.step(is_needed, is_active).or((was_raised && !is_needed).then_some(AlarmStep::Disarm))
+        cx.state
+            .disk_alarm
+            .step(is_needed, is_active)
+            .or((was_raised && !is_needed).then_some(AlarmStep::Disarm))
     }
 }
 
 /// Whether the other voters can commit writes without this one; `None` while that depends on a first answer. A connected
 /// voter has space unless it says otherwise, because etcd does not report its disk.
 fn others_have_space(cx: &Context<'_>) -> Option<bool> {
-    let (cluster, peers) = (&cx.local.cluster, &cx.state.peers);
-    let connected = cluster.voters().filter(|voter| cx.local.connected.contains(&voter.id));
+    let peers = &cx.state.peers;
+    // A stalled member applies no change of members, and has no connection to new ones.
+    let cluster = peers.members().filter(|_| cx.is_stalled()).unwrap_or(&cx.local.cluster);
+    let connected = cluster.voters().filter(|voter| match cx.local.cluster.member(voter.id) {
+        Some(_) => cx.local.connected.contains(&voter.id),
+        None => !peers.has_probed(voter) || peers.report(voter).is_some(),
+    });
     let with_space =
         connected.filter(|voter| !peers.report(voter).is_some_and(|it| it.says(Condition::has_full_disk)));
     let (known, unknown): (Vec<_>, Vec<_>) = with_space.partition(|voter| peers.has_probed(voter));

@@ -22,7 +22,7 @@ impl Task for Survey {
         let has_short_log = short_log::has_short_log(cx);
         let is_needed = damage::wants_repair(cx)
             || damage::wants_successor(cx)
-            || cx.is_stalled()
+            || cx.is_stalled() && cx.state.disk_alarm.is_raised
             || cx.local.disk != Disk::Usable
             || ends_alarms
             || cx.state.health.needs_peers

@@ -360,6 +360,29 @@ fn a_full_disk_has_an_alarm_only_while_no_majority_has_space() {
 }
 
 #[test]
+fn a_stalled_member_with_a_full_disk_counts_the_present_voters() {
+    for has_successor in [false, true] {
+        let mut driver = Driver::serving(2);
+        driver.find(Damage::Stalled);
+        let present = cluster(2 + u64::from(has_successor), 0);
+        for round in 0..4 {
+            driver.local.disk = if round < 3 { Disk::Usable } else { Disk::Full };
+            driver.local.free = Some(0);
+            for id in [2, 3].into_iter().filter(|id| driver.probes.remove(&url(*id))) {
+                driver.supervisor.handle_report(
+                    driver.now,
+                    &driver.local,
+                    &url(id),
+                    Peer::Follows.report(id, &present),
+                );
+            }
+            driver.wait(SECOND);
+        }
+        assert_eq!(driver.take().contains(&Action::RememberDiskAlarm(true)), !has_successor);
+    }
+}
+
+#[test]
 fn free_pages_return_to_a_full_disk_despite_its_alarm() {
     let mut driver = Driver::serving(3);
     (driver.local.database.size, driver.local.database.in_use) = (100 << 20, 10 << 20);
