@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
-use stanchion_member::Answer;
+use futures_util::future::join_all;
 use stanchion_member::refusal::{self, RpcError};
+use stanchion_member::{Answer, condition};
+use stanchion_replica::supervisor::is_unfit_to_lead;
 use tokio::time::timeout;
 
 use crate::inboxes::ToRaft;
@@ -44,13 +46,12 @@ impl Transfers {
     /// voter is connected. The transfer fails if all other members disconnect, as when the whole cluster stops.
     pub(crate) fn transfer_before_stop(&self) -> Option<Answer<()>> {
         let own = self.shared.identity.member_id;
-        let successor = self.successor(own).filter(|_| self.shared.is_leader())?;
-        tracing::info!(transferee = %format_args!("{successor:x}"), "leadership transfer starting");
+        self.successor(own, &[]).filter(|_| self.shared.is_leader())?;
         let mut connected = self.shared.active_peers.subscribe();
-        let transferred = self.transfer_leadership(successor);
-        let proposer = self.proposer.clone();
+        let (transfers, proposer) = (self.clone(), self.proposer.clone());
         let transferred = async move {
-            transferred.await?;
+            let successor = transfers.choose(own).await.ok_or(refusal::UNHEALTHY)?;
+            transfers.transfer_leadership(successor).await?;
             // The request follows the writes that this member has held during the transfer, so they have left with its answer.
             let _ = timeout(proposer.config.peers.election / 2, proposer.barrier()).await;
             Ok(())
@@ -72,12 +73,13 @@ impl Transfers {
         &self,
         leaving: u64,
     ) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {
-        let successor = self.successor(leaving).filter(|_| self.shared.leader() == leaving);
         let mut changes = self.shared.leader_changes.subscribe();
-        let proposer = self.proposer.clone();
+        let (transfers, proposer) = (self.clone(), self.proposer.clone());
         async move {
-            let Some(successor) = successor else { return Ok(()) };
-            tracing::info!(transferee = %format_args!("{successor:x}"), "leadership transfer starting");
+            if transfers.shared.leader() != leaving {
+                return Ok(());
+            }
+            let Some(successor) = transfers.choose(leaving).await else { return Ok(()) };
             proposer.send(ToRaft::TransferLeader(successor));
             let succeeded = changes.wait_for(|now| now.leader != 0 && now.leader != leaving);
             if timeout(2 * proposer.config.peers.election, succeeded).await.is_err() {
@@ -88,12 +90,28 @@ impl Transfers {
         }
     }
 
-    /// Asks the supervisor for the voter that takes over from `leaving`.
-    fn successor(&self, leaving: u64) -> Option<u64> {
+    /// Chooses the successor after a short wait for the conditions of the voters. A sound member has no reports of them.
+    async fn choose(&self, leaving: u64) -> Option<u64> {
+        let (local, asker) = (self.reports.local(), self.reports.peers.asker());
+        let limit = self.proposer.config.tick;
+        let ask = async |(id, url): (u64, String)| {
+            let status = timeout(limit, asker.report(&url)).await.ok()?.ok()?.status?;
+            is_unfit_to_lead(&condition::of_status(&status)).then_some(id)
+        };
+        let voters = local.cluster.voters().filter(|it| local.connected.contains(&it.id));
+        let urls: Vec<_> = voters.filter_map(|it| Some((it.id, it.peer_urls.first()?.clone()))).collect();
+        let unfit: Vec<u64> = join_all(urls.into_iter().map(ask)).await.into_iter().flatten().collect();
+        let successor = self.successor(leaving, &unfit)?;
+        tracing::info!(transferee = %format_args!("{successor:x}"), "leadership transfer starting");
+        Some(successor)
+    }
+
+    /// Asks the supervisor for the voter that takes over from `leaving`. The `unfit` ones come last.
+    fn successor(&self, leaving: u64, unfit: &[u64]) -> Option<u64> {
         let since = self.shared.connected_since.lock().clone();
         let mut connected: Vec<u64> = since.keys().copied().collect();
         let lags = self.shared.lags.lock().clone();
-        connected.sort_by_key(|id| (lags.get(id), since[id]));
+        connected.sort_by_key(|id| (unfit.contains(id), lags.get(id), since[id]));
         let local = self.reports.local();
         self.shared.supervision.with(|supervisor| supervisor.successor(&local, leaving, &connected))
     }
