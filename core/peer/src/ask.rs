@@ -169,6 +169,15 @@ impl Asker {
         self.optional(url, "/members/latencies", HeaderMap::new()).await
     }
 
+    /// Tells the member at `url` that `member_id` is away for a repair; see [`Endpoints::repairing`](crate::Endpoints::repairing).
+    ///
+    /// # Errors
+    /// [`AskError`]. etcd and former releases refuse it with status 404.
+    pub async fn announce_repair(&self, url: &str, cluster_id: u64, member_id: u64) -> Result<(), AskError> {
+        let path = format!("{}{member_id}", database::REPAIRING);
+        self.ask(url, Method::POST, database::REPAIRING, &path, None, of_cluster(cluster_id)).await.map(drop)
+    }
+
     async fn optional(
         &self,
         url: &str,

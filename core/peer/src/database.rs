@@ -16,6 +16,8 @@ use crate::client::{Body, Connection, timed_out, with_cause};
 
 /// Beginning of the path. The id of the damaged member follows as a decimal number.
 pub(crate) const PATH: &str = "/members/database/";
+/// The path at which a member announces its repair, before its decimal id.
+pub(crate) const REPAIRING: &str = "/members/repairing/";
 
 /// Polls the next piece of a database; `None` after the last one.
 pub type NextPiece = Box<dyn FnMut(&mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> + Send>;

@@ -257,6 +257,8 @@ pub trait Endpoints: Send + Sync + 'static {
     fn latencies(&self) -> Option<Bytes> {
         None
     }
+    /// Takes the notice that a member of this cluster is away for a repair. It repeats the notice, and may return at any time.
+    fn repairing(&self, _member_id: u64) {}
     /// Admits a tunnel with the query of [`Asker::tunnel`](crate::Asker::tunnel). `None` refuses it with status 404, like etcd.
     fn tunnel(&self, _query: &str) -> Option<crate::TunnelSink> {
         None

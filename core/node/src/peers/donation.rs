@@ -23,6 +23,15 @@ impl Peers {
         self.donations.available_permits() == 0
     }
 
+    /// Keeps the log in memory until a member that is away for a repair can have returned.
+    pub(super) fn keep_entries_for(&self, member_id: u64) {
+        let (start, rate) = REPAIR;
+        self.to_raft.push(ToRaft::Repairing(
+            member_id,
+            start + Duration::from_secs(self.shared.store.now().size() / rate),
+        ));
+    }
+
     /// Opens a copy of the database for the member `to`. Only one copy is open at a time.
     pub(super) async fn donate(
         self: Arc<Self>,
@@ -45,8 +54,7 @@ impl Peers {
         } else if let Err(reason) = shared.supervision.with(|it| it.may_donate(store.is_verified())) {
             return refused(reason);
         }
-        let (start, rate) = REPAIR;
-        self.to_raft.push(ToRaft::Repairing(to, start + Duration::from_secs(store.size() / rate)));
+        self.keep_entries_for(to);
         tracing::info!(peer = %format_args!("{to:x}"), "sending the database to a damaged member");
         let image = open_image(shared.clone()).await.map_err(failed)?;
         let mut pieces = image.pieces;

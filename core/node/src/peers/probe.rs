@@ -65,8 +65,10 @@ pub(crate) async fn search_round(
 /// passed a read barrier for that time, or if they lose their majority with free space.
 pub(crate) async fn until_missed(own: Identity, asker: &Asker, urls: &BTreeSet<String>, hung: Duration) {
     let ask = async |url: String| {
-        let (members, latencies, report) =
-            tokio::join!(asker.members(&url), latencies(asker, &url), asker.report(&url));
+        // Each of them may lead when this member returns, and must then have the entries since it has left.
+        let announced = asker.announce_repair(&url, own.cluster_id, own.member_id);
+        let (members, latencies, report, _) =
+            tokio::join!(asker.members(&url), latencies(asker, &url), asker.report(&url), announced);
         let hangs = latencies.is_ok_and(|it| it.is_some_and(|it| it.log.pending >= hung));
         let status = report.ok().and_then(|report| report.status);
         let answer = members.ok().filter(|(cluster_id, _)| *cluster_id == own.cluster_id && !hangs);

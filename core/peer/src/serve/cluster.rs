@@ -67,6 +67,7 @@ pub(super) async fn answer(
         RENEWALS => renew_leases(endpoints, request).await,
         "/leases/internal" => lease_time_to_live(endpoints, request).await,
         _ if path.starts_with(tunnel::PATH) => open_tunnel(transport, endpoints, path, request),
+        _ if path.starts_with(database::REPAIRING) => note_repair(transport, endpoints, path, &request),
         _ if path.starts_with(database::PATH) => donate(transport, endpoints, path, request).await,
         _ => match path.strip_prefix("/members/promote/") {
             Some(_) if request.method() != Method::POST => reply::not_allowed(Some("POST")),
@@ -111,6 +112,23 @@ async fn donate(
         Err(error @ DonationError::Busy) => reply::error(StatusCode::TOO_MANY_REQUESTS, &error.to_string()),
         Err(DonationError::Other(why)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &why),
     }
+}
+
+fn note_repair(
+    transport: &Transport,
+    endpoints: &dyn Endpoints,
+    path: &str,
+    request: &Request<Incoming>,
+) -> Response<Body> {
+    let Ok(member_id) = path[database::REPAIRING.len()..].parse() else { return reply::not_found() };
+    if request.method() != Method::POST {
+        return reply::not_allowed(Some("POST"));
+    }
+    if request.headers().get(CLUSTER_ID).is_none_or(|id| id != transport.identity().cluster_header()) {
+        return reply::error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+    }
+    endpoints.repairing(member_id);
+    reply::with_type(StatusCode::OK, JSON, bytes::Bytes::from_static(b"{}"))
 }
 
 fn open_tunnel(

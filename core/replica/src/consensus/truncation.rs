@@ -166,16 +166,23 @@ impl<R> Consensus<R> {
         Ok(())
     }
 
+    /// Lowest index that the log retains for [`keep_entries_for`](Self::keep_entries_for).
+    fn needed_for_repair(&mut self) -> Option<u64> {
+        let peer = self.node.peer(self.repairing?.0)?;
+        // A follower does not know the end of that log.
+        let next = if self.node.is_leader() { peer.match_index + 1 } else { 0 };
+        let by_size = TruncationPolicy { catch_up_entries: u64::MAX, ..self.truncation.for_laggards() };
+        Some(next.max(self.kept_by(by_size, self.snapshot_index)))
+    }
+
     /// Lowest index that the log must retain for members that are receiving a snapshot. Truncating past it
     /// would force another snapshot. A member no longer counts if the usual limits cover it, if it was silent for
     /// [`SILENCE_MAX`], or if its lag has doubled since it has the snapshot.
     fn needed_from(&mut self) -> u64 {
         let (index, patience) = (self.snapshot_index, SILENCE_MAX.saturating_mul(self.election_ticks));
         let usual = self.kept_by(self.truncation, index);
+        let mut needed = self.needed_for_repair().unwrap_or(u64::MAX);
         let node = &self.node;
-        let repairing =
-            self.repairing.filter(|_| node.is_leader()).and_then(|(member_id, _)| node.peer(member_id));
-        let mut needed = repairing.map_or(u64::MAX, |peer| peer.match_index + 1);
         self.catching_up.retain(|member_id, laggard| {
             let Some(peer) = node.peer(*member_id) else { return false };
             let lag = index.saturating_sub(peer.match_index);
