@@ -33,12 +33,16 @@ impl WriteBuffer {
 
     /// Whether a commit should begin before its interval has passed.
     pub(crate) fn is_due(&self) -> bool {
-        self.bytes() > self.bytes_max() / 2 || self.is_requested.load(Ordering::SeqCst)
+        self.bytes() > self.bytes_max() / 2 || self.is_requested()
     }
 
     /// Makes a commit due, and delays writes until one has ended. Returns whether the request is new.
     pub(crate) fn request_commit(&self) -> bool {
         !self.is_requested.swap(true, Ordering::SeqCst)
+    }
+
+    pub(crate) fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::SeqCst)
     }
 
     pub(crate) fn set_throttled(&self, is_throttled: bool, has_backlog: bool) {
@@ -63,7 +67,7 @@ impl WriteBuffer {
 
     /// Whether further writes should wait for a commit.
     pub(crate) fn delays_writes(&self) -> bool {
-        self.is_full() || self.is_requested.load(Ordering::SeqCst)
+        self.is_full() || self.is_requested()
     }
 
     /// Whether the entries that wait for a commit have used up their memory.

@@ -99,6 +99,8 @@ pub struct Consensus<R> {
     leadership: Leadership,
     /// Ticks for which proposals still wait after a pause.
     held_ticks: u32,
+    /// The same for [`set_throttled`](Self::set_throttled).
+    throttled_ticks: u32,
     /// The target of a transfer lacked entries at the last tick.
     successor_lagged: bool,
     proposals: Proposals,
@@ -166,6 +168,7 @@ impl<R> Consensus<R> {
             election_ticks: config.election_ticks,
             leadership: Leadership::default(),
             held_ticks: 0,
+            throttled_ticks: 0,
             successor_lagged: false,
             proposals: Proposals::new(config.request_timeout),
             reads: Reads::new(member_id, config.start_id, config.read_retry_ticks),
@@ -228,6 +231,7 @@ impl<R> Consensus<R> {
         self.request_confirmation(now)?;
         self.proposals.handle_tick(now);
         self.held_ticks = self.held_ticks.saturating_sub(1);
+        self.throttled_ticks = self.throttled_ticks.saturating_sub(1);
         self.writes_are_due = true;
         if self.rejoins {
             self.rollback.tick();
@@ -239,6 +243,16 @@ impl<R> Consensus<R> {
     /// See [`RawNode::set_apply_stalled`].
     pub fn set_apply_stalled(&mut self, is_stalled: bool) {
         self.node.set_apply_stalled(is_stalled);
+    }
+
+    /// Says whether the database lags. A leader then takes the waiting proposals of all members once per election timeout. Call it
+    /// before each tick.
+    pub fn set_throttled(&mut self, is_throttled: bool) {
+        if !is_throttled {
+            self.throttled_ticks = 0;
+        } else if self.throttled_ticks == 0 {
+            self.throttled_ticks = self.election_ticks;
+        }
     }
 
     /// Processes a pause of this process that may have caused an election. Entries of a former term would be lost, so a leader
@@ -395,7 +409,7 @@ impl<R> Consensus<R> {
 
     /// Passes waiting proposals to raft and returns all results since the last call.
     pub fn take_outputs(&mut self) -> Result<Outputs<R>, ConsensusError> {
-        if self.held_ticks == 0 {
+        if !self.delays_proposals() {
             self.proposals.offer_to(&mut self.node)?;
         }
         self.begin_reads()?;
@@ -481,7 +495,11 @@ impl<R> Consensus<R> {
 
     /// Whether raft would drop or lose a proposal now.
     fn must_keep_proposals(&self) -> bool {
-        self.node.leader() == 0 || self.is_transferring() || self.held_ticks > 0
+        self.node.leader() == 0 || self.is_transferring() || self.delays_proposals()
+    }
+
+    fn delays_proposals(&self) -> bool {
+        self.held_ticks > 0 || self.throttled_ticks > 0 && self.node.is_leader()
     }
 
     /// Whether the cluster has no other member, learners included.

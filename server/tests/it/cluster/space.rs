@@ -30,6 +30,13 @@ impl Disks {
         self.path.join(&member.name).join("ballast")
     }
 
+    fn leave(&self, member: &Member, free: u64) {
+        let ballast = std::fs::File::create(self.ballast(member)).unwrap();
+        let space = rustix::fs::fstatvfs(&ballast).unwrap();
+        let bytes = space.f_bavail * space.f_frsize - free;
+        rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
+    }
+
     /// Takes all bytes that are free now. The member may take some first, and a failed allocation keeps nothing.
     fn fill(&self, member: &Member) {
         const PAGE: u64 = 4096;
@@ -272,10 +279,7 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
     }
     for donor in &members[..2] {
         eventually("the commit", async || donor.status().await.filter(|it| it.db_size > 8 << 20)).await;
-        let ballast = std::fs::File::create(disks.ballast(donor)).unwrap();
-        let space = rustix::fs::fstatvfs(&ballast).unwrap();
-        let bytes = space.f_bavail * space.f_frsize - 66_000_000;
-        rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
+        disks.leave(donor, 66_000_000);
     }
     flip(&file(&members[2], "member/snap/db"), "balance=1000000").await;
     eventually("the refusals", async || {
@@ -287,18 +291,20 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn late_compactions_on_quick_disks_cause_commits_and_stop_no_client() {
-    let dir = tempfile::tempdir().unwrap();
-    let disks = Disks::new(dir.path());
-    let flags = [("compaction-sleep-interval", "1h"), ("backend-batch-interval", "1h")];
-    let members = founders(2, &disks.path, &flags);
-    let (follower, value) = (&members[1 - agreed_leader(&members).await], "x".repeat(512 << 10));
-    for _ in 0..48 {
-        let revision = put(follower, "k", &value).await;
-        follower.kv().compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
-        assert!(get(follower, "k").await.is_some());
-    }
-    for member in &members {
+async fn late_compactions_on_a_quick_disk_cause_commits_and_stop_no_client() {
+    for after_leader in [0, 1] {
+        let dir = tempfile::tempdir().unwrap();
+        let disks = Disks::new(dir.path());
+        let members =
+            three_with(&disks.path, &[("compaction-sleep-interval", "1h"), ("backend-batch-interval", "1h")]);
+        let (member, value) =
+            (&members[(agreed_leader(&members).await + after_leader) % 3], "x".repeat(256 << 10));
+        disks.leave(member, 66_000_000);
+        for _ in 0..16 {
+            let revision = put(member, "k", &value).await;
+            member.kv().compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+            assert!(get(member, "k").await.is_some());
+        }
         member.until_said("writes wait for commits").await;
     }
 }

@@ -130,6 +130,7 @@ impl RaftLoop {
         self.consensus.set_apply_stalled(self.shared.supervision.is_stalled());
         self.handle_applied(None)?;
         self.throttle.handle_tick(self.election_timeout());
+        self.consensus.set_throttled(self.shared.write_buffer.is_requested());
         self.consensus.handle_tick(now - self.shared.clock)?;
         self.metrics.record_state(&self.consensus);
         *self.shared.lags.lock() = self.consensus.lags().collect();

@@ -1,8 +1,8 @@
 //! Throttle: limits the entries between two commits of the database while late compactions could fill its disk.
 //!
 //! A member applies entries in memory, so with a slow disk it can add rows faster than it removes them. Beyond the limit, the
-//! writes of its own clients wait for a commit. The throttle also holds back the applier's reports, and raft then hands out at
-//! most 1 MiB more. No thread waits, so the member still takes part in the consensus.
+//! writes of its own clients wait for a commit. A follower also holds back the applier's reports, and raft then hands out at
+//! most 1 MiB more. A leader delays proposals instead. No thread waits, so the member still takes part in the consensus.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +18,8 @@ use crate::shared::Shared;
 
 /// Size of the unapplied entries that count like a full write buffer, in bytes. They take memory and disk.
 const BACKLOG_MAX: usize = SEGMENT_SIZE as usize / 2;
+/// Election timeouts for which the throttle counts as active after a wait. The member would otherwise recover between two waits.
+const MEMORY: u32 = 10;
 
 pub(super) struct Throttle {
     shared: Arc<Shared>,
@@ -44,9 +46,10 @@ impl Throttle {
         }
     }
 
-    /// Publishes the state for the supervisor. The throttle counts as active for `memory` after a wait.
-    pub(super) fn handle_tick(&mut self, memory: Duration) {
-        if self.exceeded_at.take_if(|time| time.elapsed() > memory).is_some() {
+    /// Publishes the state for the supervisor.
+    pub(super) fn handle_tick(&mut self, election_timeout: Duration) {
+        self.exceeded_at.take_if(|time| time.elapsed() > election_timeout * MEMORY);
+        if self.exceeded_at.is_none() || self.shared.backlog() == 0 {
             self.backlog = 0;
         }
         self.shared.write_buffer.set_throttled(self.exceeded_at.is_some(), self.backlog > BACKLOG_MAX);
@@ -58,8 +61,8 @@ impl Throttle {
             self.backlog = self.backlog.saturating_sub(size(report.work.entries()));
         }
         let exceeds = (new.is_some() || self.exceeded_at.is_some()) && self.exceeds_limit();
-        // Raft must learn of an applied change of members at once.
-        if !exceeds || new.as_ref().is_some_and(Report::precedes_responses) {
+        // A leader that lags could not renew leases. Raft must learn of an applied change of members at once.
+        if !exceeds || self.shared.is_leader() || new.as_ref().is_some_and(Report::precedes_responses) {
             return std::mem::take(&mut self.held).into_iter().chain(new);
         }
         self.held.extend(new);
