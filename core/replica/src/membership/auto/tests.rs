@@ -505,7 +505,11 @@ fn a_follower_acts_for_a_leader_that_runs_etcd() {
     assert_eq!(cluster.run(60), None, "a leader with a descriptor decides by itself");
     cluster.silence(2);
     cluster.others.push((url(2), Answer::Plain));
+    cluster.connected = vec![2];
+    assert_eq!(cluster.run(60), None, "m3 may reach only the leader");
+    cluster.connected = vec![2, 3];
     assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1, .. }, _))));
+    cluster.connected.clear();
     cluster.start_empty(3);
     assert_eq!(cluster.change(), Change::Remove(3));
 }
