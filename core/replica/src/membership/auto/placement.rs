@@ -106,7 +106,7 @@ fn resting(voter: &Member, time: Duration) -> Wait {
 }
 
 /// A voter that may have the present leader, and would have none under `successor`. A leader without a descriptor does not
-/// tell whom it reaches.
+/// report its connections.
 fn cut_off_by<'a>(round: &Round<'a>, successor: u64) -> Option<&'a Member> {
     let lacks = |from, to| round.descriptor(from).map(|(_, running)| running.unconnected.contains(&to));
     let leader = round.view.leadership.leader;
