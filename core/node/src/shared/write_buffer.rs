@@ -41,6 +41,10 @@ impl WriteBuffer {
         !self.is_requested.swap(true, Ordering::SeqCst)
     }
 
+    pub(crate) fn withdraw_request(&self) {
+        self.is_requested.store(false, Ordering::SeqCst);
+    }
+
     pub(crate) fn is_requested(&self) -> bool {
         self.is_requested.load(Ordering::SeqCst)
     }
@@ -62,7 +66,7 @@ impl WriteBuffer {
     /// Takes the result of [`bytes`](Self::bytes) from before a commit.
     pub(crate) fn committed(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::SeqCst);
-        self.is_requested.store(false, Ordering::SeqCst);
+        self.withdraw_request();
     }
 
     /// Whether further writes should wait for a commit.

@@ -5,6 +5,7 @@
 //! most 1 MiB more. A leader delays proposals instead. No thread waits, so the member still takes part in the consensus.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use stanchion_raft::Entry;
@@ -48,6 +49,9 @@ impl Throttle {
 
     /// Publishes the state for the supervisor.
     pub(super) fn handle_tick(&mut self, election_timeout: Duration) {
+        if !self.can_commit() {
+            self.shared.write_buffer.withdraw_request();
+        }
         self.exceeded_at.take_if(|time| time.elapsed() > election_timeout * MEMORY);
         if self.exceeded_at.is_none() || self.shared.backlog() == 0 {
             self.backlog = 0;
@@ -69,12 +73,16 @@ impl Throttle {
         Vec::new().into_iter().chain(None)
     }
 
+    fn can_commit(&self) -> bool {
+        !self.shared.supervision.is_stalled() && !self.shared.disk_is_full.load(Ordering::Relaxed)
+    }
+
     /// Compares the write buffer with the present limit, and requests a commit if it is larger.
     fn exceeds_limit(&mut self) -> bool {
         let ((store, generation), buffer) = (self.shared.store.with_generation(), &self.shared.write_buffer);
         // The reports for a replaced store must precede that of the snapshot.
         let is_replaced = std::mem::replace(&mut self.generation, generation) != generation;
-        let is_late = store.has_late_compaction() && !is_replaced && !self.shared.supervision.is_stalled();
+        let is_late = store.has_late_compaction() && !is_replaced && self.can_commit();
         let Some(free) = self.disk.free_for_database().filter(|_| is_late) else { return false };
         if buffer.bytes() as u64 <= commit_bytes_max(free, store.size(), store.size_in_use()) {
             return false;
