@@ -64,6 +64,8 @@ pub(super) struct State {
     /// The owner of the member has begun to stop it.
     pub(super) is_stopping: bool,
     pub(super) peers: Peers,
+    /// See [`Reconciler::needs_leaders_links`](crate::membership::auto::Reconciler::needs_leaders_links).
+    pub(super) needs_leaders_links: bool,
     pub(super) health: health::Verdict,
     pub(super) findings: Findings,
     pub(super) laggards: Laggards,
@@ -95,6 +97,7 @@ impl State {
             is_published: false,
             is_stopping: false,
             peers,
+            needs_leaders_links: false,
             health: health::Verdict::default(),
             findings,
             laggards: Laggards::default(),

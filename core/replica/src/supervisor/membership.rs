@@ -116,6 +116,7 @@ impl Rounds {
 
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
         let step = self.reconciler.decide(cx.now, view, known(list), answers);
+        cx.state.needs_leaders_links = self.reconciler.needs_leaders_links(view, answers);
         self.show(cx, view, list);
         if self.short_log.recover(cx) && known(list).is_some_and(|list| answers.has_member_with(list)) {
             return cx.exit(Exit::Removed);
@@ -180,6 +181,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         is_disputed: cx.state.is_disputed,
         is_unfit_to_lead: cx.now < cx.state.health.unfit_until,
         connected: local.connected.clone(),
+        lost_by_leader: cx.state.peers.lost_by(cx.now, local.leadership.leader),
         revision: local.database.revision,
         keys: local.database.keys,
         in_use: local.database.in_use,

@@ -224,18 +224,31 @@ impl Peers {
         current.map(|(voter, url, _, report)| (voter, url, report))
     }
 
+    /// The voters to which the current peer `id` reports no link. etcd reports nothing.
+    pub(super) fn lost_by(&self, now: Duration, id: u64) -> Vec<u64> {
+        let reports = self.current_voters(now).filter(|(voter, ..)| voter.id == id);
+        let lost = reports.flat_map(|(.., report)| {
+            report.members.voters().filter(move |voter| voter.id != id && !self.has_link(report, voter.id))
+        });
+        lost.map(|voter| voter.id).collect()
+    }
+
+    /// Whether a peer reaches the member `to`. A link counts unless the peer reports its loss.
+    fn has_link(&self, report: &PeerReport, to: u64) -> bool {
+        report
+            .latencies()
+            .is_none_or(|it| it.links.get(&to).is_some_and(|trip| *trip < self.election_timeout))
+    }
+
     /// Whether the log of a peer hangs. It may still pass read barriers.
     fn has_hung_log(&self, report: &PeerReport) -> bool {
         report.latencies().is_some_and(|it| it.log.pending >= self.election_timeout)
             || report.says(|it| it.sickness == Some(Sickness::HungLog))
     }
 
-    /// Whether one of these voters has links to enough others of them for a majority. A link counts unless an end reports its loss.
+    /// Whether one of these voters has links to enough others of them for a majority.
     fn can_elect(&self, cluster: &Cluster, voters: &BTreeMap<u64, &PeerReport>) -> bool {
-        let reaches = |from: &u64, to: &u64| {
-            let is_near = |it: &Latencies| it.links.get(to).is_some_and(|trip| *trip < self.election_timeout);
-            from == to || voters[from].latencies().is_none_or(is_near)
-        };
+        let reaches = |from: &u64, to: &u64| from == to || self.has_link(voters[from], *to);
         let linked = |a| voters.keys().filter(|b| reaches(a, b) && reaches(b, a)).count();
         voters.keys().any(|voter| cluster.is_majority(linked(voter)))
     }

@@ -634,6 +634,20 @@ async fn leadership_follows_the_priorities() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_priority_applies_while_a_voter_is_down_under_a_leader_without_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    let leader = agreed_leader(&members).await;
+    let (preferred, lost) = ((leader + 1) % 3, (leader + 2) % 3);
+    members[preferred].stop().await;
+    members[preferred].set("leader-priority", "1");
+    members[preferred].start();
+    put(&members[preferred], "k", "v").await;
+    members[lost].kill();
+    eventually("the transfer", async || (agreed_leader(&members).await == preferred).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forced_disk_does_not_end_the_cluster_that_has_replaced_it() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, forced) = (machines(3, 3, dir.path(), "http"), dir.path().join("forced"));

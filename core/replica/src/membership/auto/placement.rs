@@ -105,15 +105,14 @@ fn resting(voter: &Member, time: Duration) -> Wait {
     Wait::new(called(voter), format!("it leads again when it has been current for {} s", time.as_secs()))
 }
 
-/// A voter that may have the present leader, and would have none under `successor`. A leader without a descriptor does not
-/// report its connections.
+/// A voter that may have the present leader, and would have none under `successor`.
 fn cut_off_by<'a>(round: &Round<'a>, successor: u64) -> Option<&'a Member> {
     let lacks = |from, to| round.descriptor(from).map(|(_, running)| running.unconnected.contains(&to));
     let leader = round.view.leadership.leader;
     let is_cut_off = |voter: &&Member| {
         voter.id != leader
             && lacks(successor, voter.id) == Some(true)
-            && lacks(leader, voter.id) != Some(true)
+            && !lacks(leader, voter.id).unwrap_or_else(|| round.view.lost_by_leader.contains(&voter.id))
     };
     round.view.cluster.voters().find(is_cut_off)
 }

@@ -38,6 +38,8 @@ pub struct View {
     pub is_unfit_to_lead: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,
+    /// Voters that the leader does not reach, according to a probe. See [`Reconciler::needs_leaders_links`].
+    pub lost_by_leader: Vec<u64>,
     /// The revision of the store.
     pub revision: i64,
     /// Number of its keys.
@@ -185,6 +187,15 @@ impl Reconciler {
     #[must_use]
     pub fn delays_start(&self) -> bool {
         !self.rivals.are_known()
+    }
+
+    /// Whether the own priority depends on the links of a leader that has no descriptor.
+    #[must_use]
+    pub fn needs_leaders_links(&self, view: &View, answers: &Answers) -> bool {
+        let is_lost = |it: &Member| it.id != view.identity.member_id && !view.connected.contains(&it.id);
+        self.settings.priority > 0
+            && view.cluster.member(view.leadership.leader).is_some_and(|it| answers.is_plain(&it.peer_urls))
+            && view.cluster.voters().any(is_lost)
     }
 
     /// Takes an operator's order to remove the member `id`. Returns whether this is the id of a second cluster instead. Its

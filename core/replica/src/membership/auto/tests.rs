@@ -187,6 +187,7 @@ struct Running {
     cuts: Vec<[u64; 2]>,
     /// Further answers.
     others: Vec<(String, Answer)>,
+    lost_by_leader: Vec<u64>,
     leadership: Leadership,
     reconciler: Reconciler,
     now: Duration,
@@ -207,6 +208,7 @@ impl Running {
             disputed: Vec::new(),
             connected: Vec::new(),
             cuts: Vec::new(),
+            lost_by_leader: Vec::new(),
             others: Vec::new(),
             leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
             reconciler: Reconciler::new(settings(1)),
@@ -246,6 +248,7 @@ impl Running {
             is_disputed: self.disputed.contains(&member_id),
             is_unfit_to_lead: false,
             connected: self.connected.iter().copied().filter(|other| !is_cut(*other)).collect(),
+            lost_by_leader: self.lost_by_leader.clone(),
             revision: self.revision,
             keys: self.keys.min(self.revision.cast_unsigned() - 1),
             in_use: 20_000,
@@ -507,7 +510,9 @@ fn a_follower_acts_for_a_leader_that_runs_etcd() {
     cluster.others.push((url(2), Answer::Plain));
     cluster.connected = vec![2];
     assert_eq!(cluster.run(60), None, "m3 may reach only the leader");
-    cluster.connected = vec![2, 3];
+    cluster.lost_by_leader = vec![3];
+    assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1, .. }, _))), "m3 has no leader to lose");
+    (cluster.connected, cluster.lost_by_leader) = (vec![2, 3], Vec::new());
     assert!(matches!(cluster.run(60), Some((Step::Transfer { to: 1, .. }, _))));
     cluster.connected.clear();
     cluster.start_empty(3);
