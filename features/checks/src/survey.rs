@@ -166,10 +166,7 @@ impl Cluster {
     /// Tells whether a member answers, or is connected to one that answers. Its client URL may be out of reach, for
     /// example behind a forwarded port.
     pub fn runs(&self, seen: &Seen) -> bool {
-        let id = format!("{:x}", seen.member.id);
-        let connections = |metrics: &Metrics| metrics.sum("etcd_network_active_peers", ("Remote", &id));
-        seen.answer.is_ok()
-            || self.members.iter().filter_map(Seen::metrics).filter_map(connections).any(|count| count > 0.0)
+        seen.answer.is_ok() || self.members.iter().any(|it| it.is_connected_to(seen) == Some(true))
     }
 
     /// Returns the ids of two voters that serve and have no connection to each other, as after a swap of their volumes.
@@ -178,11 +175,7 @@ impl Cluster {
             !seen.member.is_learner && answer.status.leader != 0 && seen.sickness().is_none()
         });
         let voters: Vec<&Seen> = serving.map(|(seen, _)| seen).collect();
-        let lacks = |from: &Seen, to: &Seen| {
-            let id = format!("{:x}", to.member.id);
-            let count = from.metrics().and_then(|it| it.sum("etcd_network_active_peers", ("Remote", &id)));
-            count.is_some_and(|count| count < 1.0)
-        };
+        let lacks = |from: &Seen, to: &Seen| from.is_connected_to(to) == Some(false);
         voters.iter().find_map(|&a| {
             let b = voters.iter().find(|&&b| a.member.id < b.member.id && lacks(a, b) && lacks(b, a))?;
             Some([a.member.id, b.member.id])
@@ -285,6 +278,12 @@ impl Seen {
     /// Tells whether the member's disk hangs or it is cut off, so that a request may wait without end.
     pub fn is_stuck(&self) -> bool {
         self.sickness().is_some_and(|sickness| sickness != Sickness::SlowLog)
+    }
+
+    /// Tells whether raft has a connection to `other`. Returns `None` if the metrics do not say.
+    pub(crate) fn is_connected_to(&self, other: &Seen) -> Option<bool> {
+        let id = format!("{:x}", other.member.id);
+        Some(self.metrics()?.sum("etcd_network_active_peers", ("Remote", &id))? > 0.0)
     }
 
     /// Returns the metrics, if they could be read.

@@ -6,6 +6,7 @@ use stanchion_replica::corruption::Compared;
 
 use super::connection;
 use super::finding::{Finding, Severity};
+use super::sickness::CHECK_LINK;
 use crate::address::{host_and_port, is_local, is_unspecified};
 use crate::data::Data;
 use crate::survey::{Answer, Cluster, Seen, Silence};
@@ -93,16 +94,7 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
             Err(Silence::Sick(_)) => {}
             // It may run in the other cluster, so neither a start nor a removal helps.
             Err(_) if yields || second.contains(&seen.name()) => {}
-            Err(reason) if cluster.runs(seen) => findings.push(Finding::new(
-                Severity::Warning,
-                "not-reached",
-                seen.name(),
-                format!("the member is connected to the others, but was not checked, because it does not answer here: {reason}"),
-                connection::specific_remedy(reason).unwrap_or(
-                    "add an address that reaches it to --endpoints; otherwise check its --advertise-client-urls and the firewall. \
-                     If it has not finished its start, its log names the cause, such as a full disk",
-                ),
-            )),
+            Err(reason) if cluster.runs(seen) => findings.push(not_reached(cluster, seen, reason)),
             Err(reason) if seen.member.name.is_empty() => findings.push(Finding::new(
                 Severity::Warning,
                 "not-started",
@@ -139,6 +131,24 @@ pub(super) fn check(cluster: &Cluster, data: Option<&Data>) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// The finding for a member that is connected to a peer, and does not answer here. A member serves only after it has had a leader.
+fn not_reached(cluster: &Cluster, seen: &Seen, reason: &Silence) -> Finding {
+    let mut leaders = cluster.answers().filter(|(it, answer)| answer.status.leader == it.member.id);
+    let (state, remedy) = match leaders.find(|(leader, _)| leader.is_connected_to(seen) == Some(false)) {
+        Some((leader, _)) => {
+            (format!("runs without a connection to the leader {}, and", leader.name()), CHECK_LINK)
+        }
+        None => (
+            "is connected to the others, but".to_owned(),
+            "add an address that reaches it to --endpoints; otherwise check its --advertise-client-urls and the firewall. \
+             If it has not finished its start, its log names the cause, such as a full disk",
+        ),
+    };
+    let fact = format!("the member {state} was not checked, because it does not answer here: {reason}");
+    let remedy = connection::specific_remedy(reason).unwrap_or(remedy);
+    Finding::new(Severity::Warning, "not-reached", seen.name(), fact, remedy)
 }
 
 /// Whether a member has `--auto-join`.

@@ -12,7 +12,7 @@ use crate::survey::{Cluster, Seen};
 const DISTANT: f64 = 0.25;
 /// Latency from which a link counts as cut.
 const CUT: f64 = 2.0;
-const CHECK_LINK: &str =
+pub(super) const CHECK_LINK: &str =
     "check the MTU and port 2380 between the machines, in both directions: nc -zv HOST 2380";
 
 /// Describes a sickness, as the end of a sentence about the member.

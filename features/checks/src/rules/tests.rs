@@ -432,6 +432,11 @@ fn a_member_that_runs_is_neither_started_nor_removed() {
         cluster.members[1].answer = Err(Silence::Other("refused"));
         measure(cluster, 0, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1\n");
     });
+    expect(Severity::Warning, "not-reached", "without a connection to the leader m1", |cluster| {
+        cluster.members[1].answer = Err(Silence::Other("no answer"));
+        measure(cluster, 0, "etcd_network_active_peers{Remote=\"3\"} 1\n");
+        measure(cluster, 2, "etcd_network_active_peers{Remote=\"2\"} 1\n");
+    });
     expect(Severity::Error, "unreachable", "/ add --cacert FILE", |cluster| {
         cluster.members[1].answer =
             Err(Silence::Failed(Error::Invalid("x509: certificate signed by unknown authority".to_owned())));
