@@ -220,6 +220,8 @@ async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums
     })
     .await;
     assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));
+    let kept = std::fs::File::open(file(&members[0], "member/snap/db.disputed")).unwrap();
+    eventually("the end of its lock", async || kept.try_lock().ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

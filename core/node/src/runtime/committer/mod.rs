@@ -285,6 +285,8 @@ impl Committer {
             None if store.is_compacting() => Some(now),
             None => self.defragmentation.as_ref().map(|defragmentation| defragmentation.steps.next),
         };
+        // A snapshot may replace the store during the wait. Its file must then lose its lock and free its space.
+        drop(store);
         match (!idle).then_some(due).into_iter().chain(step).min() {
             Some(until) => self.inbox.queue.wait_until(until),
             None => self.inbox.queue.wait(),
