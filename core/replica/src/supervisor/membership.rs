@@ -172,6 +172,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
     let is_sound = !local.has_alarm(cx.id(), CORRUPT) && !cx.state.findings.has_damaged_database();
     // With this alarm, the disk fills no further, and only new members may bring space.
     let is_held = local.disk == Disk::Full && local.has_alarm(cx.id(), NO_SPACE);
+    let is_cut = |trip: Duration| cx.config.avoids_sick_members && trip >= cx.config.election_timeout;
     View {
         identity: cx.state.identity,
         cluster: local.cluster.clone(),
@@ -181,6 +182,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         is_disputed: cx.state.is_disputed,
         is_unfit_to_lead: cx.now < cx.state.health.unfit_until,
         connected: local.connected.clone(),
+        silent: local.latencies.links.iter().filter(|(_, trip)| is_cut(**trip)).map(|(id, _)| *id).collect(),
         lost_by_leader: cx.state.peers.lost_by(cx.now, local.leadership.leader),
         revision: local.database.revision,
         keys: local.database.keys,

@@ -78,7 +78,7 @@ pub(super) struct Running {
     /// See [`View::is_disputed`](super::View::is_disputed).
     #[serde(default)]
     pub(super) is_disputed: bool,
-    /// The other members to which its raft has no connection.
+    /// The other members to which its raft has no connection, or that answer none of its pings.
     #[serde(default)]
     pub(super) unconnected: Vec<u64>,
 }

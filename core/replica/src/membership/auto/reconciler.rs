@@ -38,6 +38,8 @@ pub struct View {
     pub is_unfit_to_lead: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,
+    /// Members that answer no pings. A link with a wrong MTU still has a connection.
+    pub silent: Vec<u64>,
     /// Voters that the leader does not reach, according to a probe. See [`Reconciler::needs_leaders_links`].
     pub lost_by_leader: Vec<u64>,
     /// The revision of the store.
@@ -46,6 +48,12 @@ pub struct View {
     pub keys: u64,
     /// Bytes of the database that are in use.
     pub in_use: u64,
+}
+
+impl View {
+    fn reaches(&self, id: u64) -> bool {
+        id == self.identity.member_id || self.connected.contains(&id) && !self.silent.contains(&id)
+    }
 }
 
 /// Action of a [`Reconciler`].
@@ -120,7 +128,6 @@ impl Reconciler {
     /// The descriptor to show. `list` is `None` without `--auto-join`.
     #[must_use]
     pub fn descriptor(&self, view: &View, list: Option<&List>) -> Descriptor {
-        let is_reached = |id: &u64| *id == view.identity.member_id || view.connected.contains(id);
         let running = Running {
             cluster_id: view.identity.cluster_id,
             member_id: view.identity.member_id,
@@ -142,7 +149,7 @@ impl Reconciler {
                 .cluster
                 .members()
                 .map(|member| member.id)
-                .filter(|id| !is_reached(id))
+                .filter(|id| !view.reaches(*id))
                 .collect(),
         };
         let (name, peer_urls) = (self.settings.name.clone(), self.settings.urls_in(list));
@@ -192,10 +199,9 @@ impl Reconciler {
     /// Whether the own priority depends on the links of a leader that has no descriptor.
     #[must_use]
     pub fn needs_leaders_links(&self, view: &View, answers: &Answers) -> bool {
-        let is_lost = |it: &Member| it.id != view.identity.member_id && !view.connected.contains(&it.id);
         self.settings.priority > 0
             && view.cluster.member(view.leadership.leader).is_some_and(|it| answers.is_plain(&it.peer_urls))
-            && view.cluster.voters().any(is_lost)
+            && view.cluster.voters().any(|voter| !view.reaches(voter.id))
     }
 
     /// Takes an operator's order to remove the member `id`. Returns whether this is the id of a second cluster instead. Its

@@ -187,6 +187,7 @@ struct Running {
     cuts: Vec<[u64; 2]>,
     /// Further answers.
     others: Vec<(String, Answer)>,
+    silent: Vec<[u64; 2]>,
     lost_by_leader: Vec<u64>,
     leadership: Leadership,
     reconciler: Reconciler,
@@ -208,6 +209,7 @@ impl Running {
             disputed: Vec::new(),
             connected: Vec::new(),
             cuts: Vec::new(),
+            silent: Vec::new(),
             lost_by_leader: Vec::new(),
             others: Vec::new(),
             leadership: Leadership { leader: 1, term: 2, ..Leadership::default() },
@@ -248,6 +250,7 @@ impl Running {
             is_disputed: self.disputed.contains(&member_id),
             is_unfit_to_lead: false,
             connected: self.connected.iter().copied().filter(|other| !is_cut(*other)).collect(),
+            silent: self.silent.iter().filter(|[from, _]| *from == member_id).map(|[_, to]| *to).collect(),
             lost_by_leader: self.lost_by_leader.clone(),
             revision: self.revision,
             keys: self.keys.min(self.revision.cast_unsigned() - 1),
@@ -491,7 +494,9 @@ fn a_priority_cuts_off_no_voter() {
     let mut cluster = Running::new(&[1, 2, 3]);
     (cluster.priorities, cluster.connected, cluster.cuts) = (vec![(3, 10)], vec![1, 2, 3], vec![[2, 3]]);
     assert_eq!(cluster.waits(), "m3: it leads when it reaches m2");
-    cluster.cuts.push([1, 2]);
+    (cluster.cuts, cluster.silent) = (Vec::new(), vec![[3, 2]]);
+    assert_eq!(cluster.waits(), "m3: it leads when it reaches m2", "the link loses large packets");
+    cluster.cuts = vec![[2, 3], [1, 2]];
     assert!(matches!(cluster.run(0), Some((Step::Transfer { to: 3, .. }, _))), "m2 has no leader to lose");
 
     let mut cluster = Running::new(&[1, 2, 3, 4, 5]);

@@ -75,10 +75,12 @@ impl Handover {
         self.notice_election(cx);
         let has_bad_disk = cx.state.health.sick.is_some_and(|(sickness, _)| sickness != Sickness::CutOff);
         let is_far = is_far(cx, own);
+        let has_bad_link =
+            has_slow_link(cx, own) || own.latencies.reach(cluster, election) + 1 < cluster.voters().count();
         // A priority must not bring the leadership back to the link that has moved it.
-        let keeps_link = has_slow_link(cx, own) && self.last.is_some_and(|it| it.cause == Cause::Reach);
+        let keeps_link = has_bad_link && self.last.is_some_and(|it| it.cause == Cause::Reach);
         if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
-            cx.state.health.unfit_until = now + PAUSE;
+            cx.state.health.unfit_until = cx.state.health.unfit_until.max(now + PAUSE);
         }
         if !cx.leads() {
             self.due_since = None;
@@ -122,13 +124,12 @@ impl Handover {
                     pause_end,
                     leases_end,
                 });
-                cx.state.health.unfit_until = now + PAUSE;
+                // After an earlier return for its priority, this member could not hand over again.
+                cx.state.health.unfit_until = pause_end;
                 cx.transfer_leader(to, reason);
             }
         }
-        is_far
-            || has_slow_link(cx, own)
-            || own.latencies.reach(cluster, election) + 1 < cluster.voters().count()
+        is_far || has_bad_link
     }
 }
 

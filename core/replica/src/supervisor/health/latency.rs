@@ -1,6 +1,6 @@
 //! Latencies of a member's disks and links. An operation that has not ended counts with its age.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -156,6 +156,8 @@ impl DiskTimer {
 pub struct LinkTimers {
     /// Time of each member's last answer, and its round trip. A connection alone has none.
     answers: BTreeMap<u64, (Duration, Option<Duration>)>,
+    /// Members that have got a connection since their last answer.
+    reconnected: BTreeSet<u64>,
 }
 
 impl LinkTimers {
@@ -168,11 +170,15 @@ impl LinkTimers {
     /// Notes the answer to a ping.
     pub fn answered(&mut self, now: Duration, id: u64, round_trip: Duration) {
         self.answers.insert(id, (now, Some(round_trip)));
+        self.reconnected.remove(&id);
     }
 
-    /// Notes a new connection. It proves the link while an earlier ping still waits.
+    /// Notes a new connection. The first one since an answer proves the link while an earlier ping still waits. Further ones
+    /// prove nothing, because a link that loses large packets connects again and again.
     pub fn connected(&mut self, now: Duration, id: u64) {
-        self.answers.entry(id).or_default().0 = now;
+        if self.reconnected.insert(id) {
+            self.answers.entry(id).or_default().0 = now;
+        }
     }
 
     /// The round trips to the members of `cluster`. The next ping follows an answer within `interval`.

@@ -590,6 +590,51 @@ fn a_new_connection_has_no_round_trip_before_its_first_ping() {
 }
 
 #[test]
+fn repeated_connections_do_not_hide_lost_pings() {
+    let (cluster, mut links) = (Model::new(3).cluster, LinkTimers::default());
+    for start in [0, 20_000] {
+        links.answered(ms(start), 2, ms(1));
+        let trips = [start + 5_000, start + 10_000].map(|now| {
+            links.connected(ms(now), 2);
+            links.latencies(ms(now), PING, &cluster)[&2]
+        });
+        assert_eq!(trips, [ms(1), ms(4_500)]);
+    }
+}
+
+fn has_priority(model: &Model, id: u64) -> bool {
+    model.now >= model.machines[&id].supervisor.state.health.unfit_until
+}
+
+#[test]
+fn a_priority_returns_only_after_the_link_that_has_moved_the_leadership() {
+    let mut model = Model::new(3);
+    model.set_links(&[[1, 2]], NEVER);
+    model.run(130_000);
+    assert_eq!((model.leader, has_priority(&model, 1)), (3, false));
+    model.set_links(&[[1, 2]], Duration::ZERO);
+    model.run(65_000);
+    assert!(has_priority(&model, 1));
+}
+
+#[test]
+fn a_priority_does_not_return_during_a_pause() {
+    let mut model = Model::new(3);
+    model.longest_lease = ms(100_000);
+    for is_repeated in [false, true] {
+        let leader = model.leader;
+        model.machine(leader).log.takes = ms(300);
+        model.run(5_000);
+        model.machine(leader).log.takes = STEP;
+        model.run(80_000);
+        assert_ne!(model.leader, leader);
+        assert_eq!(has_priority(&model, leader), !is_repeated);
+    }
+    model.run(150_000);
+    assert!((1..=3).all(|id| has_priority(&model, id)));
+}
+
+#[test]
 fn only_a_follower_that_neither_commits_nor_applies_is_frozen() {
     for (id, log, database, has_full_buffer, expected) in [
         (2, NEVER, NEVER, false, true),
