@@ -76,30 +76,43 @@ pub fn is_damaged(snapshot: &Snapshot) -> bool {
     snapshot.data.starts_with(DAMAGED)
 }
 
+/// The result of [`keep_checked_rows`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckedRows {
+    /// The received database contradicts none.
+    Same,
+    /// The received database has them now.
+    Kept,
+    /// It has another history, so only the own file has them.
+    Contradicted,
+}
+
 /// Keeps the own rows up to the revision `checked` in a received database. The leader may have damage from before
-/// its checksums, and the next comparison shows it. Returns whether any row differs.
+/// its checksums, and the next comparison shows it.
 pub(crate) fn keep_checked_rows(
     own: &ReadTxn,
     checked: i64,
     disk: &Arc<dyn Disk>,
     received: &Path,
-) -> Result<bool, Error> {
-    match own.correct_copy(disk.clone(), received, checked) {
-        Ok(rows) if rows.is_empty() => {}
-        Ok(rows) => {
+) -> Result<CheckedRows, Error> {
+    let correct = |_| own.correct_copy(disk.clone(), received, checked);
+    match own.first_difference(disk.clone(), received, checked).and_then(|row| row.map(correct).transpose()) {
+        Ok(None) => Ok(CheckedRows::Same),
+        Ok(Some(rows)) if rows.is_empty() => Ok(CheckedRows::Contradicted),
+        Ok(Some(rows)) => {
             tracing::error!(
                 revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),
                 "rows of the leader's database do not match this member's checksums; it keeps its own"
             );
-            return Ok(true);
+            Ok(CheckedRows::Kept)
         }
         // The own file is about to be replaced, and the opening reports damage of the other one.
         Err(error) if error.is_damage() => {
             tracing::warn!(%error, "the leader's database could not be compared with the own one");
+            Ok(CheckedRows::Same)
         }
-        Err(error) => return Err(error),
+        Err(error) => Err(error),
     }
-    Ok(false)
 }
 
 /// Moves the database to `db.disputed`, or to `db.disputed.<index>` if that exists.

@@ -1,4 +1,4 @@
-//! Corrects a copy from the rows that have checksums.
+//! Compares a copy with the rows that have checksums, and corrects it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +13,13 @@ use crate::{ReadTxn, Result, Revision, RowKey};
 /// Maximum number of rows to correct. A copy with more differences has another history.
 const ROWS_MAX: usize = 16;
 
+/// A row that differs in a copy.
+struct Correction {
+    key: RowKey,
+    own: Bytes,
+    has_same_length: bool,
+}
+
 impl ReadTxn {
     /// Corrects the closed file at `path`, which has a later state of this store. A row never changes, so each one up to the
     /// revision `main` must equal the own one. Returns the revisions of the rows that it has replaced.
@@ -24,25 +31,29 @@ impl ReadTxn {
     /// # Errors
     /// Those of the two files.
     pub fn correct_copy(&self, disk: Arc<dyn Disk>, path: &Path, main: i64) -> Result<Vec<Revision>> {
-        let options = |read_only| FileOptions {
-            read_only,
-            initial_map_size: 0,
-            sync: true,
-            lock_timeout: None,
-            defer_free_pages: read_only,
-        };
-        let rows = self.corrections(&File::open(disk.clone(), path, &options(true))?.image()?, main)?;
-        if !rows.is_empty() {
-            let file = File::open(disk, path, &options(false))?;
-            let mut txn = file.write()?;
-            rows.iter().try_for_each(|(key, value)| txn.put(Table::Key, &key.encode(), value))?;
-            txn.commit()?;
+        let rows = self.corrections(&open(disk.clone(), path, true)?.image()?, main)?;
+        if rows.is_empty() || rows.len() > ROWS_MAX || rows.iter().any(|row| !row.has_same_length) {
+            return Ok(Vec::new());
         }
-        Ok(rows.into_iter().map(|(key, _)| key.revision).collect())
+        let file = open(disk, path, false)?;
+        let mut txn = file.write()?;
+        rows.iter().try_for_each(|row| txn.put(Table::Key, &row.key.encode(), &row.own))?;
+        txn.commit()?;
+        Ok(rows.iter().map(|row| row.key.revision).collect())
     }
 
-    /// The own rows that differ in `copy`. The checksums find them, so the own file is hardly read.
-    fn corrections(&self, copy: &Image, main: i64) -> Result<Vec<(RowKey, Bytes)>> {
+    /// Returns the first row up to the revision `main` in which the closed file at `path` contradicts this store. It compares
+    /// the rows that both have, and that pass their [checksums](crate::StoreSettings::checksums) here.
+    ///
+    /// # Errors
+    /// Those of the two files.
+    pub fn first_difference(&self, disk: Arc<dyn Disk>, path: &Path, main: i64) -> Result<Option<Revision>> {
+        let rows = self.corrections(&open(disk, path, true)?.image()?, main)?;
+        Ok(rows.first().map(|row| row.key.revision))
+    }
+
+    /// The own rows that differ in `copy`, up to one beyond the limit. The checksums find them, so the own file is hardly read.
+    fn corrections(&self, copy: &Image, main: i64) -> Result<Vec<Correction>> {
         let (image, mut rows) = (&self.rows.image, Vec::new());
         let Some(checksums) = image.checksums() else {
             return Ok(rows);
@@ -55,14 +66,28 @@ impl ReadTxn {
             } else if is_sound(theirs) {
                 continue;
             } else {
-                image.get(Table::Key, &key.encode())?.filter(|own| is_sound(own)).map(Bytes::copy_from_slice)
+                match image.get(Table::Key, &key.encode()) {
+                    Err(error) if error.is_damage() => None,
+                    own => own?.filter(|own| is_sound(own)).map(Bytes::copy_from_slice),
+                }
             };
             let Some(own) = own.filter(|own| own[..] != *theirs) else { continue };
-            if own.len() != theirs.len() || rows.len() == ROWS_MAX {
-                return Ok(Vec::new());
+            rows.push(Correction { key, has_same_length: own.len() == theirs.len(), own });
+            if rows.len() > ROWS_MAX {
+                break;
             }
-            rows.push((key, own));
         }
         Ok(rows)
     }
+}
+
+fn open(disk: Arc<dyn Disk>, path: &Path, read_only: bool) -> Result<File> {
+    let options = FileOptions {
+        read_only,
+        initial_map_size: 0,
+        sync: true,
+        lock_timeout: None,
+        defer_free_pages: read_only,
+    };
+    Ok(File::open(disk, path, &options)?)
 }

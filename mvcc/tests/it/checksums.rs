@@ -402,6 +402,9 @@ fn only_sound_rows_of_the_same_history_correct_a_copy() {
         if is_own_damaged {
             damage(&disk, b"right");
         }
+        let first = own.read().first_difference(Arc::new(other.clone()), DB.as_ref(), main).unwrap();
+        let expected = (2..).zip(theirs).skip(is_own_damaged.into()).find(|(_, value)| **value != "right");
+        assert_eq!(first.map(|row| row.main), expected.map(|(revision, _)| revision));
         let rows = own.read().correct_copy(Arc::new(other.clone()), DB.as_ref(), main).unwrap();
         let copy = open(&other).unwrap();
         assert_eq!(

@@ -24,7 +24,7 @@ use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
 use crate::older;
 use crate::repair::{Journal, read_log_end};
-use crate::snapshot::{UNLISTED, conf_state, keep_checked_rows, keep_disputed, of_image};
+use crate::snapshot::{CheckedRows, UNLISTED, conf_state, keep_checked_rows, keep_disputed, of_image};
 
 mod base;
 mod error;
@@ -405,17 +405,13 @@ impl Boot<'_> {
                 let too_old = BootError::DatabaseTooOld { applied, snapshot: newest.index };
                 return Ok((store, recovered, base(applied)?.ok_or(too_old)?));
             }
-            if store.is_verified() {
-                keep_checked_rows(
-                    &store.read(),
-                    store.revision(),
-                    &self.disk,
-                    &snapshots.database(newest.index)?,
-                )?;
-            }
+            let path = snapshots.database(newest.index)?;
+            let is_contradicted = store.is_verified()
+                && keep_checked_rows(&store.read(), store.revision(), &self.disk, &path)?
+                    == CheckedRows::Contradicted;
             drop(store);
             let journal = Journal::open(self.disk.clone(), self.layout);
-            if journal.has_differed() {
+            if is_contradicted || journal.has_differed() {
                 keep_disputed(&*self.disk, &self.layout.db, newest.index)
                     .map_err(|source| BootError::Io { path: self.layout.db.clone(), source })?;
             }

@@ -22,7 +22,7 @@ use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
 use crate::membership::Change;
 use crate::older::{OlderError, members_of_snapshot};
-use crate::snapshot::{keep_checked_rows, keep_disputed};
+use crate::snapshot::{CheckedRows, keep_checked_rows, keep_disputed};
 use crate::supervisor::{Damage, Finding};
 
 /// Result of an applied batch.
@@ -182,7 +182,7 @@ impl StateMachine {
     /// Replaces the whole state with the database that was received for the leader's snapshot at `index`.
     /// Returns the new store. Transactions on the old one can go on.
     ///
-    /// If members differ (`is_disputed`), the old file may be the last right one, and stays as `db.disputed`.
+    /// If members differ (`is_disputed`), or the new file has another history, the old file may be the last right one, and stays as `db.disputed`.
     ///
     /// # Errors
     /// The database is missing or cannot be read. The member must stop, and the next start tries again.
@@ -199,8 +199,10 @@ impl StateMachine {
         }
         let received = files.snapshots.database(index)?;
         let kept = self.checked_revision.map(|it| keep_checked_rows(&own.read(), it, &files.disk, &received));
+        let kept = kept.transpose()?;
+        let is_disputed = is_disputed || kept == Some(CheckedRows::Contradicted);
         // Without checksums, the member would lose the dispute about the rows that it has kept.
-        let stays_verified = kept.transpose()? == Some(true) && is_disputed && own.is_verified();
+        let stays_verified = kept == Some(CheckedRows::Kept) && is_disputed && own.is_verified();
         if !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed {
             keep_disputed(&*files.disk, &files.layout.db, index)
                 .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;

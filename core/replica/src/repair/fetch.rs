@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use stanchion_mvcc::Store;
+use stanchion_mvcc::{DamageHandler, KeyRange, RangeOptions, Store};
 use stanchion_raft::{ConfState, Snapshot};
 use stanchion_snap::{Receiver, Snapshotter};
 use stanchion_wal::{Entry, SnapshotMark, Wal, newest_snapshot};
@@ -19,6 +19,7 @@ use crate::boot::{BootError, Identity, identity, install_database, record_snapsh
 use crate::membership::{Cluster, Member};
 use crate::older;
 use crate::snapshot::{UNLISTED, keep_disputed, of_image};
+use crate::supervisor::{Damage, Finding};
 
 /// Free bytes that a fetch needs next to the database, for the snapshot file and the journal.
 const MARGIN: u64 = 1_000_000;
@@ -106,11 +107,13 @@ impl Recipient {
     /// Checks and installs the database that the receiver has finished, and ends the repair.
     ///
     /// # Errors
-    /// After [`RepairError::Unfit`], receive another database.
+    /// After [`RepairError::Unfit`], receive another database. After [`RepairError::Disputed`], [resume](Start::resume).
+    /// If that fails, the next attempt keeps the own file as `db.disputed`.
     pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
         let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
         // The next attempt needs the space. It replaces a file that remains.
-        let snapshot = self.check(&path).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
+        let snapshot =
+            self.check(&path, journal).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
         if journal.has_differed() {
             let db = &self.start.layout.db;
             keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
@@ -129,21 +132,59 @@ impl Recipient {
         Ok(journal.close(Part::Database, Remedy::Fetched)?)
     }
 
-    /// Compares the whole database with its checksums if it has any, and returns its description.
-    fn check(&self, path: &Path) -> Result<Snapshot, RepairError> {
+    /// Compares the whole database with its checksums if it has any, and with the own rows. Returns its description.
+    fn check(&self, path: &Path, journal: &mut Journal) -> Result<Snapshot, RepairError> {
         let options = self.start.read_only();
         let read = || {
             let (store, _) = Store::open_with(self.start.disk.clone(), path, &options)?;
-            Ok::<_, stanchion_mvcc::Error>((stored_cluster(&store.read())?, of_image(&store.read())?))
+            Ok::<_, stanchion_mvcc::Error>((stored_cluster(&store.read())?, of_image(&store.read())?, store))
         };
-        let (cluster, snapshot) = read().map_err(|error| RepairError::Unfit(error.to_string()))?;
+        let (cluster, snapshot, store) = read().map_err(|error| RepairError::Unfit(error.to_string()))?;
         let own = self.identity.member_id;
-        let fault = match () {
-            () if cluster.member(own).is_none() && !cluster.is_removed(own) => "it does not know this member",
-            () if snapshot.metadata.index < self.base => "it is older than the log",
-            () => return Ok(snapshot),
-        };
-        Err(RepairError::Unfit(fault.to_owned()))
+        if cluster.member(own).is_none() && !cluster.is_removed(own) {
+            return Err(RepairError::Unfit("it does not know this member".to_owned()));
+        }
+        if snapshot.metadata.index < self.base {
+            return Err(RepairError::Unfit("it is older than the log".to_owned()));
+        }
+        if !journal.has_differed()
+            && let Some(difference) = self.difference(store)
+        {
+            journal.record_finding(0, &Finding::new(Damage::Disputed, &difference), false)?;
+            return Err(RepairError::Disputed(difference));
+        }
+        Ok(snapshot)
+    }
+
+    /// Names a difference from the sound part of the own database. A damaged member takes part in no comparison, so it may
+    /// be the only one with the right data without knowing it.
+    fn difference(&self, received: Store) -> Option<String> {
+        let own = self.open_damaged()?;
+        let (revision, path) = (own.revision().min(received.revision()), received.path().to_owned());
+        let options = RangeOptions { revision, count_only: true, ..RangeOptions::default() };
+        // A compaction or the damage may prevent the count.
+        let count = |store: &Store| store.read().range(KeyRange::ALL, &options).ok().map(|it| it.count);
+        let theirs = count(&received);
+        // The own index is loaded next, and needs as much memory.
+        drop(received);
+        match own.read().first_difference(self.start.disk.clone(), &path, revision) {
+            Ok(Some(row)) => return Some(format!("the write of revision {}", row.main)),
+            Ok(None) => {}
+            Err(error) => tracing::warn!(%error, "the rows could not be compared with those of the donor"),
+        }
+        (theirs? != count(&own)?).then(|| format!("the number of keys at revision {revision}"))
+    }
+
+    /// The own database, if it still opens with valid checksums.
+    fn open_damaged(&self) -> Option<Store> {
+        let Start { disk, layout, options, .. } = &self.start;
+        disk.metadata(&layout.db).ok().filter(|file| file.len > 0)?;
+        // Only a writable store reads the checksums of the checkpoint. Its damage is known.
+        let settings = options.clone().with_checksums(DamageHandler::new(|_| {}));
+        let opened = Store::open_with(disk.clone(), &layout.db, &settings).inspect_err(|error| {
+            tracing::warn!(%error, "the damaged database does not open, and is replaced without a comparison");
+        });
+        opened.ok().map(|(store, _)| store).filter(Store::is_verified)
     }
 }
 

@@ -120,6 +120,9 @@ pub enum RepairError {
     /// A received database does not fit. Another attempt may succeed.
     #[error("the new database is refused: {0}")]
     Unfit(String),
+    /// A received database contradicts own rows with valid checksums. The journal has the dispute.
+    #[error("the database of the donor differs from this one in {0}")]
+    Disputed(String),
 }
 
 /// The arguments of [`boot`], and the limits of repairs.

@@ -185,6 +185,37 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_does_not_replace_checked_rows_by_those_of_a_wrong_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three(dir.path())).await;
+    put(&members[0], "other", "this row gets damage").await;
+    for member in &mut members {
+        member.stop().await;
+    }
+    for member in &mut members[1..] {
+        super::corruption::void_checksums(&file(member, "member/snap/db"));
+        flip(&file(member, "member/snap/db"), BALANCE).await;
+        member.start();
+    }
+    for member in &members[1..] {
+        put(member, "later", "v").await;
+    }
+    let member = &mut members[0];
+    flip(&file(member, "member/snap/db"), "this row gets damage").await;
+    member.set("scrub-interval", "100ms");
+    member.start();
+    member.until_said("the database of the donor differs from this one in the write of revision").await;
+    member.until_said("may be the last right one").await;
+    has_balance(member).await;
+
+    member.stop().await;
+    std::fs::rename(file(member, "member/snap/db"), file(member, "db.own")).unwrap();
+    member.start();
+    put(member, "last", "v").await;
+    assert_eq!(get(member, "account").await.as_deref(), Some("balance=9000"), "the operator has decided");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums() {
     let dir = tempfile::tempdir().unwrap();
     let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];

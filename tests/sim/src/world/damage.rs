@@ -352,6 +352,8 @@ impl World {
                 }
             }
             Err(RepairError::Unfit(_)) => {}
+            // No run combines damaged files with members that differ.
+            Err(error @ RepairError::Disputed(_)) => return Err(error.to_string()),
             Err(error) => return self.stopped(slot, &error.to_string(), true),
         }
         self.take_down(slot);

@@ -147,6 +147,7 @@ enum Ended {
     AllDamaged,
     NoSpace,
     GivenUp,
+    Disputed,
 }
 
 /// Reason why a fetch has failed.
@@ -154,6 +155,7 @@ enum Failure {
     /// Another attempt may succeed.
     Retry(FetchFailure, String),
     NoSpace(RepairError),
+    Disputed(RepairError),
     VoteNeeded,
     Stop(StartError),
 }
@@ -169,6 +171,7 @@ impl From<RepairError> for Failure {
     fn from(error: RepairError) -> Failure {
         match error {
             RepairError::NoSpace { .. } => Failure::NoSpace(error),
+            RepairError::Disputed(_) => Failure::Disputed(error),
             RepairError::Unfit(_) => failed(&error),
             error => Failure::Stop(error.into()),
         }
@@ -221,6 +224,10 @@ impl Repair<'_> {
                     Ok(()) => return Ok(Ended::Repaired),
                     Err(Failure::Stop(error)) => return Err(error),
                     Err(Failure::VoteNeeded) => return Ok(Ended::VoteNeeded),
+                    Err(Failure::Disputed(difference)) => {
+                        tracing::error!(%difference, "the members have different data; this one keeps its own");
+                        return Ok(Ended::Disputed);
+                    }
                     // The supervisor of the running member waits for the space.
                     Err(Failure::NoSpace(_)) if may_vote => return Ok(Ended::NoSpace),
                     Err(Failure::NoSpace(error)) => {
