@@ -175,6 +175,8 @@ impl Task for Scrub {
 pub(super) struct Repair {
     /// Time from which the peers know of the damage for sure.
     known_from: Option<Duration>,
+    /// Whether that damage is a stall.
+    was_stalled: bool,
     /// The journal makes the next start repair the database.
     is_pending: bool,
     /// Time and target of the last transfer of the leadership.
@@ -222,7 +224,12 @@ impl Task for Repair {
             return Next::Idle;
         }
         let delay = cx.state.peers.time_to_be_known(cx.config.request_timeout);
+        let is_stalled = cx.is_stalled();
+        if std::mem::replace(&mut self.was_stalled, is_stalled) != is_stalled {
+            self.known_from = None;
+        }
         let absence = Absence::Planned {
+            is_stalled,
             known_from: *self.known_from.get_or_insert(cx.now + delay),
             is_empty: is_empty(cx),
         };

@@ -65,12 +65,12 @@ fn only_votes(condition: &Condition) -> bool {
 pub(super) enum Absence {
     /// It still votes. A peer with damage or a full disk may fail next, and does not count.
     ///
-    /// Damaged members take turns, in the order of their ids. So a damaged peer with a higher id does count, if it has answered
-    /// at or after `known_from`. It can then no longer act on an answer in which this member was sound.
+    /// Damaged members take turns: stalled ones first, because they serve nobody, and then by id. So a damaged peer with a later
+    /// turn does count, if it has answered at or after `known_from`. It can then no longer act on an older state of this member.
     ///
     /// Peers in a dispute count only if this member `is_empty`. It then has no keys to give up, and their dispute cannot end
     /// without its state.
-    Planned { known_from: Duration, is_empty: bool },
+    Planned { known_from: Duration, is_stalled: bool, is_empty: bool },
     /// It is out of service already, and is about to set its files aside. Each peer that votes and stores entries counts.
     Ongoing,
 }
@@ -267,8 +267,9 @@ impl Peers {
             Absence::Ongoing => true,
             Absence::Planned { .. } if report.says(|it| it.has_full_disk() || it.sickness.is_some()) => false,
             Absence::Planned { is_empty: false, .. } if report.says(Condition::is_disputed) => false,
-            Absence::Planned { known_from, .. } if report.says(awaits_repair) => {
-                time >= known_from && self.identity.is_some_and(|own| own.member_id < id)
+            Absence::Planned { known_from, is_stalled, .. } if report.says(awaits_repair) => {
+                let its_turn = (!report.says(|it| it.damage == Some(Damage::Stalled)), id);
+                time >= known_from && self.identity.is_some_and(|own| (!is_stalled, own.member_id) < its_turn)
             }
             Absence::Planned { .. } => !report.says(|it| it.damage > Some(Damage::Disputed)),
         };

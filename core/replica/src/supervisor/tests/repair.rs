@@ -63,9 +63,9 @@ fn a_damaged_member_that_serves_does_not_leave_just_after_a_restart() {
 
 #[test]
 fn the_damaged_member_with_the_lowest_id_leaves_when_the_others_know_of_its_damage() {
-    for other in [Peer::Damaged, Peer::Stalled] {
+    for (own, other) in [(Damage::Rows, Peer::Damaged), (Damage::Stalled, Peer::Stalled)] {
         let mut driver = Driver::serving(3);
-        driver.find(Damage::Rows);
+        driver.find(own);
         for _ in 0..16 {
             driver.answer(&[Peer::Leads, other]);
             assert_eq!(driver.take(), []);
@@ -73,17 +73,27 @@ fn the_damaged_member_with_the_lowest_id_leaves_when_the_others_know_of_its_dama
         }
         driver.answer(&[Peer::Leads, other]);
         driver.assert_leaves_for_its_database();
+    }
+}
 
-        let mut peers = Peers::new(Some(Identity { member_id: 3, ..OWN }), SECOND);
-        for (id, peer) in [(1, other), (2, Peer::Leads)] {
+#[test]
+fn exactly_one_of_two_damaged_members_has_its_turn() {
+    let may_leave = |member_id: u64, own: Peer, other: Peer| {
+        let mut peers = Peers::new(Some(Identity { member_id, ..OWN }), SECOND);
+        for (id, peer) in [(4 - member_id, other), (2, Peer::Leads)] {
             peers.begin_probe(&url(id));
             peers.record(SECOND, &url(id), peer.report(id, &cluster(3, 0)));
         }
-        assert!(
-            peers
-                .may_leave(SECOND, peers::Absence::Planned { known_from: Duration::ZERO, is_empty: false })
-                .is_err()
-        );
+        let (known_from, is_stalled) = (Duration::ZERO, own == Peer::Stalled);
+        peers.may_leave(SECOND, peers::Absence::Planned { known_from, is_stalled, is_empty: false }).is_ok()
+    };
+    for (first, third, turns) in [
+        (Peer::Damaged, Peer::Damaged, [true, false]),
+        (Peer::Stalled, Peer::Stalled, [true, false]),
+        (Peer::Stalled, Peer::Damaged, [true, false]),
+        (Peer::Damaged, Peer::Stalled, [false, true]),
+    ] {
+        assert_eq!([may_leave(1, first, third), may_leave(3, third, first)], turns, "{first:?} {third:?}");
     }
 }
 
