@@ -127,6 +127,14 @@ impl DonorSearch {
             && reports.all(|report| report.says(Condition::has_damaged_database))
     }
 
+    /// Whether the member returns to its own database, because another one has left at the same time and has got the donor.
+    /// After a broken download, the donor may still be busy with that one.
+    #[must_use]
+    pub fn has_lost_turn(&self, now: Duration) -> bool {
+        let mut reports = self.peers.current_voters(now).filter_map(|(.., report)| report.latencies());
+        now >= self.grace && self.broken_downloads == 0 && reports.any(|it| it.is_donating)
+    }
+
     /// Whether a voter knows that members have different data. The own database may then be the right one.
     #[must_use]
     pub fn is_disputed(&self, now: Duration) -> bool {

@@ -146,6 +146,7 @@ enum Ended {
     VoteNeeded,
     AllDamaged,
     NoSpace,
+    DonorBusy,
     GivenUp,
     Disputed,
 }
@@ -217,6 +218,9 @@ impl Repair<'_> {
                 Plan::Wait(_) => {}
                 Plan::NewId => return Err(RepairError::NoDonor.into()),
                 Plan::Removed => return Err(StartError::Removed),
+                Plan::Fetch { .. } if may_resume && search.has_lost_turn(clock.elapsed()) => {
+                    return Ok(Ended::DonorBusy);
+                }
                 Plan::Fetch { donor, url } => match self
                     .fetch(donor, &url, self.until_missed(hints, may_vote))
                     .await

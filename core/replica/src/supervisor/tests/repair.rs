@@ -495,3 +495,19 @@ fn a_member_tries_each_donor_before_it_gives_up() {
     }
     assert_eq!(donors, [2, 3, 4, 5]);
 }
+
+#[test]
+fn a_member_that_has_left_does_not_wait_for_the_download_of_another_one() {
+    let mut search = DonorSearch::new(Some(OWN), SECOND);
+    for (seconds, donor, has_lost) in
+        [(1, Peer::Donates, false), (2, Peer::Leads, false), (3, Peer::Donates, true)]
+    {
+        search.begin_round(&[url(2), url(3)].into());
+        let answers =
+            [(2, donor), (3, Peer::Follows)].map(|(id, it)| (url(id), it.report(id, &cluster(3, 0))));
+        search.end_round(seconds * SECOND, answers.into());
+        assert_eq!(search.has_lost_turn(seconds * SECOND), has_lost, "{seconds}");
+    }
+    search.handle_failure(3 * SECOND, 2, FetchFailure::Broken, "reset");
+    assert!(!search.has_lost_turn(3 * SECOND));
+}
