@@ -100,7 +100,7 @@ impl Supervision {
         }
     }
 
-    /// Records that the leader's database differs from that of another member, before it replaces the own one.
+    /// Records that the leader's database differs from that of another member, when this one installs it.
     pub(crate) fn join_dispute(&self) {
         tracing::error!("the members have different data, and this one gets that of the leader");
         self.with(Supervisor::handle_disputed_copy);

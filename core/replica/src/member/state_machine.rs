@@ -70,6 +70,7 @@ pub struct StateMachine {
     checked_revision: Option<i64>,
     /// The last snapshot came during a dispute. Further files would fill the disk with copies of the leader.
     has_kept_database: bool,
+    has_kept_rows: bool,
 }
 
 impl StateMachine {
@@ -88,6 +89,7 @@ impl StateMachine {
             revocations: Revocations::default(),
             checked_revision: None,
             has_kept_database: false,
+            has_kept_rows: false,
         }
     }
 
@@ -201,8 +203,9 @@ impl StateMachine {
         let kept = self.checked_revision.map(|it| keep_checked_rows(&own.read(), it, &files.disk, &received));
         let kept = kept.transpose()?;
         let is_disputed = is_disputed || kept == Some(CheckedRows::Contradicted);
+        self.has_kept_rows = kept == Some(CheckedRows::Kept);
         // Without checksums, the member would lose the dispute about the rows that it has kept.
-        let stays_verified = kept == Some(CheckedRows::Kept) && is_disputed && own.is_verified();
+        let stays_verified = self.has_kept_rows && own.is_verified();
         if !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed {
             keep_disputed(&*files.disk, &files.layout.db, index)
                 .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;
@@ -223,6 +226,12 @@ impl StateMachine {
         self.digests = Digests::new(&self.applier);
         self.settle_primary(now_ms);
         Ok(store)
+    }
+
+    /// Whether the last [`install`](Self::install) has kept own rows that differ from the leader's. That begins a dispute.
+    #[must_use]
+    pub fn has_kept_rows(&self) -> bool {
+        self.has_kept_rows
     }
 
     /// Takes the members of a [damaged snapshot](crate::snapshot::is_damaged), and leaves the database as it is. The driver must

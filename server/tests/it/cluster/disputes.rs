@@ -184,10 +184,9 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
     assert!(advice.contains("remove no member"), "{advice}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repair_does_not_replace_checked_rows_by_those_of_a_wrong_majority() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = with_balance(three(dir.path())).await;
+/// Stops the first member, which has the right balance. The others agree on a wrong one.
+async fn with_wrong_majority(members: Vec<Member>) -> Vec<Member> {
+    let mut members = with_balance(members).await;
     put(&members[0], "other", "this row gets damage").await;
     for member in &mut members {
         member.stop().await;
@@ -200,6 +199,26 @@ async fn a_repair_does_not_replace_checked_rows_by_those_of_a_wrong_majority() {
     for member in &members[1..] {
         put(member, "later", "v").await;
     }
+    members
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_of_a_wrong_majority_does_not_outvote_checked_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
+    let mut members = with_wrong_majority(three_with(dir.path(), &flags)).await;
+    for n in 0..40 {
+        put(&members[1], &format!("k{n}"), "v").await;
+    }
+    members[0].start();
+    members[0].until_said("this one keeps and serves its own").await;
+    has_balance(&members[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_does_not_replace_checked_rows_by_those_of_a_wrong_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_wrong_majority(three(dir.path())).await;
     let member = &mut members[0];
     flip(&file(member, "member/snap/db"), "this row gets damage").await;
     member.set("scrub-interval", "100ms");
