@@ -110,6 +110,10 @@ fn damage_without_a_donor_breaks_no_invariant() {
         (940_000_192, "a peer is killed just after it has answered the probe"),
         (940_001_930, "two members like etcd differ from one with checksums"),
         (950_004_658, "the answer of a peer arrives after the loss of its connection"),
+        (
+            1_000_043_271,
+            "a stalled member needs the vote of one that would not return from the repair of its log",
+        ),
     ] {
         let run = run(&Scenario::of_seed(seed, 12_000).with_damage(), false);
         assert!(!matches!(run.outcome, Outcome::Failed(_)), "{what}: {}", run.story);
