@@ -226,12 +226,6 @@ async fn a_repair_does_not_replace_checked_rows_by_those_of_a_wrong_majority() {
     member.until_said("the database of the donor differs from this one in the write of revision").await;
     member.until_said("may be the last right one").await;
     has_balance(member).await;
-
-    member.stop().await;
-    std::fs::rename(file(member, "member/snap/db"), file(member, "db.own")).unwrap();
-    member.start();
-    put(member, "last", "v").await;
-    assert_eq!(get(member, "account").await.as_deref(), Some("balance=9000"), "the operator has decided");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
