@@ -5,13 +5,13 @@
 
 use std::path::Path;
 
-use stanchion_mvcc::{DamageHandler, KeyRange, RangeOptions, Store};
+use stanchion_mvcc::Store;
 use stanchion_raft::{ConfState, Snapshot};
 use stanchion_snap::{Receiver, Snapshotter};
 use stanchion_wal::{Entry, SnapshotMark, Wal, newest_snapshot};
 
 use super::{
-    Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, peers_can_repair, read_log_end,
+    Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, difference, peers_can_repair, read_log_end,
     set_database_aside,
 };
 use crate::apply::stored_cluster;
@@ -134,12 +134,11 @@ impl Recipient {
 
     /// Compares the whole database with its checksums if it has any, and with the own rows. Returns its description.
     fn check(&self, path: &Path, journal: &mut Journal) -> Result<Snapshot, RepairError> {
-        let options = self.start.read_only();
-        let read = || {
-            let (store, _) = Store::open_with(self.start.disk.clone(), path, &options)?;
-            Ok::<_, stanchion_mvcc::Error>((stored_cluster(&store.read())?, of_image(&store.read())?, store))
-        };
-        let (cluster, snapshot, store) = read().map_err(|error| RepairError::Unfit(error.to_string()))?;
+        let unfit = |error: stanchion_mvcc::Error| RepairError::Unfit(error.to_string());
+        let (store, recovered) =
+            Store::open_with(self.start.disk.clone(), path, &self.start.read_only()).map_err(unfit)?;
+        let cluster = stored_cluster(&store.read()).map_err(unfit)?;
+        let snapshot = of_image(&store.read()).map_err(unfit)?;
         let own = self.identity.member_id;
         if cluster.member(own).is_none() && !cluster.is_removed(own) {
             return Err(RepairError::Unfit("it does not know this member".to_owned()));
@@ -148,43 +147,12 @@ impl Recipient {
             return Err(RepairError::Unfit("it is older than the log".to_owned()));
         }
         if !journal.has_differed()
-            && let Some(difference) = self.difference(store)
+            && let Some(difference) = difference::find(&self.start, store, &recovered)
         {
             journal.record_finding(0, &Finding::new(Damage::Disputed, &difference), false)?;
             return Err(RepairError::Disputed(difference));
         }
         Ok(snapshot)
-    }
-
-    /// Names a difference from the sound part of the own database. A damaged member takes part in no comparison, so it may
-    /// be the only one with the right data without knowing it.
-    fn difference(&self, received: Store) -> Option<String> {
-        let own = self.open_damaged()?;
-        let (revision, path) = (own.revision().min(received.revision()), received.path().to_owned());
-        let options = RangeOptions { revision, count_only: true, ..RangeOptions::default() };
-        // A compaction or the damage may prevent the count.
-        let count = |store: &Store| store.read().range(KeyRange::ALL, &options).ok().map(|it| it.count);
-        let theirs = count(&received);
-        // The own index is loaded next, and needs as much memory.
-        drop(received);
-        match own.read().first_difference(self.start.disk.clone(), &path, revision) {
-            Ok(Some(row)) => return Some(format!("the write of revision {}", row.main)),
-            Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "the rows could not be compared with those of the donor"),
-        }
-        (theirs? != count(&own)?).then(|| format!("the number of keys at revision {revision}"))
-    }
-
-    /// The own database, if it still opens with valid checksums.
-    fn open_damaged(&self) -> Option<Store> {
-        let Start { disk, layout, options, .. } = &self.start;
-        disk.metadata(&layout.db).ok().filter(|file| file.len > 0)?;
-        // Only a writable store reads the checksums of the checkpoint. Its damage is known.
-        let settings = options.clone().with_checksums(DamageHandler::new(|_| {}));
-        let opened = Store::open_with(disk.clone(), &layout.db, &settings).inspect_err(|error| {
-            tracing::warn!(%error, "the damaged database does not open, and is replaced without a comparison");
-        });
-        opened.ok().map(|(store, _)| store).filter(Store::is_verified)
     }
 }
 

@@ -14,6 +14,7 @@
 //!
 //! The running member writes a damaged checkpoint or snapshot file again. With `--force-new-cluster`, the member has no peers.
 
+mod difference;
 mod fetch;
 mod journal;
 mod log_end;
@@ -120,7 +121,7 @@ pub enum RepairError {
     /// A received database does not fit. Another attempt may succeed.
     #[error("the new database is refused: {0}")]
     Unfit(String),
-    /// A received database contradicts own rows with valid checksums. The journal has the dispute.
+    /// A received database contradicts own data with valid checksums. The journal has the dispute.
     #[error("the database of the donor differs from this one in {0}")]
     Disputed(String),
 }

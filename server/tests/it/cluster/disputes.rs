@@ -184,16 +184,20 @@ async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
     assert!(advice.contains("remove no member"), "{advice}");
 }
 
-/// Stops the first member, which has the right balance. The others agree on a wrong one.
-async fn with_wrong_majority(members: Vec<Member>) -> Vec<Member> {
+/// Stops the first member, which is right. The others agree on a wrong version of `text`.
+async fn with_wrong_majority(members: Vec<Member>, text: &str) -> Vec<Member> {
     let mut members = with_balance(members).await;
+    for command in ["role add app", "role grant-permission app read tenant-number-1"] {
+        let words: Vec<&str> = command.split(' ').collect();
+        assert!(super::standby::ctl(&members[0], &words).await.status.success());
+    }
     put(&members[0], "other", "this row gets damage").await;
     for member in &mut members {
         member.stop().await;
     }
     for member in &mut members[1..] {
         super::corruption::void_checksums(&file(member, "member/snap/db"));
-        flip(&file(member, "member/snap/db"), BALANCE).await;
+        flip(&file(member, "member/snap/db"), text).await;
         member.start();
     }
     for member in &members[1..] {
@@ -206,7 +210,7 @@ async fn with_wrong_majority(members: Vec<Member>) -> Vec<Member> {
 async fn a_snapshot_of_a_wrong_majority_does_not_outvote_checked_rows() {
     let dir = tempfile::tempdir().unwrap();
     let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
-    let mut members = with_wrong_majority(three_with(dir.path(), &flags)).await;
+    let mut members = with_wrong_majority(three_with(dir.path(), &flags), BALANCE).await;
     for n in 0..40 {
         put(&members[1], &format!("k{n}"), "v").await;
     }
@@ -216,16 +220,18 @@ async fn a_snapshot_of_a_wrong_majority_does_not_outvote_checked_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repair_does_not_replace_checked_rows_by_those_of_a_wrong_majority() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = with_wrong_majority(three(dir.path())).await;
-    let member = &mut members[0];
-    flip(&file(member, "member/snap/db"), "this row gets damage").await;
-    member.set("scrub-interval", "100ms");
-    member.start();
-    member.until_said("the database of the donor differs from this one in the write of revision").await;
-    member.until_said("may be the last right one").await;
-    has_balance(member).await;
+async fn a_repair_does_not_replace_checked_data_by_that_of_a_wrong_majority() {
+    for (text, part) in [(BALANCE, "the write of revision"), ("tenant-number-1", "users and roles")] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = with_wrong_majority(three(dir.path()), text).await;
+        let member = &mut members[0];
+        flip(&file(member, "member/snap/db"), "this row gets damage").await;
+        member.set("scrub-interval", "100ms");
+        member.start();
+        member.until_said(&format!("the database of the donor differs from this one in {part}")).await;
+        member.until_said("may be the last right one").await;
+        has_balance(member).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

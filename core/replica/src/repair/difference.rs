@@ -1,0 +1,77 @@
+//! Compares a donor's database with the sound part of a damaged one.
+//!
+//! A damaged member takes part in no comparison while it runs. It may thus have the last right data without knowing it.
+//! The two databases are usually at different entries of the log, so only facts count that later entries cannot explain.
+
+use std::collections::BTreeSet;
+
+use stanchion_mvcc::schema::{self, RoleRecord, UserRecord};
+use stanchion_mvcc::{DamageHandler, KeyRange, RangeOptions, Recovered, Result, Store};
+
+use super::Start;
+
+/// Names a difference between the `donor`'s store and the own one, if that still opens with valid checksums.
+pub(super) fn find(start: &Start, donor: Store, recovered: &Recovered) -> Option<String> {
+    let Start { disk, layout, options, .. } = start;
+    disk.metadata(&layout.db).ok().filter(|file| file.len > 0)?;
+    // Only a writable store reads the checksums of the checkpoint. Its damage is known.
+    let settings = options.clone().with_checksums(DamageHandler::new(|_| {}));
+    let (own, _) = checked(Store::open_with(disk.clone(), &layout.db, &settings))?;
+    if !own.is_verified() {
+        return None;
+    }
+    if let Some(part) = checked(in_records(&own, &donor, recovered)).flatten() {
+        return Some(part.to_owned());
+    }
+    let (revision, path) = (own.revision().min(donor.revision()), donor.path().to_owned());
+    let options = RangeOptions { revision, count_only: true, ..RangeOptions::default() };
+    let count = |store: &Store| checked(store.read().range(KeyRange::ALL, &options).map(|it| it.count));
+    let donors_keys = count(&donor);
+    // The own index is loaded next, and needs as much memory.
+    drop(donor);
+    match checked(own.read().first_difference(disk.clone(), &path, revision)).flatten() {
+        Some(row) => Some(format!("the write of revision {}", row.main)),
+        None => (donors_keys? != count(&own)?).then(|| format!("the number of keys at revision {revision}")),
+    }
+}
+
+/// Logs the damage or the compaction that prevents a step of the comparison.
+fn checked<T>(result: Result<T>) -> Option<T> {
+    result
+        .inspect_err(|error| tracing::warn!(%error, "the comparison with the donor's database is incomplete"))
+        .ok()
+}
+
+/// Names a part other than the keys that differs. `recovered` belongs to the `donor`.
+fn in_records(own: &Store, donor: &Store, recovered: &Recovered) -> Result<Option<&'static str>> {
+    let age = own.applied().index.cmp(&donor.applied().index);
+    if own.revision() != donor.revision() && own.revision().cmp(&donor.revision()) != age {
+        return Ok(Some("the revision"));
+    }
+    let has_same_changes = schema::auth_revision(&own.read())? == schema::auth_revision(&donor.read())?;
+    if (age.is_eq() || has_same_changes) && access(own)? != access(donor)? {
+        return Ok(Some("users and roles"));
+    }
+    let (ours, theirs) = (leases(own)?, leases(donor)?);
+    // A revocation would have deleted the keys too.
+    let is_lost =
+        recovered.lease_keys.iter().any(|key| ours.contains(&key.lease) && !theirs.contains(&key.lease));
+    Ok((is_lost || age.is_eq() && ours != theirs).then_some("leases"))
+}
+
+/// The users and roles, without the values that a [digest](crate::member::Digest) leaves out.
+fn access(store: &Store) -> Result<(Vec<UserRecord>, Vec<RoleRecord>)> {
+    let (mut users, mut roles) = (schema::users(&store.read())?, schema::roles(&store.read())?);
+    for user in &mut users {
+        user.password.clear();
+        user.no_password.get_or_insert(false);
+    }
+    for role in &mut roles {
+        role.permissions.sort_by_key(|it| (it.key.clone(), it.range_end.clone(), it.kind));
+    }
+    Ok((users, roles))
+}
+
+fn leases(store: &Store) -> Result<BTreeSet<i64>> {
+    Ok(schema::leases(&store.read())?.iter().map(|lease| lease.id).collect())
+}
