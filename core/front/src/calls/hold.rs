@@ -26,7 +26,9 @@ impl Front {
             return None;
         }
         let waits = &self.diverted.held.waits;
-        let sync = self.backend.await_slow_sync().map(|synced| (synced, waits.clone()));
+        // A learner refuses writes, and its clients must try another endpoint at once.
+        let sync = self.backend.await_slow_sync().filter(|_| !self.backend.standing().is_learner);
+        let sync = sync.map(|synced| (synced, waits.clone()));
         if Arc::strong_count(waits) == 1 {
             return None;
         }

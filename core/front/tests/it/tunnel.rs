@@ -271,6 +271,17 @@ async fn a_write_waits_for_the_substitute_if_the_log_hangs() {
 }
 
 #[tokio::test]
+async fn a_learner_refuses_a_write_although_its_log_hangs() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().sync_waiters = Some(Vec::new());
+    pair.fake.0.lock().unwrap().standing.is_learner = true;
+    let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-go/1"));
+    let put = client.put(pb::PutRequest { key: "k".into(), ..Default::default() });
+    let refusal = tokio::time::timeout(std::time::Duration::from_secs(60), put).await.unwrap().unwrap_err();
+    assert_eq!(refusal.message(), "etcdserver: rpc not supported for learner");
+}
+
+#[tokio::test]
 async fn only_nodes_repeated_campaign_gets_the_revision_of_its_key() {
     use pb::request_op::Request::{RequestPut, RequestRange};
     let pair = Pair::new().await;
