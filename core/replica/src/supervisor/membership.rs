@@ -180,7 +180,8 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         is_current: has_passed_barrier && is_sound && (local.disk == Disk::Usable || is_held),
         is_damaged: cx.state.is_disputed || cx.state.findings.worst().is_some(),
         is_disputed: cx.state.is_disputed,
-        is_unfit_to_lead: cx.now < cx.state.health.unfit_until,
+        // The handover chooses the successor of a leader, and its time.
+        is_unfit_to_lead: !cx.leads() && cx.state.health.is_unfit(cx.now),
         connected: local.connected.clone(),
         silent: local.latencies.links.iter().filter(|(_, trip)| is_cut(**trip)).map(|(id, _)| *id).collect(),
         lost_by_leader: cx.state.peers.lost_by(cx.now, local.leadership.leader),

@@ -14,6 +14,8 @@ use crate::supervisor::duty::Context;
 const PAUSE: Duration = Duration::from_secs(60);
 /// Election timeouts between two attempts. Writes wait during each of them.
 const RETRY: u32 = 10;
+/// Election timeouts for which better links of a peer suspend the own priority. They cover an election, in which no peer is a witness.
+const OUTRANKED: u32 = 5;
 /// Traffic to the peers, in bytes per second, that may fill a link. Its round trip would then rise under each leader.
 const BUSY_LINK: f64 = 1e6;
 
@@ -55,15 +57,14 @@ impl Handover {
     /// Shortens the pause after a further election. That has restarted the leases anyway, and may have brought a worse leader.
     /// A member with a priority causes such elections itself.
     fn notice_election(&mut self, cx: &Context<'_>) {
-        let has_priority = cx.config.membership.as_ref().is_some_and(|it| it.priority > 0);
         if let Some(last) =
-            self.last.as_mut().filter(|it| cx.local.leadership.term > it.term + 1 && !has_priority)
+            self.last.as_mut().filter(|it| cx.local.leadership.term > it.term + 1 && !has_priority(cx))
         {
             last.pause_end = last.time + PAUSE;
         }
     }
 
-    /// Starts a transfer if one is due. Returns whether the member leads with links that need a comparison.
+    /// Starts a transfer if one is due. Returns whether the member's links need a comparison.
     pub(super) fn check(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,7 +85,12 @@ impl Handover {
         }
         if !cx.leads() {
             self.due_since = None;
-            return false;
+            // A priority must not make a member the leader that would hand over.
+            let is_in_doubt = has_priority(cx) && (is_far || has_slow_link(cx, own));
+            if is_in_doubt && (witnesses.is_empty() || successor(cx, witnesses, false).is_some()) {
+                cx.state.health.outranked_until = now + election * OUTRANKED;
+            }
+            return is_in_doubt;
         }
         let failed = self.last.filter(|last| last.term == cx.local.leadership.term);
         if failed.is_some_and(|it| now + election < it.time + it.round_trip * 2) {
@@ -131,6 +137,10 @@ impl Handover {
         }
         is_far || has_bad_link
     }
+}
+
+fn has_priority(cx: &Context<'_>) -> bool {
+    cx.config.membership.as_ref().is_some_and(|it| it.priority > 0)
 }
 
 /// Whether a majority has been much further away than the election timeout assumes.

@@ -46,10 +46,17 @@ pub(super) struct Verdict {
     /// See [`Supervisor::pauses_appends`](super::Supervisor::pauses_appends).
     pub(super) pauses_appends: bool,
     /// The member has no priority before this time.
-    pub(super) unfit_until: Duration,
+    unfit_until: Duration,
+    /// The same for a follower with worse links than a peer.
+    outranked_until: Duration,
 }
 
 impl Verdict {
+    /// Whether the member's priority rests.
+    pub(super) fn is_unfit(&self, now: Duration) -> bool {
+        now < self.unfit_until.max(self.outranked_until)
+    }
+
     pub(super) fn diversion(&self) -> Option<Diversion> {
         let sick = self.sick.map(|(_, diversion)| diversion);
         match (sick.unwrap_or_default(), self.substitute_for_damage) {

@@ -603,7 +603,7 @@ fn repeated_connections_do_not_hide_lost_pings() {
 }
 
 fn has_priority(model: &Model, id: u64) -> bool {
-    model.now >= model.machines[&id].supervisor.state.health.unfit_until
+    !model.machines[&id].supervisor.state.health.is_unfit(model.now)
 }
 
 #[test]
@@ -615,6 +615,34 @@ fn a_priority_returns_only_after_the_link_that_has_moved_the_leadership() {
     model.set_links(&[[1, 2]], Duration::ZERO);
     model.run(65_000);
     assert!(has_priority(&model, 1));
+}
+
+#[test]
+fn a_follower_that_would_hand_over_has_no_priority() {
+    let site: &[[u64; 2]] = &[[1, 3], [1, 4], [1, 5], [2, 3], [2, 4], [2, 5]];
+    for (voters, slow, expected) in
+        [(5, site, false), (3, &[[1, 2]], false), (3, &[[1, 2], [1, 3], [2, 3]], true)]
+    {
+        let mut model = Model::new(voters);
+        let (name, peer_urls) = Default::default();
+        let settings = crate::membership::auto::Settings {
+            name,
+            peer_urls,
+            may_found: false,
+            priority: 5,
+            max_learners: 1,
+        };
+        model.machine(2).supervisor.config.membership = Some(settings);
+        model.set_links(slow, ms(600));
+        model.run(15_000);
+        for _ in 0..70 {
+            model.run(1_000);
+            assert_eq!(has_priority(&model, 2), expected, "{slow:?} at {:?}", model.now);
+        }
+        model.set_links(slow, Duration::ZERO);
+        model.run(8_000);
+        assert!(has_priority(&model, 2), "{slow:?}");
+    }
 }
 
 #[test]
