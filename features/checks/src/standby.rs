@@ -5,14 +5,14 @@ use std::time::Duration;
 use serde::Serialize;
 use stanchion_client::Client;
 use stanchion_client::proto::StatusRequest;
-use stanchion_member::condition::standby_lag;
+use stanchion_member::condition::{self, standby_lag};
 use tokio::task::JoinSet;
 
 use crate::backup::LATE_SECONDS;
 
 /// Time limit for the response of one endpoint.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Advice for a standby that is late.
+/// Advice for a standby that is late or damaged.
 pub const REMEDY: &str = "read the standby's log, and check the backup of the cluster; if the cluster is lost: stanchion ctl promote";
 
 /// A standby that has answered.
@@ -21,6 +21,7 @@ pub struct Standby {
     /// The endpoint that has answered.
     pub endpoint: String,
     lag_seconds: u64,
+    is_damaged: bool,
 }
 
 impl Standby {
@@ -34,20 +35,22 @@ impl Standby {
         let mut standbys = Vec::new();
         while let Some(answer) = asked.join_next().await {
             if let Ok((endpoint, Ok(status))) = answer {
-                standbys.push(Standby { endpoint, lag_seconds: standby_lag(&status)? });
+                let is_damaged = condition::of_status(&status).has_damaged_database();
+                standbys.push(Standby { endpoint, lag_seconds: standby_lag(&status)?, is_damaged });
             }
         }
         standbys.sort_by(|a, b| a.endpoint.cmp(&b.endpoint));
         (!standbys.is_empty()).then_some(standbys)
     }
 
-    /// Tells whether the standby is more than a minute behind.
-    pub fn is_late(&self) -> bool {
-        self.lag_seconds > LATE_SECONDS
+    /// Returns the verdict if the standby is damaged, or more than a minute behind.
+    pub fn fault(&self) -> Option<&'static str> {
+        if self.is_damaged { Some("DAMAGED") } else { (self.lag_seconds > LATE_SECONDS).then_some("LATE") }
     }
 
-    /// Describes the lag in one sentence.
+    /// Describes the standby in one sentence.
     pub fn fact(&self) -> String {
-        format!("the standby is {} s behind its cluster, and refuses writes", self.lag_seconds)
+        let damage = if self.is_damaged { "has a damaged database, " } else { "" };
+        format!("the standby {damage}is {} s behind its cluster, and refuses writes", self.lag_seconds)
     }
 }

@@ -274,6 +274,7 @@ impl Worker {
         }
         self.condition.send_modify(|it| (it.error, it.is_damaged) = (error, follower.is_damaged()));
         if let Some(member) = self.serving.member() {
+            member.set_damaged(follower.is_damaged());
             member.set_current_until(self.confirmed.update(
                 follower.current_until_ms(),
                 unix_ms(),

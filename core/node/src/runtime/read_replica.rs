@@ -7,14 +7,14 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::Builder;
 use std::time::Duration;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_auth::AuthStore;
 use stanchion_member::condition::standby_error;
-use stanchion_member::refusal::STANDBY_READ;
+use stanchion_member::refusal::{DAMAGED, STANDBY_READ};
 use stanchion_member::{
     Answer, Budget, Caller, Encoded, Image, Inspection, RaftStatus, Reads, ResponseLimit, Space, Standing,
     State, Users, WatchStream, refused,
@@ -62,6 +62,7 @@ pub struct ReadReplica {
     workers: tokio::runtime::Handle,
     /// Time at which the state last had all writes of its source, in milliseconds since 1970.
     current_until_ms: AtomicU64,
+    is_damaged: AtomicBool,
 }
 
 impl fmt::Debug for ReadReplica {
@@ -101,6 +102,7 @@ impl ReadReplica {
             budget: config.budget,
             workers: tokio::runtime::Handle::current(),
             current_until_ms: AtomicU64::new(0),
+            is_damaged: AtomicBool::new(false),
         }))
     }
 
@@ -151,6 +153,11 @@ impl ReadReplica {
     /// Sets the time at which the state last had all writes of its source, in milliseconds since 1970.
     pub fn set_current_until(&self, time_ms: u64) {
         self.current_until_ms.store(time_ms, Ordering::Relaxed);
+    }
+
+    /// Sets whether the status reports a damaged database.
+    pub fn set_damaged(&self, is_damaged: bool) {
+        self.is_damaged.store(is_damaged, Ordering::Relaxed);
     }
 
     /// Seconds since the state last had all writes of its source.
@@ -282,7 +289,8 @@ impl Inspection for ReadReplica {
 
     fn status(&self) -> Answer<pb::StatusResponse> {
         let (raft, versions, store) = (self.raft_status(), self.versions(), self.shared.store.now());
-        let lag = self.lag_seconds();
+        let mut errors = vec![standby_error(self.lag_seconds())];
+        errors.extend(self.is_damaged.load(Ordering::Relaxed).then(|| DAMAGED.message.into_owned()));
         let status = pb::StatusResponse {
             header: None,
             version: versions.server,
@@ -291,7 +299,7 @@ impl Inspection for ReadReplica {
             raft_index: raft.commit,
             raft_term: raft.term,
             raft_applied_index: raft.applied,
-            errors: vec![standby_error(lag)],
+            errors,
             db_size_in_use: store.size_in_use().cast_signed(),
             is_learner: false,
             storage_version: versions.storage.unwrap_or_default(),

@@ -28,9 +28,9 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     stopped.into_iter().chain(without).chain(elsewhere).collect()
 }
 
-/// Checks how far a standby is behind.
+/// Checks whether a standby is sound and current.
 pub(super) fn standby(standby: &Standby) -> Finding {
-    let (severity, remedy) = if standby.is_late() {
+    let (severity, remedy) = if standby.fault().is_some() {
         (Severity::Error, REMEDY)
     } else {
         (Severity::Note, "to check the cluster, name its members with --endpoints")

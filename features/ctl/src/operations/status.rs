@@ -351,8 +351,8 @@ impl Report {
 /// Prints the result of `status`. The command fails if a standby is late.
 fn report_standbys(standbys: &[Standby], is_json: bool) -> Result<(), Failure> {
     let text = |standby: &Standby| {
-        if standby.is_late() {
-            format!("LATE: {}: {}\nfix: {REMEDY}\n", standby.endpoint, standby.fact())
+        if let Some(fault) = standby.fault() {
+            format!("{fault}: {}: {}\nfix: {REMEDY}\n", standby.endpoint, standby.fact())
         } else {
             format!("STANDBY: {}: {}\n", standby.endpoint, standby.fact())
         }
@@ -362,7 +362,11 @@ fn report_standbys(standbys: &[Standby], is_json: bool) -> Result<(), Failure> {
     } else {
         standbys.iter().map(text).collect::<String>()
     })?;
-    if standbys.iter().any(Standby::is_late) { Err(Failure::verbatim(exit_code::ERROR, "")) } else { Ok(()) }
+    if standbys.iter().any(|it| it.fault().is_some()) {
+        Err(Failure::verbatim(exit_code::ERROR, ""))
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

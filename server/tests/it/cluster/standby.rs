@@ -289,3 +289,24 @@ async fn unsafe_places_are_refused() {
     assert!(!other.ended().await.success());
     assert!(other.said("belongs to a member"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_and_doctor_name_the_damage_of_a_standby() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive").display().to_string();
+    std::fs::create_dir(&archive).unwrap();
+    let mut members = founders(1, dir.path(), &[("backup-to", &archive)]);
+    let mut standby = standby(dir.path(), &archive);
+    standby.start();
+    standby.until_said("serving reads of the standby").await;
+    members[0].stop().await;
+    std::fs::rename(&archive, dir.path().join("unmounted")).unwrap();
+    std::fs::remove_file(dir.path().join("standby/member/snap/db")).unwrap();
+    for command in ["status", "doctor"] {
+        eventually(command, async || {
+            let output = ctl(&standby, &[command]).await;
+            (!output.status.success() && text(&output).contains("has a damaged database")).then_some(())
+        })
+        .await;
+    }
+}
