@@ -38,6 +38,7 @@ pub(crate) fn run(input: &[u8]) {
         is_damaged: false,
         is_disputed: false,
         is_unfit_to_lead: false,
+        suspends_priorities: false,
         silent: Vec::new(),
         lost_by_leader: Vec::new(),
         connected: Vec::new(),

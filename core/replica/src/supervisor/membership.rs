@@ -182,6 +182,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         is_disputed: cx.state.is_disputed,
         // The handover chooses the successor of a leader, and its time.
         is_unfit_to_lead: !cx.leads() && cx.state.health.is_unfit(cx.now),
+        suspends_priorities: cx.state.health.suspends_priorities,
         connected: local.connected.clone(),
         silent: local.latencies.links.iter().filter(|(_, trip)| is_cut(**trip)).map(|(id, _)| *id).collect(),
         lost_by_leader: cx.state.peers.lost_by(cx.now, local.leadership.leader),

@@ -78,6 +78,9 @@ pub(super) struct Running {
     /// See [`View::is_disputed`](super::View::is_disputed).
     #[serde(default)]
     pub(super) is_disputed: bool,
+    /// See [`View::suspends_priorities`](super::View::suspends_priorities).
+    #[serde(default)]
+    pub(super) suspends_priorities: bool,
     /// The other members to which its raft has no connection, or that answer none of its pings.
     #[serde(default)]
     pub(super) unconnected: Vec<u64>,

@@ -61,6 +61,16 @@ impl Placement {
             better.truncate(1);
             better.retain(|(voter, _)| voter.id == own && round.answers.is_plain(&leader.peer_urls));
         }
+        let suspends =
+            |it: &&Member| round.descriptor(it.id).is_some_and(|(_, running)| running.suspends_priorities);
+        if let Some(former) = view.cluster.voters().find(suspends) {
+            let reason = format!(
+                "its priority rests, because {} has handed over for a bad disk or link",
+                called(former)
+            );
+            waits.push(Wait::new(called(better.first()?.0), reason));
+            return None;
+        }
         for (voter, since) in better {
             if let Some((_, rest)) = self
                 .losses

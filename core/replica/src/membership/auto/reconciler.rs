@@ -36,6 +36,8 @@ pub struct View {
     pub is_disputed: bool,
     /// Whether its disk or its links were bad in the last minute. It then has no priority.
     pub is_unfit_to_lead: bool,
+    /// Whether it has handed over, and the pause or the bad link remains. No priority moves the leadership meanwhile.
+    pub suspends_priorities: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,
     /// Members that answer no pings. A link with a wrong MTU still has a connection.
@@ -145,6 +147,7 @@ impl Reconciler {
             yields: self.rivals.yields(),
             is_damaged: view.is_damaged,
             is_disputed: view.is_disputed,
+            suspends_priorities: view.suspends_priorities,
             unconnected: view
                 .cluster
                 .members()

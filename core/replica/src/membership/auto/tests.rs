@@ -187,6 +187,7 @@ struct Running {
     cuts: Vec<[u64; 2]>,
     /// Further answers.
     others: Vec<(String, Answer)>,
+    handed_over: Option<u64>,
     silent: Vec<[u64; 2]>,
     lost_by_leader: Vec<u64>,
     leadership: Leadership,
@@ -209,6 +210,7 @@ impl Running {
             disputed: Vec::new(),
             connected: Vec::new(),
             cuts: Vec::new(),
+            handed_over: None,
             silent: Vec::new(),
             lost_by_leader: Vec::new(),
             others: Vec::new(),
@@ -249,6 +251,7 @@ impl Running {
             is_damaged: self.damaged.contains(&member_id),
             is_disputed: self.disputed.contains(&member_id),
             is_unfit_to_lead: false,
+            suspends_priorities: self.handed_over == Some(member_id),
             connected: self.connected.iter().copied().filter(|other| !is_cut(*other)).collect(),
             silent: self.silent.iter().filter(|[from, _]| *from == member_id).map(|[_, to]| *to).collect(),
             lost_by_leader: self.lost_by_leader.clone(),
@@ -487,6 +490,15 @@ fn members_with_one_priority_share_their_losses() {
     }
     cluster.leadership.leader = 1;
     assert!(matches!(cluster.run(100), Some((Step::Transfer { .. }, 60))));
+}
+
+#[test]
+fn no_priority_undoes_a_handover() {
+    let mut cluster = Running::new(&[1, 2, 3]);
+    (cluster.priorities, cluster.handed_over) = (vec![(3, 5)], Some(2));
+    assert!(cluster.waits().starts_with("m3: its priority rests, because m2"));
+    cluster.handed_over = None;
+    assert!(matches!(cluster.run(0), Some((Step::Transfer { to: 3, .. }, _))));
 }
 
 #[test]

@@ -24,13 +24,14 @@ pub(super) struct Handover {
     /// Since this time, each check has found a better leader.
     due_since: Option<Duration>,
     last: Option<Attempt>,
+    /// Until this time, the link that has caused a handover counts as bad.
+    bad_link_until: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     time: Duration,
     term: u64,
-    cause: Cause,
     round_trip: Duration,
     /// Until this time, only a disk that hangs for a whole [`PAUSE`] moves the leadership again.
     pause_end: Duration,
@@ -78,8 +79,12 @@ impl Handover {
         let is_far = is_far(cx, own);
         let has_bad_link =
             has_slow_link(cx, own) || own.latencies.reach(cluster, election) + 1 < cluster.voters().count();
-        // A priority must not bring the leadership back to the link that has moved it.
-        let keeps_link = has_bad_link && self.last.is_some_and(|it| it.cause == Cause::Reach);
+        // A priority must not bring the leadership back to either end of the link that has moved it.
+        let keeps_link = has_bad_link && now < self.bad_link_until;
+        if keeps_link {
+            self.bad_link_until = self.bad_link_until.max(now + PAUSE);
+        }
+        cx.state.health.suspends_priorities = self.is_recent(now) || now < self.bad_link_until;
         if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
             cx.state.health.unfit_until = cx.state.health.unfit_until.max(now + PAUSE);
         }
@@ -125,13 +130,15 @@ impl Handover {
                 self.last = Some(Attempt {
                     time: now,
                     term: cx.local.leadership.term,
-                    cause,
                     round_trip,
                     pause_end,
                     leases_end,
                 });
                 // After an earlier return for its priority, this member could not hand over again.
                 cx.state.health.unfit_until = pause_end;
+                if cause == Cause::Reach {
+                    self.bad_link_until = pause_end;
+                }
                 cx.transfer_leader(to, reason);
             }
         }

@@ -49,6 +49,8 @@ pub(super) struct Verdict {
     unfit_until: Duration,
     /// The same for a follower with worse links than a peer.
     outranked_until: Duration,
+    /// See [`View::suspends_priorities`](crate::membership::auto::View::suspends_priorities).
+    pub(super) suspends_priorities: bool,
 }
 
 impl Verdict {

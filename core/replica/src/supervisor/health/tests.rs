@@ -613,7 +613,10 @@ fn a_priority_returns_only_after_the_link_that_has_moved_the_leadership() {
     model.run(130_000);
     assert_eq!((model.leader, has_priority(&model, 1)), (3, false));
     model.set_links(&[[1, 2]], Duration::ZERO);
-    model.run(65_000);
+    for is_suspended in [true, false] {
+        model.run(35_000);
+        assert_eq!(model.machine(1).supervisor.state.health.suspends_priorities, is_suspended);
+    }
     assert!(has_priority(&model, 1));
 }
 
