@@ -280,6 +280,13 @@ impl Seen {
         self.sickness().is_some_and(|sickness| sickness != Sickness::SlowLog)
     }
 
+    /// Tells whether the member has set a database aside as `db.disputed`.
+    pub fn has_disputed_file(&self) -> bool {
+        self.metrics()
+            .and_then(|it| it.value("stanchion_disputed_databases"))
+            .is_some_and(|count| count > 0.0)
+    }
+
     /// Tells whether raft has a connection to `other`. Returns `None` if the metrics do not say.
     pub(crate) fn is_connected_to(&self, other: &Seen) -> Option<bool> {
         let id = format!("{:x}", other.member.id);

@@ -76,12 +76,11 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
 
 /// The members that have set a database aside while members had different data.
 fn kept_databases(cluster: &Cluster) -> impl Iterator<Item = Finding> {
-    cluster.members.iter().filter_map(|seen| {
+    cluster.members.iter().filter(|seen| seen.has_disputed_file()).map(|seen| {
         let fact = "it had other data than some members, and has kept it as db.disputed in member/snap or member.former/snap";
         let remedy = "compare that file with a new snapshot by `util snapshot diff`, after a salvage if it is damaged; \
                       delete it if the cluster has the right data";
-        let has_file = seen.metrics()?.value("stanchion_disputed_databases")? > 0.0;
-        has_file.then(|| Finding::new(Severity::Warning, "data", seen.name(), fact, remedy))
+        Finding::new(Severity::Warning, "data", seen.name(), fact, remedy)
     })
 }
 

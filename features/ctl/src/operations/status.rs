@@ -117,6 +117,9 @@ struct Report {
     backup: Option<Backup>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     damage: Vec<Damage>,
+    /// Members with a file `db.disputed`, which may have the last right data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disputed_files: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waits: Vec<Wait>,
 }
@@ -230,6 +233,12 @@ impl Report {
             members,
             backup: Backup::of(cluster),
             damage,
+            disputed_files: cluster
+                .members
+                .iter()
+                .filter(|seen| seen.has_disputed_file())
+                .map(Seen::name)
+                .collect(),
             waits: Vec::new(),
         }
     }
@@ -301,6 +310,9 @@ impl Report {
             let state =
                 if damage.is_difference() { "differs from that of other members" } else { "is damaged" };
             return format!("AT RISK: the {} of {} {state}; {failed}", damage.part, damage.member);
+        }
+        if let Some(member) = self.disputed_files.first() {
+            return format!("AT RISK: {member} has had other data, and keeps it as db.disputed; {failed}");
         }
         match self.may_fail {
             0 if self.voters == 1 => {
@@ -419,6 +431,16 @@ mod tests {
         let condition = Condition { damage: Some(Damage::Log), ..Condition::default() };
         cluster.members[1].answer.as_mut().unwrap().status.errors = to_errors(&condition);
         assert_eq!(Report::new(&cluster, true).may_fail, 0);
+    }
+
+    #[test]
+    fn a_database_that_was_set_aside_in_a_dispute_is_a_risk() {
+        for (files, words) in [(0, "SAFE"), (1, "AT RISK: m2 has had other data")] {
+            let mut cluster = cluster(&[Some(1); 3], "");
+            let metrics = Metrics::parse(&format!("stanchion_disputed_databases {files}\n"));
+            cluster.members[1].answer.as_mut().unwrap().metrics = Ok(metrics);
+            assert!(Report::new(&cluster, true).verdict().starts_with(words), "{words}");
+        }
     }
 
     #[test]
