@@ -312,6 +312,13 @@ impl Follower {
             None => replay,
         };
         if !replay.applier().store().is_verified() {
+            if base.is_none() {
+                tracing::warn!(
+                    path = %path.display(),
+                    remedy = "to read a base instead, stop the standby and delete this file",
+                    "the checksums of the database are void, because another program has written to it"
+                );
+            }
             // The source had no checksums, and the standby has no peers for a comparison.
             replay.applier().store().mark_verified().map_err(replay::Error::from)?;
         }
