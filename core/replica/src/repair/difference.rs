@@ -6,17 +6,19 @@
 use std::collections::BTreeSet;
 
 use stanchion_mvcc::schema::{self, RoleRecord, UserRecord};
-use stanchion_mvcc::{DamageHandler, KeyRange, RangeOptions, Recovered, Result, Store};
+use stanchion_mvcc::{DamageHandler, RangeOptions, Recovered, Result, Store};
+use stanchion_wal::Entry;
 
 use super::Start;
+use super::untouched::{Span, untouched};
 
 /// Names a difference between the `donor`'s store and the own one, if that still opens with valid checksums.
-pub(super) fn find(start: &Start, donor: Store, recovered: &Recovered) -> Option<String> {
+pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recovered) -> Option<String> {
     let Start { disk, layout, options, .. } = start;
     disk.metadata(&layout.db).ok().filter(|file| file.len > 0)?;
     // Only a writable store reads the checksums of the checkpoint. Its damage is known.
     let settings = options.clone().with_checksums(DamageHandler::new(|_| {}));
-    let (own, _) = checked(Store::open_with(disk.clone(), &layout.db, &settings))?;
+    let (own, Recovered { lease_keys, .. }) = checked(Store::open_with(disk.clone(), &layout.db, &settings))?;
     if !own.is_verified() {
         return None;
     }
@@ -24,15 +26,34 @@ pub(super) fn find(start: &Start, donor: Store, recovered: &Recovered) -> Option
         return Some(part.to_owned());
     }
     let (revision, path) = (own.revision().min(donor.revision()), donor.path().to_owned());
-    let options = RangeOptions { revision, count_only: true, ..RangeOptions::default() };
-    let count = |store: &Store| checked(store.read().range(KeyRange::ALL, &options).map(|it| it.count));
-    let donors_keys = count(&donor);
+    let spans = if donor.compact_revision() <= revision {
+        vec![Span::default()]
+    } else {
+        let next = log.iter().position(|entry| entry.index == own.applied().index + 1);
+        next.and_then(|at| untouched(&log[at..], &lease_keys, donor.compact_revision())).unwrap_or_else(
+            || {
+                tracing::warn!(
+                    "the donor has compacted beyond the log of this member, so missing keys cannot be found"
+                );
+                Vec::new()
+            },
+        )
+    };
+    let donors_keys = count(&donor, &spans, revision.max(donor.compact_revision()));
     // The own index is loaded next, and needs as much memory.
     drop(donor);
     match checked(own.read().first_difference(disk.clone(), &path, revision)).flatten() {
         Some(row) => Some(format!("the write of revision {}", row.main)),
-        None => (donors_keys? != count(&own)?).then(|| format!("the number of keys at revision {revision}")),
+        None => (donors_keys? != count(&own, &spans, revision)?)
+            .then(|| format!("the number of keys at revision {revision}")),
     }
+}
+
+/// The number of keys in each span at a revision.
+fn count(store: &Store, spans: &[Span], revision: i64) -> Option<Vec<u64>> {
+    let (txn, options) =
+        (store.read(), RangeOptions { revision, count_only: true, ..RangeOptions::default() });
+    checked(spans.iter().map(|span| Ok(txn.range(span.range(), &options)?.count)).collect())
 }
 
 /// Logs the damage or the compaction that prevents a step of the comparison.

@@ -42,6 +42,8 @@ pub struct Recipient {
     snapshots: Snapshotter,
     /// Index of the newest snapshot record.
     base: u64,
+    /// The committed entries after it.
+    entries: Vec<Entry>,
     /// The members according to the log; empty if it does not name them.
     cluster: Cluster,
     peer_urls: Vec<String>,
@@ -57,18 +59,20 @@ impl Recipient {
         if let Some(end) = read_log_end(&**disk, layout) {
             log = log.reaching(end);
         }
-        let (wal, recovery, entries) = log.read_all()?;
+        let (wal, recovery, mut entries) = log.read_all()?;
         let identity = identity(&layout.wal, &recovery.metadata)?;
         let (snapshots, _) = Snapshotter::open(disk.clone(), &layout.snap)?;
         let cluster = members_of_log(&snapshots, &mark, &entries);
         let others = cluster.members().filter(|member| member.id != identity.member_id);
         let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
+        entries.retain(|entry| entry.index <= recovery.hard_state.commit);
         Ok(Recipient {
             start: start.clone(),
             identity,
             wal,
             snapshots,
             base: mark.index,
+            entries,
             cluster,
             peer_urls,
             keep: true,
@@ -147,7 +151,7 @@ impl Recipient {
             return Err(RepairError::Unfit("it is older than the log".to_owned()));
         }
         if !journal.has_differed()
-            && let Some(difference) = difference::find(&self.start, store, &recovered)
+            && let Some(difference) = difference::find(&self.start, &self.entries, store, &recovered)
         {
             journal.record_finding(0, &Finding::new(Damage::Disputed, &difference), false)?;
             return Err(RepairError::Disputed(difference));

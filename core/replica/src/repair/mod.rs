@@ -19,6 +19,7 @@ mod fetch;
 mod journal;
 mod log_end;
 mod rebuild;
+mod untouched;
 mod voter;
 
 use std::path::{Path, PathBuf};

@@ -1,0 +1,109 @@
+//! Finds the key ranges that a part of the log does not change.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+use stanchion_api::etcdserverpb as pb;
+use stanchion_api::etcdserverpb::request_op::Request;
+use stanchion_api::raft_request::{RaftRequest, RequestKind};
+use stanchion_mvcc::{KeyRange, LeaseKey, RangeEnd};
+use stanchion_wal::Entry;
+
+/// The keys from `start` to before `end`. The default has all keys.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Span {
+    start: Vec<u8>,
+    end: Option<Vec<u8>>,
+}
+
+impl Span {
+    fn of_request(key: &[u8], range_end: &[u8]) -> Span {
+        let end = match KeyRange::from_request(key, range_end).end {
+            RangeEnd::Single => Some([key, &[0]].concat()),
+            RangeEnd::Before(end) => Some(end.max(key).to_vec()),
+            RangeEnd::Unbounded => None,
+        };
+        Span { start: key.to_vec(), end }
+    }
+
+    pub(super) fn range(&self) -> KeyRange<'_> {
+        KeyRange {
+            start: &self.start,
+            end: self.end.as_deref().map_or(RangeEnd::Unbounded, RangeEnd::Before),
+        }
+    }
+}
+
+/// The ranges in which no key appears or disappears from before the first of the `entries` until the revision `compacted`.
+/// `leased` are the keys with a lease at the beginning. Returns `None` unless the entries contain the request for that compaction.
+pub(super) fn untouched(entries: &[Entry], leased: &[LeaseKey], compacted: i64) -> Option<Vec<Span>> {
+    let mut touched: BTreeSet<Span> = leased.iter().map(|it| Span::of_request(&it.key, &[])).collect();
+    for entry in entries.iter().map(stanchion_raft::Entry::from) {
+        if entry.is_conf_change() || entry.data.is_empty() {
+            continue;
+        }
+        let request = match RaftRequest::parse(entry.data).ok()?.request {
+            Some((RequestKind::Put, body)) => Request::RequestPut(pb::PutRequest::decode(body).ok()?),
+            Some((RequestKind::DeleteRange, body)) => {
+                Request::RequestDeleteRange(pb::DeleteRangeRequest::decode(body).ok()?)
+            }
+            Some((RequestKind::Txn, body)) => Request::RequestTxn(pb::TxnRequest::decode(body).ok()?),
+            Some((RequestKind::Compaction, body))
+                if pb::CompactionRequest::decode(&body[..]).ok()?.revision == compacted =>
+            {
+                return Some(gaps(touched));
+            }
+            _ => continue,
+        };
+        add_writes(&request, &mut touched);
+    }
+    None
+}
+
+/// Adds the keys that a request may write. The decoder limits the depth of a transaction.
+fn add_writes(request: &Request, touched: &mut BTreeSet<Span>) {
+    match request {
+        Request::RequestRange(_) => {}
+        Request::RequestPut(put) => _ = touched.insert(Span::of_request(&put.key, &[])),
+        Request::RequestDeleteRange(delete) => {
+            _ = touched.insert(Span::of_request(&delete.key, &delete.range_end))
+        }
+        Request::RequestTxn(txn) => {
+            let nested = txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref());
+            nested.for_each(|request| add_writes(request, touched));
+        }
+    }
+}
+
+fn gaps(touched: BTreeSet<Span>) -> Vec<Span> {
+    let (mut gaps, mut start) = (Vec::new(), Vec::new());
+    for span in touched {
+        if start < span.start {
+            gaps.push(Span { start: start.clone(), end: Some(span.start) });
+        }
+        let Some(end) = span.end else { return gaps };
+        start = start.max(end);
+    }
+    gaps.push(Span { start, end: None });
+    gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_key_is_either_touched_or_in_one_gap() {
+        let requests = [("b", ""), ("c", "f"), ("d", "e"), ("h", "g"), ("e", "g"), ("x", "\0"), ("y", "")];
+        for count in 0..=requests.len() {
+            let requests = || requests[..count].iter().map(|(key, end)| (key.as_bytes(), end.as_bytes()));
+            let gaps = gaps(requests().map(|(key, end)| Span::of_request(key, end)).collect());
+            for key in (b'a'..=b'z').flat_map(|letter| [vec![letter], vec![letter, 0]]) {
+                let is_touched =
+                    requests().any(|(start, end)| KeyRange::from_request(start, end).contains(&key));
+                let found = gaps.iter().filter(|gap| gap.range().contains(&key)).count();
+                assert_eq!(found, usize::from(!is_touched), "{key:?} after {count}");
+            }
+        }
+    }
+}
