@@ -90,7 +90,31 @@ fn gaps(touched: BTreeSet<Span>) -> Vec<Span> {
 
 #[cfg(test)]
 mod tests {
+    use stanchion_api::raft_request::wrap;
+
     use super::*;
+
+    fn entry(kind: RequestKind, request: &impl prost::Message) -> Entry {
+        let data = wrap(&pb::RequestHeader::default(), kind, &request.encode_to_vec());
+        Entry { index: 1, term: 1, kind: 0, data, encoded: bytes::Bytes::new() }
+    }
+
+    #[test]
+    fn leases_and_the_writes_before_the_compaction_touch_keys() {
+        let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
+        let delete = pb::DeleteRangeRequest { key: "c".into(), range_end: "e".into(), ..Default::default() };
+        let failure = vec![pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }];
+        let log = [
+            entry(RequestKind::Put, &put("a")),
+            entry(RequestKind::Txn, &pb::TxnRequest { failure, ..Default::default() }),
+            entry(RequestKind::Compaction, &pb::CompactionRequest { revision: 9, physical: false }),
+            entry(RequestKind::Put, &put("g")),
+        ];
+        let spans = untouched(&log, &[LeaseKey { lease: 1, key: "f".into() }], 9).unwrap();
+        let is_untouched = |key: &u8| spans.iter().any(|span| span.range().contains(&[*key]));
+        assert_eq!((b'a'..=b'g').filter(is_untouched).collect::<Vec<_>>(), b"beg");
+        assert_eq!(untouched(&log, &[], 10), None);
+    }
 
     #[test]
     fn each_key_is_either_touched_or_in_one_gap() {
