@@ -83,7 +83,7 @@ pub(crate) enum CheckedRows {
     Same,
     /// The received database has them now.
     Kept,
-    /// It has another history, so only the own file has them.
+    /// It has another history or lacks rows, so only the own file has them.
     Contradicted,
 }
 
@@ -96,9 +96,12 @@ pub(crate) fn keep_checked_rows(
     received: &Path,
 ) -> Result<CheckedRows, Error> {
     let correct = |_| own.correct_copy(disk.clone(), received, checked);
-    match own.first_difference(disk.clone(), received, checked).and_then(|row| row.map(correct).transpose()) {
+    let difference = || own.find_difference(disk.clone(), received, checked, &[]);
+    match difference().and_then(|row| row.map(correct).transpose()) {
         Ok(None) => Ok(CheckedRows::Same),
-        Ok(Some(rows)) if rows.is_empty() => Ok(CheckedRows::Contradicted),
+        Ok(Some(rows)) if rows.is_empty() || matches!(difference(), Ok(Some(_))) => {
+            Ok(CheckedRows::Contradicted)
+        }
         Ok(Some(rows)) => {
             tracing::error!(
                 revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),

@@ -1,5 +1,6 @@
 //! Compares a copy with the rows that have checksums, and corrects it.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,8 +8,9 @@ use bytes::Bytes;
 use stanchion_disk::Disk;
 
 use crate::file::{File, FileOptions, Image};
-use crate::schema::Table;
-use crate::{ReadTxn, Result, Revision, RowKey};
+use crate::read::FileRecords;
+use crate::schema::{self, Table};
+use crate::{KeyRange, ReadTxn, Result, Revision, RowKey};
 
 /// Maximum number of rows to correct. A copy with more differences has another history.
 const ROWS_MAX: usize = 16;
@@ -42,14 +44,51 @@ impl ReadTxn {
         Ok(rows.iter().map(|row| row.key.revision).collect())
     }
 
-    /// Returns the first row up to the revision `main` in which the closed file at `path` contradicts this store. It compares
-    /// the rows that both have, and that pass their [checksums](crate::StoreSettings::checksums) here.
+    /// Returns a row up to the revision `main` in which the closed file at `path` contradicts this store. Either it passes its
+    /// [checksum](crate::StoreSettings::checksums) here and differs there, or it has the value of a key at `main` and is missing there.
+    ///
+    /// A compaction of the file beyond `main` explains missing rows, except for keys in the ranges `unchanged`.
     ///
     /// # Errors
     /// Those of the two files.
-    pub fn first_difference(&self, disk: Arc<dyn Disk>, path: &Path, main: i64) -> Result<Option<Revision>> {
-        let rows = self.corrections(&open(disk, path, true)?.image()?, main)?;
-        Ok(rows.first().map(|row| row.key.revision))
+    pub fn find_difference(
+        &self,
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        main: i64,
+        unchanged: &[KeyRange<'_>],
+    ) -> Result<Option<Revision>> {
+        let file = open(disk, path, true)?;
+        let (copy, main) = (file.image()?, main.min(self.current));
+        if let Some(row) = self.corrections(&copy, main)?.first() {
+            return Ok(Some(row.key.revision));
+        }
+        let records = FileRecords { image: &copy };
+        let compacted = schema::scheduled_compaction(&records)?.max(schema::finished_compaction(&records)?);
+        self.missing_row(&copy, main, if compacted <= Some(main) { &[KeyRange::ALL] } else { unchanged })
+    }
+
+    /// The first row of a key in `ranges` at the revision `main` that `copy` lacks.
+    fn missing_row(&self, copy: &Image, main: i64, ranges: &[KeyRange<'_>]) -> Result<Option<Revision>> {
+        if main < self.compacted {
+            return Ok(None);
+        }
+        let mut revisions = Vec::new();
+        for range in ranges {
+            self.index.walk(*range, main, false, |_, revision| {
+                revisions.push(revision);
+                ControlFlow::Continue(())
+            });
+        }
+        self.check_index()?;
+        // This is the order of the file.
+        revisions.sort_unstable();
+        for revision in revisions {
+            if copy.get(Table::Key, &RowKey { revision, tombstone: false }.encode())?.is_none() {
+                return Ok(Some(revision));
+            }
+        }
+        Ok(None)
     }
 
     /// The own rows that differ in `copy`, up to one beyond the limit. The checksums find them, so the own file is hardly read.

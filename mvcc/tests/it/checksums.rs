@@ -402,7 +402,7 @@ fn only_sound_rows_of_the_same_history_correct_a_copy() {
         if is_own_damaged {
             damage(&disk, b"right");
         }
-        let first = own.read().first_difference(Arc::new(other.clone()), DB.as_ref(), main).unwrap();
+        let first = own.read().find_difference(Arc::new(other.clone()), DB.as_ref(), main, &[]).unwrap();
         let expected = (2..).zip(theirs).skip(is_own_damaged.into()).find(|(_, value)| **value != "right");
         assert_eq!(first.map(|row| row.main), expected.map(|(revision, _)| revision));
         let rows = own.read().correct_copy(Arc::new(other.clone()), DB.as_ref(), main).unwrap();
@@ -423,6 +423,29 @@ fn only_sound_rows_of_the_same_history_correct_a_copy() {
     assert_eq!(corrected(&["right"; 3], true, false, 99), (vec![], true));
     assert_eq!(corrected(&["wrong", "longer"], false, false, 99), (vec![], false));
     assert_eq!(corrected(&["wrong"; 17], false, false, 99), (vec![], false));
+}
+
+#[test]
+fn only_a_later_compaction_explains_a_row_that_a_copy_lacks() {
+    let (disk, other) = (SimDisk::new(1), SimDisk::new(2));
+    let own = open(&disk).unwrap();
+    put(&own, "k", "first");
+    let missing = |unchanged: &[KeyRange<'_>]| {
+        own.read()
+            .find_difference(Arc::new(other.clone()), DB.as_ref(), 2, unchanged)
+            .unwrap()
+            .map(|row| row.main)
+    };
+    drop(open(&other).unwrap());
+    assert_eq!(missing(&[]), Some(2));
+
+    let copy = open(&other).unwrap();
+    put(&copy, "k", "first");
+    put(&copy, "k", "second");
+    compact_all(&copy).unwrap();
+    copy.commit().unwrap();
+    drop(copy);
+    assert_eq!([missing(&[]), missing(&[KeyRange::single(b"k")])], [None, Some(2)]);
 }
 
 #[test]

@@ -42,7 +42,8 @@ pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recov
     let donors_keys = count(&donor, &spans, revision.max(donor.compact_revision()));
     // The own index is loaded next, and needs as much memory.
     drop(donor);
-    match checked(own.read().first_difference(disk.clone(), &path, revision)).flatten() {
+    let ranges: Vec<_> = spans.iter().map(Span::range).collect();
+    match checked(own.read().find_difference(disk.clone(), &path, revision, &ranges)).flatten() {
         Some(row) => Some(format!("the write of revision {}", row.main)),
         None => (donors_keys? != count(&own, &spans, revision)?)
             .then(|| format!("the number of keys at revision {revision}")),

@@ -65,7 +65,7 @@ fn only_votes(condition: &Condition) -> bool {
 pub(super) enum Absence {
     /// It still votes. A peer with damage or a full disk may fail next, and does not count.
     ///
-    /// Damaged members take turns: stalled ones first, because they serve nobody, and then by id. So a damaged peer with a later
+    /// Damaged members take turns: stalled ones first, because they serve no client, and then by id. So a damaged peer with a later
     /// turn does count, if it has answered at or after `known_from`. It can then no longer act on an older state of this member.
     ///
     /// Peers in a dispute count only if this member `is_empty`. It then has no keys to give up, and their dispute cannot end
