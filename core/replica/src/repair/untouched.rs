@@ -38,6 +38,7 @@ impl Span {
 /// `leased` are the keys with a lease at the beginning. Returns `None` unless the entries contain the request for that compaction.
 pub(super) fn untouched(entries: &[Entry], leased: &[LeaseKey], compacted: i64) -> Option<Vec<Span>> {
     let mut touched: BTreeSet<Span> = leased.iter().map(|it| Span::of_request(&it.key, &[])).collect();
+    let mut is_covered = false;
     for entry in entries.iter().map(stanchion_raft::Entry::from) {
         if entry.is_conf_change() || entry.data.is_empty() {
             continue;
@@ -48,16 +49,16 @@ pub(super) fn untouched(entries: &[Entry], leased: &[LeaseKey], compacted: i64) 
                 Request::RequestDeleteRange(pb::DeleteRangeRequest::decode(body).ok()?)
             }
             Some((RequestKind::Txn, body)) => Request::RequestTxn(pb::TxnRequest::decode(body).ok()?),
-            Some((RequestKind::Compaction, body))
-                if pb::CompactionRequest::decode(&body[..]).ok()?.revision == compacted =>
-            {
-                return Some(gaps(touched));
+            Some((RequestKind::Compaction, body)) => {
+                // Later entries count too, because this request may have come too early.
+                is_covered |= pb::CompactionRequest::decode(body).ok()?.revision == compacted;
+                continue;
             }
             _ => continue,
         };
         add_writes(&request, &mut touched);
     }
-    None
+    is_covered.then(|| gaps(touched))
 }
 
 /// Adds the keys that a request may write. The decoder limits the depth of a transaction.
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_and_the_writes_before_the_compaction_touch_keys() {
+    fn leases_and_all_writes_touch_keys() {
         let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
         let delete = pb::DeleteRangeRequest { key: "c".into(), range_end: "e".into(), ..Default::default() };
         let failure = vec![pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }];
@@ -112,7 +113,7 @@ mod tests {
         ];
         let spans = untouched(&log, &[LeaseKey { lease: 1, key: "f".into() }], 9).unwrap();
         let is_untouched = |key: &u8| spans.iter().any(|span| span.range().contains(&[*key]));
-        assert_eq!((b'a'..=b'g').filter(is_untouched).collect::<Vec<_>>(), b"beg");
+        assert_eq!((b'a'..=b'g').filter(is_untouched).collect::<Vec<_>>(), b"be");
         assert_eq!(untouched(&log, &[], 10), None);
     }
 
