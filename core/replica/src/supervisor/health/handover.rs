@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use stanchion_condition::Sickness;
+use stanchion_condition::{Disk, Sickness};
 
 use super::history::Best;
 use super::{CHECKS, Latencies, MUCH, Witness};
@@ -16,6 +16,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 const RETRY: u32 = 10;
 /// Election timeouts for which better links of a peer suspend the own priority. They cover an election, in which no peer is a witness.
 const OUTRANKED: u32 = 5;
+/// Round trips per election timeout from which a successor is near enough to stay.
+const SAME_SITE: u32 = 100;
 /// Traffic to the peers, in bytes per second, that may fill a link. Its round trip would then rise under each leader.
 const BUSY_LINK: f64 = 1e6;
 
@@ -24,8 +26,16 @@ pub(super) struct Handover {
     /// Since this time, each check has found a better leader.
     due_since: Option<Duration>,
     last: Option<Attempt>,
-    /// Until this time, the link that has caused a handover counts as bad.
-    bad_link_until: Duration,
+    bad_link: Option<BadLink>,
+}
+
+/// The link that has caused the last handover.
+#[derive(Clone, Copy, Debug)]
+struct BadLink {
+    /// It counts as bad until this time.
+    until: Duration,
+    /// Round trips, each with the number of voters that the successor has clearly reached within it.
+    reach: [(Duration, usize); 2],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +75,34 @@ impl Handover {
         }
     }
 
+    /// Returns whether the link of the last handover is still bad. When it has recovered, the member takes the leadership back
+    /// from a distant successor. A short cut would otherwise slow all writes until the next election.
+    fn follow_link(&mut self, cx: &mut Context<'_>, own: &Best) -> bool {
+        let Some(link) = &mut self.bad_link else { return false };
+        let (local, election) = (cx.local, cx.config.election_timeout);
+        let others = local.cluster.voters().count() - 1;
+        let is_bad = link
+            .reach
+            .iter()
+            .any(|&(limit, its)| own.latencies.reach(&local.cluster, limit) < its.min(others));
+        if is_bad {
+            link.until = link.until.max(cx.now + PAUSE);
+        } else if cx.now >= link.until {
+            self.bad_link = None;
+            let distant =
+                own.latencies.to_majority(&local.cluster).saturating_mul(MUCH).max(election / SAME_SITE);
+            if self.last.is_some_and(|it| local.leadership.term == it.term + 1)
+                && own.latencies.links.get(&local.leadership.leader).is_some_and(|trip| *trip > distant)
+                && !cx.state.health.is_unfit(cx.now)
+                && cx.state.findings.worst().is_none()
+                && local.disk == Disk::Usable
+            {
+                cx.transfer_leader(cx.id(), "its link has recovered, and it is much nearer to a majority");
+            }
+        }
+        is_bad
+    }
+
     /// Starts a transfer if one is due. Returns whether the member's links need a comparison.
     pub(super) fn check(
         &mut self,
@@ -79,12 +117,9 @@ impl Handover {
         let is_far = is_far(cx, own);
         let has_bad_link =
             has_slow_link(cx, own) || own.latencies.reach(cluster, election) + 1 < cluster.voters().count();
+        let keeps_link = self.follow_link(cx, own);
         // A priority must not bring the leadership back to either end of the link that has moved it.
-        let keeps_link = has_bad_link && now < self.bad_link_until;
-        if keeps_link {
-            self.bad_link_until = self.bad_link_until.max(now + PAUSE);
-        }
-        cx.state.health.suspends_priorities = self.is_recent(now) || now < self.bad_link_until;
+        cx.state.health.suspends_priorities = self.is_recent(now) || self.bad_link.is_some();
         if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
             cx.state.health.unfit_until = cx.state.health.unfit_until.max(now + PAUSE);
         }
@@ -136,9 +171,11 @@ impl Handover {
                 });
                 // After an earlier return for its priority, this member could not hand over again.
                 cx.state.health.unfit_until = pause_end;
-                if cause == Cause::Reach {
-                    self.bad_link_until = pause_end;
-                }
+                let its = witnesses.iter().find(|it| it.id == to).and_then(|it| it.latencies.as_ref());
+                self.bad_link = its.filter(|_| cause == Cause::Reach).map(|its| BadLink {
+                    until: pause_end,
+                    reach: [election, election / MUCH].map(|limit| (limit, its.reach(cluster, limit / MUCH))),
+                });
                 cx.transfer_leader(to, reason);
             }
         }

@@ -621,6 +621,33 @@ fn a_priority_returns_only_after_the_link_that_has_moved_the_leadership() {
 }
 
 #[test]
+fn the_leadership_returns_from_a_distant_successor_after_a_cut() {
+    for (distance, leader, transfers) in [(0, 3, 1), (100, 1, 2)] {
+        let mut model = Model::new(3);
+        model.set_links(&[[1, 3], [2, 3]], ms(distance));
+        model.set_links(&[[1, 2]], NEVER);
+        model.run(8_000);
+        model.set_links(&[[1, 2]], Duration::ZERO);
+        model.run(55_000);
+        assert_eq!(model.leader, 3);
+        model.run(100_000);
+        assert_eq!((model.leader, model.transfers.len()), (leader, transfers), "{distance}");
+    }
+}
+
+#[test]
+fn a_voter_that_is_far_from_all_does_not_suspend_the_priorities() {
+    let mut model = Model::new(5);
+    model.set_links(&[[1, 5], [2, 5], [3, 5], [4, 5]], ms(300));
+    model.set_links(&[[1, 2]], NEVER);
+    model.run(8_000);
+    assert_ne!(model.leader, 1);
+    model.set_links(&[[1, 2]], Duration::ZERO);
+    model.run(70_000);
+    assert!(has_priority(&model, 1) && !model.machine(1).supervisor.state.health.suspends_priorities);
+}
+
+#[test]
 fn a_follower_that_would_hand_over_has_no_priority() {
     let site: &[[u64; 2]] = &[[1, 3], [1, 4], [1, 5], [2, 3], [2, 4], [2, 5]];
     for (voters, slow, expected) in
