@@ -36,7 +36,7 @@ pub struct View {
     pub is_disputed: bool,
     /// Whether its disk or its links were bad in the last minute. It then has no priority.
     pub is_unfit_to_lead: bool,
-    /// Whether it has handed over, and the pause or the bad link remains. No priority moves the leadership meanwhile.
+    /// Whether it has handed over in the last minute, or for a link that is still bad. No priority moves the leadership meanwhile.
     pub suspends_priorities: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,

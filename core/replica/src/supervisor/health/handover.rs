@@ -86,17 +86,19 @@ impl Handover {
             .iter()
             .any(|&(limit, its)| own.latencies.reach(&local.cluster, limit) < its.min(others));
         if is_bad {
-            link.until = link.until.max(cx.now + PAUSE);
+            link.until = cx.now + PAUSE;
         } else if cx.now >= link.until {
             self.bad_link = None;
             let distant =
                 own.latencies.to_majority(&local.cluster).saturating_mul(MUCH).max(election / SAME_SITE);
-            if self.last.is_some_and(|it| local.leadership.term == it.term + 1)
+            if let Some(last) = self.last.as_mut().filter(|it| local.leadership.term == it.term + 1)
                 && own.latencies.links.get(&local.leadership.leader).is_some_and(|trip| *trip > distant)
                 && !cx.state.health.is_unfit(cx.now)
                 && cx.state.findings.worst().is_none()
                 && local.disk == Disk::Usable
             {
+                // This election must not shorten the pause, in which leases expire.
+                last.term += 1;
                 cx.transfer_leader(cx.id(), "its link has recovered, and it is much nearer to a majority");
             }
         }
@@ -119,9 +121,10 @@ impl Handover {
             has_slow_link(cx, own) || own.latencies.reach(cluster, election) + 1 < cluster.voters().count();
         let keeps_link = self.follow_link(cx, own);
         // A priority must not bring the leadership back to either end of the link that has moved it.
-        cx.state.health.suspends_priorities = self.is_recent(now) || self.bad_link.is_some();
+        cx.state.health.suspends_priorities =
+            self.last.is_some_and(|it| now < it.time + PAUSE) || self.bad_link.is_some();
         if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
-            cx.state.health.unfit_until = cx.state.health.unfit_until.max(now + PAUSE);
+            cx.state.health.unfit_until = now + PAUSE;
         }
         if !cx.leads() {
             self.due_since = None;
@@ -169,11 +172,10 @@ impl Handover {
                     pause_end,
                     leases_end,
                 });
-                // After an earlier return for its priority, this member could not hand over again.
-                cx.state.health.unfit_until = pause_end;
+                cx.state.health.unfit_until = now + PAUSE;
                 let its = witnesses.iter().find(|it| it.id == to).and_then(|it| it.latencies.as_ref());
                 self.bad_link = its.filter(|_| cause == Cause::Reach).map(|its| BadLink {
-                    until: pause_end,
+                    until: now + PAUSE,
                     reach: [election, election / MUCH].map(|limit| (limit, its.reach(cluster, limit / MUCH))),
                 });
                 cx.transfer_leader(to, reason);

@@ -676,20 +676,18 @@ fn a_follower_that_would_hand_over_has_no_priority() {
 }
 
 #[test]
-fn a_priority_does_not_return_during_a_pause() {
+fn a_long_pause_begins_with_the_near_leader_and_lets_leases_expire() {
     let mut model = Model::new(3);
-    model.longest_lease = ms(100_000);
-    for is_repeated in [false, true] {
-        let leader = model.leader;
-        model.machine(leader).log.takes = ms(300);
-        model.run(5_000);
-        model.machine(leader).log.takes = STEP;
-        model.run(80_000);
-        assert_ne!(model.leader, leader);
-        assert_eq!(has_priority(&model, leader), !is_repeated);
+    model.longest_lease = ms(3_600_000);
+    model.set_links(&[[1, 3], [2, 3]], ms(100));
+    for transfers in [2, 4, 4] {
+        model.set_links(&[[1, 2]], NEVER);
+        model.run(8_000);
+        model.set_links(&[[1, 2]], Duration::ZERO);
+        model.run(70_000);
+        assert_eq!((model.leader, model.transfers.len()), (1, transfers));
+        assert!(has_priority(&model, 1) && !model.machine(1).supervisor.state.health.suspends_priorities);
     }
-    model.run(150_000);
-    assert!((1..=3).all(|id| has_priority(&model, id)));
 }
 
 #[test]
