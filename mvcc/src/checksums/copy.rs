@@ -1,5 +1,6 @@
 //! Compares a copy with the rows that have checksums, and corrects it.
 
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,9 +9,10 @@ use bytes::Bytes;
 use stanchion_disk::Disk;
 
 use crate::file::{File, FileOptions, Image};
+use crate::kv::user_key;
 use crate::read::FileRecords;
 use crate::schema::{self, Table};
-use crate::{KeyRange, ReadTxn, Result, Revision, RowKey};
+use crate::{Error, KeyRange, ReadTxn, Result, Revision, RowKey};
 
 /// Maximum number of rows to correct. A copy with more differences has another history.
 const ROWS_MAX: usize = 16;
@@ -44,10 +46,12 @@ impl ReadTxn {
         Ok(rows.iter().map(|row| row.key.revision).collect())
     }
 
-    /// Returns a row up to the revision `main` in which the closed file at `path` contradicts this store. Either it passes its
-    /// [checksum](crate::StoreSettings::checksums) here and differs there, or it has the value of a key at `main` and is missing there.
+    /// Returns a row up to the revision `main` in which the closed file at `path` contradicts this store:
     ///
-    /// A compaction of the file beyond `main` explains missing rows, except for keys in the ranges `unchanged`.
+    /// - It passes its [checksum](crate::StoreSettings::checksums) here, and differs there.
+    /// - It has the value of a key at `main` here, and is missing there. A compaction of the file beyond `main` explains that,
+    ///   except for keys in the ranges `unchanged`.
+    /// - It has the value of a key at `main` there, but not here.
     ///
     /// # Errors
     /// Those of the two files.
@@ -63,16 +67,36 @@ impl ReadTxn {
         if let Some(row) = self.corrections(&copy, main)?.first() {
             return Ok(Some(row.key.revision));
         }
+        if main < self.compacted {
+            return Ok(None);
+        }
         let records = FileRecords { image: &copy };
         let compacted = schema::scheduled_compaction(&records)?.max(schema::finished_compaction(&records)?);
-        self.missing_row(&copy, main, if compacted <= Some(main) { &[KeyRange::ALL] } else { unchanged })
+        let complete = if compacted <= Some(main) { &[KeyRange::ALL] } else { unchanged };
+        match self.missing_row(&copy, main, complete)? {
+            None => self.outdated_row(&copy, main),
+            missing => Ok(missing),
+        }
+    }
+
+    /// The first row that has the value of a key at the revision `main` only in `copy`. No compaction explains it, because
+    /// that removes the oldest rows first.
+    fn outdated_row(&self, copy: &Image, main: i64) -> Result<Option<Revision>> {
+        let (mut scan, mut outdated) = (copy.rows_from(Revision::default())?, HashMap::new());
+        while let Some((row, value)) = scan.next_until(main)? {
+            let key = user_key(value).map_err(|error| Error::row(&row.encode(), error))?;
+            if row.tombstone || self.index.get(key, main) == Some(row.revision) {
+                outdated.remove(key);
+            } else {
+                outdated.insert(key, row.revision);
+            }
+        }
+        self.check_index()?;
+        Ok(outdated.into_values().min())
     }
 
     /// The first row of a key in `ranges` at the revision `main` that `copy` lacks.
     fn missing_row(&self, copy: &Image, main: i64, ranges: &[KeyRange<'_>]) -> Result<Option<Revision>> {
-        if main < self.compacted {
-            return Ok(None);
-        }
         let mut revisions = Vec::new();
         for range in ranges {
             self.index.walk(*range, main, false, |_, revision| {

@@ -547,3 +547,26 @@ fn a_check_finds_a_wrong_root_of_the_rows_without_a_commit() {
     }
     assert!(store.read().verify(&mut || true).unwrap_err().is_damage());
 }
+
+#[test]
+fn no_compaction_explains_an_outdated_key_of_a_copy() {
+    for (is_deleted, is_missed) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (disk, other) = (SimDisk::new(1), SimDisk::new(2));
+        let (own, copy) = (open(&disk).unwrap(), open(&other).unwrap());
+        for (store, key) in [(&own, "k"), (&copy, if is_missed { "other" } else { "k" })] {
+            put(store, "k", "first");
+            put(store, "other", "first");
+            if is_deleted {
+                crate::rules::delete(store, key);
+            } else {
+                put(store, key, "second");
+            }
+        }
+        put(&copy, "other", "later");
+        compact_all(&copy).unwrap();
+        copy.commit().unwrap();
+        drop(copy);
+        let row = own.read().find_difference(Arc::new(other), DB.as_ref(), 4, &[]).unwrap();
+        assert_eq!(row.map(|row| row.main), is_missed.then_some(2), "deleted: {is_deleted}");
+    }
+}

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use stanchion_mvcc::schema::{self, RoleRecord, UserRecord};
-use stanchion_mvcc::{DamageHandler, RangeOptions, Recovered, Result, Store};
+use stanchion_mvcc::{DamageHandler, Recovered, Result, Store};
 use stanchion_wal::Entry;
 
 use super::Start;
@@ -27,7 +27,7 @@ pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recov
     }
     let (revision, path) = (own.revision().min(donor.revision()), donor.path().to_owned());
     let spans = if donor.compact_revision() <= revision {
-        vec![Span::default()]
+        Vec::new()
     } else {
         let next = log.iter().position(|entry| entry.index == own.applied().index + 1);
         next.and_then(|at| untouched(&log[at..], &lease_keys, donor.compact_revision())).unwrap_or_else(
@@ -39,22 +39,11 @@ pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recov
             },
         )
     };
-    let donors_keys = count(&donor, &spans, revision.max(donor.compact_revision()));
     // The own index is loaded next, and needs as much memory.
     drop(donor);
     let ranges: Vec<_> = spans.iter().map(Span::range).collect();
-    match checked(own.read().find_difference(disk.clone(), &path, revision, &ranges)).flatten() {
-        Some(row) => Some(format!("the write of revision {}", row.main)),
-        None => (donors_keys? != count(&own, &spans, revision)?)
-            .then(|| format!("the number of keys at revision {revision}")),
-    }
-}
-
-/// The number of keys in each span at a revision.
-fn count(store: &Store, spans: &[Span], revision: i64) -> Option<Vec<u64>> {
-    let (txn, options) =
-        (store.read(), RangeOptions { revision, count_only: true, ..RangeOptions::default() });
-    checked(spans.iter().map(|span| Ok(txn.range(span.range(), &options)?.count)).collect())
+    let row = checked(own.read().find_difference(disk.clone(), &path, revision, &ranges))??;
+    Some(format!("the write of revision {}", row.main))
 }
 
 /// Logs the damage or the compaction that prevents a step of the comparison.

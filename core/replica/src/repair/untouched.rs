@@ -9,8 +9,8 @@ use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_mvcc::{KeyRange, LeaseKey, RangeEnd};
 use stanchion_wal::Entry;
 
-/// The keys from `start` to before `end`. The default has all keys.
-#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// The keys from `start` to before `end`.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Span {
     start: Vec<u8>,
     end: Option<Vec<u8>>,
