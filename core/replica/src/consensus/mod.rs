@@ -109,8 +109,6 @@ pub struct Consensus<R> {
     stall: Stall,
     /// Ticks since the last append or heartbeat of a leader.
     leader_silence: u32,
-    /// The last heartbeat has said that the log of its leader stalls.
-    leader_stalls: bool,
     /// Log writes that no acknowledgement depends on, such as a new commit index.
     deferred: Vec<AppendWork>,
     acknowledged: Acknowledged,
@@ -175,7 +173,6 @@ impl<R> Consensus<R> {
             confirmations: Confirmations::new(config.election_timeout),
             stall: Stall::default(),
             leader_silence: 0,
-            leader_stalls: false,
             deferred: Vec::new(),
             acknowledged: Acknowledged::default(),
             writes_are_due: false,
@@ -206,7 +203,7 @@ impl<R> Consensus<R> {
     /// Advances the time by one tick, and drops the proposals that have timed out. Log writes that were
     /// deferred so far are part of the next outputs. `now` is the time since any fixed moment.
     pub fn handle_tick(&mut self, now: Duration) -> Result<(), ConsensusError> {
-        self.stall.tick();
+        self.tick_stall();
         self.prolong_for_election()?;
         if !self.disk_hangs() && !self.awaits_own_vote() {
             self.node.tick()?;
@@ -295,9 +292,7 @@ impl<R> Consensus<R> {
         if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
             self.leader_silence = 0;
         }
-        if message.msg_type == MessageType::Heartbeat {
-            self.leader_stalls = message.reject;
-        }
+        self.notice_stall(&message);
         match self.node.step(message) {
             Ok(()) => Ok(None),
             Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {

@@ -6,9 +6,11 @@
 //! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. As soon as
 //! another voter has stored more, the member therefore transfers leadership to the most advanced responsive voter, which
 //! takes over without a timeout of its own. If that fails for half an election timeout, the leader stops its
-//! heartbeats and appends, and the others elect a new leader. A member with a hanging disk does not campaign
+//! heartbeats and appends, and the others elect a new leader. It stays while the stalls of others would prevent that election. A member with a hanging disk does not campaign
 //! and accepts no leadership. Safety does not depend on this, because only durable writes are acknowledged.
 //! etcd has no such check.
+
+use std::collections::BTreeMap;
 
 use stanchion_raft::{ConfChange, Entry, HardState, Message, MessageType, Role, Snapshot};
 
@@ -232,6 +234,12 @@ pub(super) struct Stall {
     recent: [u32; 3],
     /// Remaining ticks for which the last long sync counts.
     remembered: u32,
+    /// The last heartbeat has said that the log of its leader stalls.
+    of_leader: bool,
+    /// Followers that have reported a stall, with the remaining ticks for which it counts. Disks do not thaw at the same instant.
+    of_followers: BTreeMap<u64, u32>,
+    /// Ticks for which the disk has [hung](Consensus::disk_hangs).
+    hung: u32,
 }
 
 impl Stall {
@@ -243,12 +251,17 @@ impl Stall {
         self.recent = [self.ticks, self.recent[0], self.recent[1]];
     }
 
-    /// Ticks after which the disk hangs. The median ignores a single long sync.
-    fn limit(&self, election_ticks: u32) -> u32 {
+    /// Ticks that are unusual for one write. The median ignores a single long sync.
+    fn unusual(&self) -> u32 {
         let mut recent = self.recent;
         recent.sort_unstable();
+        recent[1].saturating_mul(USUAL_WRITES)
+    }
+
+    /// Ticks after which the disk hangs.
+    fn limit(&self, election_ticks: u32) -> u32 {
         let least = if self.remembered > 0 { STALL_MAX } else { 1 };
-        recent[1].saturating_mul(USUAL_WRITES).max(least.saturating_mul(election_ticks))
+        self.unusual().max(least.saturating_mul(election_ticks))
     }
 
     /// Registers other finished work of the log writer.
@@ -268,7 +281,11 @@ impl Stall {
     }
 
     /// Advances the time by one tick.
-    pub(super) fn tick(&mut self) {
+    fn tick(&mut self) {
+        self.of_followers.retain(|_, ticks| {
+            *ticks = ticks.saturating_sub(1);
+            *ticks > 0
+        });
         self.remembered = self.remembered.saturating_sub(1);
         if self.outstanding > 0 {
             self.ticks = self.ticks.saturating_add(1);
@@ -331,13 +348,19 @@ impl<R> Consensus<R> {
         std::mem::take(&mut self.deferred)
     }
 
+    /// Advances the time of the stalls by one tick.
+    pub(super) fn tick_stall(&mut self) {
+        self.stall.tick();
+        self.stall.hung = if self.disk_hangs() { self.stall.hung.saturating_add(1) } else { 0 };
+    }
+
     /// Whether the log writer has had work for too long without finishing any. Such a member
-    /// transfers leadership and does not campaign. A leader waits for its disk unless another voter has stored more.
+    /// transfers leadership and does not campaign. A leader waits for its disk unless another voter has stored more, and may be elected.
     #[must_use]
     pub fn disk_hangs(&self) -> bool {
         self.stall.ticks >= self.stall_limit()
             && !self.node.is_only_voter()
-            && (!self.node.is_leader() || self.is_overtaken())
+            && (!self.node.is_leader() || self.is_overtaken() && !self.stalls_prevent_election())
     }
 
     /// Ticks after which the disk hangs. Each new leader restarts all leases, so a leader stays as long as one of etcd can.
@@ -350,6 +373,13 @@ impl<R> Consensus<R> {
     fn is_overtaken(&self) -> bool {
         let stored = |id| self.node.peer(id).map(|peer| peer.match_index);
         self.node.conf_state().voters.into_iter().any(|id| stored(id) > stored(self.member_id))
+    }
+
+    /// Whether each majority without this leader has a follower that cannot store its vote.
+    fn stalls_prevent_election(&self) -> bool {
+        let voters = self.node.conf_state().voters;
+        let stalled = voters.iter().filter(|id| self.stall.of_followers.contains_key(id)).count();
+        stalled > 0 && (stalled + 1) * 2 >= voters.len()
     }
 
     /// Whether the log writer may have a vote. Another election would discard it, so with slow disks no election would end.
@@ -374,14 +404,30 @@ impl<R> Consensus<R> {
         }
     }
 
-    /// Drops the messages of a [muted](Self::is_muted) member. A leader that stays marks its heartbeats during a stall. It uses
+    /// Drops the messages of a [muted](Self::is_muted) member. Another one marks its heartbeats or their responses during a stall. It uses
     /// the field `reject`, which raft and etcd ignore there.
     pub(super) fn show_stall(&self, messages: &mut Vec<Message>) {
         use MessageType::{App, Heartbeat, HeartbeatResp};
         if self.is_muted() {
             messages.retain(|m| !matches!(m.msg_type, Heartbeat | HeartbeatResp | App));
         } else if self.stall.ticks >= self.election_ticks {
-            messages.iter_mut().filter(|m| m.msg_type == Heartbeat).for_each(|m| m.reject = true);
+            // A follower that is only slow can elect a successor.
+            let is_unusual = self.stall.ticks >= self.stall.unusual();
+            for message in messages {
+                message.reject |=
+                    message.msg_type == Heartbeat || message.msg_type == HeartbeatResp && is_unusual;
+            }
+        }
+    }
+
+    /// Registers the mark of a peer's [`show_stall`](Self::show_stall).
+    pub(super) fn notice_stall(&mut self, message: &Message) {
+        match message.msg_type {
+            MessageType::Heartbeat => self.stall.of_leader = message.reject,
+            MessageType::HeartbeatResp if message.reject && self.node.peer(message.from).is_some() => {
+                self.stall.of_followers.insert(message.from, self.election_ticks);
+            }
+            _ => {}
         }
     }
 
@@ -394,8 +440,8 @@ impl<R> Consensus<R> {
         self.disk_hangs()
             && !installs_snapshot()
             && (self.node.is_leader()
-                || !self.leader_stalls && self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
-            && self.stall.ticks - self.stall_limit() >= self.election_ticks / 2
+                || !self.stall.of_leader && self.stall.ticks >= STALL_MAX.saturating_mul(self.election_ticks))
+            && self.stall.hung > self.election_ticks / 2
     }
 }
 

@@ -144,6 +144,32 @@ fn a_leader_stays_confirmed_while_all_disks_hang() {
 }
 
 #[test]
+fn a_leader_stays_while_the_disks_of_its_majority_hang() {
+    for (delay, stays) in [(0, true), (ELECTION / 2, true), (ELECTION + 1, false)] {
+        let dirs = dirs();
+        let mut cluster = three(&dirs);
+        let (old, before) = (cluster.leader().id, term(cluster.leader()));
+        let leader = place(&cluster, old);
+        let follower = (leader + 1) % 3;
+        cluster.members[leader].hang();
+        cluster.members[follower].hang();
+        cluster.leader().put("k", "1");
+        cluster.tick(15 * ELECTION);
+        let read = cluster.leader().read();
+        cluster.settle();
+        assert!(cluster.leader().has_confirmed(read));
+
+        cluster.members[follower].wake();
+        cluster.tick(delay);
+        assert_eq!(cluster.leader().id == old, stays, "{delay}");
+        cluster.members[leader].wake();
+        cluster.tick(3 * ELECTION);
+        assert_eq!(term(cluster.leader()), before + u64::from(!stays), "{delay}");
+        assert_eq!(cluster.leader().get("k").as_deref(), Some("1"));
+    }
+}
+
+#[test]
 fn a_leader_with_a_hanging_disk_stops_heartbeats_without_a_successor() {
     let dirs = dirs();
     let mut cluster = three(&dirs);
