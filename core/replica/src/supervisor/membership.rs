@@ -133,6 +133,10 @@ impl Rounds {
                 );
                 cx.exit(Exit::Removed)
             }
+            // An election during the round has outdated its answers.
+            Some(Step::Transfer { .. }) if cx.local.leadership.term != view.leadership.term => {
+                Next::Sleep(PAUSE)
+            }
             Some(Step::Transfer { to, reason }) => {
                 cx.transfer_leader(to, reason);
                 Next::Sleep(STEP_PAUSE)
