@@ -30,7 +30,7 @@ const PAGES = {
 };
 const MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>';
 const AWKWARD = `-it's "$HOME" \\n \`id\` * ü\nsecond line`;
-/** Longest time for a part of the tree of all keys, in milliseconds. */
+/** Longest time for ten answers that do not wait for a hung member, in milliseconds. */
 const QUICK = 5000;
 /** Time limits of the tools. On a busy machine, a login takes longer than their default of 2 s. */
 const PATIENCE = ['--dial-timeout=60s', '--command-timeout=60s'];
@@ -150,16 +150,23 @@ async function judge(browser) {
       ['apiVersion: v1', 'kind: Pod', 'metadata:', '  name: web', 'spec:', '  containers:', '    - name: server', '      image: nginx'].join('\n'));
   });
 
-  await check(`${keys} keys open quickly`, async () => {
+  await check(`${keys} keys open with few requests and elements`, async () => {
     await open(page, first, 'keys');
     const branch = page.getByRole('button', { name: '/million/' });
     await branch.waitFor();
-    const began = Date.now();
+    // A refresh repeats requests, so only different ones count. The next check measures the time of one.
+    const requests = new Set();
+    const note = (request) => requests.add(`${request.url()} ${request.postData()}`);
+    page.on('request', note);
     await branch.click();
     await page.getByRole('button', { name: '099/' }).click();
     await page.getByRole('link', { name: '0000099' }).click();
     await page.getByRole('tabpanel').getByText('value').waitFor();
-    if (Date.now() - began > QUICK) throw new Error(`after ${Date.now() - began} ms`);
+    page.off('request', note);
+    const elements = await page.locator('main *').count();
+    const work = `${requests.size} requests and ${elements} elements`;
+    console.error(`three levels of the tree take ${work}`);
+    if (requests.size > 20 || elements > 2000) throw new Error(work);
     await page.getByText(String((keys / 100).toLocaleString('en-US')), { exact: true }).first().waitFor();
   });
 
