@@ -4,7 +4,7 @@
 //! A disk hangs if it finishes nothing for an election timeout, and for [`USUAL_WRITES`] times the usual duration of a write.
 //! That of a leader gets two election timeouts.
 //! A leader with a hanging disk could still send heartbeats, and the cluster would wait for it. As soon as
-//! another voter has stored more, the member therefore transfers leadership to the most advanced responsive voter, which
+//! a majority has stored more, the member therefore transfers leadership to the most advanced responsive voter, which
 //! takes over without a timeout of its own. If that fails for half an election timeout, the leader stops its
 //! heartbeats and appends, and the others elect a new leader. It stays while the stalls of others would prevent that election. A member with a hanging disk does not campaign
 //! and accepts no leadership. Safety does not depend on this, because only durable writes are acknowledged.
@@ -23,6 +23,9 @@ const USUAL_WRITES: u32 = 8;
 const STALL_MEMORY: u32 = 60;
 /// Election timeouts after which such a stall counts as a hang anyway, and after which a follower is muted.
 const STALL_MAX: u32 = 3;
+/// Election timeouts for which a leader stays if only a minority has stored more. The silent voters are probably down, so no
+/// election could end before the stall. But they may only be cut off from the leader.
+const STALL_WITHOUT_MAJORITY: u32 = 10;
 
 /// A write to the log. Return it to [`Consensus::handle_written`](super::Consensus::handle_written) when it is
 /// durable.
@@ -355,7 +358,7 @@ impl<R> Consensus<R> {
     }
 
     /// Whether the log writer has had work for too long without finishing any. Such a member
-    /// transfers leadership and does not campaign. A leader waits for its disk unless another voter has stored more, and may be elected.
+    /// transfers leadership and does not campaign. A leader waits for its disk unless other voters have stored more, and may elect a successor.
     #[must_use]
     pub fn disk_hangs(&self) -> bool {
         self.stall.ticks >= self.stall_limit()
@@ -369,10 +372,13 @@ impl<R> Consensus<R> {
         self.stall.limit(self.election_ticks).max(least)
     }
 
-    /// Whether a voter has acknowledged an entry that this leader has not stored.
+    /// Whether enough voters have acknowledged an entry that this leader has not stored.
     fn is_overtaken(&self) -> bool {
         let stored = |id| self.node.peer(id).map(|peer| peer.match_index);
-        self.node.conf_state().voters.into_iter().any(|id| stored(id) > stored(self.member_id))
+        let voters = self.node.conf_state().voters;
+        let ahead = voters.iter().filter(|id| stored(**id) > stored(self.member_id)).count();
+        let is_long = self.stall.ticks >= STALL_WITHOUT_MAJORITY.saturating_mul(self.election_ticks);
+        ahead > if is_long { 0 } else { voters.len() / 2 }
     }
 
     /// Whether each majority without this leader has a follower that cannot store its vote.

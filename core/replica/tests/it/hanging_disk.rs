@@ -170,6 +170,21 @@ fn a_leader_stays_while_the_disks_of_its_majority_hang() {
 }
 
 #[test]
+fn a_leader_outlasts_a_short_stall_while_a_voter_is_down() {
+    let dirs = dirs();
+    let mut cluster = three(&dirs);
+    let old = cluster.leader().id;
+    cluster.members.remove((place(&cluster, old) + 1) % 3);
+    let at = place(&cluster, old);
+    cluster.members[at].hang();
+    cluster.members[at].put("k", "1");
+    cluster.tick(9 * ELECTION);
+    assert!(cluster.members[at].is_leader());
+    cluster.tick(2 * ELECTION);
+    assert!(!cluster.members[at].is_leader(), "the other voter may reach the silent one");
+}
+
+#[test]
 fn a_leader_with_a_hanging_disk_stops_heartbeats_without_a_successor() {
     let dirs = dirs();
     let mut cluster = three(&dirs);
