@@ -5,19 +5,18 @@ use std::time::Duration;
 
 use stanchion_condition::{Disk, Sickness};
 
+use super::comeback::{Comeback, is_distant};
 use super::history::Best;
 use super::{CHECKS, Latencies, MUCH, Witness};
 use crate::supervisor::Action;
 use crate::supervisor::duty::Context;
 
 /// Shortest time between two handovers in a cluster.
-const PAUSE: Duration = Duration::from_secs(60);
+pub(super) const PAUSE: Duration = Duration::from_secs(60);
 /// Election timeouts between two attempts. Writes wait during each of them.
 const RETRY: u32 = 10;
 /// Election timeouts for which better links of a peer suspend the own priority. They cover an election, in which no peer is a witness.
 const OUTRANKED: u32 = 5;
-/// Round trips per election timeout from which a successor is near enough to stay.
-const SAME_SITE: u32 = 100;
 /// Traffic to the peers, in bytes per second, that may fill a link. Its round trip would then rise under each leader.
 const BUSY_LINK: f64 = 1e6;
 
@@ -27,6 +26,7 @@ pub(super) struct Handover {
     due_since: Option<Duration>,
     last: Option<Attempt>,
     bad_link: Option<BadLink>,
+    comeback: Comeback,
 }
 
 /// The link that has caused the last handover.
@@ -38,7 +38,7 @@ struct BadLink {
     reach: [(Duration, usize); 2],
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Attempt {
     time: Duration,
     term: u64,
@@ -75,11 +75,10 @@ impl Handover {
         }
     }
 
-    /// Returns whether the link of the last handover is still bad. When it has recovered, the member takes the leadership back
-    /// from a distant successor. A short cut would otherwise slow all writes until the next election.
-    fn follow_link(&mut self, cx: &mut Context<'_>, own: &Best) -> bool {
+    /// Returns whether the link of the last handover is still bad.
+    fn follow_link(&mut self, cx: &Context<'_>, own: &Best) -> bool {
         let Some(link) = &mut self.bad_link else { return false };
-        let (local, election) = (cx.local, cx.config.election_timeout);
+        let local = cx.local;
         let others = local.cluster.voters().count() - 1;
         let is_bad = link
             .reach
@@ -89,27 +88,32 @@ impl Handover {
             link.until = cx.now + PAUSE;
         } else if cx.now >= link.until {
             self.bad_link = None;
-            let distant =
-                own.latencies.to_majority(&local.cluster).saturating_mul(MUCH).max(election / SAME_SITE);
-            if let Some(last) = self.last.as_mut().filter(|it| local.leadership.term == it.term + 1)
-                && own.latencies.links.get(&local.leadership.leader).is_some_and(|trip| *trip > distant)
-                && !cx.state.health.is_unfit(cx.now)
-                && cx.state.findings.worst().is_none()
-                && local.disk == Disk::Usable
-            {
-                // This election must not shorten the pause, in which leases expire.
-                last.term += 1;
-                cx.transfer_leader(cx.id(), "its link has recovered, and it is much nearer to a majority");
-            }
         }
         is_bad
     }
 
-    /// Starts a transfer if one is due. Returns whether the member's links need a comparison.
+    /// Takes the leadership back if that is due. A pause follows, as after a handover.
+    fn come_back(&mut self, cx: &mut Context<'_>, usual: &Latencies) {
+        if self.comeback.check(cx, usual)
+            && self.bad_link.is_none()
+            && !cx.state.health.is_unfit(cx.now)
+            && cx.state.findings.worst().is_none()
+            && cx.local.disk == Disk::Usable
+        {
+            let last = self.last.get_or_insert_default();
+            (last.time, last.term) = (cx.now, cx.local.leadership.term);
+            last.pause_end = last.pause_end.max(cx.now + PAUSE);
+            self.comeback.start(cx);
+        }
+    }
+
+    /// Starts a transfer if one is due. Returns whether the member's links need a comparison. `usual` has its best latencies
+    /// within the time of a request.
     pub(super) fn check(
         &mut self,
         cx: &mut Context<'_>,
         own: &Best,
+        usual: &Latencies,
         witnesses: &[Witness],
         is_confirmed: bool,
     ) -> bool {
@@ -126,6 +130,7 @@ impl Handover {
         if has_bad_disk || (is_far || keeps_link) && now < cx.state.health.unfit_until {
             cx.state.health.unfit_until = now + PAUSE;
         }
+        self.come_back(cx, usual);
         if !cx.leads() {
             self.due_since = None;
             // A priority must not make a member the leader that would hand over.
@@ -139,10 +144,21 @@ impl Handover {
         if failed.is_some_and(|it| now + election < it.time + it.round_trip * 2) {
             // Raft would give up after an election timeout, and the transfer needs two round trips.
             cx.act(Action::ProlongTransfer);
+            self.comeback.note_fault(cx);
         }
         let better = successor(cx, witnesses, has_bad_disk && is_confirmed);
         self.due_since = better.and(self.due_since.or(Some(now)));
         if let Some(((to, cause), since)) = better.zip(self.due_since) {
+            let its = witnesses.iter().find(|it| it.id == to).and_then(|it| it.latencies.as_ref());
+            // A distant successor would slow all writes for a minute, so the cut must outlast a request.
+            if cause == Cause::Reach && its.is_some_and(|its| is_distant(cx, its.to_majority(cluster), usual))
+            {
+                let reach =
+                    |it: &Latencies| [election, election / MUCH].map(|limit| it.reach(cluster, limit));
+                if reach(usual) != reach(&own.latencies) {
+                    return true;
+                }
+            }
             let (wait, reason) = match cause {
                 Cause::Disk => (Duration::ZERO, "its disk is much faster"),
                 Cause::Distance => (election / CHECKS, "it is much nearer to a majority"),
@@ -156,10 +172,7 @@ impl Handover {
                 && (failed.is_none() && self.is_recent(now) || peer_reports(cx, |it| it.has_handed_over));
             if now >= since + wait && !rests && failed.is_none_or(|it| now >= it.time + election * RETRY) {
                 let round_trip = own.latencies.links.get(&to).copied().unwrap_or_default().min(election * 2);
-                // Each new leader restarts all leases, and so does a return for `--leader-priority`. One of the two
-                // periods then lets them expire.
-                let leases = cx.local.longest_lease.saturating_add(election * RETRY).saturating_mul(2);
-                let leases_end = now.saturating_add(leases.max(PAUSE));
+                let leases_end = now.saturating_add(expiry_time(cx));
                 let is_repeated = match failed {
                     Some(failed) => failed.pause_end == failed.leases_end,
                     None => self.has_extended_leases(now) || peer_reports(cx, |it| it.has_extended_leases),
@@ -173,16 +186,21 @@ impl Handover {
                     leases_end,
                 });
                 cx.state.health.unfit_until = now + PAUSE;
-                let its = witnesses.iter().find(|it| it.id == to).and_then(|it| it.latencies.as_ref());
                 self.bad_link = its.filter(|_| cause == Cause::Reach).map(|its| BadLink {
                     until: now + PAUSE,
                     reach: [election, election / MUCH].map(|limit| (limit, its.reach(cluster, limit / MUCH))),
                 });
+                self.comeback.note_fault(cx);
                 cx.transfer_leader(to, reason);
             }
         }
         is_far || has_bad_link
     }
+}
+
+/// The time in which the leases expire despite one further election. Each new leader restarts them.
+pub(super) fn expiry_time(cx: &Context<'_>) -> Duration {
+    cx.local.longest_lease.saturating_add(cx.config.election_timeout * RETRY).saturating_mul(2).max(PAUSE)
 }
 
 fn has_priority(cx: &Context<'_>) -> bool {

@@ -4,6 +4,7 @@
 //! clients, and [`handover`] moves the leadership. Silence is no evidence, so nothing happens without a quorum. All times
 //! are multiples of the election timeout, which operators already adapt to their disks and networks.
 
+mod comeback;
 mod damaged;
 mod handover;
 mod history;
@@ -156,7 +157,9 @@ impl Task for Health {
         let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
         let (symptoms, mut witnesses) = (symptoms(cx, &own), self.witnesses(cx));
         self.judge(cx, &own, &symptoms, &mut witnesses);
-        let has_bad_links = self.handover.check(cx, &own, &witnesses, self.was_confirmed);
+        let earlier = self.history.best(cx.now, cx.config.request_timeout);
+        let usual = &earlier.as_ref().unwrap_or(&own).latencies;
+        let has_bad_links = self.handover.check(cx, &own, usual, &witnesses, self.was_confirmed);
         let is_sick = cx.state.health.sick.is_some();
         cx.state.health.needs_peers =
             is_sick || has_bad_links || !symptoms.is_empty() || damaged::needs_substitute(cx);

@@ -635,6 +635,53 @@ fn the_leadership_returns_from_a_distant_successor_after_a_cut() {
     }
 }
 
+/// Three members, of which the last one is distant.
+fn two_sites() -> Model {
+    let mut model = Model::new(3);
+    model.set_links(&[[1, 3], [2, 3]], ms(100));
+    model.run(10_000);
+    model
+}
+
+#[test]
+fn a_flapping_link_moves_the_leadership_between_sites_at_most_once_a_minute() {
+    for (cut, moves) in [(4_000, false), (12_000, true)] {
+        let mut model = two_sites();
+        for _ in 0..4 {
+            model.set_links(&[[1, 2]], NEVER);
+            model.run(cut);
+            model.set_links(&[[1, 2]], Duration::ZERO);
+            model.run(65_000);
+        }
+        assert_eq!((model.leader, !model.transfers.is_empty()), (1, moves));
+        assert!(model.transfers.is_sorted_by(|a, b| *b >= *a + ms(60_000)), "{:?}", model.transfers);
+    }
+}
+
+#[test]
+fn the_leadership_returns_after_a_stall_unless_leases_would_never_expire() {
+    let mut model = Model { longest_lease: ms(200_000), ..two_sites() };
+    for leader in [1, 1, 3] {
+        [1, 2].into_iter().for_each(|id| model.machine(id).log.takes = NEVER);
+        model.run(3_000);
+        model.leader = 3;
+        [1, 2].into_iter().for_each(|id| model.machine(id).log.takes = STEP);
+        model.run(55_000);
+        assert_eq!(model.leader, 3);
+        model.run(10_000);
+        assert_eq!(model.leader, leader);
+    }
+    model.run(360_000);
+    assert_eq!(model.leader, 1);
+}
+
+#[test]
+fn a_distant_leader_stays_if_an_operator_has_chosen_it() {
+    let mut model = Model { leader: 3, ..two_sites() };
+    model.run(70_000);
+    model.assert_no_action();
+}
+
 #[test]
 fn a_voter_that_is_far_from_all_does_not_suspend_the_priorities() {
     let mut model = Model::new(5);
@@ -682,10 +729,11 @@ fn a_long_pause_begins_with_the_near_leader_and_lets_leases_expire() {
     model.set_links(&[[1, 3], [2, 3]], ms(100));
     for transfers in [2, 4, 4] {
         model.set_links(&[[1, 2]], NEVER);
-        model.run(8_000);
+        model.run(12_000);
         model.set_links(&[[1, 2]], Duration::ZERO);
         model.run(70_000);
         assert_eq!((model.leader, model.transfers.len()), (1, transfers));
+        model.run(60_000);
         assert!(has_priority(&model, 1) && !model.machine(1).supervisor.state.health.suspends_priorities);
     }
 }
