@@ -42,12 +42,29 @@ impl RecordEditor {
     /// # Errors
     /// A file that cannot be opened, or whose storage version is unknown.
     pub fn open(disk: Arc<dyn Disk>, path: &Path, lock_timeout: Option<Duration>) -> Result<Self> {
+        Self::open_as(disk, path, lock_timeout, false)
+    }
+
+    /// Opens the file only to read its records. Waits for a writer.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    pub fn read_only(disk: Arc<dyn Disk>, path: &Path) -> Result<impl ReadRecords + use<>> {
+        Self::open_as(disk, path, None, true)
+    }
+
+    fn open_as(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        lock_timeout: Option<Duration>,
+        read_only: bool,
+    ) -> Result<Self> {
         let options = FileOptions {
-            read_only: false,
+            read_only,
             initial_map_size: 0,
             sync: true,
             lock_timeout,
-            defer_free_pages: false,
+            defer_free_pages: read_only,
         };
         let file = File::open(disk, path, &options)?;
         let editor = Self { image: file.image()?, file, changes: RecordChanges::default() };

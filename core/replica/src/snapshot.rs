@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::{Error, ReadTxn, schema};
+use stanchion_mvcc::schema::{self, ReadRecords, RoleRecord, UserRecord};
+use stanchion_mvcc::{Error, ReadTxn, RecordEditor};
 use stanchion_raft::{ConfState, Snapshot, SnapshotMetadata};
 use stanchion_snap::{Receiver, Snapshotter};
 
@@ -40,6 +41,14 @@ pub fn of_image(image: &ReadTxn) -> Result<Snapshot, Error> {
             term: applied.term,
         },
     })
+}
+
+/// Replaces [`of_image`] if damage hides the records. The receiver of a [damaged](mark_damaged) database needs only a position
+/// in the log, so the one that raft has `announced` suffices. `None` if the members have changed since.
+#[must_use]
+pub fn of_position(announced: SnapshotMetadata, cluster: &Cluster) -> Option<Snapshot> {
+    (announced.conf_state == conf_state(cluster))
+        .then(|| Snapshot { data: to_v2_json(cluster, None).into(), metadata: announced })
 }
 
 /// Converts the members to raft's configuration.
@@ -83,7 +92,7 @@ pub(crate) enum CheckedRows {
     Same,
     /// The received database has them now.
     Kept,
-    /// It has another history or lacks rows, so only the own file has them.
+    /// It has another history, other permissions, missing rows or damage, so only the own file has them.
     Contradicted,
 }
 
@@ -97,25 +106,53 @@ pub(crate) fn keep_checked_rows(
 ) -> Result<CheckedRows, Error> {
     let correct = |_| own.correct_copy(disk.clone(), received, checked);
     let difference = || own.find_difference(disk.clone(), received, checked, &[]);
-    match difference().and_then(|row| row.map(correct).transpose()) {
-        Ok(None) => Ok(CheckedRows::Same),
-        Ok(Some(rows)) if rows.is_empty() || matches!(difference(), Ok(Some(_))) => {
+    let corrected = difference().and_then(|row| row.map(correct).transpose());
+    match corrected.and_then(|rows| Ok((rows, has_other_access(own, disk, received)?))) {
+        Ok((_, true)) => Ok(CheckedRows::Contradicted),
+        Ok((None, _)) => Ok(CheckedRows::Same),
+        Ok((Some(rows), _)) if rows.is_empty() || !matches!(difference(), Ok(None)) => {
             Ok(CheckedRows::Contradicted)
         }
-        Ok(Some(rows)) => {
+        Ok((Some(rows), _)) => {
             tracing::error!(
                 revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),
                 "rows of the leader's database do not match this member's checksums; it keeps its own"
             );
             Ok(CheckedRows::Kept)
         }
-        // The own file is about to be replaced, and the opening reports damage of the other one.
         Err(error) if error.is_damage() => {
             tracing::warn!(%error, "the leader's database could not be compared with the own one");
-            Ok(CheckedRows::Same)
+            // Only its key index makes the own database fail here. A new member has nothing to keep.
+            Ok(if checked > 1 && own.check_index().is_ok() {
+                CheckedRows::Contradicted
+            } else {
+                CheckedRows::Same
+            })
         }
         Err(error) => Err(error),
     }
+}
+
+/// Whether a received database has other users or roles after the same changes. Fails if these or its leases are unreadable.
+fn has_other_access(own: &ReadTxn, disk: &Arc<dyn Disk>, received: &Path) -> Result<bool, Error> {
+    let records = RecordEditor::read_only(disk.clone(), received)?;
+    schema::leases(&records)?;
+    let (revision, theirs) = (schema::auth_revision(&records)?, access(&records)?);
+    Ok(schema::auth_revision(own).is_ok_and(|own| own == revision)
+        && access(own).is_ok_and(|own| own != theirs))
+}
+
+/// The users and roles, without the values that a [digest](crate::member::Digest) leaves out.
+pub(crate) fn access(records: &impl ReadRecords) -> Result<(Vec<UserRecord>, Vec<RoleRecord>), Error> {
+    let (mut users, mut roles) = (schema::users(records)?, schema::roles(records)?);
+    for user in &mut users {
+        user.password.clear();
+        user.no_password.get_or_insert(false);
+    }
+    for role in &mut roles {
+        role.permissions.sort_by_key(|it| (it.key.clone(), it.range_end.clone(), it.kind));
+    }
+    Ok((users, roles))
 }
 
 /// Moves the database to `db.disputed`, or to `db.disputed.<index>` if that exists.
@@ -164,5 +201,47 @@ impl Incoming {
         let written = self.receiver.written();
         self.receiver.finish(written)?;
         self.broken_in.map_or(Ok(()), |snapshots| snapshots.install_database(UNLISTED, "db.broken").map(drop))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stanchion_disk::{OpenOptions, SimDisk};
+    use stanchion_mvcc::{Put, Store, StoreOptions};
+
+    use super::*;
+
+    #[test]
+    fn a_received_database_with_another_role_or_a_zeroed_page_contradicts_the_own_one() {
+        const PAGE: usize = 4096;
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+        let create = |path: &Path| {
+            let (store, _) = Store::open_with(disk.clone(), path, &StoreOptions::default().into()).unwrap();
+            let mut txn = store.write();
+            txn.put(Put::new(b"precious", &[1; PAGE / 2])).unwrap();
+            drop(txn.end());
+            store.commit().unwrap();
+            store
+        };
+        let (own, received) = (create("db".as_ref()), Path::new("received"));
+        drop(create(received));
+        let compare = || keep_checked_rows(&own.read(), 2, &disk, received).unwrap();
+        assert_eq!(compare(), CheckedRows::Same);
+
+        let mut editor = RecordEditor::open(disk.clone(), received, None).unwrap();
+        schema::put_role(&mut editor, &RoleRecord { name: "other".into(), permissions: Vec::new() });
+        editor.commit().unwrap();
+        assert_eq!(compare(), CheckedRows::Contradicted);
+        let mut editor = RecordEditor::open(disk.clone(), received, None).unwrap();
+        schema::put_auth_revision(&mut editor, 2);
+        editor.commit().unwrap();
+        assert_eq!(compare(), CheckedRows::Same, "a later change explains the role");
+
+        let at = disk.read(received).unwrap().windows(8).position(|it| it == b"precious").unwrap();
+        disk.open(received, OpenOptions::write())
+            .unwrap()
+            .write_all_at(&[0; PAGE], (at - at % PAGE) as u64)
+            .unwrap();
+        assert_eq!(compare(), CheckedRows::Contradicted);
     }
 }

@@ -54,7 +54,7 @@ impl ReadTxn {
     /// - It has the value of a key at `main` there, but not here.
     ///
     /// # Errors
-    /// Those of the two files.
+    /// Those of the two files. Damaged own rows are skipped.
     pub fn find_difference(
         &self,
         disk: Arc<dyn Disk>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stanchion_peer::OutgoingSnapshot;
 use stanchion_raft::Message;
-use stanchion_replica::snapshot::{mark_damaged, mark_disputed, of_image};
+use stanchion_replica::snapshot::{mark_damaged, mark_disputed, of_image, of_position};
 use stanchion_replica::supervisor::{Damage, SnapshotPlan};
 
 use super::layer::Peers;
@@ -41,7 +41,10 @@ impl Peers {
         let store = self.shared.store.now();
         store.commit()?;
         let image = store.read();
-        let mut snapshot = of_image(&image)?;
+        let mut snapshot = of_image(&image).or_else(|error| {
+            let announced = message.snapshot.take().filter(|_| is_damaged && error.is_damage());
+            announced.and_then(|it| of_position(it.metadata, &self.shared.view.read().cluster)).ok_or(error)
+        })?;
         let (peer, index) = (format!("{:x}", message.to), snapshot.metadata.index);
         if is_damaged {
             mark_damaged(&mut snapshot);

@@ -202,11 +202,11 @@ impl StateMachine {
         let received = files.snapshots.database(index)?;
         let kept = self.checked_revision.map(|it| keep_checked_rows(&own.read(), it, &files.disk, &received));
         let kept = kept.transpose()?;
-        let is_disputed = is_disputed || kept == Some(CheckedRows::Contradicted);
         self.has_kept_rows = kept == Some(CheckedRows::Kept);
         // Without checksums, the member would lose the dispute about the rows that it has kept.
         let stays_verified = self.has_kept_rows && own.is_verified();
-        if !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed {
+        let begins_dispute = !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed;
+        if begins_dispute || kept == Some(CheckedRows::Contradicted) {
             keep_disputed(&*files.disk, &files.layout.db, index)
                 .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;
         }

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use stanchion_mvcc::schema::{self, RoleRecord, UserRecord};
-use stanchion_mvcc::{DamageHandler, Recovered, Result, Store};
+use stanchion_mvcc::{DamageHandler, Recovered, Result, Store, schema};
 use stanchion_wal::Entry;
 
 use super::Start;
 use super::untouched::{Span, untouched};
+use crate::snapshot::access;
 
 /// Names a difference between the `donor`'s store and the own one, if that still opens with valid checksums.
 pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recovered) -> Option<String> {
@@ -60,7 +60,7 @@ fn in_records(own: &Store, donor: &Store, recovered: &Recovered) -> Result<Optio
         return Ok(Some("the revision"));
     }
     let has_same_changes = schema::auth_revision(&own.read())? == schema::auth_revision(&donor.read())?;
-    if (age.is_eq() || has_same_changes) && access(own)? != access(donor)? {
+    if (age.is_eq() || has_same_changes) && access(&own.read())? != access(&donor.read())? {
         return Ok(Some("users and roles"));
     }
     let (ours, theirs) = (leases(own)?, leases(donor)?);
@@ -68,19 +68,6 @@ fn in_records(own: &Store, donor: &Store, recovered: &Recovered) -> Result<Optio
     let is_lost =
         recovered.lease_keys.iter().any(|key| ours.contains(&key.lease) && !theirs.contains(&key.lease));
     Ok((is_lost || age.is_eq() && ours != theirs).then_some("leases"))
-}
-
-/// The users and roles, without the values that a [digest](crate::member::Digest) leaves out.
-fn access(store: &Store) -> Result<(Vec<UserRecord>, Vec<RoleRecord>)> {
-    let (mut users, mut roles) = (schema::users(&store.read())?, schema::roles(&store.read())?);
-    for user in &mut users {
-        user.password.clear();
-        user.no_password.get_or_insert(false);
-    }
-    for role in &mut roles {
-        role.permissions.sort_by_key(|it| (it.key.clone(), it.range_end.clone(), it.kind));
-    }
-    Ok((users, roles))
 }
 
 fn leases(store: &Store) -> Result<BTreeSet<i64>> {

@@ -423,6 +423,15 @@ async fn a_damaged_member_forwards_its_streamed_ranges_and_a_stalled_one_all_cal
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_needs_the_database_of_a_damaged_leader_completes_the_majority() {
+    a_laggard_completes_the_majority(BALANCE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_damaged_records_lets_a_lagging_voter_complete_the_majority() {
+    a_laggard_completes_the_majority("confState").await;
+}
+
+async fn a_laggard_completes_the_majority(damaged: &str) {
     let dir = tempfile::tempdir().unwrap();
     let flags = [("scrub-interval", "100ms"), ("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
     let mut members = with_balance(three_with(dir.path(), &flags)).await;
@@ -437,7 +446,7 @@ async fn a_voter_that_needs_the_database_of_a_damaged_leader_completes_the_major
     let losses = members[0].lines(&["no quorum"]);
     members[0].start();
     eventually("the start", async || (members[0].lines(&["no quorum"]) > losses).then_some(())).await;
-    flip(&file(&members[0], "member/snap/db"), BALANCE).await;
+    flip(&file(&members[0], "member/snap/db"), damaged).await;
     members[0].until_said("found damage").await;
 
     members[1].start();
