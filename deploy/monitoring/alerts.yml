@@ -95,11 +95,11 @@ groups:
           action: "Run stanchion ctl doctor. Check the target of --backup-to: space, permissions and network. The leader's log has the error."
 
       - alert: EtcdDamage
-        expr: time() - stanchion_damage_timestamp_seconds < 180 or stanchion_member_condition{cause=~"covered|disputed|diverged"} == 1
+        expr: time() - stanchion_damage_timestamp_seconds < 180 or stanchion_member_condition{cause=~"covered|disputed|diverged"} == 1 or stanchion_disputed_databases != 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} {{ if eq $labels.cause `covered` }}has its files covered by a volume{{ else if $labels.cause }}differs from other members{{ else }}has found its {{ $labels.part }} damaged; repair: {{ $labels.repair }}{{ end }}"
+          summary: "{{ $labels.instance }} {{ if eq $labels.cause `covered` }}has its files covered by a volume{{ else if $labels.cause }}differs from other members{{ else if not $labels.part }}keeps other data as db.disputed{{ else }}has found its {{ $labels.part }} damaged; repair: {{ $labels.repair }}{{ end }}"
           action: "Run stanchion ctl doctor, and check the disk and the memory of the machine. The member's log has the details."
 
       - alert: EtcdFileDescriptors
