@@ -9,7 +9,7 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
 use stanchion_disk::RealDisk;
-use stanchion_mvcc::StoreSettings;
+use stanchion_mvcc::{DamageHandler, StoreSettings};
 use stanchion_raft::{Message, MessageType, Role};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Booted, Bootstrap, Layout, NewCluster, boot};
@@ -63,9 +63,9 @@ impl Member {
         let config = Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() };
         let layout = Layout::new(dir, None);
         let wal_options = Options::default().segment_size(1 << 16);
+        let options = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
         let booted: Booted =
-            boot(Arc::new(RealDisk), &layout, config, &StoreSettings::default(), wal_options, bootstrap)
-                .expect("it starts");
+            boot(Arc::new(RealDisk), &layout, config, &options, wal_options, bootstrap).expect("it starts");
         let id = booted.identity.member_id;
         let consensus_config = ConsensusConfig {
             rejoins: false,
@@ -87,12 +87,7 @@ impl Member {
             raft,
             machine: StateMachine::new(booted.applier, id, 1000),
             log: LogWriter::new(Arc::new(RealDisk), booted.wal, booted.snapshots.clone(), retention),
-            files: DatabaseFiles {
-                disk: Arc::new(RealDisk),
-                layout,
-                options: StoreSettings::default(),
-                snapshots: booted.snapshots,
-            },
+            files: DatabaseFiles { disk: Arc::new(RealDisk), layout, options, snapshots: booted.snapshots },
             sent: 0,
             databases: Vec::new(),
             installed: 0,

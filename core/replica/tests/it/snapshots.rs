@@ -356,3 +356,20 @@ fn a_database_that_is_older_than_its_snapshot_is_not_served() {
     let error = cluster.members[0].install(99).unwrap_err().to_string();
     assert!(error.contains("older than snapshot 99"), "{error}");
 }
+
+#[test]
+fn each_snapshot_with_another_history_leaves_a_file() {
+    let dirs = dirs();
+    let (mut own, snap) = (alone(dirs[0].path()), dirs[0].path().join("member/snap"));
+    own.leader().put("k", "own");
+    own.tick(1);
+    for (dir, value) in dirs[1..].iter().zip(["other", "a further one"]) {
+        let mut other = alone(dir.path());
+        other.leader().put("k", value);
+        other.tick(1);
+        let (snapshot, bytes) = other.leader().image();
+        std::fs::write(snap.join(format!("{:016x}.snap.db", snapshot.metadata.index)), bytes).unwrap();
+        own.members[0].install(snapshot.metadata.index).unwrap();
+        std::fs::remove_file(snap.join("db.disputed")).expect(value);
+    }
+}
