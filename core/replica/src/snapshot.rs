@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stanchion_disk::Disk;
-use stanchion_mvcc::schema::{self, ReadRecords, RoleRecord, UserRecord};
-use stanchion_mvcc::{Error, ReadTxn, RecordEditor};
+use stanchion_mvcc::{Error, ReadTxn, RecordEditor, schema};
 use stanchion_raft::{ConfState, Snapshot, SnapshotMetadata};
 use stanchion_snap::{Receiver, Snapshotter};
 
 use crate::apply::stored_cluster;
 use crate::membership::{Cluster, to_v2_json};
+use crate::repair::StoredAccess;
 
 /// The beginning of the data of a snapshot with a damaged database. Readers of the v2 store ignore the field.
 const DAMAGED: &[u8] = br#"{"Damaged":true,"#;
@@ -133,26 +133,13 @@ pub(crate) fn keep_checked_rows(
     }
 }
 
-/// Whether a received database has other users or roles after the same changes. Fails if these or its leases are unreadable.
+/// Whether the access control of a received database contradicts the own one. Fails if its records are unreadable.
 fn has_other_access(own: &ReadTxn, disk: &Arc<dyn Disk>, received: &Path) -> Result<bool, Error> {
     let records = RecordEditor::read_only(disk.clone(), received)?;
     schema::leases(&records)?;
-    let (revision, theirs) = (schema::auth_revision(&records)?, access(&records)?);
-    Ok(schema::auth_revision(own).is_ok_and(|own| own == revision)
-        && access(own).is_ok_and(|own| own != theirs))
-}
-
-/// The users and roles, without the values that a [digest](crate::member::Digest) leaves out.
-pub(crate) fn access(records: &impl ReadRecords) -> Result<(Vec<UserRecord>, Vec<RoleRecord>), Error> {
-    let (mut users, mut roles) = (schema::users(records)?, schema::roles(records)?);
-    for user in &mut users {
-        user.password.clear();
-        user.no_password.get_or_insert(false);
-    }
-    for role in &mut roles {
-        role.permissions.sort_by_key(|it| (it.key.clone(), it.range_end.clone(), it.kind));
-    }
-    Ok((users, roles))
+    stored_cluster(&records)?;
+    let theirs = StoredAccess::read(&records)?;
+    Ok(StoredAccess::read(own).is_ok_and(|own| !own.may_become(&theirs)))
 }
 
 /// Moves the database to `db.disputed`, or to `db.disputed.<index>` if that exists.
@@ -229,7 +216,7 @@ mod tests {
         assert_eq!(compare(), CheckedRows::Same);
 
         let mut editor = RecordEditor::open(disk.clone(), received, None).unwrap();
-        schema::put_role(&mut editor, &RoleRecord { name: "other".into(), permissions: Vec::new() });
+        schema::put_role(&mut editor, &schema::RoleRecord { name: "other".into(), permissions: Vec::new() });
         editor.commit().unwrap();
         assert_eq!(compare(), CheckedRows::Contradicted);
         let mut editor = RecordEditor::open(disk.clone(), received, None).unwrap();

@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use stanchion_mvcc::{DamageHandler, Recovered, Result, Store, schema};
 use stanchion_wal::Entry;
 
-use super::Start;
 use super::untouched::{Span, untouched};
-use crate::snapshot::access;
+use super::{Start, StoredAccess};
 
 /// Names a difference between the `donor`'s store and the own one, if that still opens with valid checksums.
 pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recovered) -> Option<String> {
@@ -59,8 +58,8 @@ fn in_records(own: &Store, donor: &Store, recovered: &Recovered) -> Result<Optio
     if own.revision() != donor.revision() && own.revision().cmp(&donor.revision()) != age {
         return Ok(Some("the revision"));
     }
-    let has_same_changes = schema::auth_revision(&own.read())? == schema::auth_revision(&donor.read())?;
-    if (age.is_eq() || has_same_changes) && access(&own.read())? != access(&donor.read())? {
+    let (ours, theirs) = (StoredAccess::read(&own.read())?, StoredAccess::read(&donor.read())?);
+    if age.is_le() && !ours.may_become(&theirs) || age.is_ge() && !theirs.may_become(&ours) {
         return Ok(Some("users and roles"));
     }
     let (ours, theirs) = (leases(own)?, leases(donor)?);

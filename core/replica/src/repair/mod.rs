@@ -14,6 +14,7 @@
 //!
 //! The running member writes a damaged checkpoint or snapshot file again. With `--force-new-cluster`, the member has no peers.
 
+mod access;
 mod difference;
 mod fetch;
 mod journal;
@@ -30,6 +31,7 @@ use stanchion_mvcc::{FileError, Store, StoreSettings};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, Replay, SEGMENT_SIZE, Salvaged, SnapshotMark, newest_snapshot};
 
+pub(crate) use access::StoredAccess;
 pub use fetch::{Recipient, check_space};
 pub(crate) use journal::OUTVOTED;
 pub use journal::{Event, Journal, PENDING, Part, Remedy};
