@@ -378,7 +378,9 @@ impl<R> Consensus<R> {
         let voters = self.node.conf_state().voters;
         let ahead = voters.iter().filter(|id| stored(**id) > stored(self.member_id)).count();
         let is_long = self.stall.ticks >= STALL_WITHOUT_MAJORITY.saturating_mul(self.election_ticks);
-        ahead > if is_long { 0 } else { voters.len() / 2 }
+        // These have answered, and the stall holds up their snapshot.
+        let waits = |id: &&u64| self.node.peer(**id).is_some_and(|peer| peer.pending_snapshot > 0);
+        ahead > 0 && (is_long || ahead + voters.iter().filter(waits).count() > voters.len() / 2)
     }
 
     /// Whether each majority without this leader has a follower that cannot store its vote.
