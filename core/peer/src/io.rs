@@ -30,6 +30,16 @@ pub(crate) fn limit_unsent(stream: &TcpStream) {
     let _ = stream;
 }
 
+/// Lets the kernel end a connection if its peer acknowledges no bytes for `limit`. Small messages fill no buffer, so the
+/// [`WriteTimeout`] would not notice a firewall that drops them.
+pub(crate) fn limit_unacknowledged(socket: &socket2::Socket, limit: Duration) {
+    // Without this option, the connection ends after minutes.
+    #[cfg(target_os = "linux")]
+    let _ = socket.set_tcp_user_timeout(Some(limit));
+    #[cfg(not(target_os = "linux"))]
+    let _ = (socket, limit);
+}
+
 /// Factor for the write timeout of streams. With [`limit_unsent`], a write blocks megabytes sooner than in etcd. A stream that
 /// closes on a full link sends its entries again, which keeps the link full.
 pub(crate) const UNSENT_FACTOR: u32 = 6;

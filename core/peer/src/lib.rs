@@ -8,6 +8,7 @@
 //!
 //! Every member opens two streams at every other member. Data flows from the member that accepts the
 //! connection to the one that opened it. While a peer has no stream open, messages go to it by POST.
+//! On Linux, that also begins when the peer has acknowledged no bytes for [`Timing::read`].
 //!
 //! # Guarantees
 //!

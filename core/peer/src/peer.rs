@@ -117,7 +117,8 @@ impl Peer {
         }
         let streams: &[&Arc<Writer>] = match message.msg_type {
             MessageType::Snap => &[],
-            MessageType::App => &[&self.msgapp, &self.message],
+            // Only the general stream ends soon behind a firewall.
+            MessageType::App if self.message.is_open() => &[&self.msgapp, &self.message],
             _ => &[&self.message],
         };
         let mut message = message;

@@ -44,6 +44,10 @@ impl Writer {
         }
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        self.queue.lock().is_some()
+    }
+
     /// Creates a new stream for the peer, which replaces the previous one.
     pub(crate) fn attach(self: &Arc<Self>) -> StreamBody {
         let queue = Arc::new(Queue::default());

@@ -35,7 +35,7 @@ use tokio::task::JoinSet;
 use crate::client::Body;
 use crate::dialler::keep_alive;
 use crate::handler::Endpoints;
-use crate::io::{Reset, Stream, WriteTimeout, limit_unsent};
+use crate::io::{Reset, Stream, WriteTimeout, limit_unacknowledged, limit_unsent};
 use crate::probe;
 use crate::transport::Transport;
 
@@ -147,8 +147,9 @@ impl PeerServer {
 
     async fn connection(self, accepted: Accepted, mut closed: watch::Receiver<()>) {
         let (Accepted { stream, remote, socket }, reset) = (accepted, Reset::default());
+        let socket = socket.map(Arc::new);
         tokio::select! {
-            () = self.converse(stream, remote, reset.clone()) => {}
+            () = self.converse(stream, remote, socket.clone(), reset.clone()) => {}
             () = reset.notified() => {
                 // After a normal close, the kernel would go on sending.
                 if let Some(Err(error)) = socket.map(|socket| socket.set_linger(Some(Duration::ZERO))) {
@@ -159,7 +160,13 @@ impl PeerServer {
         }
     }
 
-    async fn converse(self, stream: Box<dyn Stream>, remote: Option<SocketAddr>, reset: Reset) {
+    async fn converse(
+        self,
+        stream: Box<dyn Stream>,
+        remote: Option<SocketAddr>,
+        socket: Option<Arc<Socket>>,
+        reset: Reset,
+    ) {
         let stream: Box<dyn Stream> = match &self.tls {
             None => stream,
             Some(acceptor) => match acceptor.accept(stream, remote.map(|remote| remote.ip())).await {
@@ -176,7 +183,13 @@ impl PeerServer {
         let write = self.transport.shared().timing.write * crate::io::UNSENT_FACTOR;
         let stream = TokioIo::new(WriteTimeout::new(stream, write));
         let (network, workers) = (self.transport.runtime().clone(), Handle::current());
-        let service = service_fn(move |request| {
+        let service = service_fn(move |request: Request<Incoming>| {
+            // The reader has given up after this time. If it cannot connect again, messages must go by requests.
+            if let Some(socket) =
+                socket.as_ref().filter(|_| request.uri().path().starts_with("/raft/stream/message/"))
+            {
+                limit_unacknowledged(socket, self.transport.shared().timing.read);
+            }
             let (server, workers, reset) = (self.clone(), workers.clone(), reset.clone());
             async move { Ok::<_, Infallible>(server.answer(request, &workers, reset).await) }
         });

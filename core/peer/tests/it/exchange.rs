@@ -190,3 +190,15 @@ async fn the_last_stream_tells_whether_a_peer_runs_etcd() {
     }
     panic!("etcd is not noticed");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_go_by_post_without_the_general_stream() {
+    let (node, mut other) = (Node::start(1).await, Node::start(2).await);
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    node.transport.add_peer(2, std::slice::from_ref(&other.url)).unwrap();
+    other.transport.add_peer(1, &[format!("http://{}", silent.local_addr().unwrap())]).unwrap();
+    let mut stale = open(&node, "GET /raft/stream/msgapp/2", &headers(2, 1), None).await;
+    assert!(read_until(&mut stale, |seen| seen.len() > 12).await.starts_with(b"HTTP/1.1 200"));
+    node.transport.send([append(1, 2, 0)]);
+    other.until(|event| matches!(event, Event::Message(m) if m.msg_type == MessageType::App)).await;
+}

@@ -379,7 +379,8 @@ fn a_leader_with_a_hanging_disk_does_not_hold_up_a_snapshot() {
     let dirs = dirs();
     let mut cluster = three(&dirs);
     let old = cluster.leader().id;
-    cluster.cut_off = cluster.members.iter().map(|member| member.id).filter(|id| *id != old).take(1).collect();
+    cluster.cut_off =
+        cluster.members.iter().map(|member| member.id).filter(|id| *id != old).take(1).collect();
     cluster.tick(25);
     put_many(&mut cluster, 60);
     (cluster.cut_off, cluster.hold_databases) = (Vec::new(), true);
