@@ -79,7 +79,7 @@ fn kept_databases(cluster: &Cluster) -> impl Iterator<Item = Finding> {
     cluster.members.iter().filter(|seen| seen.has_disputed_file()).map(|seen| {
         let fact = "it had other data than some members, and has kept it as db.disputed in member/snap or member.former/snap";
         let remedy = "compare that file with a new snapshot by `util snapshot diff`, after a salvage if it is damaged; \
-                      delete it if the cluster has the right data";
+                      delete it if the cluster has the right data, or move it to another disk if space is short";
         Finding::new(Severity::Warning, "data", seen.name(), fact, remedy)
     })
 }
