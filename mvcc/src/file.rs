@@ -423,7 +423,7 @@ impl FileTxn<'_> {
     }
 
     pub(crate) fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), FileError> {
-        self.count_change(table, key, Some(value))?;
+        self.count_change(table, key, Some(value));
         let put = |tx: &mut WriteTx| tx.bucket_mut(table.name())?.put(key, value);
         put(&mut self.tx).map_err(fault(self.file.db.path()))
     }
@@ -434,19 +434,16 @@ impl FileTxn<'_> {
     }
 
     pub(crate) fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), FileError> {
-        self.count_change(table, key, None)?;
+        self.count_change(table, key, None);
         let delete = |tx: &mut WriteTx| tx.bucket_mut(table.name())?.delete(key).map(drop);
         delete(&mut self.tx).map_err(fault(self.file.db.path()))
     }
 
     /// Updates the checksums before a record gets a new value, or none.
-    fn count_change(&mut self, table: Table, key: &[u8], new: Option<&[u8]>) -> Result<(), FileError> {
-        let Some(checksums) = &mut self.checksums else { return Ok(()) };
-        let fault = fault(self.file.db.path());
-        let bucket = self.tx.bucket(table.name()).map_err(&fault)?;
-        let old = bucket.map_or(Ok(None), |bucket| bucket.get(key)).map_err(&fault)?;
-        checksums.change_record(table, key, old, new);
-        Ok(())
+    fn count_change(&mut self, table: Table, key: &[u8], new: Option<&[u8]>) {
+        if let Some(checksums) = &mut self.checksums {
+            checksums.change_record(table, key, new);
+        }
     }
 
     /// Stores the sums of the checksums, and the commit checksum. Call this after all changes.

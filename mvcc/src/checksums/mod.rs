@@ -15,6 +15,7 @@
 //! There, the index and the sum over the file reveal missing rows.
 
 mod copy;
+mod records;
 mod table;
 mod verify;
 
@@ -24,10 +25,11 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use self::table::{RowSums, put_sums, take_sums};
 
+use self::records::RecordSums;
 use self::table::Place;
 use crate::file::{FileTxn, Image};
 use crate::index::KeyIndex;
-use crate::schema::{APPLIED_KEYS, Table};
+use crate::schema::Table;
 use crate::{Error, KeyRange, Result, Revision, RowKey, Store};
 
 /// The bucket with the [`Totals`] as its sequence number. It is small, so a change of it writes no further page.
@@ -141,8 +143,8 @@ pub(crate) struct Checksums {
     pub(crate) totals: Totals,
     /// Sum over the records of each bucket.
     records: [u32; Table::ALL.len()],
-    /// Checksums of the records with [`APPLIED_KEYS`].
-    applied: [u32; APPLIED_KEYS.len()],
+    /// All images share them. Only the next commit uses them, and none follows a failed one.
+    newest_records: Arc<RecordSums>,
     /// Rows up to this main revision may have been removed.
     compacted: i64,
     /// Main revision of the newest row.
@@ -175,18 +177,12 @@ impl Checksums {
         self.compacted = self.compacted.max(main);
     }
 
-    /// Records a change of a record. If the old value is damaged, the sum stays wrong, and the next check fails.
-    ///
-    /// The applied entry comes from memory, so each commit corrects it. Its old value does not count: a flipped bit often gives
-    /// a counter its next value, and the sum would then vouch for the former one.
-    pub(crate) fn change_record(&mut self, table: Table, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
-        let sum = |value: Option<&[u8]>| value.map_or(0, |value| record_sum(key, value));
-        let old = match APPLIED_KEYS.iter().position(|it| table == Table::Meta && *it == key) {
-            Some(at) => std::mem::replace(&mut self.applied[at], sum(new)),
-            None => sum(old),
-        };
+    /// Records a change of a record. The old value in the file does not count, so its damage ends with it.
+    pub(crate) fn change_record(&mut self, table: Table, key: &[u8], new: Option<&[u8]>) {
+        let new = new.map(|value| record_sum(key, value));
+        let old = self.newest_records.replace(table, key, new);
         let total = &mut self.records[table as usize];
-        *total = total.wrapping_sub(old).wrapping_add(sum(new));
+        *total = total.wrapping_sub(old.unwrap_or(0)).wrapping_add(new.unwrap_or(0));
     }
 
     #[inline]
@@ -312,7 +308,7 @@ impl Opening {
         let mut checksums = Checksums { totals, ..Checksums::default() };
         for table in Table::ALL.into_iter().filter(|table| *table != Table::Key) {
             image.each_record(table.name().as_bytes(), |key, value| {
-                checksums.change_record(table, key, None, Some(value));
+                checksums.change_record(table, key, Some(value));
             })?;
         }
         let is_wrong = image.commit_checksum().is_some_and(|stored| stored != checksums.commit_checksum());

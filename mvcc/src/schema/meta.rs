@@ -17,7 +17,7 @@ pub struct Applied {
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 const TERM: &[u8] = b"term";
 /// The keys of the index and the term of the last applied entry.
-pub(crate) const APPLIED_KEYS: [&[u8]; 2] = [CONSISTENT_INDEX, TERM];
+const APPLIED_KEYS: [&[u8]; 2] = [CONSISTENT_INDEX, TERM];
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";

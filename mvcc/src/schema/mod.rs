@@ -32,12 +32,11 @@ pub use self::members::{
     DowngradeRecord, MemberRecord, cluster_version, delete_member, downgrade, members, put_cluster_version,
     put_downgrade, put_member, put_removed_member, removed_members,
 };
-pub(crate) use self::meta::{
-    APPLIED_KEYS, STORAGE_VERSION, check_storage_version, put_applied, put_finished_compaction,
-    put_scheduled_compaction,
-};
 pub use self::meta::{
     Applied, applied, finished_compaction, put_storage_version, scheduled_compaction, storage_version,
+};
+pub(crate) use self::meta::{
+    STORAGE_VERSION, check_storage_version, put_applied, put_finished_compaction, put_scheduled_compaction,
 };
 pub(crate) use self::meta::{is_outside_hash as meta_is_outside_hash, is_writable as meta_is_writable};
 use crate::Result;

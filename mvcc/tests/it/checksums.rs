@@ -570,3 +570,29 @@ fn no_compaction_explains_an_outdated_key_of_a_copy() {
         assert_eq!(row.map(|row| row.main), is_missed.then_some(2), "deleted: {is_deleted}");
     }
 }
+
+#[test]
+fn damage_to_a_record_ends_when_that_is_replaced_or_deleted() {
+    let lease = |id, ttl| LeaseRecord { id, ttl, remaining_ttl: 60 };
+    for (changed, new) in [(1, None), (1, Some(70)), (2, None)] {
+        let disk = SimDisk::new(1);
+        let store = open(&disk).unwrap();
+        let change = |id, ttl: Option<i64>| {
+            let mut txn = store.write();
+            match ttl {
+                Some(ttl) => schema::put_lease(&mut txn, lease(id, ttl)),
+                None => schema::delete_lease(&mut txn, id),
+            }
+            drop(txn.end());
+            store.commit().unwrap();
+        };
+        change(1, Some(65));
+        change(2, Some(66));
+        damage(&disk, &[65, 0x18, 60]);
+        change(changed, new);
+        drop(store);
+        let leases = open(&disk).map(|store| schema::leases(&store.read()).unwrap());
+        let expected = new.map(|ttl| lease(1, ttl)).into_iter().chain([lease(2, 66)]).collect();
+        assert_eq!(leases.ok(), (changed == 1).then_some(expected));
+    }
+}
