@@ -25,6 +25,9 @@ pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 /// The reason why a dispute holds back the repair of a database.
 const MAY_BE_RIGHT: &str = "members had different data before the damage, so this database may be the last right one; if the \
                             others have the right data, stop this member, move member/snap/db away, and start it";
+/// The reason why damage to both parts holds back their repair.
+const MAY_NOT_START: &str = "the log is damaged too, so this member may not start again; restart it while all others are sound, and \
+                             replace it if that fails";
 
 /// Damage that a running member has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +116,8 @@ fn log_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
     cx.state.findings.log.as_ref().filter(|finding| match finding.needs_new_id {
         true => may_take_new_id(cx),
         false if finding.damage == Damage::Covered => cx.local.list.is_some(),
+        // The salvage needs a database that opens, and has the damaged entries.
+        false if cx.state.findings.has_damaged_database() && !may_take_new_id(cx) => false,
         // The salvage writes a new segment.
         false => cx.local.disk == Disk::Usable,
     })
@@ -219,6 +224,8 @@ impl Task for Repair {
         if !wants_repair(cx) {
             if may_be_right(cx) && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled)) {
                 self.waits.note(cx.now, Part::Database, MAY_BE_RIGHT);
+            } else if cx.state.findings.has_damaged_database() && cx.state.findings.log.is_some() {
+                self.waits.note(cx.now, Part::Database, MAY_NOT_START);
             }
             self.pass_leadership(cx);
             return Next::Idle;

@@ -63,8 +63,12 @@ impl Scrubber {
         store.verify_checkpoint(&mut self.paced());
         self.check_snapshot(&store);
         self.check_journal();
-        let has_read_log = self.check_log();
-        self.check_database(&store) && has_read_log
+        // The repair of the log needs a sound database, so its finding waits for that check.
+        let (log, has_read_database) = (self.check_log(), self.check_database(&store));
+        if let Some(error) = log.as_ref().err().filter(|error| error.is_damage()) {
+            self.shared.supervision.report(Damage::Log, error);
+        }
+        has_read_database && log.unwrap_or(false)
     }
 
     fn paced(&self) -> impl FnMut() -> bool {
@@ -81,7 +85,7 @@ impl Scrubber {
         store.read().verify(&mut go_on).unwrap_or_else(|error| error.is_damage())
     }
 
-    fn check_log(&self) -> bool {
+    fn check_log(&self) -> Result<bool, stanchion_wal::Error> {
         let DatabaseFiles { disk, layout, .. } = &self.files;
         let check = || {
             // The log writer replaces a damaged end at its next sync.
@@ -89,12 +93,7 @@ impl Scrubber {
             end.check(disk.clone(), &layout.wal, &mut self.paced())
         };
         // The log writer may have removed or added a segment meanwhile.
-        check().or_else(|_| check()).unwrap_or_else(|error| {
-            if error.is_damage() {
-                self.shared.supervision.report(Damage::Log, &error);
-            }
-            false
-        })
+        check().or_else(|_| check())
     }
 
     fn check_journal(&self) {

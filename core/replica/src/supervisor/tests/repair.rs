@@ -350,6 +350,15 @@ fn a_member_does_not_leave_for_a_repair_that_would_end_it() {
 }
 
 #[test]
+fn a_member_without_auto_join_stays_if_both_its_log_and_its_database_are_damaged() {
+    let mut driver = Driver::serving(3);
+    driver.find(Damage::Rows);
+    driver.find(Damage::Log);
+    driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
+    driver.assert_keeps_its_files();
+}
+
+#[test]
 fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
     use Peer::{Damaged, Etcd, Follows, Leads, Silent, Stalled};
     let fetch = |donor| Plan::Fetch { donor, url: url(donor) };
