@@ -95,7 +95,12 @@ impl Supervision {
 
     /// Same as [`report`](Self::report).
     pub(crate) fn report_finding(&self, finding: Finding) {
+        // The journal logs only the first damage of a file.
+        let stall = (finding.damage == Damage::Stalled).then(|| finding.what.clone());
         if self.supervisor.get().is_some() && self.with(|supervisor| supervisor.handle_damage(finding)) {
+            if let Some(cause) = stall {
+                tracing::error!(cause, "this member applies no entries until its repair");
+            }
             self.wake();
         }
     }
