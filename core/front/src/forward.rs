@@ -2,7 +2,7 @@
 //!
 //! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
-//! After the member has recovered, a tunnel closes with its last call. Only streams of renewals are ended for this.
+//! After the member has recovered, a tunnel closes with its last call. Only renewals and Go's watches are ended for this.
 
 pub(crate) mod lists;
 
@@ -10,18 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::future::{BoxFuture, Shared};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use prost::Message as _;
 use stanchion_api::etcdserverpb::RangeRequest;
+use stanchion_member::Caller;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, STOPPED};
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::is_go_stream;
+use crate::calls::admission::{is_go_stream, token_caller};
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin};
@@ -29,6 +32,9 @@ use crate::grpc::message::announced;
 use crate::grpc::prefixed::PREFIX_LEN;
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
+
+/// Header of a watch stream that returns after the [`recovery`]. Its requests end then, and the substitute ends it with a progress notification.
+pub(crate) const RETURNS: &str = "stanchion-returns";
 
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +73,17 @@ pub(crate) async fn call(
     // Other clients fail if a renewal under way gets no response.
     let grace =
         if is_go_stream(request.headers()) { Duration::ZERO } else { front.limits.election_timeout / 2 };
+    let returns =
+        encoding == Encoding::Grpc && route.path.ends_with("/Watch") && is_go_stream(request.headers());
+    let recovered = returns.then(|| {
+        let has_token = matches!(token_caller(request.headers()), Caller::Token(_));
+        recovery(front.clone(), has_token).boxed().shared()
+    });
+    if let Some(recovered) = recovered.clone() {
+        request.headers_mut().insert(RETURNS, http::HeaderValue::from_static("1"));
+        let frames = |body| BodyStream::new(body).chain(stream::pending()).take_until(recovered);
+        request = request.map(|body| Body::new(StreamBody::new(frames(body))));
+    }
     front.metrics.server.forwarded_calls.inc();
     let response = tokio::select! {
         response = tunnel.sender.try_send_request(request) => response,
@@ -80,9 +97,23 @@ pub(crate) async fn call(
         if is_plain {
             Body::new(body)
         } else {
-            endless(front, tunnel, body, route, encoding, follows_substitute.then_some(grace))
+            endless(front, tunnel, body, route, encoding, follows_substitute.then_some(grace), recovered)
         }
     }))
+}
+
+/// Resolves when a Go client can open its watch stream at this member again.
+async fn recovery(front: Arc<Front>, has_token: bool) {
+    let election = front.limits.election_timeout;
+    loop {
+        front.diverted.return_of_watches().await;
+        // The client gives up its watchers if its login times out.
+        let barrier = async { front.backend.reader()?.read_barrier().await };
+        if !has_token || matches!(timeout(election, barrier).await, Ok(Ok(_))) {
+            return;
+        }
+        sleep(election).await;
+    }
 }
 
 /// Decodes the request of a `Range` if its first frame has the whole message, without compression. The frame stays in the body.
@@ -96,7 +127,7 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `grace`, it also
-/// ends if it is silent for that time after a change of the substitute.
+/// ends if it is silent for that time after a change of the substitute. It ends at the latest a request timeout after `recovered`.
 fn endless(
     front: Arc<Front>,
     tunnel: OpenTunnel,
@@ -104,23 +135,29 @@ fn endless(
     route: Route,
     encoding: Encoding,
     grace: Option<Duration>,
+    recovered: Option<Shared<BoxFuture<'static, ()>>>,
 ) -> Body {
-    let frames = stream::unfold(Some((front, tunnel, body)), move |open| async move {
-        let (front, tunnel, mut body) = open?;
+    // Behind a narrow link, the substitute may never get to the end of its events.
+    let limit = front.limits.request_timeout;
+    let overdue = recovered
+        .map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
+    let frames = stream::unfold(Some((front, tunnel, body, overdue)), move |open| async move {
+        let (front, tunnel, mut body, mut overdue) = open?;
         let replaced = async {
             front.diverted.until(|now| now != Some(tunnel.substitute)).await;
             if let Some(grace) = grace.filter(|it| !it.is_zero()) {
-                tokio::time::sleep(grace).await;
+                sleep(grace).await;
             }
         };
         let next = tokio::select! {
             biased;
+            () = &mut overdue => None,
             frame = next_frame(&mut body, encoding) => frame?.ok(),
             () = front.stream_stops(route) => None,
             () = replaced, if grace.is_some() => None,
         };
         let (frame, open) = match (next, encoding) {
-            (Some(frame), _) => (frame, Some((front, tunnel, body))),
+            (Some(frame), _) => (frame, Some((front, tunnel, body, overdue))),
             (None, Encoding::Json) => (Frame::data(gateway::error_line(&STOPPED.into())), None),
             (None, Encoding::Grpc) => {
                 let mut trailers = HeaderMap::new();

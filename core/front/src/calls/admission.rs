@@ -16,6 +16,7 @@ use crate::calls::tokens::attested_user;
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
+use crate::forward::RETURNS;
 use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, NOT_SERVING_YET, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 use stanchion_observe::metrics::{IntCounter, Metrics};
@@ -75,6 +76,8 @@ pub(crate) struct Call {
     pub(crate) is_at_learner: bool,
     /// Whether it is a stream that the client opens again after its end.
     pub(crate) can_move: bool,
+    /// See [`RETURNS`].
+    pub(crate) returns: bool,
     /// Known only for streams without an end.
     pub(crate) library: Library,
     pub(crate) requester: Requester,
@@ -199,6 +202,7 @@ impl Front {
             needs_leader,
             is_at_learner: standing.is_learner,
             can_move: false,
+            returns: requester.origin.is_tunnel() && metadata.contains_key(RETURNS),
             library: if route.is_endless { Library::of(metadata) } else { Library::Other },
             requester,
             seen: seen.cloned(),

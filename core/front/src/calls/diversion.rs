@@ -53,9 +53,10 @@ impl Policy {
     pub(crate) fn substitute(self, route: Route, headers: &HeaderMap) -> Option<u64> {
         // A repeated call for a lock must not overtake the deletion of its key, which may wait here or at a former substitute.
         let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster() && !route.queues())?;
-        let forwards = self.diversion.is_blocked
-            || self.is_sick && !is_safer_here(route, headers)
-            || self.may_meet_damage(route, headers);
+        // Each stream has its own copy of the events, which could fill the link over which the member catches up.
+        let stays = route.is_endless && self.is_unready || is_safer_here(route, headers);
+        let forwards =
+            self.diversion.is_blocked || self.is_sick && !stays || self.may_meet_damage(route, headers);
         forwards.then_some(substitute)
     }
 
@@ -207,6 +208,14 @@ impl Diverted {
     /// Resolves when the member has no substitute.
     pub(crate) async fn end(&self) {
         self.until(|substitute| substitute.is_none()).await;
+    }
+
+    /// Resolves when the member would serve a new watch stream itself.
+    pub(crate) async fn return_of_watches(&self) {
+        self.find(|it| {
+            (!it.diversion.is_blocked && it.damage.is_none() && (!it.is_sick || it.is_unready)).then_some(())
+        })
+        .await;
     }
 
     /// Resolves when the substitute fulfils a condition.

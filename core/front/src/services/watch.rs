@@ -112,6 +112,8 @@ struct Session {
     ended: bool,
     /// The number of interruptions at the start, if the next one ends this stream.
     interruptions: Option<u64>,
+    /// See [`Call::returns`].
+    returns: bool,
     /// The user for a relay, if the stream stays at a blocked member.
     relay_user: Option<Caller>,
     relay: Option<Box<Relay>>,
@@ -201,6 +203,7 @@ impl Session {
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
+            returns: call.returns,
             replayed_until: 0,
             replays: Replays::new(call.library),
             output: VecDeque::new(),
@@ -218,11 +221,16 @@ impl Session {
         })
     }
 
-    /// Prepares progress notifications before a sick or stopping member ends the stream. A watcher of a quiet key would otherwise
+    /// Prepares progress notifications before a sick, recovered or stopping member ends the stream. A watcher of a quiet key would otherwise
     /// resume at its last event, which may be compacted. Returns whether it has done so.
     fn prepare_end(&mut self) -> bool {
+        let returns = self.returns && self.requests.is_none();
+        if returns && self.interruptions.is_none() {
+            self.end(STOPPED);
+            return true;
+        }
         let ends = &self.front.stream_ends;
-        let moves = self.interruptions.is_some_and(|count| count != ends.borrow().interruptions);
+        let moves = self.interruptions.is_some_and(|count| returns || count != ends.borrow().interruptions);
         let rewinds = self.replays.has_rewinds() && (moves || ends.borrow().is_stopping);
         if rewinds {
             self.rewind();

@@ -336,3 +336,24 @@ async fn a_watch_that_requires_a_leader_lasts_as_long_as_its_relay() {
     pair.block(None, false).await;
     assert_eq!(responses.message().await.unwrap_err().message(), "etcdserver: no leader");
 }
+
+#[tokio::test]
+async fn a_watch_of_go_leaves_its_tunnel_with_its_progress_after_the_recovery() {
+    let pair = Pair::new().await;
+    pair.block(Some(2), false).await;
+    let (mut go, mut java) = (watch(pair.connect("grpc-go/1")).await, watch(pair.connect("grpc-java")).await);
+    let put =
+        || pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
+    let revision = put().header.unwrap().revision;
+    assert_eq!(go.message().await.unwrap().unwrap().events.len(), 1);
+
+    pair.fake.0.lock().unwrap().diversion = None;
+    pair.front.clone().follow_condition().await;
+    let progress = go.message().await.unwrap().unwrap();
+    assert_eq!((progress.events.len(), progress.header.unwrap().revision), (0, revision));
+    assert_eq!(go.message().await.unwrap_err().code(), Code::Unavailable);
+    put();
+    for _ in 0..2 {
+        assert_eq!(java.message().await.unwrap().unwrap().events.len(), 1);
+    }
+}
