@@ -35,10 +35,18 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
     let voters = cluster.membership().voters().count();
     let rebuild = match voters {
         0 | 1 => REBUILD.to_owned(),
+        2 if may_have_donor => format!(
+            "add a third member as a learner and promote it; this one then repairs itself. Otherwise plan a pause of all writes, and {REBUILD}"
+        ),
         2 => format!("plan a pause of all writes, because the quorum needs both voters. Then {REBUILD}"),
         _ => REBUILD_ONE.to_owned(),
     };
+    let open: Vec<_> =
+        damage.iter().filter(|it| !it.is_repaired).map(|it| (it.member.clone(), it.part.clone())).collect();
     let finding = |damage: Damage| {
+        let has_both = ["log", "database"]
+            .iter()
+            .all(|part| open.iter().any(|it| it.0 == damage.member && it.1 == *part));
         let space = lack_of_space(cluster, &damage);
         let (severity, remedy) = if damage.is_repaired {
             (Severity::Warning, "check its disk and its memory; its log has the details")
@@ -46,6 +54,11 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             (Severity::Error, UNMOUNT)
         } else if members_differ {
             (Severity::Error, DIFFERENT_DATA)
+        } else if voters > 2 && may_have_donor && has_both {
+            (
+                Severity::Error,
+                "without --auto-join, restart it while all others are sound, and replace it if it then ends",
+            )
         } else if voters > 2 && may_have_donor {
             (
                 Severity::Error,
