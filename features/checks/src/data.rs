@@ -124,14 +124,20 @@ impl Data {
     }
 }
 
+/// Whether the member has valid checksums, if its metrics tell.
+pub(crate) fn is_verified(answer: &Answer) -> Option<bool> {
+    Some(answer.metrics.as_ref().ok()?.value(VERIFIED)? > 0.0)
+}
+
+/// Whether the member's metrics show that it runs etcd.
+pub(crate) fn runs_etcd(answer: &Answer) -> bool {
+    answer.condition().damage.is_none()
+        && answer.metrics.as_ref().is_ok_and(|it| it.value(VERIFIED).is_none())
+}
+
 /// Whether the `minority` may be called wrong: it has no valid checksums, and a majority has some. A member without them may be the
 /// source or a copy of damage. If all members run etcd, there is no other evidence than their number.
 fn checksums_allow(cluster: &Cluster, minority: &[u64], is_compared: impl Fn(u64) -> bool) -> bool {
-    let runs_etcd = |answer: &Answer| {
-        answer.condition().damage.is_none()
-            && answer.metrics.as_ref().is_ok_and(|it| it.value(VERIFIED).is_none())
-    };
-    let is_verified = |answer: &Answer| Some(answer.metrics.as_ref().ok()?.value(VERIFIED)? > 0.0);
     let (blamed, others): (Vec<_>, Vec<_>) =
         cluster.answers().partition(|(seen, _)| minority.contains(&seen.member.id));
     let witnesses = others.iter().filter(|(seen, answer)| {
@@ -146,7 +152,7 @@ fn checksums_allow(cluster: &Cluster, minority: &[u64], is_compared: impl Fn(u64
 ///
 /// A status reads the index and the revision one after the other, so only values that stay the same for a while count. While
 /// clients write, the hashes reveal different revisions.
-async fn different_revisions(client: &Client, cluster: &Cluster) -> BTreeMap<u64, i64> {
+pub async fn different_revisions(client: &Client, cluster: &Cluster) -> BTreeMap<u64, i64> {
     let place =
         |status: &StatusResponse| (status.raft_applied_index, status.header.unwrap_or_default().revision);
     let newest = cluster.answers().map(|(_, answer)| answer.status.raft_applied_index).max();

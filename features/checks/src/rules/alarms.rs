@@ -9,7 +9,7 @@ use stanchion_replica::corruption::Compared;
 
 use super::access;
 use super::finding::{Finding, Severity};
-use crate::data::Data;
+use crate::data::{Data, is_verified, runs_etcd};
 use crate::survey::{Cluster, Seen};
 use crate::text::shell_word;
 
@@ -152,7 +152,23 @@ fn differences(cluster: &Cluster, data: &Data) -> Vec<Finding> {
             }
         });
     }
+    findings.extend(only_keys(cluster));
     findings
+}
+
+/// Names the members of a mixed cluster that offer only the hash of their keys.
+fn only_keys(cluster: &Cluster) -> Option<Finding> {
+    let ids: Vec<u64> =
+        cluster.answers().filter(|(_, it)| runs_etcd(it)).map(|(seen, _)| seen.member.id).collect();
+    let is_mixed = cluster.answers().any(|(_, it)| is_verified(it).is_some());
+    (is_mixed && !ids.is_empty()).then(|| {
+        let fact = format!(
+            "users, roles and leases were not compared with {}, because etcd offers only its keys",
+            cluster.names(&ids)
+        );
+        let remedy = "none; each member compares them as soon as it runs Stanchion";
+        Finding::new(Severity::Note, access::NOT_CHECKED, "cluster", fact, remedy)
+    })
 }
 
 /// Returns the repair of damaged members. A removed member stops, so the commands go to the others.

@@ -634,3 +634,17 @@ fn a_cluster_with_etcd_gets_no_command_for_the_service_of_stanchion() {
         assert_eq!(found(runs_stanchion), expected, "{runs_stanchion:?}");
     }
 }
+
+#[test]
+fn a_mixed_cluster_gets_a_note_about_the_parts_that_etcd_does_not_compare() {
+    let mut cluster = cluster(3);
+    let hashes = (1..).zip([7; 3]).collect();
+    let compared = compare(&cluster.membership(), &hashes);
+    let data = Data { compared, revision: 2, hashes, skipped: BTreeMap::new(), revisions: BTreeMap::new() };
+    (0..3).for_each(|index| measure(&mut cluster, index, "stanchion_database_verified 1"));
+    assert!(alarms::check(&cluster, Some(&data)).is_empty());
+    measure(&mut cluster, 2, "");
+    let note = alarms::check(&cluster, Some(&data)).remove(0);
+    assert_eq!(note.severity, Severity::Note);
+    assert!(note.fact.contains(&format!("not compared with {},", cluster.name(3))), "{}", note.fact);
+}
