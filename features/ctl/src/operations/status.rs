@@ -4,12 +4,14 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use stanchion_checks::backup::Backup;
 use stanchion_checks::damage::Damage;
+use stanchion_checks::data::different_revisions;
 use stanchion_checks::rules::sickness_fact;
 use stanchion_checks::standby::{REMEDY, Standby};
 use stanchion_checks::survey::{Cluster, Seen, Silence, Survey};
 use stanchion_checks::waits;
 use stanchion_client::Client;
 use stanchion_client::proto::{AlarmType, MemberListRequest};
+use stanchion_member::condition::Damage::Disputed;
 use stanchion_member::condition::Sickness;
 use stanchion_replica::membership::auto::Wait;
 use stanchion_replica::space::disk::FreeSpace;
@@ -53,6 +55,7 @@ pub(crate) async fn run(client: &Client, is_json: bool) -> Result<(), Failure> {
         }
     };
     let mut report = Report { waits, ..Report::new(&cluster, has_quorum(client, &cluster).await) };
+    report.has_different_revisions = !different_revisions(client, &cluster).await.is_empty();
     report.damage.extend(Damage::of_silent(client, &cluster).await);
     print(if is_json { format!("{}\n", json!(report)) } else { report.text() })?;
     if report.accepts_writes && report.second_cluster.is_empty() {
@@ -117,6 +120,9 @@ struct Report {
     backup: Option<Backup>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     damage: Vec<Damage>,
+    /// Members have applied the same log, and are at different revisions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_different_revisions: bool,
     /// Members with a file `db.disputed`, which may have the last right data.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     disputed_files: Vec<String>,
@@ -239,6 +245,7 @@ impl Report {
                 .filter(|seen| seen.has_disputed_file())
                 .map(Seen::name)
                 .collect(),
+            has_different_revisions: false,
             waits: Vec::new(),
         }
     }
@@ -307,9 +314,20 @@ impl Report {
             if damage.is_covering() {
                 return format!("AT RISK: a volume covers the files of {}; {failed}", damage.member);
             }
+            if damage.is_difference() && damage.effect == Some(Disputed) {
+                return format!(
+                    "AT RISK: the members have different data, as {} has noticed; {failed}",
+                    damage.member
+                );
+            }
             let state =
                 if damage.is_difference() { "differs from that of other members" } else { "is damaged" };
             return format!("AT RISK: the {} of {} {state}; {failed}", damage.part, damage.member);
+        }
+        if self.has_different_revisions {
+            return format!(
+                "AT RISK: the members have applied the same log, but their revisions differ; {failed}"
+            );
         }
         if let Some(member) = self.disputed_files.first() {
             return format!("AT RISK: {member} has had other data, and keeps it as db.disputed; {failed}");
@@ -431,6 +449,13 @@ mod tests {
         let condition = Condition { damage: Some(Damage::Log), ..Condition::default() };
         cluster.members[1].answer.as_mut().unwrap().status.errors = to_errors(&condition);
         assert_eq!(Report::new(&cluster, true).may_fail, 0);
+    }
+
+    #[test]
+    fn different_revisions_are_a_risk() {
+        let report =
+            Report { has_different_revisions: true, ..Report::new(&cluster(&[Some(1); 3], ""), true) };
+        assert!(report.verdict().starts_with("AT RISK: the members have applied the same log"));
     }
 
     #[test]
