@@ -94,6 +94,10 @@ impl Findings {
         self.database.as_ref().or(self.log.as_ref()).map(|finding| finding.damage)
     }
 
+    pub(super) fn has_both(&self) -> bool {
+        self.log.is_some() && self.database.is_some()
+    }
+
     pub(super) fn has_damaged_database(&self) -> bool {
         self.database.is_some()
     }
@@ -224,7 +228,7 @@ impl Task for Repair {
         if !wants_repair(cx) {
             if may_be_right(cx) && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled)) {
                 self.waits.note(cx.now, Part::Database, MAY_BE_RIGHT);
-            } else if cx.state.findings.has_damaged_database() && cx.state.findings.log.is_some() {
+            } else if cx.state.findings.has_both() {
                 self.waits.note(cx.now, Part::Database, MAY_NOT_START);
             }
             self.pass_leadership(cx);

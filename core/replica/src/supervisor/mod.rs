@@ -317,6 +317,12 @@ impl Supervisor {
         self.state.findings.worst().or(self.state.is_disputed.then_some(Damage::Disputed))
     }
 
+    /// Whether both the log and the database are damaged. Without `--auto-join`, their repair waits for an operator's restart.
+    #[must_use]
+    pub fn has_double_damage(&self) -> bool {
+        self.state.findings.has_both()
+    }
+
     /// The condition of the member.
     #[must_use]
     pub fn condition(&self, local: &Local) -> Condition {

@@ -405,15 +405,23 @@ impl World {
         {
             or_stop!(node.log.renew_snapshot(&snapshot), "log");
         }
-        if let Some(end) = read_log_end(&*files.disk, &files.layout) {
-            match end.check(files.disk.clone(), &files.layout.wal, &mut || true) {
-                Err(error) if error.is_damage() => node.report(Damage::Log, error),
-                checked => _ = or_stop!(checked, "reading the log"),
-            }
-        }
+        check_log(node)?;
         node.survive(store.read().verify(&mut || true), Damage::Rows, "reading the database")?;
         self.slots[slot].health.is_doubtful &= node.supervisor.damage().is_some();
         Ok(Outcome::Done)
+    }
+
+    /// Does the work of the operator after the last fault: restarts a member with damage in both its log and its database.
+    pub(super) fn restart_doubly_damaged(&mut self) {
+        let waits = |slot: &usize| {
+            self.machine_of(*slot).is_none()
+                && self.slots[*slot].node.as_ref().is_some_and(|it| it.supervisor.has_double_damage())
+        };
+        if let Some(slot) =
+            (0..self.slots.len()).find(waits).filter(|_| self.finish.is_some() && !self.is_impaired())
+        {
+            self.take_down(slot);
+        }
     }
 
     /// Names a member that may still have damaged files.
@@ -424,6 +432,18 @@ impl World {
         let doubtful = self.slots.iter().find(|place| place.health.is_doubtful && !self.is_gone(place.id))?;
         Some(format!("the scrubber of member {:x} has not passed", doubtful.id))
     }
+}
+
+/// Reads the log of a member, and reports its damage.
+pub(super) fn check_log(node: &mut Node) -> Result<(), Trouble> {
+    let files = node.files.clone();
+    if let Some(end) = read_log_end(&*files.disk, &files.layout) {
+        match end.check(files.disk.clone(), &files.layout.wal, &mut || true) {
+            Err(error) if error.is_damage() => node.report(Damage::Log, error),
+            checked => _ = or_stop!(checked, "reading the log"),
+        }
+    }
+    Ok(())
 }
 
 /// Cuts off the pages of zeros at the end of a file. They are most of a segment of the log.

@@ -71,6 +71,7 @@ impl World {
         self.queue.plan(self.now + INSPECT_US, Event::Inspect);
         self.start_added();
         self.tend_machines();
+        self.restart_doubly_damaged();
         if self.scenario.forks {
             return self.advance_forks();
         }

@@ -199,7 +199,12 @@ impl World {
                 self.change_members(slot, node, &change, reason)?;
                 Outcome::Done
             }
-            Job::Record { finding, is_pending } => self.record(slot, &finding, is_pending)?,
+            Job::Record { finding, is_pending } => {
+                if is_pending && finding.damage.is_in_database() {
+                    super::damage::check_log(node)?;
+                }
+                self.record(slot, &finding, is_pending)?
+            }
             Job::Scrub => self.scrub(slot, node)?,
             Job::Hash => Outcome::of_hashing(&store),
             Job::AskHashes { .. } => unreachable!("no run lasts until the first check of a leader"),

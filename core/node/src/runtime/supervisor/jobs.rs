@@ -34,7 +34,15 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
         Job::ChangeMembers { change, name, reason, limit } => {
             change_members(member, &change, &name, reason, limit).await.into()
         }
-        Job::Record { finding, is_pending } => on_disk(move || record(&shared, &finding, is_pending)).await,
+        Job::Record { finding, is_pending } => {
+            on_disk(move || {
+                if is_pending && finding.damage.is_in_database() {
+                    scrubber.check_log_now();
+                }
+                record(&shared, &finding, is_pending)
+            })
+            .await
+        }
         Job::Scrub => on_disk(move || scrubber.pass()).await,
         Job::Hash => on_disk(move || Outcome::of_hashing(&shared.store.now())).await,
         Job::AskHashes { revision, limit } => {

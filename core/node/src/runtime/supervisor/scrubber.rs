@@ -64,11 +64,21 @@ impl Scrubber {
         self.check_snapshot(&store);
         self.check_journal();
         // The repair of the log needs a sound database, so its finding waits for that check.
-        let (log, has_read_database) = (self.check_log(), self.check_database(&store));
-        if let Some(error) = log.as_ref().err().filter(|error| error.is_damage()) {
+        let (log, has_read_database) = (self.check_log(&mut self.paced()), self.check_database(&store));
+        self.report_log(log) && has_read_database
+    }
+
+    /// Checks the log without pauses, before the member leaves for the repair of its database. Its next start needs the log.
+    pub(super) fn check_log_now(&self) {
+        self.report_log(self.check_log(&mut || self.stop.is_empty()));
+    }
+
+    /// Reports the damage in a result of [`check_log`](Self::check_log). Returns whether that has read the whole log.
+    fn report_log(&self, result: Result<bool, stanchion_wal::Error>) -> bool {
+        if let Some(error) = result.as_ref().err().filter(|error| error.is_damage()) {
             self.shared.supervision.report(Damage::Log, error);
         }
-        has_read_database && log.unwrap_or(false)
+        result.unwrap_or(false)
     }
 
     fn paced(&self) -> impl FnMut() -> bool {
@@ -85,12 +95,12 @@ impl Scrubber {
         store.read().verify(&mut go_on).unwrap_or_else(|error| error.is_damage())
     }
 
-    fn check_log(&self) -> Result<bool, stanchion_wal::Error> {
+    fn check_log(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool, stanchion_wal::Error> {
         let DatabaseFiles { disk, layout, .. } = &self.files;
-        let check = || {
+        let mut check = || {
             // The log writer replaces a damaged end at its next sync.
             let Some(end) = read_log_end(&**disk, layout) else { return Ok(true) };
-            end.check(disk.clone(), &layout.wal, &mut self.paced())
+            end.check(disk.clone(), &layout.wal, go_on)
         };
         // The log writer may have removed or added a segment meanwhile.
         check().or_else(|_| check())

@@ -35,7 +35,7 @@ const HEARTBEATS: u32 = 10;
 const PATIENCE: u32 = 2;
 /// Election timeouts after which a member is frozen. That costs some clients their watches or leases, so most stalls must end before.
 const FROZEN: u32 = 30;
-/// Election timeouts for which a member without a symptom forwards while it catches up. That traffic may be what holds it back.
+/// Election timeouts for which a member without a symptom forwards while it catches up. That traffic may hold it back.
 const CATCH_UP: u32 = 30;
 
 /// The decisions that other duties use.

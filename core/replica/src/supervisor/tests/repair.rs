@@ -354,7 +354,8 @@ fn a_member_without_auto_join_stays_if_both_its_log_and_its_database_are_damaged
     let mut driver = Driver::serving(3);
     driver.find(Damage::Rows);
     driver.find(Damage::Log);
-    driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
+    driver.answer(&[Peer::Leads, Peer::Follows]);
+    driver.wait(60 * SECOND);
     driver.assert_keeps_its_files();
 }
 
