@@ -4,6 +4,7 @@ use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
@@ -85,6 +86,15 @@ impl Policy {
     /// Whether a substitute supplies the events of the watch streams that stay here.
     pub(crate) fn relays(self) -> bool {
         self.diversion.is_blocked && self.diversion.substitute.is_some()
+    }
+
+    pub(crate) fn substitute_while_sick(self) -> Option<u64> {
+        self.diversion.substitute.filter(|_| self.is_sick || self.diversion.is_blocked)
+    }
+
+    /// Whether the member serves new watch streams itself.
+    fn takes_watches(self) -> bool {
+        !self.diversion.is_blocked && self.damage.is_none() && (!self.is_sick || self.is_unready)
     }
 
     pub(crate) fn is_blocked(self) -> bool {
@@ -210,12 +220,13 @@ impl Diverted {
         self.until(|substitute| substitute.is_none()).await;
     }
 
-    /// Resolves when the member would serve a new watch stream itself.
-    pub(crate) async fn return_of_watches(&self) {
-        self.find(|it| {
-            (!it.diversion.is_blocked && it.damage.is_none() && (!it.is_sick || it.is_unready)).then_some(())
-        })
-        .await;
+    /// Resolves when the member has served new watch streams itself for the time `steady`.
+    pub(crate) async fn return_of_watches(&self, steady: Duration) {
+        let until = |wanted| self.find(move |it| (it.takes_watches() == wanted).then_some(()));
+        until(true).await;
+        while tokio::time::timeout(steady, until(false)).await.is_ok() {
+            until(true).await;
+        }
     }
 
     /// Resolves when the substitute fulfils a condition.

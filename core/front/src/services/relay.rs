@@ -140,13 +140,11 @@ pub(super) async fn current_revision(
     front: Arc<Front>,
     origin: Origin,
     user: Caller,
+    substitute: u64,
     key: Bytes,
 ) -> Option<i64> {
     let range = RangeRequest { key, count_only: true, serializable: true, ..Default::default() };
-    let read = async {
-        let substitute = front.diverted.substitute_or_recovery().await?;
-        read_key(&front, &origin, &user, substitute, &range).await?.ok()?.header
-    };
+    let read = async { read_key(&front, &origin, &user, substitute, &range).await?.ok()?.header };
     Some(tokio::time::timeout(front.limits.election_timeout, read).await.ok()??.revision)
 }
 

@@ -444,11 +444,14 @@ impl Session {
             self.permitting = Some((Box::pin(async { permitted.await.map(|()| None) }), create));
             return Code::Ok;
         }
-        if let (Some(user), 0) = (&self.relay_user, create.start_revision)
-            && self.front.diverted.policy().relays()
+        // This member may lack the forwarded writes of the same client.
+        if let (Some(substitute), 0) =
+            (self.front.diverted.policy().substitute_while_sick(), create.start_revision)
+            && !self.requester.origin.is_tunnel()
         {
+            let user = self.relay_user.as_ref().unwrap_or(&self.caller);
             let (front, origin) = (self.front.clone(), self.requester.origin.clone());
-            let revision = current_revision(front, origin, user.clone(), create.key.clone());
+            let revision = current_revision(front, origin, user.clone(), substitute, create.key.clone());
             self.permitting = Some((Box::pin(async { Ok(revision.await) }), create));
             return Code::Ok;
         }
