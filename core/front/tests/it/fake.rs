@@ -11,7 +11,7 @@ use stanchion_api::etcdserverpb::response_op::Response;
 use stanchion_api::mvccpb::{Event, KeyValue, event::EventType};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_auth::AuthStore;
-use stanchion_member::condition::{Condition, Diversion};
+use stanchion_member::condition::{Condition, Diversion, Sickness};
 use stanchion_member::refusal::{LEASE_NOT_FOUND, RpcError, TIMEOUT};
 use stanchion_member::*;
 use stanchion_observe::metrics::Metrics;
@@ -48,6 +48,7 @@ pub(crate) struct State {
     pub(crate) response_limit: Option<ResponseLimit>,
     /// If set, the member is sick, and passes no read barrier.
     pub(crate) diversion: Option<Diversion>,
+    pub(crate) sickness: Option<Sickness>,
     pub(crate) is_frozen: bool,
     /// If set, all ranges fail.
     pub(crate) range_refusal: Option<RpcError>,
@@ -293,6 +294,7 @@ impl stanchion_member::State for Fake {
             lacks_leader: leader == 0,
             is_learner,
             diversion: state.diversion,
+            sickness: state.sickness,
             is_frozen: state.is_frozen,
             ..Condition::default()
         }

@@ -725,3 +725,15 @@ async fn a_single_member_keeps_the_writes_behind_a_zeroed_page_of_its_log() {
     member.start();
     has_balance(member).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_reads_its_log_before_it_leaves_for_its_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "0")])).await;
+    flip(&first_segment(&members[0]), BALANCE).await;
+    std::fs::remove_file(file(&members[0], "member/snap/db")).unwrap();
+    members[0].until_said("the log is damaged too").await;
+    members[1].stop().await;
+    agreed_leader(&members).await;
+    put(&members[2], "other", "the quorum holds").await;
+}
