@@ -106,8 +106,7 @@ pub(crate) async fn call(
 async fn recovery(front: Arc<Front>, has_token: bool) {
     let election = front.limits.election_timeout;
     loop {
-        // A disk with very slow syncs blocks the member again within this time.
-        front.diverted.return_of_watches(election * 4).await;
+        front.diverted.recovery().await;
         // The client gives up its watchers if its login times out.
         let barrier = async { front.backend.reader()?.read_barrier().await };
         if !has_token || matches!(timeout(election, barrier).await, Ok(Ok(_))) {
@@ -128,7 +127,7 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `grace`, it also
-/// ends if it is silent for that time after a change of the substitute. It ends at the latest two election timeouts after `recovered`.
+/// ends if it is silent for that time after a change of the substitute. It ends at the latest a request timeout after `recovered`.
 fn endless(
     front: Arc<Front>,
     tunnel: OpenTunnel,
@@ -139,7 +138,7 @@ fn endless(
     recovered: Option<Shared<BoxFuture<'static, ()>>>,
 ) -> Body {
     // Behind a narrow link, the substitute may never get to the end of its events.
-    let limit = front.limits.election_timeout * 2;
+    let limit = front.limits.request_timeout;
     let overdue = recovered
         .map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
     let frames = stream::unfold(Some((front, tunnel, body, overdue)), move |open| async move {

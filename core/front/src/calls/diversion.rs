@@ -4,7 +4,6 @@ use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
@@ -54,10 +53,9 @@ impl Policy {
     pub(crate) fn substitute(self, route: Route, headers: &HeaderMap) -> Option<u64> {
         // A repeated call for a lock must not overtake the deletion of its key, which may wait here or at a former substitute.
         let substitute = self.diversion.substitute.filter(|_| route.concerns_cluster() && !route.queues())?;
-        // Each stream has its own copy of the events, which could fill the link over which the member catches up.
-        let stays = route.is_endless && self.is_unready || is_safer_here(route, headers);
-        let forwards =
-            self.diversion.is_blocked || self.is_sick && !stays || self.may_meet_damage(route, headers);
+        let forwards = self.diversion.is_blocked
+            || self.is_sick && !is_safer_here(route, headers)
+            || self.may_meet_damage(route, headers);
         forwards.then_some(substitute)
     }
 
@@ -90,11 +88,6 @@ impl Policy {
 
     pub(crate) fn substitute_while_sick(self) -> Option<u64> {
         self.diversion.substitute.filter(|_| self.is_sick || self.diversion.is_blocked)
-    }
-
-    /// Whether the member serves new watch streams itself.
-    fn takes_watches(self) -> bool {
-        !self.diversion.is_blocked && self.damage.is_none() && (!self.is_sick || self.is_unready)
     }
 
     pub(crate) fn is_blocked(self) -> bool {
@@ -220,13 +213,12 @@ impl Diverted {
         self.until(|substitute| substitute.is_none()).await;
     }
 
-    /// Resolves when the member has served new watch streams itself for the time `steady`.
-    pub(crate) async fn return_of_watches(&self, steady: Duration) {
-        let until = |wanted| self.find(move |it| (it.takes_watches() == wanted).then_some(()));
-        until(true).await;
-        while tokio::time::timeout(steady, until(false)).await.is_ok() {
-            until(true).await;
-        }
+    /// Resolves when the member is neither sick nor damaged.
+    pub(crate) async fn recovery(&self) {
+        self.find(|it| {
+            (!it.is_sick && it.damage.is_none() && it.diversion == Diversion::default()).then_some(())
+        })
+        .await;
     }
 
     /// Resolves when the substitute fulfils a condition.

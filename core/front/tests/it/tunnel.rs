@@ -359,7 +359,7 @@ async fn a_watch_of_go_leaves_its_tunnel_with_its_progress_after_the_recovery() 
 }
 
 #[tokio::test]
-async fn a_new_watcher_stays_at_a_member_that_catches_up_and_starts_after_the_forwarded_writes() {
+async fn a_new_watcher_at_a_member_that_catches_up_starts_after_the_forwarded_writes() {
     let pair = Pair::new().await;
     pair.fake.0.lock().unwrap().diversion = Some(Diversion { substitute: Some(2), is_blocked: false });
     pair.fake.0.lock().unwrap().sickness = Some(stanchion_member::condition::Sickness::HungLog);
@@ -368,7 +368,7 @@ async fn a_new_watcher_stays_at_a_member_that_catches_up_and_starts_after_the_fo
     let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
     let create =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-go/1"));
+    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
     let mut responses = client.watch(tokio_stream::iter([create])).await.unwrap().into_inner();
     assert_eq!(responses.message().await.unwrap().unwrap().header.unwrap().revision, 50);
     assert!(pair.substitute.0.lock().unwrap().watchers.is_empty());
