@@ -26,7 +26,7 @@ pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 const MAY_BE_RIGHT: &str = "members had different data before the damage, so this database may be the last right one; if the \
                             others have the right data, stop this member, move member/snap/db away, and start it";
 /// The reason why damage to both parts holds back their repair.
-const MAY_NOT_START: &str = "the log is damaged too, so this member may not start again; restart it while all others are sound, and \
+const MAY_NOT_START: &str = "the log is damaged too, so this member may not start again; restart it while all others serve, and \
                              replace it if that fails";
 
 /// Damage that a running member has found.
@@ -299,7 +299,10 @@ impl Repair {
             self.last_record = log_to_repair(cx).or(database_to_repair(cx)).cloned();
         }
         match self.last_record.clone().filter(|_| is_old && !cx.state.is_covered) {
-            Some(finding) => Next::Run(Job::Record { is_pending: finding.damage == Damage::Log, finding }),
+            Some(finding) => Next::Run(Job::Record {
+                is_pending: finding.damage == Damage::Log || part == Part::Database,
+                finding,
+            }),
             None => cx.exit(Exit::Repair(part)),
         }
     }

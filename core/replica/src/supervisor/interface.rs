@@ -154,8 +154,8 @@ pub enum Job {
     Record {
         /// The finding.
         finding: Finding,
-        /// The next start must repair the damage before the member takes part in its cluster. For the database, it needs
-        /// a sound log, so the driver checks that first.
+        /// The next start must repair the damage before the member takes part in its cluster. The repair of the log
+        /// needs a sound database, and the reverse, so the driver then checks the other part.
         is_pending: bool,
     },
     /// Read and check all files. It fails if the pass is interrupted.

@@ -57,7 +57,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         } else if voters > 2 && may_have_donor && has_both {
             (
                 Severity::Error,
-                "without --auto-join, restart it while all others are sound, and replace it if it then ends",
+                "without --auto-join, restart it while all others serve, and replace it if it then ends",
             )
         } else if voters > 2 && may_have_donor {
             (
@@ -65,6 +65,11 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
                 space.as_deref().unwrap_or("it repairs itself when the others can serve without it, so start all members that are down. If it still \
                      waits a minute later, its log shows a download or an obstacle. If that cannot be corrected, or its log files are deleted, replace \
                      the member"),
+            )
+        } else if has_both {
+            (
+                Severity::Error,
+                "keep it running, because its next start and a rebuild may fail; restore the cluster from a backup, or see \"Damage without a majority\" in docs/emergencies.md",
             )
         } else if damage.effect == Some(Log) {
             (

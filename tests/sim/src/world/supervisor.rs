@@ -202,6 +202,8 @@ impl World {
             Job::Record { finding, is_pending } => {
                 if is_pending && finding.damage.is_in_database() {
                     super::damage::check_log(node)?;
+                } else if is_pending {
+                    node.survive(store.read().verify(&mut || true), Damage::Rows, "reading the database")?;
                 }
                 self.record(slot, &finding, is_pending)?
             }

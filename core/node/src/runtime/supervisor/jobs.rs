@@ -36,10 +36,11 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
         }
         Job::Record { finding, is_pending } => {
             on_disk(move || {
-                if is_pending && finding.damage.is_in_database() {
-                    scrubber.check_log_now();
+                let recorded = record(&shared, &finding, is_pending);
+                if is_pending && matches!(recorded, Outcome::Done) && !finding.needs_new_id {
+                    scrubber.check_other_part(finding.part());
                 }
-                record(&shared, &finding, is_pending)
+                recorded
             })
             .await
         }

@@ -57,28 +57,23 @@ impl Scrubber {
         Outcome::Done
     }
 
+    /// Checks the part that the repair of `damaged` needs, and reports its damage. It makes no pauses, because the member is about to leave.
+    pub(super) fn check_other_part(&self, damaged: Part) {
+        let go_on = &mut || self.stop.is_empty();
+        match damaged {
+            Part::Log => drop(self.shared.store.now().read().verify(go_on)),
+            _ => _ = self.check_log(go_on),
+        }
+    }
+
     /// Returns false if it was interrupted.
     fn check_all(&self) -> bool {
         let store = self.shared.store.now();
         store.verify_checkpoint(&mut self.paced());
         self.check_snapshot(&store);
         self.check_journal();
-        // The repair of the log needs a sound database, so its finding waits for that check.
-        let (log, has_read_database) = (self.check_log(&mut self.paced()), self.check_database(&store));
-        self.report_log(log) && has_read_database
-    }
-
-    /// Checks the log without pauses, before the member leaves for the repair of its database. Its next start needs the log.
-    pub(super) fn check_log_now(&self) {
-        self.report_log(self.check_log(&mut || self.stop.is_empty()));
-    }
-
-    /// Reports the damage in a result of [`check_log`](Self::check_log). Returns whether that has read the whole log.
-    fn report_log(&self, result: Result<bool, stanchion_wal::Error>) -> bool {
-        if let Some(error) = result.as_ref().err().filter(|error| error.is_damage()) {
-            self.shared.supervision.report(Damage::Log, error);
-        }
-        result.unwrap_or(false)
+        let has_read_log = self.check_log(&mut self.paced());
+        self.check_database(&store) && has_read_log
     }
 
     fn paced(&self) -> impl FnMut() -> bool {
@@ -95,7 +90,7 @@ impl Scrubber {
         store.read().verify(&mut go_on).unwrap_or_else(|error| error.is_damage())
     }
 
-    fn check_log(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool, stanchion_wal::Error> {
+    fn check_log(&self, go_on: &mut dyn FnMut() -> bool) -> bool {
         let DatabaseFiles { disk, layout, .. } = &self.files;
         let mut check = || {
             // The log writer replaces a damaged end at its next sync.
@@ -103,7 +98,12 @@ impl Scrubber {
             end.check(disk.clone(), &layout.wal, go_on)
         };
         // The log writer may have removed or added a segment meanwhile.
-        check().or_else(|_| check())
+        check().or_else(|_| check()).unwrap_or_else(|error| {
+            if error.is_damage() {
+                self.shared.supervision.report(Damage::Log, &error);
+            }
+            false
+        })
     }
 
     fn check_journal(&self) {
