@@ -35,8 +35,6 @@ const HEARTBEATS: u32 = 10;
 const PATIENCE: u32 = 2;
 /// Election timeouts after which a member is frozen. That costs some clients their watches or leases, so most stalls must end before.
 const FROZEN: u32 = 30;
-/// Election timeouts for which a member without a symptom forwards while it catches up. That traffic may hold it back.
-const CATCH_UP: u32 = 30;
 
 /// The decisions that other duties use.
 #[derive(Debug, Default)]
@@ -133,8 +131,6 @@ pub(super) struct Health {
     was_confirmed: bool,
     /// Last time at which the peers have justified the verdict.
     justified: Duration,
-    /// The same, with a symptom.
-    confirmed: Duration,
     /// Last time at which the member was not sick, or has made progress.
     progressed: Duration,
     handover: Handover,
@@ -232,16 +228,11 @@ impl Health {
             self.progressed = now;
             return;
         };
-        if confirmed.is_some() {
-            self.confirmed = now;
-        }
-        let catches_up = symptoms.is_empty()
-            && now < self.confirmed + election * CATCH_UP
-            && suffice(sickness, witnesses.len());
+        let catches_up = symptoms.is_empty() && suffice(sickness, witnesses.len());
         if confirmed.is_some() || catches_up {
             self.justified = now;
         } else if now >= self.justified + election * PATIENCE {
-            return end_sickness(cx, "the other members serve no better, or it does not catch up");
+            return end_sickness(cx, "the other members serve no better");
         }
         let pauses_appends = local.has_full_buffer && symptoms.contains(&Sickness::HungDatabase);
         let waits = symptoms.iter().any(|it| matches!(it, Sickness::HungLog | Sickness::CutOff));

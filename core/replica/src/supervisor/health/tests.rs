@@ -44,8 +44,6 @@ struct Machine {
     pings: BTreeMap<u64, Duration>,
     probes: Vec<(Duration, String, Option<PeerReport>)>,
     runs_etcd: bool,
-    /// Its own read barriers fail.
-    lags: bool,
     has_full_buffer: bool,
     is_throttled: bool,
     /// It has yet to learn of its election.
@@ -88,7 +86,6 @@ impl Model {
                 pings,
                 probes,
                 runs_etcd: false,
-                lags: false,
                 has_full_buffer: false,
                 is_throttled: false,
                 is_candidate: false,
@@ -219,10 +216,6 @@ impl Model {
         while let Some(action) = self.machine(id).supervisor.poll_action() {
             match action {
                 Action::Probe(url) => self.probe(id, url),
-                Action::Run(duty, Job::Barrier(_)) if self.machines[&id].lags => self
-                    .machine(id)
-                    .supervisor
-                    .handle_outcome(now, &local, duty, Outcome::Failed(String::new())),
                 Action::Run(duty, Job::Barrier(_) | Job::Record { .. }) => {
                     self.machine(id).supervisor.handle_outcome(now, &local, duty, Outcome::Done)
                 }
@@ -800,16 +793,4 @@ fn a_sync_is_overdue_relative_to_the_last_ones() {
         timer.begin(ms(9000));
         assert_eq!([limit - 1, limit].map(|age| timer.is_overdue(ms(9000 + age))), [false, true]);
     }
-}
-
-#[test]
-fn a_member_that_does_not_catch_up_takes_its_clients_back() {
-    let mut model = Model::new(3);
-    (model.machine(2).log.takes, model.machine(2).lags) = (NEVER, true);
-    model.run(60_000);
-    model.machine(2).log.takes = STEP;
-    model.run(29_000);
-    assert_eq!(model.verdict(2).unwrap().1, Some(1));
-    model.run(5_000);
-    assert_eq!(model.verdict(2), None);
 }
