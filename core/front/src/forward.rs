@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::calls::admission::{is_go_stream, token_caller};
+use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::connection::origin::{OpenTunnel, Origin};
@@ -32,9 +32,6 @@ use crate::grpc::message::announced;
 use crate::grpc::prefixed::PREFIX_LEN;
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
-
-/// Header of a watch stream that returns after the [`recovery`]. Its requests end then, and the substitute ends it with a progress notification.
-pub(crate) const RETURNS: &str = "stanchion-returns";
 
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,6 @@ use crate::calls::tokens::attested_user;
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
-use crate::forward::RETURNS;
 use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, NOT_SERVING_YET, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 use stanchion_observe::metrics::{IntCounter, Metrics};
@@ -66,6 +65,10 @@ impl CallInfo<'_> {
         }
     }
 }
+
+/// Header of a forwarded watch stream that returns after a recovery. Its requests end then, and the substitute ends it with a
+/// progress notification.
+pub(crate) const RETURNS: &str = "stanchion-returns";
 
 /// An admitted call.
 #[derive(Debug, Clone)]
