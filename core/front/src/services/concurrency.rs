@@ -16,6 +16,7 @@ use stanchion_api::mvccpb::{Event, KeyValue, event::EventType};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -217,13 +218,18 @@ struct LeaveOnDrop<'a> {
     key: Option<Bytes>,
 }
 
+impl LeaveOnDrop<'_> {
+    /// Proposes the deletion, once. A task awaits it, so it does not end with the call.
+    fn begin(&mut self) -> Option<JoinHandle<()>> {
+        let delete = pb::DeleteRangeRequest { key: self.key.take()?, ..Default::default() }.encode_to_vec();
+        let gone = self.member.propose(self.call.caller.clone(), RequestKind::DeleteRange, delete.into());
+        Some(tokio::spawn(gone.map(drop)))
+    }
+}
+
 impl Drop for LeaveOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(key) = self.key.take() {
-            let delete = pb::DeleteRangeRequest { key, ..Default::default() }.encode_to_vec();
-            let gone = self.member.propose(self.call.caller.clone(), RequestKind::DeleteRange, delete.into());
-            tokio::spawn(gone);
-        }
+        self.begin();
     }
 }
 
@@ -341,7 +347,13 @@ impl Steps<'_> {
         let as_user = Steps { front: self.front, call: &Call { caller, ..self.call.clone() } };
         let own = tokio::select! {
             biased;
-            waited = self.wait_here(place) => waited.map(|()| None)?,
+            waited = self.wait_here(place) => {
+                // After the error, the client may take the lock elsewhere with the same key. So the deletion comes first.
+                if waited.is_err() && let Some(deletion) = leave.begin() {
+                    drop(deletion.await);
+                }
+                waited.map(|()| None)?
+            }
             own = as_user.wait_at_substitute(place) => Some(own),
         };
         // Refused credentials cannot delete the key.
