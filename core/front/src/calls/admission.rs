@@ -81,7 +81,7 @@ pub(crate) struct Call {
     pub(crate) can_move: bool,
     /// See [`RETURNS`].
     pub(crate) returns: bool,
-    /// Known only for streams without an end.
+    /// Known only for transactions, and for streams without an end.
     pub(crate) library: Library,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
@@ -206,7 +206,11 @@ impl Front {
             is_at_learner: standing.is_learner,
             can_move: false,
             returns: requester.origin.is_tunnel() && metadata.contains_key(RETURNS),
-            library: if route.is_endless { Library::of(metadata) } else { Library::Other },
+            library: if route.is_endless || route.path.ends_with("/Txn") {
+                Library::of(metadata)
+            } else {
+                Library::Other
+            },
             requester,
             seen: seen.cloned(),
         })

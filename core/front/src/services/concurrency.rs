@@ -171,12 +171,13 @@ struct Place {
 }
 
 impl Place {
-    /// The request for the newest key that is older than this one.
+    /// The request for the newest key that is older than this one. It needs no row, which could be damaged.
     fn next_older(&self) -> pb::RangeRequest {
         pb::RangeRequest {
             key: self.prefix.clone(),
             range_end: prefix_end(&self.prefix),
             limit: 1,
+            keys_only: true,
             max_create_revision: self.revision - 1,
             sort_order: SortOrder::Descend.into(),
             sort_target: SortTarget::Create.into(),
