@@ -231,14 +231,19 @@ async fn take_snapshot(
         (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to save KV snapshot ({error})"))
     };
     let sink = shared.handler.receive_snapshot(&message).map_err(unsaved)?;
-    let written = store(sink, buf.freeze(), &mut pieces).await.map_err(unsaved)?;
-    shared.observer.received(from, usize::try_from(written).unwrap_or(usize::MAX));
+    let count = |bytes| shared.observer.received(from, bytes);
+    let written = store(sink, buf.freeze(), &mut pieces, count).await.map_err(unsaved)?;
     tracing::info!(peer = %format_args!("{from:x}"), bytes = written, "received and saved database snapshot");
     Ok(process(transport, message, |refused| format!("failed to process raft message ({refused})")))
 }
 
 /// Writes a database while it arrives, on a thread that may block. Returns its size in bytes.
-async fn store(mut sink: Box<dyn SnapshotSink>, first: Bytes, pieces: &mut Pieces) -> io::Result<u64> {
+async fn store(
+    mut sink: Box<dyn SnapshotSink>,
+    first: Bytes,
+    pieces: &mut Pieces,
+    count: impl Fn(usize),
+) -> io::Result<u64> {
     let (sender, mut receiver) = mpsc::channel::<Option<Bytes>>(PIECES);
     let writing = tokio::task::spawn_blocking(move || {
         let mut written = 0;
@@ -256,6 +261,7 @@ async fn store(mut sink: Box<dyn SnapshotSink>, first: Bytes, pieces: &mut Piece
     let feeding = async {
         let mut next = Some(first);
         while let Some(piece) = next {
+            count(piece.len());
             if sender.send(Some(piece)).await.is_err() {
                 // The writing thread has failed and reports the cause itself.
                 return Ok(());
