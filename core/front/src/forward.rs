@@ -27,6 +27,7 @@ use tonic::body::Body;
 use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
+use crate::calls::tunnel::EventShare;
 use crate::connection::origin::{OpenTunnel, Origin};
 use crate::grpc::message::announced;
 use crate::grpc::prefixed::PREFIX_LEN;
@@ -138,8 +139,9 @@ fn endless(
     let limit = front.limits.request_timeout;
     let overdue = recovered
         .map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
-    let frames = stream::unfold(Some((front, tunnel, body, overdue)), move |open| async move {
-        let (front, tunnel, mut body, mut overdue) = open?;
+    let open = (front, tunnel, body, overdue, EventShare::default());
+    let frames = stream::unfold(Some(open), move |open| async move {
+        let (front, tunnel, mut body, mut overdue, mut share) = open?;
         let replaced = async {
             front.diverted.until(|now| now != Some(tunnel.substitute)).await;
             if let Some(grace) = grace.filter(|it| !it.is_zero()) {
@@ -149,12 +151,15 @@ fn endless(
         let next = tokio::select! {
             biased;
             () = &mut overdue => None,
-            frame = next_frame(&mut body, encoding) => frame?.ok(),
+            frame = share.ready(&front).then(|()| next_frame(&mut body, encoding)) => frame?.ok(),
             () = front.stream_stops(route) => None,
             () = replaced, if grace.is_some() => None,
         };
+        if let Some(data) = next.as_ref().and_then(Frame::data_ref).filter(|_| !route.renews_leases()) {
+            share.count(&front, data.len());
+        }
         let (frame, open) = match (next, encoding) {
-            (Some(frame), _) => (frame, Some((front, tunnel, body, overdue))),
+            (Some(frame), _) => (frame, Some((front, tunnel, body, overdue, share))),
             (None, Encoding::Json) => (Frame::data(gateway::error_line(&STOPPED.into())), None),
             (None, Encoding::Grpc) => {
                 let mut trailers = HeaderMap::new();

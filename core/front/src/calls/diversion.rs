@@ -94,6 +94,10 @@ impl Policy {
         self.diversion.is_blocked
     }
 
+    pub(super) fn holds_events(self) -> bool {
+        self.diversion.holds_events
+    }
+
     pub(crate) fn refuses_keys(self) -> bool {
         self.damage.is_some_and(Damage::affects_all_keys)
     }
@@ -333,7 +337,7 @@ mod tests {
     use super::*;
     use crate::methods::by_path;
 
-    const FORWARDING: Diversion = Diversion { substitute: Some(1), is_blocked: false };
+    const FORWARDING: Diversion = Diversion { substitute: Some(1), is_blocked: false, holds_events: false };
     const GO: (&str, &str) = ("client-api-version", "3.7");
     const TOKEN: (&str, &str) = ("token", "letters.7");
 

@@ -150,6 +150,24 @@ pub(crate) async fn read_key(
     }
 }
 
+/// The bytes that a watch stream has read from its tunnel while this member holds events back.
+#[derive(Debug, Default)]
+pub(crate) struct EventShare(usize);
+
+impl EventShare {
+    pub(crate) fn count(&mut self, front: &Front, bytes: usize) {
+        front.metrics.server.forwarded_event_bytes.inc_by(bytes as u64);
+        self.0 = if front.diverted.policy().holds_events() { self.0 + bytes } else { 0 };
+    }
+
+    /// Waits until the stream may read more. Quiet ones, such as those of locks, never reach the limit.
+    pub(crate) async fn ready(&self, front: &Front) {
+        if self.0 >= STREAM_WINDOW.0 {
+            front.diverted.find(|policy| (!policy.holds_events()).then_some(())).await;
+        }
+    }
+}
+
 fn status_of(mut headers: http::HeaderMap) -> Option<Status> {
     // tonic panics if this value is not base64.
     headers.remove("grpc-status-details-bin");

@@ -24,10 +24,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::body::Body;
 
-use crate::Front;
 use crate::calls::codec::RawDecoder;
-use crate::calls::tunnel::{framed, read_key, send};
+use crate::calls::tunnel::{EventShare, framed, read_key, send};
 use crate::connection::origin::Origin;
+use crate::{Front, Raw};
 
 /// Number of later creations and cancellations that may wait for the substitute. One more ends the relay.
 const CHANGES_MAX: usize = 1024;
@@ -173,9 +173,11 @@ async fn receive(
     // The decoder of requests ignores the final status, which makes no difference here.
     let (decoder, limit) = (RawDecoder::<WatchResponse>::default(), Some(front.limits.client_memory));
     let mut messages = Streaming::new_request(decoder, response.into_body(), None, limit);
-    let mut has_warned = false;
+    let (mut share, mut has_warned) = (EventShare::default(), false);
     loop {
-        let response = messages.message().await.ok()??.message;
+        share.ready(front).await;
+        let Raw { message: response, bytes } = messages.message().await.ok()??;
+        share.count(front, bytes.len());
         let WatchResponse { created, canceled, compact_revision, cancel_reason: reason, .. } = &response;
         if !created && !canceled || *compact_revision > 0 {
             responses.send(response).await.ok()?;

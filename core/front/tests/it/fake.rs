@@ -121,7 +121,7 @@ impl State {
         pb::PutResponse { header: self.header(), prev_kv: None }
     }
 
-    fn delete(&mut self, key: &Bytes) -> pb::DeleteRangeResponse {
+    pub(crate) fn delete(&mut self, key: &Bytes) -> pb::DeleteRangeResponse {
         let deleted = self.keys.remove(key).is_some();
         if deleted {
             self.standing.revision += 1;

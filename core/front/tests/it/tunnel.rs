@@ -1,5 +1,7 @@
 //! Tests of the calls that another member forwards.
 
+use std::time::Duration;
+
 use stanchion_front::Servers;
 use stanchion_member::refusal::PERMISSION_DENIED;
 use stanchion_member::{Backend, Caller, Tunnel, TunnelClient, WatchDelivery};
@@ -40,7 +42,8 @@ impl Pair {
     }
 
     async fn block(&self, substitute: Option<u64>, is_frozen: bool) {
-        self.fake.0.lock().unwrap().diversion = Some(Diversion { substitute, is_blocked: true });
+        self.fake.0.lock().unwrap().diversion =
+            Some(Diversion { substitute, is_blocked: true, holds_events: false });
         self.fake.0.lock().unwrap().is_frozen = is_frozen;
         self.front.clone().follow_condition().await;
     }
@@ -236,7 +239,8 @@ async fn a_blocked_substitute_ends_the_watch_streams_of_all_clients() {
 
     let mut responses = watch(Channel::from_shared(url).unwrap().connect_lazy()).await;
 
-    fake.0.lock().unwrap().diversion = Some(Diversion { substitute: None, is_blocked: true });
+    fake.0.lock().unwrap().diversion =
+        Some(Diversion { substitute: None, is_blocked: true, holds_events: false });
     front.follow_condition().await;
     let end = async {
         loop {
@@ -361,7 +365,8 @@ async fn a_watch_of_go_leaves_its_tunnel_with_its_progress_after_the_recovery() 
 #[tokio::test]
 async fn a_new_watcher_at_a_member_that_catches_up_starts_after_the_forwarded_writes() {
     let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().diversion = Some(Diversion { substitute: Some(2), is_blocked: false });
+    pair.fake.0.lock().unwrap().diversion =
+        Some(Diversion { substitute: Some(2), is_blocked: false, holds_events: false });
     pair.fake.0.lock().unwrap().sickness = Some(stanchion_member::condition::Sickness::HungLog);
     pair.front.clone().follow_condition().await;
     pair.substitute.0.lock().unwrap().standing.revision = 50;
@@ -372,4 +377,63 @@ async fn a_new_watcher_at_a_member_that_catches_up_starts_after_the_forwarded_wr
     let mut responses = client.watch(tokio_stream::iter([create])).await.unwrap().into_inner();
     assert_eq!(responses.message().await.unwrap().unwrap().header.unwrap().revision, 50);
     assert!(pair.substitute.0.lock().unwrap().watchers.is_empty());
+}
+
+#[tokio::test]
+async fn only_busy_watch_streams_wait_while_the_log_needs_the_link() {
+    let pair = Pair::new().await;
+    let relayed = watch(pair.connect("grpc-java")).await;
+    pair.block(Some(2), false).await;
+    let mut streams = [relayed, watch(pair.connect("grpc-go/1")).await];
+    pair.until_watched(&["k", "k"]).await;
+    let hold = async |holds_events| {
+        pair.fake.0.lock().unwrap().diversion.as_mut().unwrap().holds_events = holds_events;
+        pair.front.clone().follow_condition().await;
+    };
+    hold(true).await;
+    let sizes = [1, 1, 200 << 10, 1];
+    for (n, size) in sizes.into_iter().enumerate() {
+        let put = pb::PutRequest { key: "k".into(), value: vec![0; size].into(), ..Default::default() };
+        pair.substitute.0.lock().unwrap().put(put);
+        // Otherwise the substitute joins the events.
+        while n < 3 && pair.substitute.waiting_deliveries() != [0, 0] {
+            tokio::task::yield_now().await;
+        }
+    }
+    let mut seen = [Vec::new(), Vec::new()];
+    let mut read = async |n: usize, count: usize| {
+        while seen[n].len() < count {
+            let events = streams[n].message().await.unwrap().unwrap().events;
+            seen[n].extend(events.into_iter().map(|event| event.kv.unwrap().value.len()));
+        }
+    };
+    for n in 0..2 {
+        read(n, 2).await;
+        assert!(tokio::time::timeout(Duration::from_millis(200), read(n, 4)).await.is_err(), "{n}");
+    }
+    hold(false).await;
+    for n in 0..2 {
+        read(n, 4).await;
+    }
+    assert_eq!(seen, [sizes; 2]);
+}
+
+#[tokio::test]
+async fn a_failed_waiter_gets_its_error_after_the_deletion_of_its_key() {
+    let pair = Pair::new().await;
+    let mut client = lk::lock_client::LockClient::new(pair.connect("grpc-java"));
+    let request = |lease| lk::LockRequest { name: "l".into(), lease };
+    client.lock(request(1)).await.unwrap();
+    let mut waiter = tokio::spawn(async move { client.lock(request(2)).await });
+    while pair.fake.0.lock().unwrap().watchers.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let (release, held) = tokio::sync::watch::channel(false);
+    pair.fake.0.lock().unwrap().hold_proposals = Some(held);
+    pair.fake.0.lock().unwrap().range_refusal = Some(stanchion_member::refusal::STOPPED);
+    pair.fake.0.lock().unwrap().delete(&"l/1".into());
+    assert!(tokio::time::timeout(Duration::from_millis(200), &mut waiter).await.is_err());
+    release.send_replace(true);
+    waiter.await.unwrap().unwrap_err();
+    assert!(pair.fake.0.lock().unwrap().keys.is_empty());
 }

@@ -78,6 +78,8 @@ families! {
         link_latency: float_gauges("stanchion_peer_latency_seconds", &["To"]);
         /// Calls that this member has forwarded to another one while it was sick or damaged
         forwarded_calls: counter("stanchion_forwarded_calls_total");
+        /// Bytes of watch responses that another member has sent for the clients of this one
+        forwarded_event_bytes: counter("stanchion_forwarded_event_bytes_total");
         /// 1 if this member has --auto-join
         auto_join: gauge("stanchion_auto_join");
         /// 1 while --auto-join or --leader-priority waits for this member, for this reason

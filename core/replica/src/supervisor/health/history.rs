@@ -28,6 +28,8 @@ pub(super) struct Best {
     pub(super) had_leader: bool,
     /// It has applied nothing, although a majority had committed further entries.
     pub(super) is_stuck: bool,
+    /// It has not applied all entries that it could have at the start.
+    pub(super) has_backlog: bool,
     /// Its traffic to the peers, in bytes per second.
     pub(super) send_rate: f64,
 }
@@ -61,6 +63,7 @@ impl History {
             latencies: all().fold(first.latencies.clone(), |best, it| best.lower(&it.latencies)),
             had_leader: all().any(|sample| sample.has_leader),
             is_stuck: first.applied == last.applied && first.committed > first.applied,
+            has_backlog: last.applied < first.committed,
             send_rate: sent / (last.time - first.time).as_secs_f64().max(f64::MIN_POSITIVE),
         })
     }

@@ -4,6 +4,7 @@
 //! clients, and [`handover`] moves the leadership. Silence is no evidence, so nothing happens without a quorum. All times
 //! are multiples of the election timeout, which operators already adapt to their disks and networks.
 
+mod catch_up;
 mod comeback;
 mod damaged;
 mod handover;
@@ -21,6 +22,8 @@ use super::duty::{Context, Next, Task};
 use super::peers::PeerReport;
 use super::{Config, Job, Local, Outcome};
 use crate::membership::auto::round_limit;
+use catch_up::CatchUp;
+pub use catch_up::Received;
 use handover::Handover;
 use history::{Best, History};
 pub use latency::{DiskLatency, DiskTimer, Latencies, LinkTimers};
@@ -63,8 +66,8 @@ impl Verdict {
     pub(super) fn diversion(&self) -> Option<Diversion> {
         let sick = self.sick.map(|(_, diversion)| diversion);
         match (sick.unwrap_or_default(), self.substitute_for_damage) {
-            (Diversion { substitute: None, is_blocked }, substitute @ Some(_)) => {
-                Some(Diversion { substitute, is_blocked })
+            (own @ Diversion { substitute: None, .. }, substitute @ Some(_)) => {
+                Some(Diversion { substitute, ..own })
             }
             _ => sick,
         }
@@ -133,6 +136,7 @@ pub(super) struct Health {
     justified: Duration,
     /// Last time at which the member was not sick, or has made progress.
     progressed: Duration,
+    catch_up: CatchUp,
     handover: Handover,
 }
 
@@ -223,6 +227,9 @@ impl Health {
         witnesses.retain(|it| confirmed.is_none_or(|sickness| it.confirms(sickness, election)));
         let is_repeated = std::mem::replace(&mut self.was_confirmed, confirmed.is_some());
         let before = cx.state.health.sick;
+        let received = (before.is_some() && symptoms.is_empty()).then_some(local.received);
+        // With a backlog, the member does not wait for its link.
+        let holds_events = self.catch_up.is_crowded(now, received, election) && !own.has_backlog;
         let Some(sickness) = confirmed.filter(|_| is_repeated).or(before.map(|(sickness, _)| sickness))
         else {
             self.progressed = now;
@@ -241,9 +248,11 @@ impl Health {
         }
         let present = before.and_then(|(_, diversion)| diversion.substitute);
         let substitute = substitute(cx, sickness, witnesses, present);
-        let diversion = Diversion { substitute, is_blocked: now >= self.progressed + election * PATIENCE };
+        let is_blocked = now >= self.progressed + election * PATIENCE;
+        let diversion = Diversion { substitute, is_blocked, holds_events };
         // A slow log counts as hung during each long sync, so a new cause alone gets no line.
-        if before.is_none_or(|(_, former)| former != diversion) {
+        if before.is_none_or(|(_, former)| (former.substitute, former.is_blocked) != (substitute, is_blocked))
+        {
             let to = substitute.map(|id| format!("{id:x}"));
             let (cause, ends_calls) = (sickness.name(), diversion.is_blocked);
             tracing::warn!(cause, forwards_to = to, ends_calls, "this member is sick, and the others serve");
