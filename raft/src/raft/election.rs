@@ -7,7 +7,9 @@ use super::{Raft, Role};
 use crate::error::Error;
 use crate::log::EntryId;
 use crate::mutant::{self, Mutant};
-use crate::proto::{Entry, MAX_POSITION, Message, MessageType as T, NONE};
+use crate::proto::{
+    ConfChange, ConfChangeType, Entry, EntryType, MAX_POSITION, Message, MessageType as T, NONE,
+};
 use crate::quorum::VoteResult;
 use crate::storage::Storage;
 use crate::trace::TraceEvent;
@@ -46,15 +48,29 @@ impl<S: Storage> Raft<S> {
 
     /// Whether a campaign must wait until a committed configuration change is applied.
     ///
-    /// A stalled node waits only behind two changes. Behind one, it counts votes like a node that has not learned of the commit,
-    /// and the quorums of consecutive configurations overlap. As the leader, it accepts no further change.
+    /// A stalled node waits only behind two changes of the voters. Behind one, it counts votes like a node that has not learned of
+    /// the commit, and the quorums of consecutive configurations overlap. As the leader, it accepts no further change.
     fn awaits_conf_change(&self) -> Result<bool, Error> {
         if !self.is_apply_stalled || self.settings.disable_conf_change_validation {
             return self.log.any_unapplied(Entry::is_conf_change);
         }
-        let mut changes = 0;
+        let (mut changes, mut may_have_new_voter) = (0, false);
         let mut is_second = |entry: &Entry| {
-            changes += usize::from(entry.is_conf_change());
+            let single = match entry.entry_type {
+                EntryType::Normal => return false,
+                EntryType::ConfChange => ConfChange::decode(entry.data.clone()).ok(),
+                EntryType::ConfChangeV2 => None,
+            };
+            changes += usize::from(match single.map(|it| (it.change_type, it.node_id)) {
+                Some((ConfChangeType::UpdateNode, _)) => false,
+                Some((ConfChangeType::AddLearnerNode | ConfChangeType::RemoveNode, id)) => {
+                    may_have_new_voter || self.tracker.config.voters.contains(id)
+                }
+                Some((ConfChangeType::AddNode, _)) | None => {
+                    may_have_new_voter = true;
+                    true
+                }
+            });
             changes > 1
         };
         Ok(self.log.any_unapplied(&mut is_second)?

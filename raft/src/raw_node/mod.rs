@@ -260,7 +260,7 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Reports whether the application has stopped applying entries. The node then also campaigns behind a single unapplied
-    /// configuration change (thesis, 4.1). Otherwise no node could win if this one has the longest log of the majority.
+    /// change of the voters (thesis, 4.1). Otherwise no node could win if this one has the longest log of the majority.
     pub fn set_apply_stalled(&mut self, is_stalled: bool) {
         self.raft.is_apply_stalled = is_stalled;
     }

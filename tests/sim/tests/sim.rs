@@ -133,6 +133,12 @@ fn a_stalled_member_with_the_longest_log_is_elected_behind_a_change_of_members()
 }
 
 #[test]
+fn a_stalled_member_with_the_longest_log_leads_behind_changes_of_learners() {
+    let run = run(&Scenario::of_seed(1_000_163_304, 12_000).with_auto_join().with_damage(), false);
+    assert!(!matches!(run.outcome, Outcome::Failed(_)), "{}", run.story);
+}
+
+#[test]
 fn a_salvage_after_a_replay_keeps_the_last_entry() {
     let run = run(&Scenario::of_seed(993_000_897, 12_000).with_auto_join().with_damage(), false);
     assert!(!matches!(run.outcome, Outcome::Failed(_)), "{}", run.story);

@@ -197,6 +197,30 @@ fn a_stalled_node_campaigns_behind_one_change_but_not_behind_two() {
 }
 
 #[test]
+fn only_changes_of_the_voters_hold_a_stalled_node_back() {
+    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+    for (changes, expected) in [
+        (&[(RemoveNode, 3), (AddLearnerNode, 4), (RemoveNode, 4), (UpdateNode, 2)][..], Role::Candidate),
+        (&[(AddLearnerNode, 4), (AddNode, 4)], Role::Candidate),
+        (&[(RemoveNode, 3), (AddLearnerNode, 4), (AddNode, 4)], Role::Follower),
+        (&[(RemoveNode, 3), (AddLearnerNode, 2)], Role::Follower),
+        (&[(AddNode, 4), (AddLearnerNode, 4)], Role::Follower),
+    ] {
+        let mut n = Solo::new(&[1]);
+        n.node.set_apply_stalled(true);
+        let entry = |(index, &(kind, id))| stanchion_raft::Entry {
+            index,
+            term: 2,
+            ..ConfChange::new(kind, id).to_entry()
+        };
+        let (entries, commit) = ((2..).zip(changes).map(entry).collect(), changes.len() as u64 + 1);
+        n.node.step(Message { entries, commit, ..append(2, 2, (1, 1), &[], 1) }).unwrap();
+        n.node.campaign().unwrap();
+        assert_eq!(n.role(), expected, "{changes:?}");
+    }
+}
+
+#[test]
 fn an_uncommitted_change_holds_nothing_back() {
     let mut n = Solo::new(&[1]);
     let change = ConfChange::new(ConfChangeType::AddNode, 4).to_entry();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use stanchion_disk::{Disk, SimDisk};
 use stanchion_mvcc::{CheckpointSizes, StoreOptions, StoreSettings};
-use stanchion_raft::{Entry, Message, Snapshot};
+use stanchion_raft::{ConfChange, ConfChangeType, Entry, Message, Snapshot};
 use stanchion_replica::apply::{Applier, Config, Effect};
 use stanchion_replica::boot::{Bootstrap, Layout, boot};
 use stanchion_replica::consensus::{
@@ -152,8 +152,8 @@ pub(crate) struct Node {
     pub(crate) caught_up: Option<CaughtUp>,
     pub(crate) catching_up: bool,
     pub(crate) commit_index: u64,
-    /// Indexes of the membership changes in the log.
-    pub(crate) changes: Vec<u64>,
+    /// The membership changes in the log.
+    changes: Vec<Entry>,
     /// Decides when the member writes a checkpoint of its key index.
     pub(crate) checkpoint_random: Random,
 }
@@ -249,7 +249,7 @@ impl Node {
             start: with.start,
             checkpoint_random,
             commit_index: consensus.committed(),
-            changes: changes.map(|entry| entry.index).collect(),
+            changes: changes.collect(),
             consensus,
             hub: Hub::new(booted.applier.store().revision(), STREAM_CAPACITY),
             machine: StateMachine::new(booted.applier, id, election_ms(&scenario)),
@@ -335,9 +335,24 @@ impl Node {
             self.changes.clear();
         }
         let Some(first) = write.entries().first() else { return };
-        self.changes.retain(|index| *index < first.index);
-        self.changes
-            .extend(write.entries().iter().filter(|entry| entry.is_conf_change()).map(|entry| entry.index));
+        self.changes.retain(|entry| entry.index < first.index);
+        self.changes.extend(write.entries().iter().filter(|entry| entry.is_conf_change()).cloned());
+    }
+
+    /// Number of unapplied membership changes. At a stalled member, only those count that lead to other voters.
+    pub(crate) fn unapplied_changes(&self) -> usize {
+        let mut voters: std::collections::BTreeSet<u64> =
+            self.applier().cluster().voters().map(|voter| voter.id).collect();
+        let mut changes_voters = |entry: &Entry| {
+            let change = ConfChange::decode(entry.data.clone()).expect("members propose valid changes");
+            match change.change_type {
+                ConfChangeType::AddNode => voters.insert(change.node_id),
+                ConfChangeType::AddLearnerNode | ConfChangeType::RemoveNode => voters.remove(&change.node_id),
+                ConfChangeType::UpdateNode => false,
+            }
+        };
+        let unapplied = self.changes.iter().filter(|entry| entry.index > self.consensus.applied());
+        unapplied.filter(|entry| !self.is_stalled() || changes_voters(entry)).count()
     }
 
     /// Commits all applied entries and returns the snapshot metadata with the bytes of the database, unless that is damaged.

@@ -185,9 +185,7 @@ impl World {
             self.trace.add(self.now, Some(slot), What::Follows(leader, term));
         }
         if matches!(role, Role::PreCandidate | Role::Candidate) {
-            let applied = node.consensus.applied();
-            self.elections
-                .campaigns(node.id, node.changes.iter().filter(|index| **index > applied).count())?;
+            self.elections.campaigns(node.id, node.unapplied_changes())?;
         }
         let was_primary = node.applier().lessor().is_primary();
         node.machine.handle_leadership(node.clock.millis(self.now), leadership);
