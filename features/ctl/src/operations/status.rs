@@ -69,11 +69,12 @@ fn wait_lines(waits: &[Wait]) -> String {
     waits.iter().map(|wait| format!("waits   for {wait}\n")).collect::<Vec<_>>().concat()
 }
 
-/// Tells whether a majority of the voters works. If too few of them answer here, a linearizable read proves it.
+/// Tells whether a majority of the voters works. If too few of them answer here, or their leader does not, a linearizable read proves it.
 async fn has_quorum(client: &Client, cluster: &Cluster) -> bool {
     let led = cluster.answers().filter(|(seen, answer)| !seen.member.is_learner && answer.status.leader != 0);
     let endpoints: Vec<&str> = led.map(|(_, answer)| answer.endpoint.as_str()).collect();
-    if endpoints.len() > cluster.membership().voters().count() / 2 {
+    let has_leader = cluster.answers().any(|(seen, answer)| answer.status.leader == seen.member.id);
+    if has_leader && endpoints.len() > cluster.membership().voters().count() / 2 {
         return true;
     }
     let Some(Ok(client)) = endpoints.first().map(|endpoint| client.at(endpoint)) else { return false };
