@@ -82,6 +82,8 @@ pub(super) struct State {
     pub(super) covering_log: Option<u64>,
     /// Number of complete passes of the scrubber.
     pub(super) scrubs: u64,
+    /// Requests for the database in a row that came before its comparison.
+    pub(super) refused_donations: u32,
     /// The last process has had damage, which the first pass of the scrubber may find again.
     pub(super) expects_damage: bool,
     /// The decision to stop. No duty runs after it.
@@ -108,6 +110,7 @@ impl State {
             is_covered: false,
             covering_log: None,
             scrubs: 0,
+            refused_donations: 0,
             expects_damage: false,
             exit: None,
         }
