@@ -160,7 +160,7 @@ impl EventShare {
         self.0 = if front.diverted.policy().holds_events() { self.0 + bytes } else { 0 };
     }
 
-    /// Waits until the stream may read more. Quiet ones, such as those of locks, never reach the limit.
+    /// Waits until the stream may read more. Quiet ones do not reach the limit.
     pub(crate) async fn ready(&self, front: &Front) {
         if self.0 >= STREAM_WINDOW.0 {
             front.diverted.find(|policy| (!policy.holds_events()).then_some(())).await;

@@ -55,7 +55,8 @@ pub(crate) async fn lock(
     let place = steps.queue_up(&request.message.name, lease, Bytes::new()).await?;
     let own = match steps.wait_for_turn(&place).await? {
         Some(own) => own,
-        None => steps.range(get(&place.key)).await?,
+        // The own row could be damaged.
+        None => steps.range(pb::RangeRequest { keys_only: true, ..get(&place.key) }).await?,
     };
     if !has_key_of(&own, place.revision) {
         return Err(SESSION_EXPIRED);

@@ -10,15 +10,14 @@ use stanchion_api::{etcdserverpb as pb, quota};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::check;
-use crate::calls::library::Library;
 use crate::flows::LARGE;
-use crate::services::repeated_campaign;
+use crate::services::{damaged_queue, repeated_campaign};
 use crate::{Front, Outbound, Raw};
-use stanchion_member::refusal::{DAMAGED, LEARNER, NO_SPACE, NOT_SERVING_YET, RpcError, STOPPED};
+use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Encoded, Reader};
 
 /// Number of keys in the first chunk of a streamed range.
@@ -75,10 +74,10 @@ pub(crate) async fn txn(
     let answer = match front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
         Some(answer) => front.until_sent(&call.requester, answer),
         None => {
-            if let Some(holder) = read_of_holder(&request.message)
+            if let Some(read) = damaged_queue::first_read(&request.message)
                 && !front.diverted.policy().refuses_keys()
             {
-                Box::pin(front.check_holder(&call, holder)).await?;
+                Box::pin(damaged_queue::check(&front, &call, read)).await?;
             }
             let work = work(front.backend.reader()?, &request.message);
             front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await?
@@ -177,15 +176,6 @@ fn work(store: &dyn Reader, txn: &pb::TxnRequest) -> usize {
     branch(&txn.success).max(branch(&txn.failure))
 }
 
-/// The read of a lock's holder, if the transaction queues a key like Go's `Mutex`.
-fn read_of_holder(txn: &pb::TxnRequest) -> Option<&pb::RangeRequest> {
-    let [first, second] = &txn.success[..] else { return None };
-    match (first.request.as_ref()?, second.request.as_ref()?) {
-        (Op::RequestPut(put), Op::RequestRange(range)) if put.lease != 0 && range.limit == 1 => Some(range),
-        _ => None,
-    }
-}
-
 /// Returns the ranges of a read-only transaction.
 fn ranges(txn: &mut pb::TxnRequest) -> impl Iterator<Item = &mut pb::RangeRequest> {
     txn.success.iter_mut().chain(&mut txn.failure).filter_map(|op| match &mut op.request {
@@ -240,18 +230,6 @@ impl Front {
             self.read_in_turn(&call.requester, bytes, work, self.read_here(store, call, request)).await
         })
         .await
-    }
-
-    /// Refuses a waiter if the row of the holder is damaged. Its key would commit without a response, and hold up the lock.
-    async fn check_holder(self: &Arc<Self>, call: &Call, holder: &pb::RangeRequest) -> Result<(), RpcError> {
-        match self.read(call, pb::RangeRequest { serializable: true, ..holder.clone() }).await {
-            Err(refusal) if refusal.message.starts_with(&*DAMAGED.message) => {
-                let can_move = call.library == Library::Go && refusal.code == Code::Unavailable;
-                Err(if can_move { NOT_SERVING_YET } else { refusal })
-            }
-            // The transaction has its own checks for all other errors.
-            _ => Ok(()),
-        }
     }
 
     /// Reads a brief range on this thread.

@@ -408,6 +408,9 @@ async fn a_damaged_member_forwards_its_streamed_ranges_and_a_stalled_one_all_cal
     })
     .await;
     assert_eq!(part.range_response.unwrap().kvs[0].value, BALANCE);
+    let mut connection = members[0].kv();
+    assert_eq!(connection.range(read.clone()).await.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(answered(async || connection.range(read.clone()).await).await.unwrap().kvs[0].value, BALANCE);
 
     let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
     answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
