@@ -93,27 +93,37 @@ impl Handler for Inbox {
             return Err(io::Error::other("the disk of the database hangs"));
         }
         *self.shared.snapshot_began.lock() = Some(Instant::now());
-        receive(&self.snapshots, message)
+        let Some(snapshot) = message.snapshot.as_ref().filter(|snapshot| snapshot.metadata.index > 0) else {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the message holds no snapshot"));
+        };
+        let file =
+            timed(&self.shared, || Incoming::new(&self.snapshots, snapshot)).map_err(io::Error::other)?;
+        Ok(Box::new(Sink { file, shared: self.shared.clone() }))
     }
 }
 
 /// Receives a database snapshot from the leader into a file.
-struct Sink(Incoming);
-
-/// Creates the file for the database of a `MsgSnap`.
-fn receive(snapshots: &Arc<Snapshotter>, message: &Message) -> io::Result<Box<dyn SnapshotSink>> {
-    let Some(snapshot) = message.snapshot.as_ref().filter(|snapshot| snapshot.metadata.index > 0) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message holds no snapshot"));
-    };
-    Ok(Box::new(Sink(Incoming::new(snapshots, snapshot).map_err(io::Error::other)?)))
+struct Sink {
+    file: Incoming,
+    shared: Arc<Shared>,
 }
 
 impl SnapshotSink for Sink {
     fn write(&mut self, piece: &[u8]) -> io::Result<()> {
-        self.0.write(piece).map_err(io::Error::other)
+        timed(&self.shared, || self.file.write(piece)).map_err(io::Error::other)
     }
 
     fn finish(self: Box<Self>) -> io::Result<()> {
-        self.0.finish().map_err(io::Error::other)
+        let Sink { file, shared } = *self;
+        timed(&shared, || file.finish()).map_err(io::Error::other)
     }
+}
+
+/// Shows a write to the supervisor. A member that waits for a snapshot makes no other write that could reveal a hung disk.
+fn timed<T>(shared: &Shared, write: impl FnOnce() -> T) -> T {
+    let began = shared.clock.elapsed();
+    shared.timers.snapshot_writes.lock().insert(began);
+    let result = write();
+    shared.timers.snapshot_writes.lock().remove(&began);
+    result
 }

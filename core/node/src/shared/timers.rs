@@ -1,6 +1,8 @@
 //! Measurements of the disks and the links, which the supervisor compares with those of the peers.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use stanchion_replica::member::CommitTimes;
 use stanchion_replica::supervisor::{DiskTimer, LinkTimers};
@@ -11,6 +13,8 @@ use stanchion_sync::Mutex;
 pub(crate) struct Timers {
     pub(crate) log: Mutex<DiskTimer>,
     pub(crate) database: Mutex<DiskTimer>,
+    /// The starts of the pending writes of incoming snapshots. A leader may repeat a transfer that hangs.
+    pub(crate) snapshot_writes: Mutex<BTreeSet<Duration>>,
     pub(crate) links: Mutex<LinkTimers>,
     /// They pace the revocations of leases for members of etcd.
     pub(crate) commits: Mutex<CommitTimes>,

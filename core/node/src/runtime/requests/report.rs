@@ -77,7 +77,10 @@ impl Reports {
     fn latencies(&self, cluster: &Cluster) -> Latencies {
         let (timers, now) = (&self.shared.timers, self.shared.clock.elapsed());
         let log = timers.log.lock().latency(now);
-        let database = timers.database.lock().latency(now);
+        let mut database = timers.database.lock().latency(now);
+        if let Some(began) = timers.snapshot_writes.lock().first() {
+            database = database.with_pending(now.saturating_sub(*began));
+        }
         let links = timers.links.lock().latencies(now, self.config.peers.ping_interval(), cluster);
         let (store, free) = (self.shared.store.now(), self.disk.free_for_database());
         let lacks_room_to_donate =

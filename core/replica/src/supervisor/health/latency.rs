@@ -78,6 +78,16 @@ pub struct DiskLatency {
 }
 
 impl DiskLatency {
+    /// Includes a pending write of another thread.
+    #[must_use]
+    pub fn with_pending(self, age: Duration) -> DiskLatency {
+        DiskLatency {
+            pending: self.pending.max(age),
+            at_least: self.at_least.max(age),
+            at_most: self.at_most.max(age),
+        }
+    }
+
     /// Whether this disk is slow, and much slower than `other`.
     pub(crate) fn is_much_slower(&self, other: &DiskLatency, election_timeout: Duration) -> bool {
         self.at_least >= election_timeout / super::HEARTBEATS && other.at_most < self.at_least / super::MUCH
