@@ -118,6 +118,7 @@ fn peer_status(status: &StatusResponse, latencies: Option<Latencies>) -> Option<
     Some(PeerStatus {
         member_id,
         leads: status.leader == member_id,
+        committed: status.raft_index,
         size: u64::try_from(status.db_size).unwrap_or(0),
         condition: condition::of_status(status),
         latencies,

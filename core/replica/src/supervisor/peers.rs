@@ -31,6 +31,8 @@ pub struct PeerStatus {
     pub member_id: u64,
     /// Whether it is the leader.
     pub leads: bool,
+    /// Its commit index.
+    pub committed: u64,
     /// Size of its database in bytes.
     pub size: u64,
     /// Its condition.

@@ -77,6 +77,7 @@ impl Peer {
             status: (self != Peer::Etcd).then_some(PeerStatus {
                 member_id,
                 leads: self == Peer::Leads,
+                committed: 0,
                 size: 50_000_000,
                 condition,
                 latencies: matches!(

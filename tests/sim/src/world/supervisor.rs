@@ -297,6 +297,7 @@ impl World {
             status: Some(PeerStatus {
                 member_id: peer.id,
                 leads: leader == peer.id,
+                committed: local.committed,
                 size: local.database.size,
                 condition,
                 latencies,

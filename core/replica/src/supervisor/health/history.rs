@@ -28,7 +28,7 @@ pub(super) struct Best {
     pub(super) had_leader: bool,
     /// It has applied nothing, although a majority had committed further entries.
     pub(super) is_stuck: bool,
-    /// It has not applied all entries that it could have at the start.
+    /// It has not applied all entries that it had at the start, so it does not wait for its link.
     pub(super) has_backlog: bool,
     /// Its traffic to the peers, in bytes per second.
     pub(super) send_rate: f64,

@@ -22,8 +22,8 @@ use super::duty::{Context, Next, Task};
 use super::peers::PeerReport;
 use super::{Config, Job, Local, Outcome};
 use crate::membership::auto::round_limit;
-use catch_up::CatchUp;
 pub use catch_up::Received;
+use catch_up::{CatchUp, Progress};
 use handover::Handover;
 use history::{Best, History};
 pub use latency::{DiskLatency, DiskTimer, Latencies, LinkTimers};
@@ -95,6 +95,8 @@ pub(super) fn is_frozen(local: &Local, config: &Config, is_sick: bool) -> bool {
 struct Witness {
     id: u64,
     leads: bool,
+    /// Its commit index, unless it runs etcd.
+    committed: Option<u64>,
     /// It gets neither clients nor the leadership. Its evidence counts, because its repair waits for a sick member.
     is_damaged: bool,
     /// `None` if it runs etcd, or takes no part.
@@ -160,6 +162,14 @@ impl Task for Health {
         cx.state.health.needs_peers |= damaged::needs_substitute(cx);
         let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
         let (symptoms, mut witnesses) = (symptoms(cx, &own), self.witnesses(cx));
+        if cx.state.health.sick.is_none() || !symptoms.is_empty() {
+            self.catch_up = CatchUp::default();
+        } else if let Some(committed) = witnesses.iter().filter_map(|it| it.committed).max()
+            && !own.has_backlog
+        {
+            let lag = committed.saturating_sub(cx.local.committed);
+            self.catch_up.observe(Progress { time: cx.now, received: cx.local.received, lag }, election);
+        }
         self.judge(cx, &own, &symptoms, &mut witnesses);
         let earlier = self.history.best(cx.now, cx.config.request_timeout);
         let usual = &earlier.as_ref().unwrap_or(&own).latencies;
@@ -199,6 +209,7 @@ impl Health {
             Some(Witness {
                 id,
                 leads: status.is_some_and(|status| status.leads),
+                committed: status.map(|status| status.committed),
                 is_damaged: report.says(|condition| condition.damage.is_some()),
                 latencies: report.latencies().cloned(),
                 own: self.history.best(asked, cx.config.election_timeout)?,
@@ -227,9 +238,6 @@ impl Health {
         witnesses.retain(|it| confirmed.is_none_or(|sickness| it.confirms(sickness, election)));
         let is_repeated = std::mem::replace(&mut self.was_confirmed, confirmed.is_some());
         let before = cx.state.health.sick;
-        let received = (before.is_some() && symptoms.is_empty()).then_some(local.received);
-        // With a backlog, the member does not wait for its link.
-        let holds_events = self.catch_up.is_crowded(now, received, election) && !own.has_backlog;
         let Some(sickness) = confirmed.filter(|_| is_repeated).or(before.map(|(sickness, _)| sickness))
         else {
             self.progressed = now;
@@ -249,7 +257,7 @@ impl Health {
         let present = before.and_then(|(_, diversion)| diversion.substitute);
         let substitute = substitute(cx, sickness, witnesses, present);
         let is_blocked = now >= self.progressed + election * PATIENCE;
-        let diversion = Diversion { substitute, is_blocked, holds_events };
+        let diversion = Diversion { substitute, is_blocked, holds_events: self.catch_up.holds_events(now) };
         // A slow log counts as hung during each long sync, so a new cause alone gets no line.
         if before.is_none_or(|(_, former)| (former.substitute, former.is_blocked) != (substitute, is_blocked))
         {

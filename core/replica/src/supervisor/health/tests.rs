@@ -181,6 +181,7 @@ impl Model {
             status: (!peer.runs_etcd).then_some(PeerStatus {
                 member_id: to,
                 leads: to == self.leader,
+                committed: self.local(to).committed,
                 size: 0,
                 condition,
                 latencies,
