@@ -43,9 +43,7 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    let policy = front.diverted.policy();
-    let for_rows = || policy.substitute_for_rows(route).filter(|_| origin.has_met_damage());
-    policy.substitute(route, headers).or_else(for_rows).filter(|_| !origin.is_tunnel())
+    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())
 }
 
 /// Sends a call through a tunnel.

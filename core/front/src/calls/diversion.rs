@@ -59,10 +59,9 @@ impl Policy {
         forwards.then_some(substitute)
     }
 
-    /// The member that reads for a client which needs damaged rows. Other clients do not depend on it.
-    pub(crate) fn substitute_for_rows(self, route: Route) -> Option<u64> {
-        let reads = || ["/Range", "/Txn", "/Leader"].iter().any(|name| route.path.ends_with(name));
-        self.diversion.substitute.filter(|_| self.damage.is_some() && reads())
+    /// The member that repeats the calls which have met a damaged row.
+    pub(crate) fn substitute_for_rows(self) -> Option<u64> {
+        self.diversion.substitute.filter(|_| self.damage == Some(Damage::Rows))
     }
 
     /// Whether the damage could fail this call. With damaged rows, only the streams count that cannot move by themselves.

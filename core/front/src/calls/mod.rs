@@ -248,10 +248,7 @@ pub(crate) async fn unary(
                 counted.revision = revision(answer.bytes());
             }
         }
-        Err(refusal) => {
-            counted.requester.origin.note_damage(refusal);
-            counted.fail(refusal.code, &refusal.message);
-        }
+        Err(refusal) => counted.fail(refusal.code, &refusal.message),
     }
     answer.map_err(Status::from)
 }

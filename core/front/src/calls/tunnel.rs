@@ -34,6 +34,8 @@ const RATE: f64 = 50e6;
 const GROWTH: usize = 16;
 /// Size of the compression flag and the length before each gRPC message.
 const PREFIX_BYTES: usize = 5;
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
 pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64) -> Option<OpenTunnel> {
@@ -97,10 +99,10 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
     Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
 }
 
-/// Encodes a message with its gRPC prefix.
-pub(crate) fn framed(message: &impl Message) -> Option<Bytes> {
-    let length = u32::try_from(message.encoded_len()).ok()?.to_be_bytes();
-    Some([&[0][..], &length, &message.encode_to_vec()].concat().into())
+/// Adds the gRPC prefix to a message.
+pub(crate) fn framed(message: &[u8]) -> Option<Bytes> {
+    let length = u32::try_from(message.len()).ok()?.to_be_bytes();
+    Some([&[0][..], &length, message].concat().into())
 }
 
 /// Begins a gRPC call at `substitute`, with the credentials of `caller`. Keep the tunnel until the response has ended.
@@ -136,17 +138,33 @@ pub(crate) async fn read_key(
     substitute: u64,
     range: &RangeRequest,
 ) -> Option<Result<RangeResponse, RpcError>> {
-    let body = Body::new(Full::new(framed(range)?));
-    let (response, _tunnel) = send(front, origin, caller, substitute, "/etcdserverpb.KV/Range", body).await?;
-    let (head, body) = response.into_parts();
-    let body = Limited::new(body, front.limits.max_message_bytes()).collect().await.ok()?;
-    let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;
-    match status.code() {
-        Code::Ok => RangeResponse::decode(body.to_bytes().get(PREFIX_BYTES..)?).ok().map(Ok),
-        code @ (Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument) => {
-            Some(Err(RpcError { code, message: status.message().to_owned().into() }))
+    let limit = front.limits.max_message_bytes();
+    match unary(front, origin, caller, substitute, (RANGE, range.encode_to_vec().into()), limit).await? {
+        Ok(response) => RangeResponse::decode(response).ok().map(Ok),
+        Err(refusal) => {
+            matches!(refusal.code, Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument)
+                .then_some(Err(refusal))
         }
-        _ => None,
+    }
+}
+
+/// Makes a unary call at `substitute`. Returns `None` without a response, or if that has over `limit` bytes.
+pub(crate) async fn unary(
+    front: &Arc<Front>,
+    origin: &Origin,
+    caller: &Caller,
+    substitute: u64,
+    (path, request): (&str, Bytes),
+    limit: usize,
+) -> Option<Result<Bytes, RpcError>> {
+    let body = Body::new(Full::new(framed(&request)?));
+    let (response, _tunnel) = send(front, origin, caller, substitute, path, body).await?;
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, limit).collect().await.ok()?;
+    let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;
+    match (status.code(), body.to_bytes()) {
+        (Code::Ok, body) => (body.len() >= PREFIX_BYTES).then(|| Ok(body.slice(PREFIX_BYTES..))),
+        (code, _) => Some(Err(RpcError { code, message: status.message().to_owned().into() })),
     }
 }
 

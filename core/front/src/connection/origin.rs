@@ -2,11 +2,9 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
-use stanchion_member::refusal::{DAMAGED, RpcError};
 use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
@@ -34,7 +32,6 @@ struct Connection {
     is_tunnel: bool,
     outlet: Arc<tokio::sync::Mutex<Outlet>>,
     goaway: Notify,
-    has_met_damage: AtomicBool,
 }
 
 /// The tunnel in which this member forwards the calls of a connection.
@@ -74,7 +71,6 @@ impl Origin {
             is_tunnel,
             outlet: Arc::default(),
             goaway: Notify::new(),
-            has_met_damage: AtomicBool::new(false),
         }))
     }
 
@@ -122,18 +118,6 @@ impl Origin {
     /// The signal to send `GOAWAY`. Running calls continue, and later ones need a new connection.
     pub(crate) fn goaway(&self) -> &Notify {
         &self.0.goaway
-    }
-
-    /// Whether a call of this connection has needed a damaged row.
-    pub(crate) fn has_met_damage(&self) -> bool {
-        self.0.has_met_damage.load(Ordering::Relaxed)
-    }
-
-    /// Remembers a refusal for damage. Returns whether this is one.
-    pub(crate) fn note_damage(&self, refusal: &RpcError) -> bool {
-        let is_damage = refusal.message.starts_with(&*DAMAGED.message);
-        self.0.has_met_damage.fetch_or(is_damage, Ordering::Relaxed);
-        is_damage
     }
 
     pub(crate) fn account(&self) -> &Account {

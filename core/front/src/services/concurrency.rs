@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use prost::Message;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -26,8 +26,8 @@ use crate::calls::admission::Call;
 use crate::calls::check::name_prefix;
 use crate::calls::permissions::Need;
 use crate::calls::tokens::lasting_caller;
-use crate::calls::tunnel::read_key;
-use crate::services::lease;
+use crate::calls::tunnel::{RANGE, read_key};
+use crate::services::{damaged_rows, lease};
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
 use stanchion_member::{Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
@@ -261,7 +261,15 @@ impl Steps<'_> {
     }
 
     async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, RpcError> {
-        self.front.read(self.call, request).await.map_err(inner)?.decode()
+        let repeat = |refusal| {
+            Box::pin(damaged_rows::repeat(
+                self.front,
+                self.call,
+                (RANGE, request.encode_to_vec().into()),
+                refusal,
+            ))
+        };
+        self.front.read(self.call, request.clone()).or_else(repeat).await.map_err(inner)?.decode()
     }
 
     /// Returns the key with the lowest create revision under `prefix`, at `revision` (0 = current).

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use prost::Message;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
 use stanchion_api::raft_request::RequestKind;
@@ -14,8 +15,9 @@ use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::check;
+use crate::calls::tunnel::{RANGE, TXN};
 use crate::flows::LARGE;
-use crate::services::{damaged_queue, repeated_campaign};
+use crate::services::{damaged_rows, repeated_campaign};
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Encoded, Reader};
@@ -36,7 +38,10 @@ pub(crate) async fn range(
         return Err(LEARNER);
     }
     check::range(&request.message)?;
-    front.read(&call, request.message).await
+    match front.read(&call, request.message).await {
+        Err(refusal) => Box::pin(damaged_rows::repeat(&front, &call, (RANGE, request.bytes), refusal)).await,
+        response => response,
+    }
 }
 
 pub(crate) async fn put(
@@ -65,21 +70,27 @@ pub(crate) async fn txn(
 ) -> Result<Encoded<pb::TxnResponse>, RpcError> {
     front.check_quota(quota::txn_cost(&request.message)).await?;
     check::txn(&request.message, front.limits.max_txn_ops)?;
+    let repeat =
+        |refusal| Box::pin(damaged_rows::repeat(&front, &call, (TXN, request.bytes.clone()), refusal));
     if check::is_read_only(&request.message) {
-        return Box::pin(front.read_txn(&call, request.message)).await;
+        return Box::pin(front.read_txn(&call, request.message)).or_else(repeat).await;
     }
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
     let is_campaign = front.diverted.may_block() && repeated_campaign::is_campaign(&request.message);
-    let answer = match front.backend.member()?.failed_txn(&call.caller, &request.message).await? {
-        Some(answer) => front.until_sent(&call.requester, answer),
-        None => {
-            if let Some(read) = damaged_queue::first_read(&request.message)
-                && !front.diverted.policy().refuses_keys()
-            {
-                Box::pin(damaged_queue::check(&front, &call, read)).await?;
-            }
-            let work = work(front.backend.reader()?, &request.message);
+    let mut failed = front.backend.member()?.failed_txn(&call.caller, &request.message).await;
+    let store = front.backend.reader()?;
+    if matches!(failed, Ok(None))
+        && let Some(read) = damaged_rows::first_read(&request.message, |read| store.reads_briefly(read))
+        && !front.diverted.policy().refuses_keys()
+    {
+        failed = Box::pin(damaged_rows::check(&front, &call, read)).await.map(|()| None);
+    }
+    let answer = match failed {
+        Err(refusal) => repeat(refusal).await?,
+        Ok(Some(answer)) => front.until_sent(&call.requester, answer),
+        Ok(None) => {
+            let work = work(store, &request.message);
             front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await?
         }
     };

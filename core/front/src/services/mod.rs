@@ -3,7 +3,7 @@
 pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod concurrency;
-mod damaged_queue;
+mod damaged_rows;
 pub(crate) mod downgrade;
 pub(crate) mod fan_out;
 pub(crate) mod grpc_health;

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
+use prost::Message as _;
 use stanchion_api::etcdserverpb::watch_create_request::FilterType;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
 use stanchion_api::etcdserverpb::{
@@ -165,8 +166,8 @@ async fn receive(
     requests: mpsc::Receiver<RequestUnion>,
     responses: &mpsc::Sender<WatchResponse>,
 ) -> Option<Infallible> {
-    let frames =
-        ReceiverStream::new(requests).map_while(|it| framed(&WatchRequest { request_union: Some(it) }));
+    let frames = ReceiverStream::new(requests)
+        .map_while(|it| framed(&WatchRequest { request_union: Some(it) }.encode_to_vec()));
     let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
     let (response, _tunnel) =
         send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body).await?;

@@ -396,7 +396,7 @@ async fn a_damaged_member_votes_until_the_others_can_serve_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_member_forwards_its_streamed_ranges_and_a_stalled_one_all_calls() {
+async fn a_damaged_member_forwards_its_failed_reads_and_a_stalled_one_all_calls() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "100ms")])).await;
     members[1].stop().await;
@@ -408,9 +408,11 @@ async fn a_damaged_member_forwards_its_streamed_ranges_and_a_stalled_one_all_cal
     })
     .await;
     assert_eq!(part.range_response.unwrap().kvs[0].value, BALANCE);
-    let mut connection = members[0].kv();
-    assert_eq!(connection.range(read.clone()).await.unwrap_err().code(), Code::Unavailable);
-    assert_eq!(answered(async || connection.range(read.clone()).await).await.unwrap().kvs[0].value, BALANCE);
+    assert_eq!(get(&members[0], "account").await.as_deref(), Some(BALANCE));
+    let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(read)) }];
+    let txn = pb::TxnRequest { success, ..Default::default() };
+    let response = answered(async || members[0].kv().txn(txn.clone()).await).await.unwrap();
+    assert!(format!("{response:?}").contains(BALANCE), "{response:?}");
 
     let same = pb::PutRequest { key: "account".into(), ignore_value: true, ..Default::default() };
     answered(async || members[2].kv().put(same.clone()).await).await.unwrap();
@@ -745,7 +747,7 @@ async fn a_member_reads_its_log_before_it_leaves_for_its_database() {
 async fn the_damaged_row_of_a_holder_leaves_no_key_without_a_waiter() {
     use pb::request_op::Request::{RequestPut, RequestRange};
     let dir = tempfile::tempdir().unwrap();
-    let mut members = with_balance(three_with(dir.path(), &[])).await;
+    let mut members = with_balance(three_with(dir.path(), &[("avoid-sick-members", "false")])).await;
     members[1].stop().await;
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
     let lease =
