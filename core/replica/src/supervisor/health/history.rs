@@ -26,6 +26,7 @@ struct Sample {
 pub(super) struct Best {
     pub(super) latencies: Latencies,
     pub(super) had_leader: bool,
+    pub(super) has_applied: bool,
     /// It has applied nothing, although a majority had committed further entries.
     pub(super) is_stuck: bool,
     /// It has not applied all entries that it had at the start, so it does not wait for its link.
@@ -62,6 +63,7 @@ impl History {
         Some(Best {
             latencies: all().fold(first.latencies.clone(), |best, it| best.lower(&it.latencies)),
             had_leader: all().any(|sample| sample.has_leader),
+            has_applied: last.applied > first.applied,
             is_stuck: first.applied == last.applied && first.committed > first.applied,
             has_backlog: last.applied < first.committed,
             send_rate: sent / (last.time - first.time).as_secs_f64().max(f64::MIN_POSITIVE),

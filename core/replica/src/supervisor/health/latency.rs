@@ -78,7 +78,7 @@ pub struct DiskLatency {
 }
 
 impl DiskLatency {
-    /// Includes a pending write of another thread.
+    /// Includes a pending read or write of another thread.
     #[must_use]
     pub fn with_pending(self, age: Duration) -> DiskLatency {
         DiskLatency {

@@ -251,7 +251,11 @@ impl Health {
         }
         let pauses_appends = local.has_full_buffer && symptoms.contains(&Sickness::HungDatabase);
         let waits = symptoms.iter().any(|it| matches!(it, Sickness::HungLog | Sickness::CutOff));
-        if !(waits || pauses_appends || own.is_stuck) {
+        // A member that waits for a snapshot learns of no commits.
+        let is_left_behind = symptoms.contains(&Sickness::HungDatabase)
+            && !own.has_applied
+            && witnesses.iter().any(|it| it.committed > Some(local.committed));
+        if !(waits || pauses_appends || is_left_behind || own.is_stuck) {
             self.progressed = now;
         }
         let present = before.and_then(|(_, diversion)| diversion.substitute);

@@ -48,6 +48,7 @@ struct Machine {
     is_throttled: bool,
     /// It has yet to learn of its election.
     is_candidate: bool,
+    awaits_snapshot: bool,
 }
 
 /// Members with ids from 1 on. The first one leads.
@@ -89,6 +90,7 @@ impl Model {
                 has_full_buffer: false,
                 is_throttled: false,
                 is_candidate: false,
+                awaits_snapshot: false,
             }
         };
         let mut model = Model {
@@ -133,6 +135,7 @@ impl Model {
         let stored = |machine: &Machine| machine.log.began.as_millis() as u64;
         let mut logs: Vec<u64> = self.machines.values().map(stored).collect();
         logs.sort_unstable();
+        let committed = if machine.awaits_snapshot { 0 } else { logs[logs.len() / 2] };
         Local {
             cluster: self.cluster.clone(),
             leadership: Leadership {
@@ -149,8 +152,8 @@ impl Model {
                 links: machine.links.latencies(now, PING, &self.cluster),
                 ..Latencies::default()
             },
-            committed: logs[logs.len() / 2],
-            applied: stored(machine).min(logs[logs.len() / 2]),
+            committed,
+            applied: stored(machine).min(committed),
             has_full_buffer: machine.has_full_buffer,
             is_throttled: machine.is_throttled,
             longest_lease: self.longest_lease,
@@ -793,5 +796,15 @@ fn a_sync_is_overdue_relative_to_the_last_ones() {
         assert!(!timer.is_overdue(ms(9000)));
         timer.begin(ms(9000));
         assert_eq!([limit - 1, limit].map(|age| timer.is_overdue(ms(9000 + age))), [false, true]);
+    }
+}
+
+#[test]
+fn a_hung_database_blocks_a_member_that_waits_for_a_snapshot() {
+    for awaits_snapshot in [false, true] {
+        let mut model = Model::new(3);
+        (model.machine(2).database.takes, model.machine(2).awaits_snapshot) = (NEVER, awaits_snapshot);
+        model.run(6_000);
+        assert_eq!(model.verdict(2), Some((Sickness::HungDatabase, Some(1), awaits_snapshot)));
     }
 }
