@@ -173,6 +173,7 @@ impl ApplierLoop {
         if self.shared.supervision.is_stalled() {
             return Ok(());
         }
+        self.shared.timers.entry.set(work.entries().first().map(|entry| entry.index));
         self.shared.cold.load_for(work.entries());
         let now_ms = self.now_ms();
         self.machine.limit_ranges(self.shared.response_bytes_max());
@@ -182,6 +183,7 @@ impl ApplierLoop {
         let (mut refused, mut recorded) = (Vec::new(), Ok(()));
         let applied = self.machine.apply(now_ms, work, |machine, entry, effect| {
             apply_metrics.applied(entry, effect);
+            self.shared.timers.entry.set(Some(entry.index + 1));
             if let Some(Err(ApplyError::Damaged { .. })) = effect.map(|effect| &effect.result) {
                 // The last write of the journal has all entries.
                 recorded = supervision.journal.change(|journal| journal.refuse(entry.index, &entry.data));
@@ -203,6 +205,7 @@ impl ApplierLoop {
                 answer(machine, &self.shared, self.clock, question);
             }
         });
+        self.shared.timers.entry.set(None);
         recorded.map_err(|error| Fatal::new("a refused entry cannot be recorded", error))?;
         let AppliedBatch { mut effects, report, requests } = match applied {
             Ok(batch) => batch,

@@ -1,7 +1,7 @@
 //! Measurements of the disks and the links, which the supervisor compares with those of the peers.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use stanchion_replica::member::CommitTimes;
@@ -15,6 +15,7 @@ pub(crate) struct Timers {
     pub(crate) database: Mutex<DiskTimer>,
     /// The starts of the pending writes of incoming snapshots. A leader may repeat a transfer that hangs.
     pub(crate) snapshot_writes: Mutex<BTreeSet<Duration>>,
+    pub(crate) entry: EntryTimer,
     pub(crate) links: Mutex<LinkTimers>,
     /// They pace the revocations of leases for members of etcd.
     pub(crate) commits: Mutex<CommitTimes>,
@@ -24,4 +25,44 @@ pub(crate) struct Timers {
     pub(crate) received_bytes: AtomicU64,
     /// Longest TTL of a lease at the last round of the leases, in seconds. 0 if none can expire here.
     pub(crate) longest_lease: AtomicU64,
+}
+
+/// Measures how long the applier stays at one entry. A read from a hung disk stops it before any commit is pending.
+///
+/// Only the observer reads a clock.
+#[derive(Debug, Default)]
+pub(crate) struct EntryTimer {
+    /// The index of the entry, or 0 while the applier is idle.
+    index: AtomicU64,
+    /// The index at the last look, and the time of the first look at it.
+    seen: Mutex<(u64, Duration)>,
+}
+
+impl EntryTimer {
+    pub(crate) fn set(&self, index: Option<u64>) {
+        self.index.store(index.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn pending(&self, now: Duration) -> Duration {
+        let (mut seen, index) = (self.seen.lock(), self.index.load(Ordering::Relaxed));
+        if index == 0 || index != seen.0 {
+            *seen = (index, now);
+        }
+        now.saturating_sub(seen.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_time_at_one_entry_is_pending() {
+        let timer = EntryTimer::default();
+        let looks = [(None, 0), (None, 0), (Some(7), 0), (Some(7), 1), (Some(7), 2), (Some(8), 0), (None, 0)];
+        for (second, (index, expected)) in (1..).zip(looks) {
+            timer.set(index);
+            assert_eq!(timer.pending(Duration::from_secs(second)).as_secs(), expected, "{second}");
+        }
+    }
 }

@@ -77,7 +77,7 @@ impl Reports {
     fn latencies(&self, cluster: &Cluster) -> Latencies {
         let (timers, now) = (&self.shared.timers, self.shared.clock.elapsed());
         let log = timers.log.lock().latency(now);
-        let mut database = timers.database.lock().latency(now);
+        let mut database = timers.database.lock().latency(now).with_pending(timers.entry.pending(now));
         if let Some(began) = timers.snapshot_writes.lock().first() {
             database = database.with_pending(now.saturating_sub(*began));
         }
