@@ -116,9 +116,10 @@ impl Recipient {
     pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
         let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
         // The next attempt needs the space. It replaces a file that remains.
-        let snapshot =
+        let (snapshot, is_verified) =
             self.check(&path, journal).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
-        if journal.has_differed() {
+        // No majority has confirmed a database without checksums, so the own one may have the last right values.
+        if journal.has_differed() || !is_verified {
             let db = &self.start.layout.db;
             keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
                 .map_err(|source| BootError::Io { path: db.clone(), source })?;
@@ -136,8 +137,9 @@ impl Recipient {
         Ok(journal.close(Part::Database, Remedy::Fetched)?)
     }
 
-    /// Compares the whole database with its checksums if it has any, and with the own rows. Returns its description.
-    fn check(&self, path: &Path, journal: &mut Journal) -> Result<Snapshot, RepairError> {
+    /// Compares the whole database with its checksums if it has any, and with the own rows. Returns its description,
+    /// and whether it has checksums.
+    fn check(&self, path: &Path, journal: &mut Journal) -> Result<(Snapshot, bool), RepairError> {
         let unfit = |error: stanchion_mvcc::Error| RepairError::Unfit(error.to_string());
         let (store, recovered) =
             Store::open_with(self.start.disk.clone(), path, &self.start.read_only()).map_err(unfit)?;
@@ -150,13 +152,14 @@ impl Recipient {
         if snapshot.metadata.index < self.base {
             return Err(RepairError::Unfit("it is older than the log".to_owned()));
         }
+        let is_verified = store.is_verified();
         if !journal.has_differed()
             && let Some(difference) = difference::find(&self.start, &self.entries, store, &recovered)
         {
             journal.record_finding(0, &Finding::new(Damage::Disputed, &difference), false)?;
             return Err(RepairError::Disputed(difference));
         }
-        Ok(snapshot)
+        Ok((snapshot, is_verified))
     }
 }
 
