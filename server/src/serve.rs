@@ -30,7 +30,7 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
     };
     let mut config = Cow::Borrowed(config);
     loop {
-        let (tokio, mut event_loops) = match start_threads() {
+        let (tokio, readers, mut event_loops) = match start_threads() {
             Ok(started) => started,
             Err(error) => return host.report_end(Err(error.into())),
         };
@@ -43,6 +43,7 @@ pub(crate) fn run_member(config: &Config, host: &Host) {
         // The end of the workers cancels all tasks of the member, and closes its listeners.
         drop(tokio);
         drop(event_loop_threads);
+        drop(readers);
         match restart {
             None | Some(Ending::Stopped) => return,
             Some(Ending::Repair) => tracing::warn!("the member starts again for its repair"),
@@ -74,14 +75,17 @@ enum Ending {
     Mounted,
 }
 
-/// Starts the workers, and the event loops for clients.
-fn start_threads() -> Result<(tokio::runtime::Runtime, EventLoops)> {
+/// Starts the workers, the threads for long reads, and the event loops for clients.
+fn start_threads() -> Result<(tokio::runtime::Runtime, tokio::runtime::Runtime, EventLoops)> {
     let tokio =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("no worker threads")?;
     // Leave the other cores to clients, peers and the member's own threads.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let event_loops = tokio.block_on(async { EventLoops::start(cores.div_ceil(2)) });
-    Ok((tokio, event_loops.context("no serving threads")?))
+    let readers = tokio::runtime::Builder::new_multi_thread().thread_name("reader").enable_all().build();
+    let readers = readers.context("no reading threads")?;
+    let event_loops = event_loops.context("no serving threads")?.with_readers(readers.handle().clone());
+    Ok((tokio, readers, event_loops))
 }
 
 /// Runs one life of a member, from its start to its stop.

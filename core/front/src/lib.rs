@@ -28,7 +28,7 @@
 //! - A gRPC connection, its calls and its streams stay on one thread. Responses to calls that arrived together leave with
 //!   one system call.
 //! - `calls/request.rs` hides message types, so the code around the handlers is compiled once.
-//! - Long ranges, checksums and large batches of events run on tokio's workers.
+//! - Checksums and large batches of events run on tokio's workers, and long ranges on those of a second runtime.
 //! - TLS handshakes run on threads of their own and pause, so that requests get processors.
 //!
 //! # Rejected optimizations

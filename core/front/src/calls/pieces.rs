@@ -46,7 +46,7 @@ impl Front {
         let charge = self.flows.transfers.charge(rows.memory() + frame.iter().map(Bytes::len).sum::<usize>());
         let response =
             Response { front: self.clone(), requester, rows, convert, taken: taken.clone(), ahead: None };
-        self.event_loops.workers().spawn(async move {
+        self.event_loops.readers().spawn(async move {
             let sent = tokio::select! {
                 sent = response.send(frame, &sender) => sent,
                 () = sender.closed() => Ok(()),

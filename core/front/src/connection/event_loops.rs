@@ -18,6 +18,7 @@ pub struct EventLoops {
     /// Never empty.
     event_loops: Vec<EventLoop>,
     workers: Handle,
+    readers: Option<Handle>,
     threads: Vec<Thread>,
 }
 
@@ -65,7 +66,13 @@ impl EventLoops {
     /// The operating system provides no thread or no I/O event queue.
     pub fn start(threads: usize) -> io::Result<EventLoops> {
         let (event_loops, threads) = (0..threads.max(1)).map(EventLoop::start).collect::<io::Result<_>>()?;
-        Ok(EventLoops { event_loops, workers: Handle::current(), threads })
+        Ok(EventLoops { event_loops, workers: Handle::current(), readers: None, threads })
+    }
+
+    /// Runs long reads on `readers` instead of the workers. A hung disk then blocks no other task.
+    #[must_use]
+    pub fn with_readers(self, readers: Handle) -> EventLoops {
+        EventLoops { readers: Some(readers), ..self }
     }
 
     /// Hands the threads to an owner that waits for their end. Otherwise they end in the background.
@@ -77,7 +84,12 @@ impl EventLoops {
     #[must_use]
     pub fn here() -> EventLoops {
         let event_loop = EventLoop { runtime: Handle::current(), connections: Arc::new(()) };
-        EventLoops { event_loops: vec![event_loop], workers: Handle::current(), threads: Vec::new() }
+        EventLoops {
+            event_loops: vec![event_loop],
+            workers: Handle::current(),
+            readers: None,
+            threads: Vec::new(),
+        }
     }
 
     /// Returns a slot of the event loop with the fewest connections.
@@ -91,6 +103,11 @@ impl EventLoops {
     /// Runtime for long computations.
     pub(crate) fn workers(&self) -> &Handle {
         &self.workers
+    }
+
+    /// Runtime for long reads of the store, which can wait for the disk.
+    pub(crate) fn readers(&self) -> &Handle {
+        self.readers.as_ref().unwrap_or(&self.workers)
     }
 }
 
@@ -117,6 +134,7 @@ mod tests {
         let event_loops = EventLoops {
             event_loops: vec![event_loop(), event_loop()],
             workers: Handle::current(),
+            readers: None,
             threads: Vec::new(),
         };
         let first = event_loops.slot();

@@ -113,7 +113,7 @@ pub(crate) async fn range_stream(
 ) -> Result<Outbound<pb::RangeStreamResponse>, RpcError> {
     check::range_stream(&request.message)?;
     let (chunks, out) = mpsc::channel(CHUNKS_AHEAD);
-    front.event_loops.workers().clone().spawn(async move {
+    front.event_loops.readers().clone().spawn(async move {
         if let Err(refusal) = send_chunks(&front, &call, request.message, &chunks).await {
             // Fails if the client no longer listens.
             let _ = chunks.send(Err(refusal.into())).await;
@@ -301,7 +301,7 @@ impl Front {
                 async { Ok(front.until_sent(&call.requester, read(store, call.caller.clone()).await?)) };
             front.read_in_turn(&call.requester, bytes, work, read).await
         };
-        task.spawn_on(reading, self.event_loops.workers());
+        task.spawn_on(reading, self.event_loops.readers());
         task.join_next().await.and_then(Result::ok).unwrap_or(Err(STOPPED))
     }
 
