@@ -1,13 +1,14 @@
 //! Reads of rows that are not in the page cache. They wait for the disk on other threads, many at a time.
 //!
-//! A check of the cache takes system calls. So only some reads are checked, until one misses. After that, all are checked
-//! until many in sequence have found their rows.
+//! A check of the cache takes system calls. So checks get a small share of the time, and further reads go unchecked. All are
+//! checked during an overdue sync, and after a miss until many in sequence have found their rows.
 //!
 //! Waking a thread costs more processor time than reading a page. So reads of single keys that arrive together share one.
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
@@ -23,10 +24,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::StoreCell;
 
-/// One in this many reads is checked while none has missed. A prime does not follow a pattern of the clients.
-const SAMPLED_READS: u32 = 61;
-/// Number of rows that such a check covers.
-const SAMPLED_ROWS: usize = 8;
+/// While no read has missed, checks take at most one part in this many of a thread's time.
+const TIME_PER_CHECK: u32 = 50;
+/// Period over which that share is averaged, so that it covers a burst of reads.
+const BURST: Duration = Duration::from_secs(1);
 /// Number of reads that are checked after a miss, and after the start.
 const CHECKED_READS: u32 = 4096;
 /// Maximum number of rows that are checked or loaded for a request. Further ones cause page faults.
@@ -42,10 +43,36 @@ pub(crate) struct ColdReads {
     store: Arc<StoreCell>,
     /// Number of further reads to check.
     to_check: AtomicU32,
-    unchecked: AtomicU32,
+    disk_may_hang: AtomicBool,
+    budget: CheckBudget,
+    /// Origin of the budget's times.
+    clock: Instant,
     threads: Arc<Semaphore>,
     /// Reads of single keys that no thread has taken yet.
     waiting: Mutex<Batch>,
+}
+
+/// A token bucket for the duration of checks.
+#[derive(Debug, Default)]
+struct CheckBudget {
+    /// Time at which the bucket is full again, in microseconds. A lost update only allows one more check.
+    full_at: AtomicU64,
+}
+
+impl CheckBudget {
+    fn full_at(&self) -> Duration {
+        Duration::from_micros(self.full_at.load(Relaxed))
+    }
+
+    fn allows(&self, now: Duration) -> bool {
+        self.full_at() < now + BURST
+    }
+
+    fn charge(&self, began: Duration, ended: Duration) {
+        // A thread may have lost the processor during its check.
+        let cost = (ended.saturating_sub(began) * TIME_PER_CHECK).min(BURST / 2);
+        self.full_at.store((self.full_at().max(began) + cost).as_micros() as u64, Relaxed);
+    }
 }
 
 /// Reads that one thread loads together.
@@ -62,7 +89,9 @@ impl ColdReads {
         Arc::new(ColdReads {
             store,
             to_check: CHECKED_READS.into(),
-            unchecked: 0.into(),
+            disk_may_hang: false.into(),
+            budget: CheckBudget::default(),
+            clock: Instant::now(),
             threads,
             waiting: Mutex::default(),
         })
@@ -117,25 +146,33 @@ impl ColdReads {
         }
     }
 
+    /// Checks all reads while the disk may hang. An unchecked one could block its thread until the disk returns.
+    pub(crate) fn suspect_disk(&self, may_hang: bool) {
+        self.disk_may_hang.store(may_hang, Relaxed);
+    }
+
     fn missing(&self, plan: impl FnOnce(&mut Plan<'_>)) -> Option<Vec<PlannedRead>> {
-        let rows = self.rows_to_check()?;
+        if self.disk_may_hang.load(Relaxed)
+            || self.to_check.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        {
+            return self.check(plan);
+        }
+        let began = Some(self.clock.elapsed()).filter(|now| self.budget.allows(*now))?;
+        let missing = self.check(plan);
+        self.budget.charge(began, self.clock.elapsed());
+        missing
+    }
+
+    fn check(&self, plan: impl FnOnce(&mut Plan<'_>)) -> Option<Vec<PlannedRead>> {
         let store = self.store.now();
         let mut planned = Plan { store: &store, reads: Vec::new() };
         plan(&mut planned);
         let reads = planned.reads;
-        if reads.is_empty() || store.is_cached(&reads, rows) {
+        if reads.is_empty() || store.is_cached(&reads, ROWS_MAX) {
             return None;
         }
         self.to_check.store(CHECKED_READS, Relaxed);
         Some(reads)
-    }
-
-    /// The number of rows to check for the next read, if any.
-    fn rows_to_check(&self) -> Option<usize> {
-        if self.to_check.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
-            return Some(ROWS_MAX);
-        }
-        self.unchecked.fetch_add(1, Relaxed).is_multiple_of(SAMPLED_READS).then_some(SAMPLED_ROWS)
     }
 }
 
@@ -280,9 +317,24 @@ mod tests {
         cold.load_for(&[Entry { data, ..Entry::default() }]);
         assert_eq!([196, 200, 204].map(is_missing), [true, false, true]);
 
-        // After many hits, only samples are checked. The first miss among them ends that.
         (0..CHECKED_READS).for_each(|_| assert!(!is_missing(100)));
-        let unchecked = (0..SAMPLED_READS).take_while(|_| !is_missing(300)).count();
-        assert!(unchecked < SAMPLED_READS as usize && is_missing(304));
+        assert!(is_missing(300), "the budget covers the read");
+        cold.budget.full_at.store(u64::MAX, Relaxed);
+        assert!(is_missing(304), "after a miss, checks need no budget");
+        (0..CHECKED_READS).for_each(|_| assert!(!is_missing(100)));
+        assert!(!is_missing(308));
+        cold.suspect_disk(true);
+        assert!(is_missing(308));
+    }
+
+    #[test]
+    fn checks_cover_all_reads_of_a_quiet_member_and_a_fiftieth_of_a_busy_one() {
+        let checks_in_10_s = |pause| {
+            let budget = CheckBudget::default();
+            let times = (0..10_000_000).step_by(pause).map(Duration::from_micros);
+            let checks = times.filter(|now| budget.allows(*now));
+            checks.inspect(|now| budget.charge(*now, *now + Duration::from_micros(10))).count()
+        };
+        assert_eq!([1_000, 20].map(checks_in_10_s), [10_000, 22_000]);
     }
 }

@@ -27,6 +27,12 @@ pub(crate) struct Timers {
     pub(crate) longest_lease: AtomicU64,
 }
 
+impl Timers {
+    pub(crate) fn has_overdue_sync(&self, now: Duration) -> bool {
+        [&self.log, &self.database].iter().any(|timer| timer.lock().is_overdue(now))
+    }
+}
+
 /// Measures how long the applier stays at one entry. A read from a hung disk stops it before any commit is pending.
 ///
 /// Only the observer reads a clock.

@@ -129,6 +129,7 @@ impl RaftLoop {
         self.metrics.record_tick(now - self.next_tick, self.config.tick, self.shared.is_leader());
         self.consensus.set_apply_stalled(self.shared.supervision.is_stalled());
         self.handle_applied(None)?;
+        self.shared.cold.suspect_disk(self.shared.timers.has_overdue_sync(now - self.shared.clock));
         self.throttle.handle_tick(self.election_timeout());
         self.consensus.set_throttled(self.shared.write_buffer.is_requested());
         self.consensus.handle_tick(now - self.shared.clock)?;
