@@ -311,7 +311,9 @@ impl Report {
                 "READ-ONLY: the cluster refuses writes because no majority has disk space; {failed}"
             );
         }
-        if let Some(damage) = self.damage.iter().find(|damage| !damage.is_repaired) {
+        // A difference comes first, because it needs the operator and holds up all repairs.
+        let open = self.damage.iter().filter(|damage| !damage.is_repaired);
+        if let Some(damage) = open.min_by_key(|damage| !damage.is_difference()) {
             if damage.is_covering() {
                 return format!("AT RISK: a volume covers the files of {}; {failed}", damage.member);
             }
@@ -450,6 +452,18 @@ mod tests {
         let condition = Condition { damage: Some(Damage::Log), ..Condition::default() };
         cluster.members[1].answer.as_mut().unwrap().status.errors = to_errors(&condition);
         assert_eq!(Report::new(&cluster, true).may_fail, 0);
+    }
+
+    #[test]
+    fn the_verdict_names_a_difference_before_other_damage() {
+        use stanchion_member::condition::{Condition, Damage, to_errors};
+        let mut cluster = cluster(&[Some(1); 3], "");
+        for (seen, damage) in cluster.members.iter_mut().zip([Damage::Log, Damage::Disputed]) {
+            let condition = Condition { damage: Some(damage), ..Condition::default() };
+            seen.answer.as_mut().unwrap().status.errors = to_errors(&condition);
+        }
+        let verdict = Report::new(&cluster, true).verdict();
+        assert!(verdict.starts_with("AT RISK: the members have different data, as m2"), "{verdict}");
     }
 
     #[test]
