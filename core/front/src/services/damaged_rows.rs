@@ -44,6 +44,7 @@ pub(super) async fn repeat<M: prost::Message + Default>(
         _ if path == TXN && call.library == Library::Go => return Err(NOT_SERVING_YET),
         _ => return Err(refusal),
     };
+    front.metrics.server.forwarded_calls.inc();
     let limit = (front.limits.client_memory / MEMORY_SHARE).max(front.limits.max_message_bytes());
     let response = unary(front, origin, &call.caller, substitute, (path, request), limit).await;
     let response = response.ok_or(if path == TXN { TIMEOUT } else { refusal })??;
