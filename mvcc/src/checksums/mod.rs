@@ -23,6 +23,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
+pub use self::copy::find_contradicted_row;
 pub(crate) use self::table::{RowSums, put_sums, take_sums};
 
 use self::records::RecordSums;

@@ -596,3 +596,31 @@ fn damage_to_a_record_ends_when_that_is_replaced_or_deleted() {
         assert_eq!(leases.ok(), (changed == 1).then_some(expected));
     }
 }
+
+#[test]
+fn sound_rows_next_to_damaged_records_contradict_a_copy() {
+    for (theirs, has_damaged_row, expected) in
+        [("wrong", false, Some(2)), ("right", false, None), ("right", true, None)]
+    {
+        let disk = SimDisk::new(1);
+        let (copy, _) =
+            Store::open(Arc::new(disk.clone()), "copy".as_ref(), &StoreOptions::default()).unwrap();
+        for (store, value) in [(open(&disk).unwrap(), "right"), (copy, theirs)] {
+            put(&store, "k", value);
+            let mut txn = store.write();
+            schema::put_lease(
+                &mut txn,
+                LeaseRecord { id: i64::from_be_bytes(*b"a lease!"), ttl: 9, remaining_ttl: 0 },
+            );
+            drop(txn.end());
+            store.commit().unwrap();
+        }
+        damage(&disk, b"a lease!");
+        if has_damaged_row {
+            damage(&disk, b"right");
+        }
+        assert!(open(&disk).is_err());
+        let row = stanchion_mvcc::find_contradicted_row(Arc::new(disk), DB.as_ref(), "copy".as_ref());
+        assert_eq!(row.unwrap().map(|row| row.main), expected);
+    }
+}

@@ -4,8 +4,9 @@
 //! The two databases are usually at different entries of the log, so only facts count that later entries cannot explain.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use stanchion_mvcc::{DamageHandler, Recovered, Result, Store, schema};
+use stanchion_mvcc::{DamageHandler, Recovered, Result, Store, find_contradicted_row, schema};
 use stanchion_wal::Entry;
 
 use super::untouched::{Span, untouched};
@@ -43,6 +44,14 @@ pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recov
     let ranges: Vec<_> = spans.iter().map(Span::range).collect();
     let row = checked(own.read().find_difference(disk.clone(), &path, revision, &ranges))??;
     Some(format!("the write of revision {}", row.main))
+}
+
+/// Whether the own database has damaged records, and a sound row that differs in the `donor`'s file.
+pub(super) fn has_contradicted_row(start: &Start, donor: &Path) -> bool {
+    // `find` has logged why the own file is unreadable.
+    let row = find_contradicted_row(start.disk.clone(), &start.layout.db, donor).ok().flatten();
+    row.inspect(|row| tracing::warn!(revision = row.main, "the donor's database differs from a sound row"))
+        .is_some()
 }
 
 /// Logs the damage or the compaction that prevents a step of the comparison.

@@ -119,7 +119,7 @@ impl Recipient {
         let (snapshot, is_verified) =
             self.check(&path, journal).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
         // No majority has confirmed a database without checksums, so the own one may have the last right values.
-        if journal.has_differed() || !is_verified {
+        if journal.has_differed() || !is_verified || difference::has_contradicted_row(&self.start, &path) {
             let db = &self.start.layout.db;
             keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
                 .map_err(|source| BootError::Io { path: db.clone(), source })?;

@@ -771,3 +771,20 @@ async fn the_damaged_row_of_a_holder_leaves_no_key_without_a_waiter() {
     }
     assert_eq!(get(&members[2], "after").await, None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_recipient_of_an_uncompared_database_keeps_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("snapshot-count", "5")])).await;
+    for member in &mut members {
+        member.stop().await;
+    }
+    super::corruption::void_checksums(&file(&members[0], "member/snap/db"));
+    let garbage = vec![7; 1 << 16];
+    for member in &members[1..] {
+        std::fs::write(file(member, "member/snap/db"), &garbage).unwrap();
+    }
+    members.iter_mut().for_each(Member::start);
+    let kept = |member| std::fs::read(file(member, "member/snap/db.disputed")).ok();
+    assert_eq!(eventually("the former file", async || members.iter().find_map(kept)).await, garbage);
+}
