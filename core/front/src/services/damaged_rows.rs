@@ -61,7 +61,8 @@ pub(super) fn first_read(txn: &TxnRequest, is_brief: impl Fn(&RangeRequest) -> b
     match rest {
         _ if put.lease == 0 => None,
         [RequestOp { request: Some(RequestRange(range)) }] => (range.limit == 1).then(|| range.clone()),
-        [] => {
+        // A campaign reads its key if that exists. A proclamation does not.
+        [] if !txn.failure.is_empty() => {
             let key = put.key.slice_ref(put.key.strip_suffix(format!("{:x}", put.lease).as_bytes())?);
             let all =
                 RangeRequest { range_end: prefix_end(&key), key, keys_only: true, ..Default::default() };
@@ -98,6 +99,8 @@ mod tests {
         {
             let put = RequestPut(PutRequest { key: key.into(), lease, ..Default::default() });
             let txn = TxnRequest { success: vec![RequestOp { request: Some(put) }], ..Default::default() };
+            assert_eq!(first_read(&txn, |_| true), None, "a proclamation");
+            let txn = TxnRequest { failure: vec![RequestOp::default()], ..txn };
             assert_eq!(first_read(&txn, |_| true).map(|it| it.key), queue.map(Into::into), "{key}");
             assert_eq!(first_read(&txn, |_| false), None);
         }
