@@ -121,9 +121,5 @@ impl SnapshotSink for Sink {
 
 /// Shows a write to the supervisor. A member that waits for a snapshot makes no other write that could reveal a hung disk.
 fn timed<T>(shared: &Shared, write: impl FnOnce() -> T) -> T {
-    let began = shared.clock.elapsed();
-    shared.timers.snapshot_writes.lock().insert(began);
-    let result = write();
-    shared.timers.snapshot_writes.lock().remove(&began);
-    result
+    shared.timers.snapshot_writes.run(write)
 }

@@ -132,9 +132,9 @@ impl ColdReads {
         if batch.reads.is_empty() {
             return;
         }
-        let store = self.store.now();
+        let store = self.store.clone();
         drop(tokio::task::spawn_blocking(move || {
-            store.load(&batch.reads, ROWS_MAX);
+            store.reads.run(|| store.now().load(&batch.reads, ROWS_MAX));
             drop((turn, batch.requests));
         }));
     }

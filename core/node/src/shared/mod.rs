@@ -61,28 +61,47 @@ const APPLY_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// For a consistent view, call [`now`](Self::now) once, after any waiting. A reference obtained earlier may
 /// point to a replaced store.
 #[derive(Debug)]
-pub(crate) struct StoreCell(RwLock<(Arc<Store>, u64)>);
+pub(crate) struct StoreCell {
+    current: RwLock<(Arc<Store>, u64)>,
+    /// A copy of the store's record, so that the status and the metrics need no disk.
+    storage_version: Mutex<Option<String>>,
+    /// The loads of uncached rows, and the scans for watchers.
+    pub(crate) reads: timers::PendingCalls,
+}
 
 impl StoreCell {
     pub(crate) fn new(store: Arc<Store>) -> Arc<StoreCell> {
-        Arc::new(StoreCell(RwLock::new((store, 0))))
+        let cell = StoreCell {
+            current: RwLock::new((store, 0)),
+            storage_version: Mutex::default(),
+            reads: timers::PendingCalls::default(),
+        };
+        cell.read_storage_version();
+        Arc::new(cell)
+    }
+
+    /// Updates the copy of the storage version.
+    pub(crate) fn read_storage_version(&self) {
+        let version = schema::storage_version(&self.now().read()).ok().flatten();
+        *self.storage_version.lock() = version;
     }
 
     pub(crate) fn now(&self) -> Arc<Store> {
-        self.0.read().0.clone()
+        self.current.read().0.clone()
     }
 
     /// The store, and the number of replacements before it.
     pub(crate) fn with_generation(&self) -> (Arc<Store>, u64) {
-        self.0.read().clone()
+        self.current.read().clone()
     }
 
     /// Replaces the store. Open read transactions on the old one stay valid.
     pub(crate) fn replace(&self, store: Arc<Store>) {
-        let mut current = self.0.write();
+        let mut current = self.current.write();
         let old = std::mem::replace(&mut current.0, store);
         current.1 += 1;
         drop(current);
+        self.read_storage_version();
         // This may be the last reference. Dropping it outside the lock keeps the release of a large index
         // from blocking readers.
         drop(old);
@@ -244,7 +263,7 @@ impl Shared {
 
     /// Versions of this member, its cluster and its database.
     pub(crate) fn versions(&self) -> Versions {
-        let storage = schema::storage_version(&self.store.now().read()).ok().flatten();
+        let storage = self.store.storage_version.lock().clone();
         let view = self.view.read();
         Versions {
             server: ETCD_VERSION.to_owned(),

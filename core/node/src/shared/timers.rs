@@ -1,8 +1,7 @@
 //! Measurements of the disks and the links, which the supervisor compares with those of the peers.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use stanchion_replica::member::CommitTimes;
 use stanchion_replica::supervisor::{DiskTimer, LinkTimers};
@@ -13,8 +12,8 @@ use stanchion_sync::Mutex;
 pub(crate) struct Timers {
     pub(crate) log: Mutex<DiskTimer>,
     pub(crate) database: Mutex<DiskTimer>,
-    /// The starts of the pending writes of incoming snapshots. A leader may repeat a transfer that hangs.
-    pub(crate) snapshot_writes: Mutex<BTreeSet<Duration>>,
+    /// The writes of incoming snapshots. A leader may repeat a transfer that hangs.
+    pub(crate) snapshot_writes: PendingCalls,
     pub(crate) entry: EntryTimer,
     pub(crate) links: Mutex<LinkTimers>,
     /// They pace the revocations of leases for members of etcd.
@@ -30,6 +29,25 @@ pub(crate) struct Timers {
 impl Timers {
     pub(crate) fn has_overdue_sync(&self, now: Duration) -> bool {
         [&self.log, &self.database].iter().any(|timer| timer.lock().is_overdue(now))
+    }
+}
+
+/// The starts of concurrent calls that wait for a disk.
+#[derive(Debug, Default)]
+pub(crate) struct PendingCalls(Mutex<Vec<Instant>>);
+
+impl PendingCalls {
+    pub(crate) fn run<T>(&self, call: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        self.0.lock().push(began);
+        let result = call();
+        self.0.lock().extract_if(.., |other| *other == began).next();
+        result
+    }
+
+    /// The age of the oldest call.
+    pub(crate) fn longest(&self) -> Duration {
+        self.0.lock().first().map_or(Duration::ZERO, Instant::elapsed)
     }
 }
 

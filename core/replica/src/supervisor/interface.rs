@@ -41,6 +41,8 @@ pub struct Local {
     pub applied: u64,
     /// The applied entries that the database lacks have used up their memory.
     pub has_full_buffer: bool,
+    /// The age of the oldest running read of uncached rows, or of history for watchers.
+    pub pending_read: Duration,
     /// Writes wait for commits of the database, because late compactions could fill its disk.
     pub is_throttled: bool,
     /// Bytes that the member has sent to its peers since its start.

@@ -58,6 +58,7 @@ impl Reports {
             latencies: self.latencies(&view.cluster),
             committed: self.shared.committed.load(Ordering::Relaxed),
             applied: self.shared.applied(),
+            pending_read: self.shared.store.reads.longest(),
             has_full_buffer: self.shared.write_buffer.is_full(),
             is_throttled: self.shared.write_buffer.is_throttled(),
             longest_lease: Duration::from_secs(self.shared.timers.longest_lease.load(Ordering::Relaxed)),
@@ -77,10 +78,8 @@ impl Reports {
     fn latencies(&self, cluster: &Cluster) -> Latencies {
         let (timers, now) = (&self.shared.timers, self.shared.clock.elapsed());
         let log = timers.log.lock().latency(now);
-        let mut database = timers.database.lock().latency(now).with_pending(timers.entry.pending(now));
-        if let Some(began) = timers.snapshot_writes.lock().first() {
-            database = database.with_pending(now.saturating_sub(*began));
-        }
+        let pending = timers.entry.pending(now).max(timers.snapshot_writes.longest());
+        let database = timers.database.lock().latency(now).with_pending(pending);
         let links = timers.links.lock().latencies(now, self.config.peers.ping_interval(), cluster);
         let (store, free) = (self.shared.store.now(), self.disk.free_for_database());
         let lacks_room_to_donate =

@@ -76,7 +76,7 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             Outcome::Descriptors(answers)
         }
         Job::AskReleases => Outcome::Releases(member.peers.ask_releases().await),
-        Job::ReadStorageVersion => Outcome::of_storage_version(&shared.store.now()),
+        Job::ReadStorageVersion => on_disk(move || Outcome::of_storage_version(&shared.store.now())).await,
         Job::SetStorageVersion(version) => set_storage_version(member, version).await.into(),
     }
 }
@@ -157,6 +157,7 @@ async fn set_storage_version(member: &Handle, version: Option<Version>) -> Resul
     let mut txn = store.write();
     schema::put_storage_version(&mut txn, version.map(Version::full).as_deref());
     let _ = txn.end();
+    member.shared.store.read_storage_version();
     member.to_committer.notice_changes(&store);
     Ok(())
 }

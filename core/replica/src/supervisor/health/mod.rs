@@ -255,7 +255,8 @@ impl Health {
         let is_left_behind = symptoms.contains(&Sickness::HungDatabase)
             && !own.has_applied
             && witnesses.iter().any(|it| it.committed > Some(local.committed));
-        if !(waits || pauses_appends || is_left_behind || own.is_stuck) {
+        let has_hung_read = symptoms.contains(&Sickness::HungDatabase) && local.pending_read >= election;
+        if !(waits || has_hung_read || pauses_appends || is_left_behind || own.is_stuck) {
             self.progressed = now;
         }
         let present = before.and_then(|(_, diversion)| diversion.substitute);

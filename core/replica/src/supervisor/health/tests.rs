@@ -49,6 +49,7 @@ struct Machine {
     /// It has yet to learn of its election.
     is_candidate: bool,
     awaits_snapshot: bool,
+    pending_read: Duration,
 }
 
 /// Members with ids from 1 on. The first one leads.
@@ -91,6 +92,7 @@ impl Model {
                 is_throttled: false,
                 is_candidate: false,
                 awaits_snapshot: false,
+                pending_read: Duration::ZERO,
             }
         };
         let mut model = Model {
@@ -154,6 +156,7 @@ impl Model {
             },
             committed,
             applied: stored(machine).min(committed),
+            pending_read: machine.pending_read,
             has_full_buffer: machine.has_full_buffer,
             is_throttled: machine.is_throttled,
             longest_lease: self.longest_lease,
@@ -807,4 +810,15 @@ fn a_hung_database_blocks_a_member_that_waits_for_a_snapshot() {
         model.run(6_000);
         assert_eq!(model.verdict(2), Some((Sickness::HungDatabase, Some(1), awaits_snapshot)));
     }
+}
+
+#[test]
+fn a_long_read_blocks_only_a_member_with_a_hung_database() {
+    let mut model = Model::new(3);
+    model.machine(2).pending_read = ms(1_000);
+    model.run(6_000);
+    assert_eq!(model.verdict(2), None);
+    model.machine(2).database.takes = NEVER;
+    model.run(6_000);
+    assert_eq!(model.verdict(2), Some((Sickness::HungDatabase, Some(1), true)));
 }
