@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Shared};
+use futures_util::future::{BoxFuture, OptionFuture, Shared};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http_body::{Body as _, Frame};
@@ -75,7 +75,14 @@ pub(crate) async fn call(
         encoding == Encoding::Grpc && route.path.ends_with("/Watch") && is_go_stream(request.headers());
     let recovered = returns.then(|| {
         let has_token = matches!(token_caller(request.headers()), Caller::Token(_));
-        recovery(front.clone(), has_token).boxed().shared()
+        let front = front.clone();
+        let ends = async move {
+            tokio::select! {
+                () = recovery(front.clone(), has_token) => {}
+                () = front.stream_stops(route) => {}
+            }
+        };
+        ends.boxed().shared()
     });
     if let Some(recovered) = recovered.clone() {
         request.headers_mut().insert(RETURNS, http::HeaderValue::from_static("1"));
@@ -137,6 +144,8 @@ fn endless(
 ) -> Body {
     // Behind a narrow link, the substitute may never get to the end of its events.
     let limit = front.limits.request_timeout;
+    // A stop waits for the last progress notifications.
+    let linger = recovered.as_ref().map(|_| front.limits.election_timeout / 2);
     let overdue = recovered
         .map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
     let open = (front, tunnel, body, overdue, EventShare::default());
@@ -152,7 +161,7 @@ fn endless(
             biased;
             () = &mut overdue => None,
             frame = share.ready(&front).then(|()| next_frame(&mut body, encoding)) => frame?.ok(),
-            () = front.stream_stops(route) => None,
+            _ = front.stream_stops(route).then(|()| OptionFuture::from(linger.map(sleep))) => None,
             () = replaced, if grace.is_some() => None,
         };
         if let Some(data) = next.as_ref().and_then(Frame::data_ref).filter(|_| !route.renews_leases()) {

@@ -405,6 +405,8 @@ pub enum WatchDelivery {
         /// The watcher's id.
         id: i64,
     },
+    /// The last delivery of a stream that ends for a damage: watchers, and the revisions up to which they have all events.
+    Interrupted(Vec<(i64, i64)>),
 }
 
 /// Maximum number of deliveries queued for a slow stream. Beyond it, its watchers wait for room and then

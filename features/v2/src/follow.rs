@@ -181,7 +181,7 @@ impl Follower {
                 Some(WatchDelivery::Compacted { compact_revision, .. }) => {
                     return ControlFlow::Continue(compact_revision + 1);
                 }
-                Some(WatchDelivery::Canceled { .. }) => {}
+                Some(WatchDelivery::Canceled { .. } | WatchDelivery::Interrupted(_)) => {}
                 None => return ControlFlow::Break(()),
             }
         }

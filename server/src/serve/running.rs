@@ -156,6 +156,9 @@ impl Running {
         let ending = self.await_end(parts).await;
         drop(front_tasks);
         if !host.is_killed() && !matches!(ending, Err(Error::Failed(_))) {
+            if matches!(ending, Ok(Ending::Repair | Ending::Rejoin)) {
+                self.runtime.interrupt_watches();
+            }
             // The others ignore a removed member.
             self.leave(config, matches!(ending, Ok(Ending::Stopped | Ending::Repair))).await;
         }

@@ -491,7 +491,11 @@ impl Changes {
             match self.deliveries.next().await {
                 None => return Err(inner(STOPPED)),
                 Some(WatchDelivery::Compacted { .. }) => return Ok(None),
-                Some(WatchDelivery::Progress { .. } | WatchDelivery::Canceled { .. }) => {}
+                Some(
+                    WatchDelivery::Progress { .. }
+                    | WatchDelivery::Canceled { .. }
+                    | WatchDelivery::Interrupted(_),
+                ) => {}
                 Some(WatchDelivery::Events { revision, events, .. }) => {
                     let events: Result<Vec<_>, _> = events.into_iter().map(Event::decode).collect();
                     return Ok(Some((revision, events.map_err(RpcError::unknown)?)));

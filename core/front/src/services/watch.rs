@@ -112,6 +112,8 @@ struct Session {
     ended: bool,
     /// The number of interruptions at the start, if the next one ends this stream.
     interruptions: Option<u64>,
+    /// The client resumes a watcher after a progress notification, also without having asked for one.
+    takes_notifications: bool,
     /// See [`Call::returns`].
     returns: bool,
     /// The user for a relay, if the stream stays at a blocked member.
@@ -203,6 +205,7 @@ impl Session {
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
+            takes_notifications: matches!(call.library, Library::Go | Library::GrpcGo | Library::Node),
             returns: call.returns,
             replayed_until: 0,
             replays: Replays::new(call.library),
@@ -585,6 +588,14 @@ impl Session {
                 true => self.finish_replay(id, revision),
                 false => self.send_progress(id, revision),
             },
+            WatchDelivery::Interrupted(reached) => {
+                self.rewind();
+                for (id, revision) in reached {
+                    if self.takes_notifications && !self.cancelled.contains(&id) {
+                        self.send_progress(id, revision);
+                    }
+                }
+            }
             WatchDelivery::Compacted { id, compact_revision } => {
                 self.replays.end(id);
                 self.ranges.remove(&id);

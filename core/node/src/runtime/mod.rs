@@ -205,6 +205,11 @@ impl Runtime {
         self.handle.watch.end_streams();
     }
 
+    /// Like [`end_watches`](Self::end_watches), but tells the watchers where they can resume.
+    pub fn interrupt_watches(&self) {
+        self.handle.watch.interrupt_streams();
+    }
+
     /// Stops the threads and commits the database, so that the next start replays fewer entries. Acknowledged
     /// writes are already in the WAL.
     ///

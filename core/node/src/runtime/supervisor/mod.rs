@@ -183,7 +183,7 @@ impl Driver {
         if condition.refuses_keys() {
             match self.member.shared.supervision.with(|supervisor| supervisor.other_revision()) {
                 Some(revision) => self.member.watch.cancel_streams(revision),
-                None => self.member.watch.end_streams(),
+                None => self.member.watch.interrupt_streams(),
             }
         }
         let is_blocked = |condition: &Condition| condition.diversion.is_some_and(|it| it.is_blocked);

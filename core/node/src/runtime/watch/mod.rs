@@ -1,6 +1,7 @@
 //! Watch streams: access to the watch hub, delivery of its responses, and the thread that reads history.
 
 mod history;
+mod interruption;
 mod previous;
 mod unreadable;
 
@@ -24,6 +25,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::runtime::watch::history::HistoryMemory;
+use crate::runtime::watch::interruption::{Undelivered, reached_revisions};
 use crate::runtime::watch::previous::PreviousPairs;
 use crate::runtime::watch::unreadable::Unreadable;
 use crate::shared::{ColdReads, Plan, StoreCell};
@@ -58,6 +60,8 @@ struct State {
     reader_sleeps: bool,
     /// All streams have ended, including those that are opened from now on.
     ended: bool,
+    /// They have ended by [`WatchHub::interrupt_streams`].
+    is_interrupted: bool,
     /// The compact revision for [`WatchHub::cancel_streams`].
     cancelled_at: Option<i64>,
     stopped: bool,
@@ -107,6 +111,7 @@ impl WatchHub {
             replaying: BTreeSet::new(),
             reader_sleeps: false,
             ended: false,
+            is_interrupted: false,
             cancelled_at: None,
             stopped: false,
         };
@@ -147,6 +152,12 @@ impl WatchHub {
         let wakers: Vec<Waker> = state.readers.values_mut().filter_map(Option::take).collect();
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Ends all streams for a damage, each with a [`WatchDelivery::Interrupted`].
+    pub(crate) fn interrupt_streams(&self) {
+        self.state.lock().is_interrupted = true;
+        self.end_streams();
     }
 
     /// Cancels all watchers as compacted, and then ends their streams. Their clients read the keys again.
@@ -192,6 +203,7 @@ impl WatchHub {
             preparing: None,
             compacted: BTreeSet::new(),
             uncancelled: None,
+            is_interrupted: false,
         };
         (Box::new(Control { hub: self.clone(), stream, unnotified: Vec::new() }), Box::pin(deliveries))
     }
@@ -228,6 +240,7 @@ impl WatchHub {
     /// Converts a response for the gRPC layer. Returns `None` for `Created`, which that layer sends itself. If
     /// previous pairs make the delivery large, later revisions remain in `rest`.
     fn delivery(&self, response: Response, response_bytes: usize, rest: &mut Option<Response>) -> Prepared {
+        let undelivered = Undelivered::of(&response);
         let Response { watch_id: id, revision, kind } = response;
         Ok(Some(match kind {
             ResponseKind::Created => return Ok(None),
@@ -237,7 +250,7 @@ impl WatchHub {
             ResponseKind::Compacted { compact_revision }
                 if compact_revision > self.store.now().compact_revision() =>
             {
-                return Err(DamagedRow);
+                return Err(undelivered);
             }
             ResponseKind::Compacted { compact_revision } => WatchDelivery::Compacted { id, compact_revision },
             ResponseKind::Events { mut events, prev_kv, fragment } => {
@@ -249,7 +262,7 @@ impl WatchHub {
                     }
                     last = event.revision;
                     encoded.push(match prev_kv {
-                        true => self.previous.add_to(event, &self.store).ok_or(DamagedRow)?,
+                        true => self.previous.add_to(event, &self.store).ok_or(undelivered)?,
                         false => event.encoded.clone(),
                     });
                     previous_bytes += encoded[encoded.len() - 1].len() - event.encoded.len();
@@ -266,10 +279,8 @@ impl WatchHub {
     }
 }
 
-/// A previous pair or the history is damaged. The stream ends, so that its client continues at another member.
-struct DamagedRow;
-
-type Prepared = Result<Option<WatchDelivery>, DamagedRow>;
+/// An error means that a previous pair or the history is damaged. The stream ends, so that its client continues at another member.
+type Prepared = Result<Option<WatchDelivery>, Undelivered>;
 
 /// Returns the events of each response, if one response would reach `limit` bytes.
 fn split(events: &[Bytes], limit: usize) -> Vec<Range<usize>> {
@@ -294,6 +305,7 @@ struct Stream {
     compacted: BTreeSet<i64>,
     /// The watchers that remain for [`WatchHub::cancel_streams`].
     uncancelled: Option<Vec<i64>>,
+    is_interrupted: bool,
 }
 
 impl Stream {
@@ -320,12 +332,25 @@ impl Stream {
     }
 
     /// The next delivery of a stream that has ended.
-    fn next_cancellation(&mut self) -> Option<WatchDelivery> {
+    fn next_after_end(&mut self) -> Option<WatchDelivery> {
         let state = self.hub.state.lock();
+        if state.is_interrupted && state.cancelled_at.is_none() {
+            drop(state);
+            return Some(self.interrupt(None));
+        }
         let compact_revision = state.cancelled_at?;
         let ids = self.uncancelled.get_or_insert_with(|| state.hub.watch_ids(self.stream));
         let id = std::iter::from_fn(|| ids.pop()).find(|id| !self.compacted.contains(id))?;
         Some(WatchDelivery::Compacted { id, compact_revision })
+    }
+
+    /// Drops the queued responses, which follow `failed`. Returns the last delivery.
+    fn interrupt(&mut self, failed: Option<Undelivered>) -> WatchDelivery {
+        self.is_interrupted = true;
+        let taken = failed.into_iter().chain(self.taken.iter().filter_map(Undelivered::unless_empty));
+        WatchDelivery::Interrupted(
+            self.hub.with(|state| reached_revisions(&mut state.hub, self.stream, taken)),
+        )
     }
 
     /// Queues the rest of a divided response as the next one.
@@ -341,10 +366,15 @@ impl tokio_stream::Stream for Stream {
 
     /// Returns `None` when the member stops, or if a response cannot be prepared.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<WatchDelivery>> {
+        if self.is_interrupted {
+            return Poll::Ready(None);
+        }
         loop {
             if let Some(preparing) = &mut self.preparing {
-                let Ok((Ok(delivery), rest)) = ready!(Pin::new(preparing).poll(context)) else {
-                    return Poll::Ready(None);
+                let (delivery, rest) = match ready!(Pin::new(preparing).poll(context)) {
+                    Ok((Ok(delivery), rest)) => (delivery, rest),
+                    Ok((Err(failed), _)) => return Poll::Ready(Some(self.interrupt(Some(failed)))),
+                    Err(_) => return Poll::Ready(None),
                 };
                 self.preparing = None;
                 self.put_back(rest);
@@ -356,14 +386,15 @@ impl tokio_stream::Stream for Stream {
                 let this = &mut *self;
                 let ended = this.hub.take(this.stream, &mut this.taken, context.waker());
                 if this.taken.is_empty() {
-                    return if ended { Poll::Ready(this.next_cancellation()) } else { Poll::Pending };
+                    return if ended { Poll::Ready(this.next_after_end()) } else { Poll::Pending };
                 }
                 continue;
             };
             let Err(response) = self.prepare_on_worker(response) else { continue };
             let mut rest = None;
-            let Ok(delivery) = self.hub.delivery(response, self.response_bytes, &mut rest) else {
-                return Poll::Ready(None);
+            let delivery = match self.hub.delivery(response, self.response_bytes, &mut rest) {
+                Ok(delivery) => delivery,
+                Err(failed) => return Poll::Ready(Some(self.interrupt(Some(failed)))),
             };
             self.put_back(rest);
             match delivery {
@@ -399,7 +430,7 @@ pub(crate) fn catch_up_loop(watch: Arc<WatchHub>) -> Box<dyn FnOnce() + Send> {
             };
             // The store is read after the job was created, so that it contains all events published by then.
             let history = memory.counting(watch.store.now().read());
-            let caught_up = job.run(&unreadable.dropping(Instant::now(), history));
+            let caught_up = watch.store.reads.run(|| job.run(&unreadable.dropping(Instant::now(), history)));
             watch.with(|state| {
                 state.hub.finish_catch_up(caught_up);
                 state.notify_synced(..);
@@ -597,8 +628,9 @@ mod tests {
                 compacted.1.next().await,
                 Some(WatchDelivery::Compacted { id: 0, compact_revision: 3 })
             );
-            assert_eq!(before.1.next().await, None);
-            assert_eq!(at.1.next().await, None);
+            for (_, deliveries) in [&mut before, &mut at] {
+                assert_eq!(deliveries.collect::<Vec<_>>().await, [WatchDelivery::Interrupted(Vec::new())]);
+            }
             assert!(matches!(after.1.next().await, Some(WatchDelivery::Events { revision: 6, .. })));
         }
         hub.stop();
@@ -625,6 +657,18 @@ mod tests {
         let (mut control, mut deliveries) = hub.open(usize::MAX);
         assert!(control.create(watcher(0)).is_ok() && control.request_progress_each());
         assert!(matches!(deliveries.next().await, Some(WatchDelivery::Progress { id: 0, .. })));
+    }
+
+    #[tokio::test]
+    async fn a_damaged_previous_pair_lets_each_watcher_resume_where_it_is() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let (mut control, deliveries) = hub.open(usize::MAX);
+        let watchers = [watcher(0), NewWatcher { prev_kv: true, ..watcher(6) }, watcher(99)];
+        assert!(watchers.into_iter().all(|watcher| control.create(watcher).is_ok()));
+        let reader = std::thread::spawn(catch_up_loop(hub.clone()));
+        assert_eq!(deliveries.collect::<Vec<_>>().await, [WatchDelivery::Interrupted(vec![(0, 6), (1, 5)])]);
+        hub.stop();
+        reader.join().unwrap();
     }
 
     #[tokio::test]

@@ -66,6 +66,7 @@ fn queued(deliveries: &mut Deliveries) -> Vec<(i64, i64)> {
         }
         WatchDelivery::Progress { id, revision } => (id, revision),
         WatchDelivery::Compacted { id, .. } | WatchDelivery::Canceled { id } => (id, 0),
+        WatchDelivery::Interrupted(_) => unreachable!("a proxy has no damage"),
     };
     std::iter::from_fn(&mut next).map(describe).collect()
 }
