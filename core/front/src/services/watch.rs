@@ -569,7 +569,10 @@ impl Session {
     }
 
     fn deliver(&mut self, delivery: WatchDelivery) {
-        self.confirm();
+        // Java would resume at the confirmation, after events that it has not got.
+        if !matches!(delivery, WatchDelivery::Interrupted(_)) {
+            self.confirm();
+        }
         match delivery {
             WatchDelivery::Canceled { id } => {
                 let at = self.cancelled.iter().position(|cancelled| *cancelled == id);
