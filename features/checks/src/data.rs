@@ -1,11 +1,11 @@
 //! Compares the data of all members that answer, by their hashes at one revision, and by their revisions at one index of the log.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use stanchion_client::proto::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
 use stanchion_client::{Client, Code, Error, Reason};
-use stanchion_member::condition::Damage;
+use stanchion_member::condition::{Damage, Sickness, of_status};
 use stanchion_replica::corruption::{Compared, compare};
 use tokio::task::JoinSet;
 
@@ -180,11 +180,31 @@ fn common_revision(mut revisions: Vec<i64>) -> i64 {
     if revisions.first() == revisions.last() { 0 } else { revisions[(revisions.len() - 1) / 2] }
 }
 
+/// Waits until the member reports a hung disk. Its hash may then never come.
+async fn time_until_stuck(client: &Client) -> Duration {
+    let began = Instant::now();
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        if let Ok(status) = client.call(&StatusRequest {}).await
+            && matches!(of_status(&status).sickness, Some(Sickness::HungLog | Sickness::HungDatabase))
+        {
+            return Duration::from_secs(began.elapsed().as_secs());
+        }
+    }
+}
+
 async fn ask(client: &Client, cluster: &Cluster, revision: i64) -> Answers {
     let mut asked = JoinSet::new();
     for (seen, answer) in cluster.answers().filter(|(seen, _)| !seen.is_stuck()) {
         let (id, client) = (seen.member.id, client.at(&answer.endpoint));
-        let hash = async move { client?.awaiting_answers().call(&HashKvRequest { revision }).await };
+        let hash = async move {
+            let client = client?;
+            let (patient, request) = (client.awaiting_answers(), HashKvRequest { revision });
+            tokio::select! {
+                hash = patient.call(&request) => hash,
+                limit = time_until_stuck(&client) => Err(Error::TimedOut { limit, cause: None }),
+            }
+        };
         asked.spawn(async move { (id, hash.await) });
     }
     asked.join_all().await

@@ -59,6 +59,16 @@ pub async fn check_cluster(client: &Client, skips_data: bool) -> Vec<Finding> {
     let read_times = survey.read_times(&cluster).await;
     let flows = survey.flows(&cluster).await;
     let data = if skips_data { None } else { Some(Data::compare(client, &cluster).await) };
+    // A disk may have begun to hang since the survey.
+    if data
+        .iter()
+        .flat_map(|it| it.skipped.values().flatten())
+        .any(|it| matches!(it, stanchion_client::Error::TimedOut { .. }))
+        && let Ok(later) = survey.ask().await
+    {
+        cluster = later;
+        waits::explain(client, &mut cluster).await;
+    }
     let mut findings = membership::check(&cluster, data.as_ref());
     findings.extend(alarms::check(&cluster, data.as_ref()));
     findings.extend(sickness::check(&cluster));
