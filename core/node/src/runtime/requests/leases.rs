@@ -56,7 +56,13 @@ impl LeaseRequests {
                 // This future is large, and most renewals do not need it.
                 Box::pin(self.renew_after_barrier(&caller, id)).await
             };
-            if let Some(ttl) = self.in_time(leading).await? {
+            let renewed = tokio::select! {
+                biased;
+                renewed = self.in_time(leading) => renewed?,
+                // The applier may hang, and the next leader can answer.
+                () = self.until_deposed() => None,
+            };
+            if let Some(ttl) = renewed {
                 return Ok(ttl);
             }
         }
@@ -168,6 +174,11 @@ impl LeaseRequests {
             }
         }
         Ok(false)
+    }
+
+    async fn until_deposed(&self) {
+        let mut changes = self.shared.leader_changes.subscribe();
+        while self.shared.is_leader() && changes.changed().await.is_ok() {}
     }
 
     /// Commits that the next leader gives the lease its full TTL.
