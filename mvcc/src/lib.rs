@@ -82,7 +82,7 @@ mod write;
 pub use stanchion_disk as disk;
 
 pub use crate::checkpoint::{CheckpointExtent, CheckpointSizes};
-pub use crate::checksums::{DamageHandler, find_contradicted_row, row_sum, stored_row_sum};
+pub use crate::checksums::{DamageHandler, row_sum, stored_row_sum};
 pub use crate::cold::PlannedRead;
 pub use crate::commit::{CommitSchedule, Committed};
 pub use crate::compact::{CompactionProgress, CompactionStep};

@@ -210,6 +210,26 @@ impl Store {
         path: &Path,
         settings: &StoreSettings,
     ) -> Result<(Self, Recovered)> {
+        Self::open_checked(disk, path, settings, Opening::begin)
+    }
+
+    /// Opens a file with damaged records read-only, to [compare](crate::ReadTxn::find_difference) its rows. Their checksums must hold.
+    /// The applied index and the compact revision are unchecked, and reads of records may fail.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    pub fn open_rows(disk: Arc<dyn Disk>, path: &Path) -> Result<(Self, Recovered)> {
+        let options = StoreOptions { read_only: true, ..StoreOptions::default() };
+        let settings = StoreSettings::from(options).with_checksums(DamageHandler::new(|_| {}));
+        Self::open_checked(disk, path, &settings, Opening::without_records)
+    }
+
+    fn open_checked(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        settings: &StoreSettings,
+        begin_check: fn(&crate::file::Image) -> Result<Opening>,
+    ) -> Result<(Self, Recovered)> {
         let options = &settings.options;
         let file_options = FileOptions {
             read_only: options.read_only,
@@ -224,7 +244,7 @@ impl Store {
         let file = File::open(disk.clone(), path, &file_options)?;
         let disk = anchor(disk, options.checkpoint.as_deref().unwrap_or(path));
         let image = Arc::new(file.image()?);
-        let opening = settings.checksums.as_ref().map(|_| Opening::begin(&image)).transpose()?;
+        let opening = settings.checksums.as_ref().map(|_| begin_check(&image)).transpose()?;
         let mut rows = RowImage { image, frozen: None, active: Arc::new(Buffer::new(i64::MAX)) };
         schema::check_storage_version(&rows, path)?;
         let applied = schema::applied(&rows)?;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stanchion_disk::Disk;
 
-use super::{Opening, TOTALS, Totals, row_sum};
 use crate::file::{File, FileOptions, Image};
 use crate::kv::user_key;
 use crate::read::FileRecords;
@@ -143,28 +142,6 @@ impl ReadTxn {
         }
         Ok(rows)
     }
-}
-
-/// Returns the first row that differs between two closed files, if only damaged records keep the one at `damaged` from opening.
-/// The sum over its rows then still proves them. Rows that either file lacks do not count.
-///
-/// # Errors
-/// Those of the two files.
-pub fn find_contradicted_row(disk: Arc<dyn Disk>, damaged: &Path, copy: &Path) -> Result<Option<Revision>> {
-    let (own, copy) = (open(disk.clone(), damaged, true)?, open(disk, copy, true)?);
-    let (own, copy) = (own.image()?, copy.image()?);
-    if own.commit_checksum().is_none() || Opening::begin(&own).is_ok() {
-        return Ok(None);
-    }
-    let (mut scan, mut sum, mut first) = (own.rows_from(Revision::default())?, 0_u32, None);
-    while let Some((key, value)) = scan.next()? {
-        sum = sum.wrapping_add(row_sum(key, value));
-        if first.is_none() && copy.get(Table::Key, &key.encode())?.is_some_and(|theirs| theirs != value) {
-            first = Some(key.revision);
-        }
-    }
-    let expected = Totals::decode(own.sequence(TOTALS)?).present;
-    Ok(first.filter(|_| sum == expected))
 }
 
 fn open(disk: Arc<dyn Disk>, path: &Path, read_only: bool) -> Result<File> {

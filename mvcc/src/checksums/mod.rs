@@ -23,7 +23,6 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-pub use self::copy::find_contradicted_row;
 pub(crate) use self::table::{RowSums, put_sums, take_sums};
 
 use self::records::RecordSums;
@@ -318,6 +317,12 @@ impl Opening {
         if is_wrong {
             return Err(Error::Damaged { what: "the checksum of its records is wrong".to_owned() });
         }
+        Ok(Self { checksums, has_commit_checksum: image.commit_checksum().is_some() })
+    }
+
+    /// Reads only the sums over the rows.
+    pub(crate) fn without_records(image: &Image) -> Result<Self> {
+        let checksums = Checksums { totals: Totals::decode(image.sequence(TOTALS)?), ..Checksums::default() };
         Ok(Self { checksums, has_commit_checksum: image.commit_checksum().is_some() })
     }
 

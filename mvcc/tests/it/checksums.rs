@@ -620,7 +620,11 @@ fn sound_rows_next_to_damaged_records_contradict_a_copy() {
             damage(&disk, b"right");
         }
         assert!(open(&disk).is_err());
-        let row = stanchion_mvcc::find_contradicted_row(Arc::new(disk), DB.as_ref(), "copy".as_ref());
-        assert_eq!(row.unwrap().map(|row| row.main), expected);
+        let own = Store::open_rows(Arc::new(disk.clone()), DB.as_ref()).ok();
+        assert_eq!(own.is_none(), has_damaged_row);
+        let row = own.and_then(|(own, _)| {
+            own.read().find_difference(Arc::new(disk), "copy".as_ref(), 2, &[]).unwrap()
+        });
+        assert_eq!(row.map(|row| row.main), expected);
     }
 }

@@ -4,26 +4,35 @@
 //! The two databases are usually at different entries of the log, so only facts count that later entries cannot explain.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use stanchion_mvcc::{DamageHandler, Recovered, Result, Store, find_contradicted_row, schema};
+use stanchion_mvcc::{DamageHandler, Recovered, Result, Store, schema};
 use stanchion_wal::Entry;
 
 use super::untouched::{Span, untouched};
 use super::{Start, StoredAccess};
 
-/// Names a difference between the `donor`'s store and the own one, if that still opens with valid checksums.
-pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recovered) -> Option<String> {
+/// A part in which the two databases differ.
+pub(super) struct Difference {
+    pub(super) part: String,
+    /// The own database opens, so the member can return to it.
+    pub(super) can_resume: bool,
+}
+
+/// Finds a difference between the `donor`'s store and the own one, if that opens with valid checksums or has only sound rows.
+pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recovered) -> Option<Difference> {
     let Start { disk, layout, options, .. } = start;
     disk.metadata(&layout.db).ok().filter(|file| file.len > 0)?;
     // Only a writable store reads the checksums of the checkpoint. Its damage is known.
     let settings = options.clone().with_checksums(DamageHandler::new(|_| {}));
-    let (own, Recovered { lease_keys, .. }) = checked(Store::open_with(disk.clone(), &layout.db, &settings))?;
+    let opened = checked(Store::open_with(disk.clone(), &layout.db, &settings));
+    let can_resume = opened.is_some();
+    let (own, Recovered { lease_keys, .. }) =
+        opened.or_else(|| Store::open_rows(disk.clone(), &layout.db).ok())?;
     if !own.is_verified() {
         return None;
     }
-    if let Some(part) = checked(in_records(&own, &donor, recovered)).flatten() {
-        return Some(part.to_owned());
+    if can_resume && let Some(part) = checked(in_records(&own, &donor, recovered)).flatten() {
+        return Some(Difference { part: part.to_owned(), can_resume });
     }
     let (revision, path) = (own.revision().min(donor.revision()), donor.path().to_owned());
     let spans = if donor.compact_revision() <= revision {
@@ -43,15 +52,7 @@ pub(super) fn find(start: &Start, log: &[Entry], donor: Store, recovered: &Recov
     drop(donor);
     let ranges: Vec<_> = spans.iter().map(Span::range).collect();
     let row = checked(own.read().find_difference(disk.clone(), &path, revision, &ranges))??;
-    Some(format!("the write of revision {}", row.main))
-}
-
-/// Whether the own database has damaged records, and a sound row that differs in the `donor`'s file.
-pub(super) fn has_contradicted_row(start: &Start, donor: &Path) -> bool {
-    // `find` has logged why the own file is unreadable.
-    let row = find_contradicted_row(start.disk.clone(), &start.layout.db, donor).ok().flatten();
-    row.inspect(|row| tracing::warn!(revision = row.main, "the donor's database differs from a sound row"))
-        .is_some()
+    Some(Difference { part: format!("the write of revision {}", row.main), can_resume })
 }
 
 /// Logs the damage or the compaction that prevents a step of the comparison.

@@ -116,10 +116,9 @@ impl Recipient {
     pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
         let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
         // The next attempt needs the space. It replaces a file that remains.
-        let (snapshot, is_verified) =
+        let (snapshot, is_doubtful) =
             self.check(&path, journal).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
-        // No majority has confirmed a database without checksums, so the own one may have the last right values.
-        if journal.has_differed() || !is_verified || difference::has_contradicted_row(&self.start, &path) {
+        if is_doubtful {
             let db = &self.start.layout.db;
             keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
                 .map_err(|source| BootError::Io { path: db.clone(), source })?;
@@ -138,7 +137,7 @@ impl Recipient {
     }
 
     /// Compares the whole database with its checksums if it has any, and with the own rows. Returns its description,
-    /// and whether it has checksums.
+    /// and whether the own one may have the last right values.
     fn check(&self, path: &Path, journal: &mut Journal) -> Result<(Snapshot, bool), RepairError> {
         let unfit = |error: stanchion_mvcc::Error| RepairError::Unfit(error.to_string());
         let (store, recovered) =
@@ -152,14 +151,23 @@ impl Recipient {
         if snapshot.metadata.index < self.base {
             return Err(RepairError::Unfit("it is older than the log".to_owned()));
         }
-        let is_verified = store.is_verified();
-        if !journal.has_differed()
-            && let Some(difference) = difference::find(&self.start, &self.entries, store, &recovered)
-        {
-            journal.record_finding(0, &Finding::new(Damage::Disputed, &difference), false)?;
-            return Err(RepairError::Disputed(difference));
+        if journal.has_differed() {
+            return Ok((snapshot, true));
         }
-        Ok((snapshot, is_verified))
+        // No majority has confirmed a database without checksums.
+        let is_unconfirmed = !store.is_verified();
+        let Some(difference) = difference::find(&self.start, &self.entries, store, &recovered) else {
+            return Ok((snapshot, is_unconfirmed));
+        };
+        if difference.can_resume {
+            journal.record_finding(0, &Finding::new(Damage::Disputed, &difference.part), false)?;
+            return Err(RepairError::Disputed(difference.part));
+        }
+        tracing::warn!(
+            part = difference.part,
+            "the donor's database differs from the sound rows of this member"
+        );
+        Ok((snapshot, true))
     }
 }
 
