@@ -556,9 +556,14 @@ fn explained(error: Error, metrics: Option<&Metrics>) -> Silence {
 }
 
 async fn ask_one(endpoint: &str, client: &Client) -> Result<Answer, Silence> {
-    let (status, metrics) =
-        tokio::join!(client.call(&StatusRequest {}), Metrics::fetch(client, endpoint, REQUEST_TIMEOUT));
+    let fetch = || Metrics::fetch(client, endpoint, REQUEST_TIMEOUT);
+    let ((status, answered), (metrics, fetched)) =
+        tokio::join!(async { (client.call(&StatusRequest {}).await, Instant::now()) }, async {
+            (fetch().await, Instant::now())
+        },);
     let status = status.map_err(|error| explained(error, metrics.as_ref().ok()))?;
+    // The status may have waited for the member's start, and earlier metrics lack the result of a repair.
+    let metrics = if fetched < answered { fetch().await } else { metrics };
     Ok(Answer { endpoint: endpoint.to_owned(), status, metrics })
 }
 
