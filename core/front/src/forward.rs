@@ -25,6 +25,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
+use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::calls::tunnel::EventShare;
@@ -71,22 +72,23 @@ pub(crate) async fn call(
     // Other clients fail if a renewal under way gets no response.
     let grace =
         if is_go_stream(request.headers()) { Duration::ZERO } else { front.limits.election_timeout / 2 };
-    let returns =
-        encoding == Encoding::Grpc && route.path.ends_with("/Watch") && is_go_stream(request.headers());
-    let recovered = returns.then(|| {
+    let is_watch = encoding == Encoding::Grpc && route.path.ends_with("/Watch");
+    let returns = is_go_stream(request.headers());
+    let closing = (is_watch && Library::of(request.headers()).takes_notifications()).then(|| {
         let has_token = matches!(token_caller(request.headers()), Caller::Token(_));
-        let front = front.clone();
+        let (front, substitute) = (front.clone(), Some(tunnel.substitute));
         let ends = async move {
             tokio::select! {
-                () = recovery(front.clone(), has_token) => {}
+                () = recovery(front.clone(), has_token), if returns => {}
+                () = front.diverted.until(|now| now != substitute), if follows_substitute => {}
                 () = front.stream_stops(route) => {}
             }
         };
         ends.boxed().shared()
     });
-    if let Some(recovered) = recovered.clone() {
+    if let Some(closing) = closing.clone() {
         request.headers_mut().insert(RETURNS, http::HeaderValue::from_static("1"));
-        let frames = |body| BodyStream::new(body).chain(stream::pending()).take_until(recovered);
+        let frames = |body| BodyStream::new(body).chain(stream::pending()).take_until(closing);
         request = request.map(|body| Body::new(StreamBody::new(frames(body))));
     }
     front.metrics.server.forwarded_calls.inc();
@@ -102,7 +104,7 @@ pub(crate) async fn call(
         if is_plain {
             Body::new(body)
         } else {
-            endless(front, tunnel, body, route, encoding, follows_substitute.then_some(grace), recovered)
+            endless(front, tunnel, body, route, encoding, follows_substitute.then_some(grace), closing)
         }
     }))
 }
@@ -132,7 +134,7 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
 }
 
 /// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `grace`, it also
-/// ends if it is silent for that time after a change of the substitute. It ends at the latest a request timeout after `recovered`.
+/// ends if it is silent for that time after a change of the substitute. It ends at the latest a request timeout after `closing`.
 fn endless(
     front: Arc<Front>,
     tunnel: OpenTunnel,
@@ -140,14 +142,14 @@ fn endless(
     route: Route,
     encoding: Encoding,
     grace: Option<Duration>,
-    recovered: Option<Shared<BoxFuture<'static, ()>>>,
+    closing: Option<Shared<BoxFuture<'static, ()>>>,
 ) -> Body {
     // Behind a narrow link, the substitute may never get to the end of its events.
     let limit = front.limits.request_timeout;
     // A stop waits for the last progress notifications.
-    let linger = recovered.as_ref().map(|_| front.limits.election_timeout / 2);
-    let overdue = recovered
-        .map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
+    let linger = closing.as_ref().map(|_| front.limits.election_timeout / 2);
+    let overdue =
+        closing.map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
     let open = (front, tunnel, body, overdue, EventShare::default());
     let frames = stream::unfold(Some(open), move |open| async move {
         let (front, tunnel, mut body, mut overdue, mut share) = open?;

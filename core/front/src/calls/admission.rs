@@ -66,7 +66,7 @@ impl CallInfo<'_> {
     }
 }
 
-/// Header of a forwarded watch stream that returns after a recovery. Its requests end then, and the substitute ends it with a
+/// Header of a forwarded watch stream that ends at a recovery or a stop. Its requests end then, and the substitute ends it with a
 /// progress notification.
 pub(crate) const RETURNS: &str = "stanchion-returns";
 

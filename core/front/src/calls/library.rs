@@ -40,6 +40,11 @@ pub(crate) enum Library {
 }
 
 impl Library {
+    /// Whether it resumes a watcher after a progress notification, also without having asked for one.
+    pub(crate) fn takes_notifications(self) -> bool {
+        matches!(self, Library::Go | Library::GrpcGo | Library::Node)
+    }
+
     pub(crate) fn of(metadata: &HeaderMap) -> Library {
         if metadata.contains_key(CLIENT_API_VERSION) {
             return Library::Go;

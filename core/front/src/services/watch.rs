@@ -112,7 +112,7 @@ struct Session {
     ended: bool,
     /// The number of interruptions at the start, if the next one ends this stream.
     interruptions: Option<u64>,
-    /// The client resumes a watcher after a progress notification, also without having asked for one.
+    /// See [`Library::takes_notifications`].
     takes_notifications: bool,
     /// See [`Call::returns`].
     returns: bool,
@@ -205,7 +205,7 @@ impl Session {
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
-            takes_notifications: matches!(call.library, Library::Go | Library::GrpcGo | Library::Node),
+            takes_notifications: call.library.takes_notifications(),
             returns: call.returns,
             replayed_until: 0,
             replays: Replays::new(call.library),
