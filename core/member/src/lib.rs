@@ -405,7 +405,7 @@ pub enum WatchDelivery {
         /// The watcher's id.
         id: i64,
     },
-    /// The last delivery of a stream that ends for a damage: watchers, and the revisions up to which they have all events.
+    /// The last delivery of a stream that its client must open again: watchers, and the revisions up to which they have all events.
     Interrupted(Vec<(i64, i64)>),
 }
 
@@ -434,6 +434,11 @@ pub trait WatchControl: Send {
     fn request_progress_each(&mut self) -> bool {
         self.request_progress_all();
         true
+    }
+
+    /// Ends the deliveries with a [`WatchDelivery::Interrupted`], which needs no wait. Returns false if the stream cannot do that.
+    fn interrupt(&mut self) -> bool {
+        false
     }
 
     /// Queues one [`WatchDelivery::Progress`] for a watcher as soon as it is up to date. Returns false if none will come.

@@ -237,7 +237,9 @@ impl Session {
         let rewinds = self.replays.has_rewinds() && (moves || ends.borrow().is_stopping);
         if rewinds {
             self.rewind();
-        } else if moves && self.control.request_progress_each() {
+        } else if moves
+            && (self.takes_notifications && self.control.interrupt() || self.control.request_progress_each())
+        {
             self.interruptions = None;
         }
         moves || rewinds

@@ -62,12 +62,18 @@ struct State {
     ended: bool,
     /// They have ended by [`WatchHub::interrupt_streams`].
     is_interrupted: bool,
+    /// The streams that have ended by [`WatchControl::interrupt`].
+    interrupted: BTreeSet<StreamId>,
     /// The compact revision for [`WatchHub::cancel_streams`].
     cancelled_at: Option<i64>,
     stopped: bool,
 }
 
 impl State {
+    fn interrupts(&self, stream: StreamId) -> bool {
+        (self.is_interrupted || self.interrupted.contains(&stream)) && self.cancelled_at.is_none()
+    }
+
     fn notify_synced(&mut self, watchers: impl RangeBounds<(StreamId, i64)>) {
         self.replaying
             .extract_if(watchers, |&(stream, id)| self.hub.notify_progress(stream, id))
@@ -112,6 +118,7 @@ impl WatchHub {
             reader_sleeps: false,
             ended: false,
             is_interrupted: false,
+            interrupted: BTreeSet::new(),
             cancelled_at: None,
             stopped: false,
         };
@@ -212,7 +219,7 @@ impl WatchHub {
     /// stream has ended.
     fn take(&self, stream: StreamId, taken: &mut VecDeque<Response>, waker: &Waker) -> bool {
         self.with(|state| {
-            if state.ended {
+            if state.ended || state.interrupts(stream) {
                 return true;
             }
             let mut bytes = 0;
@@ -282,6 +289,9 @@ impl WatchHub {
 /// An error means that a previous pair or the history is damaged. The stream ends, so that its client continues at another member.
 type Prepared = Result<Option<WatchDelivery>, Undelivered>;
 
+/// A task that returns a delivery, and the rest of its response.
+type Preparation = JoinHandle<(Prepared, Option<Response>)>;
+
 /// Returns the events of each response, if one response would reach `limit` bytes.
 fn split(events: &[Bytes], limit: usize) -> Vec<Range<usize>> {
     // The tag of the field takes one byte.
@@ -300,7 +310,7 @@ struct Stream {
     response_bytes: usize,
     taken: VecDeque<Response>,
     /// Task that prepares a large response. Later responses wait for it.
-    preparing: Option<JoinHandle<(Prepared, Option<Response>)>>,
+    preparing: Option<(Preparation, Undelivered)>,
     /// The watchers that a compaction has cancelled. Node's client crashes at a second cancellation.
     compacted: BTreeSet<i64>,
     /// The watchers that remain for [`WatchHub::cancel_streams`].
@@ -320,21 +330,22 @@ impl Stream {
             return Err(response);
         }
         let (hub, response_bytes) = (self.hub.clone(), self.response_bytes);
-        let workers = hub.workers.clone();
-        self.preparing = Some(workers.spawn(async move {
+        let (workers, undelivered) = (hub.workers.clone(), Undelivered::of(&response));
+        let task = workers.spawn(async move {
             if let Some(loading) = loading {
                 loading.await;
             }
             let mut rest = None;
             (hub.delivery(response, response_bytes, &mut rest), rest)
-        }));
+        });
+        self.preparing = Some((task, undelivered));
         Ok(())
     }
 
     /// The next delivery of a stream that has ended.
     fn next_after_end(&mut self) -> Option<WatchDelivery> {
         let state = self.hub.state.lock();
-        if state.is_interrupted && state.cancelled_at.is_none() {
+        if state.interrupts(self.stream) {
             drop(state);
             return Some(self.interrupt(None));
         }
@@ -370,8 +381,13 @@ impl tokio_stream::Stream for Stream {
             return Poll::Ready(None);
         }
         loop {
-            if let Some(preparing) = &mut self.preparing {
-                let (delivery, rest) = match ready!(Pin::new(preparing).poll(context)) {
+            if let Some((task, undelivered)) = &mut self.preparing {
+                let (prepared, undelivered) = (Pin::new(task).poll(context), *undelivered);
+                // The task may wait for a hung disk.
+                if prepared.is_pending() && self.hub.state.lock().interrupts(self.stream) {
+                    return Poll::Ready(Some(self.interrupt(Some(undelivered))));
+                }
+                let (delivery, rest) = match ready!(prepared) {
                     Ok((Ok(delivery), rest)) => (delivery, rest),
                     Ok((Err(failed), _)) => return Poll::Ready(Some(self.interrupt(Some(failed)))),
                     Err(_) => return Poll::Ready(None),
@@ -493,6 +509,11 @@ impl WatchControl for Control {
         unnotified.is_empty()
     }
 
+    fn interrupt(&mut self) -> bool {
+        self.hub.state.lock().interrupted.insert(self.stream);
+        true
+    }
+
     fn notify_when_synced(&mut self, id: i64) -> bool {
         self.hub.with(|state| {
             if !state.hub.notify_progress(self.stream, id) {
@@ -550,6 +571,7 @@ impl Drop for Control {
         let mut state = self.hub.state.lock();
         state.hub.close(self.stream);
         state.readers.remove(&self.stream);
+        state.interrupted.remove(&self.stream);
         state.replaying.extract_if(watchers_of(self.stream), |_| true).for_each(drop);
     }
 }
@@ -669,6 +691,23 @@ mod tests {
         assert_eq!(deliveries.collect::<Vec<_>>().await, [WatchDelivery::Interrupted(vec![(0, 6), (1, 5)])]);
         hub.stop();
         reader.join().unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_interruption_does_not_wait_for_a_response_in_preparation() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        let (mut control, mut deliveries) = hub.open(usize::MAX);
+        let watchers = [watcher(0), NewWatcher { key: "quiet".into(), ..watcher(0) }];
+        assert!(watchers.into_iter().all(|watcher| control.create(watcher).is_ok()));
+        let event =
+            Event { revision: 7, kind: EventKind::Put, created: true, key: "k".into(), encoded: "e".into() };
+        hub.publish([(7, vec![event; WORKER_EVENTS_MIN].into())]);
+        let mut next = || futures_util::FutureExt::now_or_never(deliveries.next());
+        assert!(next().is_none() && control.interrupt());
+        assert_eq!(
+            [next(), next()],
+            [Some(Some(WatchDelivery::Interrupted(vec![(0, 6), (1, 7)]))), Some(None)]
+        );
     }
 
     #[tokio::test]
