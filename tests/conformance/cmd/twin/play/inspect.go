@@ -39,6 +39,11 @@ func (p *play) inspect(isFinal bool) {
 	}
 	if i.Doctor != nil {
 		i.Harmful = slices.DeleteFunc(slices.Clone(i.Doctor.Findings), func(a record.Advice) bool { return !p.isHarmful(a) })
+		for _, m := range p.machines {
+			if slices.ContainsFunc(i.Doctor.Findings, record.Advice{Severity: "error", Check: "endpoint", Subject: m.Client}.IsLike) {
+				i.Unlisted += m.Name
+			}
+		}
 	}
 	i.To = p.now()
 	p.note(func(r *record.Record) { r.Inspections = append(r.Inspections, i) })

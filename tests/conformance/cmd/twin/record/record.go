@@ -171,6 +171,8 @@ type Inspection struct {
 	Doctor *Doctor
 	// Harmful are the findings of Doctor with commands that would destroy sound data.
 	Harmful []Advice
+	// Unlisted are the machines with an error of Doctor about their endpoint. It names a machine so while no member has that URL.
+	Unlisted string
 	// Probes has the members that run Stanchion.
 	Probes map[string]Probes
 }

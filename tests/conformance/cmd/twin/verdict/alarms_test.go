@@ -82,6 +82,15 @@ func TestDoctorMustNameAMemberThatRefusesItsDamagedValue(t *testing.T) {
 	require.Equal(t, []Rule{doctorNamesFault}, both.broken(false))
 }
 
+func TestAnEndpointNamesOnlyAMemberThatIsBeingReplaced(t *testing.T) {
+	for items, names := range map[string]bool{"auto-join delete-log@b:2s": true, "delete-log@b:2s": false, "auto-join kill@b:2s-16s": false} {
+		both := inspected(t, items, "ac", soundProbes())
+		require.Contains(t, both.broken(false), doctorNamesFault, items)
+		both.Ours.Inspections[0].Unlisted = "b"
+		require.Equal(t, names, !slices.Contains(both.broken(false), doctorNamesFault), items)
+	}
+}
+
 func TestReportsAreJudgedWhileAMemberIsDown(t *testing.T) {
 	silence := record.Advice{Severity: "error", Check: "endpoint", Subject: "cluster", Fact: "no endpoint answers"}
 	for rule, lie := range map[Rule]func(*record.Inspection){

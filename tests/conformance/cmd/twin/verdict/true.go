@@ -238,6 +238,10 @@ func (i *inspection) status() {
 
 // isNamed returns whether doctor has an error or a warning about a member.
 func (i *inspection) isNamed(member string) bool {
+	// During its replacement, a member has no name in the cluster.
+	if i.Day.Has(day.AutoJoin) && isIn(member, i.destroyed()) && isIn(member, i.Unlisted) {
+		return true
+	}
 	return i.Doctor != nil && slices.ContainsFunc(i.Doctor.Findings, func(a record.Advice) bool {
 		return a.Severity != "note" && a.Names(member) || strings.HasPrefix(a.Fact, "no endpoint answers") && !i.hasInformant()
 	})
