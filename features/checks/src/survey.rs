@@ -310,8 +310,8 @@ impl Survey {
     /// All calls wait for the same login, so one member without a leader could otherwise hide the others.
     pub async fn at_sound_member(client: &Client) -> Survey {
         let Some(preferred) = sound_member(client).await else { return Survey::new(client) };
-        // After a failure, `ask` repeats the login and reports the error.
-        drop(preferred.with_timeout(REQUEST_TIMEOUT).sign_in().await);
+        // A login is a write, so it gets the caller's time limit. After a failure, `ask` repeats it and reports the error.
+        drop(preferred.sign_in().await);
         Survey { preferred, ..Survey::new(client) }
     }
 
@@ -508,12 +508,8 @@ impl Lists {
 
 /// Returns a client of the first endpoint whose metrics show a sound voter. The metrics need no login.
 async fn sound_member(client: &Client) -> Option<Client> {
-    let endpoints = client.endpoints();
-    if endpoints.len() < 2 {
-        return None;
-    }
     let mut asked = JoinSet::new();
-    for endpoint in endpoints {
+    for endpoint in client.endpoints() {
         let client = client.at(&endpoint).ok()?;
         asked.spawn(async move {
             let metrics = Metrics::fetch(&client, &endpoint, SEARCH_TIMEOUT).await.ok()?;
