@@ -183,7 +183,7 @@ async fn held<T>(wait: Duration, mut ask: impl AsyncFnMut() -> Result<T, tonic::
 }
 
 /// Renews a lease and returns its TTL, or 0 if the lease does not exist.
-async fn renewed(member: &Member, id: i64) -> Option<i64> {
+pub(super) async fn renewed(member: &Member, id: i64) -> Option<i64> {
     let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
     let answers = LeaseClient::new(member.channel()).lease_keep_alive(request).await.ok()?;
     Some(answers.into_inner().message().await.ok()??.ttl)

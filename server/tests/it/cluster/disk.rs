@@ -1,4 +1,4 @@
-//! Test of a leader with a hanging disk: its log writer thread is stopped, and all other threads continue.
+//! Tests of a leader with a hanging disk: one of its threads is stopped, and all other threads continue.
 
 use std::path::Path;
 use std::time::Instant;
@@ -9,13 +9,13 @@ use nix::unistd::Pid;
 
 use super::*;
 
-/// Returns the log writer thread of a process.
-fn log_writer(process: u32) -> Pid {
+/// Returns the thread of a process with this name.
+fn thread(process: u32, wanted: &str) -> Pid {
     let tasks = std::fs::read_dir(Path::new("/proc").join(process.to_string()).join("task")).unwrap();
     let named = |dir: &std::path::PathBuf| {
-        std::fs::read_to_string(dir.join("comm")).is_ok_and(|name| name.trim() == "log-writer")
+        std::fs::read_to_string(dir.join("comm")).is_ok_and(|name| name.trim() == wanted)
     };
-    let dir = tasks.map(|entry| entry.unwrap().path()).find(named).expect("a thread that writes the log");
+    let dir = tasks.map(|entry| entry.unwrap().path()).find(named).expect(wanted);
     // A disk hangs only during a write. In the middle of a raft step, the thread holds a lock that others need.
     while !is_asleep(&dir) {
         std::thread::yield_now();
@@ -71,7 +71,7 @@ async fn a_leader_whose_disk_hangs_does_not_hold_the_cluster() {
     let others: Vec<&Member> = (1..3).map(|n| &members[(old + n) % 3]).collect();
     let old_id = id_of(&members[old]).await;
 
-    let hanging = Still::new(log_writer(members[old].pid()));
+    let hanging = Still::new(thread(members[old].pid(), "log-writer"));
     let began = Instant::now();
     // The other members can commit this write. The old leader cannot write to its log, so it resigns.
     put(others[0], "k", "during").await;
@@ -92,4 +92,25 @@ async fn a_leader_whose_disk_hangs_does_not_hold_the_cluster() {
     members[old].until_said("the log is written again").await;
     assert_ne!(leader, old_id);
     all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_leader_answers_a_renewal_that_waits_for_a_hung_applier() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = three_with(dir.path(), &[("avoid-sick-members", "false")]);
+    let old = agreed_leader(&members).await;
+    let (old, next) = (&members[old], &members[(old + 1) % 3]);
+    let (lease, target_id) = (leases::grant(old, 600).await, id_of(next).await);
+
+    let _hanging = Still::new(thread(old.pid(), "applier"));
+    // Only the stopped thread takes this request, and later ones queue behind it.
+    let mut client = pb::lease_client::LeaseClient::new(old.channel());
+    let queued = client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: lease, keys: true });
+    assert!(tokio::time::timeout(Duration::from_secs(1), queued).await.is_err());
+    let handover = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        MaintenanceClient::new(old.channel()).move_leader(pb::MoveLeaderRequest { target_id }).await
+    };
+    let (ttl, moved) = tokio::join!(basics::renewed(old, lease), handover);
+    assert_eq!(ttl, Some(600), "{moved:?}");
 }

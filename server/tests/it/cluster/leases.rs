@@ -16,7 +16,7 @@ use crate::grpc_proxy::metric;
 /// Flags of a cluster whose leader never changes by a timeout.
 const LONG_TIMEOUTS: [(&str, &str); 2] = [("election-timeout", "50000"), ("raft-read-timeout", "100s")];
 
-async fn grant(member: &Member, ttl: i64) -> i64 {
+pub(super) async fn grant(member: &Member, ttl: i64) -> i64 {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     answered(async || LeaseClient::new(member.channel()).lease_grant(request).await).await.unwrap().id
 }
