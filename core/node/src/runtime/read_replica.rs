@@ -117,9 +117,11 @@ impl ReadReplica {
     /// be enabled without a new one.
     fn publish_access(&self, applier: &Applier) {
         let access = &self.shared.access;
-        if !Arc::ptr_eq(&access.auth(), applier.auth()) {
-            // A new password must end the tokens of its user. Clients log in again by themselves.
-            access.publish(applier.auth(), Some(&TokenChange::Clear));
+        let (old, new) = (access.auth(), applier.auth());
+        if !Arc::ptr_eq(&old, new) {
+            // A new password must end the tokens of its user. A repair must not, because Node's watchers cannot log in again.
+            let has_changed = old.is_enabled() != new.is_enabled() || old.users().ne(new.users());
+            access.publish(new, has_changed.then_some(&TokenChange::Clear));
         }
     }
 
@@ -143,7 +145,7 @@ impl ReadReplica {
         let store = StoreCell::new(applier.store().clone());
         let hub = open_hub(store, self.budget)?;
         let old = std::mem::replace(&mut *self.watch.write(), hub);
-        old.end_streams();
+        old.interrupt_streams();
         old.stop();
         self.shared.store.replace(applier.store().clone());
         self.publish(applier);
@@ -389,6 +391,31 @@ mod tests {
         assert_eq!(source.applier.auth().revision(), revision, "as in etcd");
         replica.notify(&source.applier, effect);
         assert!(replica.auth_is_enabled());
+    }
+
+    #[tokio::test]
+    async fn a_quiet_watcher_gets_its_revision_before_another_state_is_served() {
+        let mut source = Source::new();
+        let replica = replica(&source);
+        let (mut control, deliveries) = replica.watch.read().open(usize::MAX);
+        let watcher = stanchion_member::NewWatcher {
+            id: 0,
+            key: "quiet".into(),
+            range_end: "".into(),
+            start_revision: 0,
+            no_put: false,
+            no_delete: false,
+            prev_kv: false,
+            progress_notify: false,
+            fragment: false,
+        };
+        assert!(control.create(watcher).is_ok());
+        let effect =
+            source.apply(RequestKind::Put, &pb::PutRequest { key: "k".into(), ..Default::default() });
+        replica.notify(&source.applier, effect);
+        replica.replace(&source.applier).unwrap();
+        let deliveries: Vec<_> = tokio_stream::StreamExt::collect(deliveries).await;
+        assert_eq!(deliveries, [stanchion_member::WatchDelivery::Interrupted(vec![(0, 2)])]);
     }
 
     #[tokio::test]

@@ -161,7 +161,7 @@ impl WatchHub {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends all streams for a damage, each with a [`WatchDelivery::Interrupted`].
+    /// Ends all streams for a change of the database, each with a [`WatchDelivery::Interrupted`].
     pub(crate) fn interrupt_streams(&self) {
         self.state.lock().is_interrupted = true;
         self.end_streams();
