@@ -496,15 +496,11 @@ impl Follower {
         }
         let mut archive = Archive::read(&self.objects)?;
         exclude(&self.failed, &mut archive);
-        let own = self.state.as_ref().map(|state| Own {
-            history: state.history,
-            root: state.descent.map(|descent| descent.root),
-            at: state.replay.at(),
-            stuck: state.stuck.as_ref().map(|stuck| stuck.is_local),
-        });
+        let own = self.own()?;
         let stuck = self.state.as_ref().and_then(|state| state.stuck.as_ref());
         let course = match (decide(&archive, own), stuck) {
             (Ok(Course::Segments(_)), Some(stuck)) => Err(Error::Stuck(stuck.cause.clone())),
+            (Ok(Course::Base(plan)), _) => self.check_repair(&plan).map(|()| Course::Base(plan)),
             (course, _) => course,
         };
         (self.searched_ms, self.unfinished) = (Some(now_ms), archive.unfinished());
@@ -526,6 +522,58 @@ impl Follower {
             (state.end, state.is_stopped) = (archive.end(state.history), archive.is_stopped(state.history));
         }
         Ok(Next::Now)
+    }
+
+    /// Describes the data of the standby. The record stands for a database that does not open.
+    fn own(&self) -> Result<Option<Own>, Error> {
+        let database = &self.places.layout.db;
+        Ok(match (&self.state, self.record) {
+            (Some(state), _) => Some(Own {
+                history: state.history,
+                root: state.descent.map(|descent| descent.root),
+                at: state.replay.at(),
+                stuck: state.stuck.as_ref().map(|stuck| stuck.is_local),
+            }),
+            (None, Some(Record::Following(origin)))
+                if self.disk.exists(database).map_err(file(database))? =>
+            {
+                Some(Own {
+                    history: origin.history(),
+                    root: origin.relatives.map(|it| Descent::from(it).root),
+                    // The revision is unknown, so only recorded ancestors prove a descent.
+                    at: Position {
+                        index: origin.after,
+                        term: 0,
+                        revision: i64::MAX,
+                        time_ms: origin.time_ms,
+                    },
+                    stuck: Some(true),
+                })
+            }
+            (None, _) => None,
+        })
+    }
+
+    /// Fails if a damaged database has later writes than its replacement would get.
+    fn check_repair(&self, plan: &Plan) -> Result<(), Error> {
+        let Some(Record::Following(origin)) = self.record else { return Ok(()) };
+        let (end, database) = (plan.end(), &self.places.layout.db);
+        let is_ahead = match &self.state {
+            Some(state) => state.damage.get().is_some() && end.index < state.replay.at().index,
+            // The database does not open, and the record describes its last segment.
+            None => end.index <= origin.after && end.time_ms < origin.time_ms,
+        };
+        if is_ahead
+            && plan.base.history == origin.history()
+            && self.disk.exists(database).map_err(file(database))?
+        {
+            return Err(Error::Damaged(format!(
+                "the archive lacks writes after revision {}, which the damaged {} has. To give them up, move that file away",
+                end.revision,
+                database.display()
+            )));
+        }
+        Ok(())
     }
 
     /// Applies the next waiting segments.
@@ -655,6 +703,12 @@ impl Follower {
             let state = self.state.as_ref().ok_or(Error::Empty)?;
             // The new member would compute new checksums, and serve the damage.
             state.damage.get().map_or(Ok(()), |damage| Err(Error::Damaged(damage.clone())))?;
+            if state.is_hidden {
+                return Err(Error::Damaged(format!(
+                    "the repair has reached only revision {}, and db.broken may have later writes. To give them up, restart the standby",
+                    state.committed.revision
+                )));
+            }
             let last_ms = self
                 .unfinished
                 .map(|(_, end)| end)

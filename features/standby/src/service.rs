@@ -232,9 +232,9 @@ impl Worker {
             if let Err(error) = rest.as_ref()
                 && !force
             {
-                let reason = format!(
-                    "the rest of the archive cannot be applied: {error}; --force promotes the standby without it"
-                );
+                let remedy =
+                    if follower.is_damaged() { "" } else { "; --force promotes the standby without it" };
+                let reason = format!("the rest of the archive cannot be applied: {error}{remedy}");
                 // An error means that the caller has left.
                 let _ = reply.send(Err(reason));
                 continue;

@@ -189,7 +189,7 @@ fn a_killed_standby_has_the_states_of_the_cluster() {
 }
 
 /// Changes one bit in each copy of the value of a key.
-fn damage_a_value(standby: &Standby) {
+pub(crate) fn damage_a_value(standby: &Standby) {
     let db = places().layout.db;
     let (copy, options) = (Arc::new(standby.disk.fork(0).unwrap()), StoreOptions::default());
     let (store, _) = Store::open(copy, &db, &options).unwrap();
@@ -284,6 +284,39 @@ fn followed() -> (Cluster, Standby) {
     cluster.pass(3, false);
     standby.catch_up(&cluster);
     (cluster, standby)
+}
+
+#[test]
+fn an_archive_that_lacks_writes_does_not_replace_a_damaged_database() {
+    let (mut cluster, mut standby) = followed();
+    let (older, objects) = (standby.seen.state.clone(), cluster.target.state().objects.clone());
+    cluster.pass(12, true);
+    standby.catch_up(&cluster);
+    let newest = standby.seen.state.clone();
+    assert_ne!(newest, older);
+    cluster.target.state().objects = objects;
+    standby.follower = None;
+    standby.step(&cluster).unwrap();
+    damage_a_value(&standby);
+    let mut follower = standby.follower.take().unwrap();
+    let refusal = follower.catch_up(cluster.now_ms, &mut standby.seen).unwrap_err();
+    assert!(refusal.to_string().contains("the archive lacks writes"), "{refusal}");
+    drop(follower);
+    let after_restart = standby.step(&cluster).unwrap_err();
+    assert_eq!(after_restart.to_string(), refusal.to_string());
+    assert_eq!(standby.seen.state, newest);
+    standby.disk.remove_file(&places().layout.db).unwrap();
+    standby.catch_up(&cluster);
+    assert_eq!(standby.seen.state, older);
+}
+
+#[test]
+fn an_unfinished_repair_is_not_promoted() {
+    let (cluster, mut standby) = followed();
+    standby.disk.remove_file(&places().layout.db).unwrap();
+    standby.step(&cluster).unwrap();
+    let (_, refusal) = standby.follower.take().unwrap().promote(0, cluster.now_ms).unwrap_err();
+    assert!(refusal.to_string().contains("the repair has reached only"), "{refusal}");
 }
 
 /// Deletes the database, or leaves an empty file.

@@ -5,7 +5,7 @@ use stanchion_backup::format::Keys;
 use stanchion_standby::follower::Error;
 
 use crate::cluster::{Cluster, empty_disk};
-use crate::follow::Standby;
+use crate::follow::{Standby, damage_a_value};
 
 fn followed() -> (Cluster, Standby) {
     let (mut cluster, mut standby) = (Cluster::new(1, Keys::default()), Standby::new(1));
@@ -41,6 +41,9 @@ fn an_empty_cluster_in_an_emptied_archive_does_not_replace_the_data() {
         old.target.state().objects.retain(|name, _| !(is_format_1 && name.starts_with("notes/")));
         assert!(matches!(standby.step(&empty), Err(Error::Foreign(_))));
         assert!(standby.step(&empty).is_err() && rest(&mut standby, &empty).is_err());
+        standby.follower = None;
+        damage_a_value(&standby);
+        assert!(matches!(standby.step(&empty), Err(Error::Foreign(_))));
         assert_eq!(standby.seen.state, Some(old.newest()));
     }
 }
