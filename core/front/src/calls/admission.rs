@@ -112,8 +112,14 @@ impl RequestCounters {
 
 /// Whether a stream may come from etcd's Go client, and needs no old token to be opened again.
 pub(crate) fn is_go_stream(metadata: &HeaderMap) -> bool {
+    let is_anonymous = || matches!(token_caller(metadata), Caller::Anonymous);
+    // Up to 3.4.13, the client does not log in for a stream. Its header has no patch version.
+    let is_old = || {
+        metadata.get(CLIENT_API_VERSION).is_some_and(|it| matches!(it.as_bytes(), b"3.2" | b"3.3" | b"3.4"))
+    };
     match Library::of(metadata) {
-        Library::GrpcGo => matches!(token_caller(metadata), Caller::Anonymous),
+        Library::GrpcGo => is_anonymous(),
+        Library::Go if is_old() => is_anonymous(),
         library => library == Library::Go && !metadata.contains_key(FIXED_TOKEN),
     }
 }
@@ -255,6 +261,16 @@ mod tests {
             assert_eq!((total("unary", &version), total("stream", &version)), (2, 1));
         }
         assert_eq!(total("unary", "unknown"), 10);
+    }
+
+    #[test]
+    fn the_stream_of_an_old_go_client_moves_only_without_a_token() {
+        for (version, logs_in) in [("3.3", false), ("3.4", false), ("3.5", true), ("3.10", true)] {
+            let mut headers = HeaderMap::from_iter([(CLIENT_API_VERSION, HeaderValue::from_static(version))]);
+            assert!(is_go_stream(&headers), "{version}");
+            headers.insert(TOKEN, HeaderValue::from_static("a.1"));
+            assert_eq!(is_go_stream(&headers), logs_in, "{version}");
+        }
     }
 
     #[test]
