@@ -105,6 +105,8 @@ pub struct Limits {
     pub max_concurrent_streams: u32,
     /// `--experimental-watch-progress-notify-interval` and its successor.
     pub watch_progress_interval: Duration,
+    /// `--auth-token-ttl`.
+    pub simple_token_ttl: Duration,
     /// Election timeout. Streams that require a leader check for one at this interval.
     pub election_timeout: Duration,
     /// Timeout of a health check, and the time for which a stalled transfer may hold memory.
@@ -145,6 +147,7 @@ impl Default for Limits {
             client_memory: usize::MAX,
             max_concurrent_streams: u32::MAX,
             watch_progress_interval: Duration::from_secs(600),
+            simple_token_ttl: Duration::from_secs(300),
             election_timeout: Duration::from_secs(1),
             request_timeout: Duration::from_secs(7),
             stop_on_defrag: false,

@@ -118,6 +118,7 @@ pub fn limits(config: &Config, max_connections: usize) -> Limits {
         client_memory: budget(config).0,
         max_concurrent_streams: config.max_concurrent_streams,
         watch_progress_interval: config.watch_progress_notify_interval,
+        simple_token_ttl: config.auth_token_ttl,
         election_timeout: config.election_timeout,
         request_timeout: config.request_timeout(),
         stop_on_defrag: config.feature_gates.enabled("StopGRPCServiceOnDefrag"),

@@ -328,7 +328,7 @@ pub(crate) async fn both_stream<Req: 'static>(
         front: front.clone(),
         requester: counted.requester.clone(),
         requests,
-        _token: keep_token(&front, &call_info.requester.origin, &call_info.caller),
+        _token: keep_token(&front, route, &call_info),
     };
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
     let opened = match front.diverted.unless_blocked(admitted).await {

@@ -1,8 +1,7 @@
-//! Keeps the simple tokens of forwarded calls valid at the substitute. A token expires at each member that does not see it in use.
+//! Keeps the simple tokens of streams and forwarded calls valid. A token expires at each member that does not see it in use.
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -10,14 +9,13 @@ use stanchion_member::Caller;
 use tokio::task::JoinSet;
 
 use crate::Front;
-use crate::calls::admission::token_caller;
+use crate::calls::admission::{CallInfo, is_go_stream, token_caller};
+use crate::calls::route::Route;
 use crate::connection::origin::Origin;
 
 /// The auth revision at which the forwarding member has accepted the token, a space, and the percent-encoded user.
 /// Without a token, it names the user of the member's own read, and the revision is 0.
 const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
-/// Interval of [`keep_token`]. `--auth-token-ttl` has whole seconds.
-const TOKEN_REFRESH: Duration = Duration::from_millis(800);
 
 /// Names the user of a valid simple token to the substitute. The lookup extends the token's life here, where its client returns.
 pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {
@@ -62,15 +60,17 @@ pub(crate) fn adopt_token(front: &Front, origin: &Origin, headers: &HeaderMap) {
     }
 }
 
-/// Extends the life of the simple token of a stream that comes from a tunnel, until the result is dropped. Each new watcher needs that
-/// token, and the client's other calls may use it only at other members.
-pub(crate) fn keep_token(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinSet<()>> {
-    (origin.is_tunnel() && caller.has_simple_token()).then(|| {
-        let (front, caller) = (front.clone(), caller.clone());
+/// Extends the life of the simple token of a stream, until the result is dropped. Each new watcher needs that token.
+/// The other calls of a tunnel's client may use it only at other members. The Go client takes another one when any of its streams moves.
+pub(crate) fn keep_token(front: &Arc<Front>, route: Route, call: &CallInfo<'_>) -> Option<JoinSet<()>> {
+    let is_needed =
+        || call.requester.origin.is_tunnel() || !route.renews_leases() && is_go_stream(call.metadata);
+    (call.caller.has_simple_token() && is_needed()).then(|| {
+        let (front, caller) = (front.clone(), call.caller.clone());
         JoinSet::from_iter([async move {
             loop {
-                tokio::time::sleep(TOKEN_REFRESH).await;
                 drop(front.backend.user(&caller));
+                tokio::time::sleep(front.limits.simple_token_ttl / 2).await;
             }
         }])
     })

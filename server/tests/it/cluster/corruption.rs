@@ -151,7 +151,7 @@ async fn a_changed_member_serves_no_keys_before_the_periodic_check() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_token_of_a_forwarded_watch_stream_stays_valid() {
+async fn the_token_of_a_forwarded_or_direct_watch_stream_stays_valid() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, victim) = written(dir.path(), &[("auth-token-ttl", "8"), ("bcrypt-cost", "4")]).await;
     for command in ["user add root:secret", "auth enable"] {
@@ -161,6 +161,14 @@ async fn the_token_of_a_forwarded_watch_stream_stays_valid() {
     corrupt(member);
     member.start();
     member.until_said("this damaged member forwards calls").await;
+    tokio::join!(
+        creates_a_late_watcher(&members[victim]),
+        creates_a_late_watcher(&members[(victim + 1) % 3])
+    );
+}
+
+/// Adds a watcher to a Go client's stream after 11 s without a use of its token.
+async fn creates_a_late_watcher(member: &Member) {
     let mut auth = pb::auth_client::AuthClient::new(member.channel());
     let login = pb::AuthenticateRequest { name: "root".into(), password: "secret".into() };
     let token = answered(async || auth.authenticate(login.clone()).await).await.unwrap().token;
