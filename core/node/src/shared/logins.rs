@@ -12,6 +12,9 @@ use stanchion_sync::RwLock;
 
 use crate::millis;
 
+/// etcd removes expired tokens once a second. So a client can keep its token with one call per time to live.
+const GRACE_MS: u64 = 500;
+
 /// A handle of [`Logins`].
 pub type SharedLogins = Arc<RwLock<Logins>>;
 
@@ -30,7 +33,7 @@ impl Logins {
     /// Creates an empty table. A token expires when it has not been used for `ttl`.
     #[must_use]
     pub fn shared(ttl: Duration) -> SharedLogins {
-        let tokens = SimpleTokens::new(millis(ttl));
+        let tokens = SimpleTokens::new(millis(ttl).saturating_add(GRACE_MS));
         Arc::new(RwLock::new(Logins { tokens, passwords: HashMap::new(), clock: Instant::now() }))
     }
 
