@@ -206,8 +206,10 @@ impl Task for Repair {
         self.returns.update(cx);
         if let Some(finding) = self.next_record(cx) {
             self.last_record = Some(finding.clone());
+            let repeats =
+                self.is_pending && self.record_again_at.is_some() && database_to_repair(cx).is_some();
             // A start repairs a log without peers.
-            let is_pending = finding.damage == Damage::Log;
+            let is_pending = finding.damage == Damage::Log || repeats;
             return Next::Run(Job::Record { finding, is_pending });
         }
         // The next start would forget the damage, or end because it cannot write files either. A new directory has a new journal.
@@ -248,7 +250,7 @@ impl Task for Repair {
         // A new id gives up the database too.
         let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);
         let may_begin = match lacks_journal {
-            true => Err("it cannot create files; check the free space, inodes and permissions".to_owned()),
+            true => Err("it cannot create files or peer connections; check the free space, inodes, permissions and certificates".to_owned()),
             false => self.may_begin(cx, absence, needs_donor),
         };
         match (may_begin, database) {
@@ -271,7 +273,7 @@ impl Task for Repair {
         let has_failed_before = self.record_again_at.take().is_some();
         if let Outcome::Failed(error) = outcome {
             if !has_failed_before {
-                tracing::warn!(error, "the damage could not be recorded; the member keeps trying");
+                tracing::warn!(error, "the repair cannot be prepared; the member keeps trying");
             }
             self.record_again_at = Some(cx.now + cx.config.election_timeout);
         }
@@ -291,7 +293,7 @@ impl Repair {
         cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due))
     }
 
-    /// Stops for the repair. After a wait, another record first shows whether the member can still create files.
+    /// Stops for the repair. After a wait, another record first shows whether the member can still create files and connections.
     fn leave(&mut self, cx: &mut Context<'_>, part: Part) -> Next {
         let is_old = cx.now > self.recorded_at + 2 * cx.config.election_timeout;
         if self.last_record.as_ref().is_some_and(|it| it.damage == Damage::Disputed) {

@@ -154,7 +154,7 @@ pub enum Job {
         /// Time limit. Raft drops a change without a notice while another one is pending.
         limit: Duration,
     },
-    /// Write a finding to the journal.
+    /// Write a finding to the journal. Before a repair, it also fails if a restart would lack files or peer connections.
     Record {
         /// The finding.
         finding: Finding,

@@ -732,6 +732,43 @@ async fn a_single_member_keeps_the_writes_behind_a_zeroed_page_of_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_stays_while_its_peers_refuse_new_connections() {
+    let dir = tempfile::tempdir().unwrap();
+    let [trusted, foreign] =
+        ["trusted", "foreign"].map(|it| stanchion_tls::Authority::new(&dir.path().join(it)).unwrap());
+    let hosts = ["127.0.0.1".to_owned()];
+    let mut members = three_with(dir.path(), &[("scrub-interval", "100ms")]);
+    members.iter_mut().for_each(Member::kill);
+    for (index, member) in members.iter_mut().enumerate() {
+        let pair = trusted.issue(&format!("m{index}"), &hosts).unwrap();
+        for name in ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"] {
+            member.set(name, &flag(member, name).replace("http:", "https:"));
+        }
+        member.set("data-dir", &(flag(member, "data-dir") + "-tls"));
+        member.set("peer-cert-file", &pair.cert_file.display().to_string());
+        member.set("peer-key-file", &pair.key_file.display().to_string());
+        member.set("peer-trusted-ca-file", &trusted.certificate().display().to_string());
+        member.start();
+    }
+    let members = with_balance(members).await;
+    let member = &members[0];
+    let renew = |authority: &stanchion_tls::Authority| {
+        let pair = authority.issue("renewed", &hosts).unwrap();
+        std::fs::copy(pair.cert_file, flag(member, "peer-cert-file")).unwrap();
+        std::fs::copy(pair.key_file, flag(member, "peer-key-file")).unwrap();
+    };
+    flip(&file(member, "member/snap/db"), BALANCE).await;
+    member.until_said("this damaged member forwards calls").await;
+    renew(&foreign);
+    member.until_said("the repair cannot be prepared").await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert!(!member.said("starts again for its repair"));
+    put(member, "other", "it still serves").await;
+    renew(&trusted);
+    member.until_said("repaired damage").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_reads_its_log_before_it_leaves_for_its_database() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("scrub-interval", "0")])).await;

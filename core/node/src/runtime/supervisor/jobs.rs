@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Administration as _, Caller, State as _, Writes as _, audit};
 use stanchion_mvcc::schema;
+use stanchion_peer::{AskError, Asker};
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::membership::Change;
 use stanchion_replica::supervisor::{Finding, Job, Outcome};
@@ -35,11 +36,16 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             change_members(member, &change, &name, reason, limit).await.into()
         }
         Job::Record { finding, is_pending } => {
+            let (restarts, part) = (is_pending && !finding.needs_new_id, finding.part());
+            let recorded = on_disk(move || record(&shared, &finding, is_pending)).await;
+            if !restarts || !matches!(recorded, Outcome::Done) {
+                return recorded;
+            }
+            if let Err(error) = check_new_connections(member).await {
+                return Outcome::Failed(error);
+            }
             on_disk(move || {
-                let recorded = record(&shared, &finding, is_pending);
-                if is_pending && matches!(recorded, Outcome::Done) && !finding.needs_new_id {
-                    scrubber.check_other_part(finding.part());
-                }
+                scrubber.check_other_part(part);
                 recorded
             })
             .await
@@ -104,6 +110,24 @@ fn record(shared: &Shared, finding: &Finding, is_pending: bool) -> Outcome {
             .and_then(|()| journal.check_directories())
             .into()
     })
+}
+
+/// Fails if a connected voter accepts no new connection, for example with an expired certificate. A restart would lose that voter.
+async fn check_new_connections(member: &Handle) -> Result<(), String> {
+    let asker = Asker::with_dialler(member.config.request_timeout, member.config.peers.dialler.clone());
+    let check = async |(id, urls): (u64, Vec<String>)| {
+        let mut result = Ok(());
+        for url in urls {
+            let Err(AskError::Io(error)) = asker.version(&url).await else { return Ok(()) };
+            result = Err(format!("{url} accepts no new connection: {error}"));
+        }
+        // The voter may have stopped meanwhile.
+        if member.shared.connected().contains(&id) { result } else { Ok(()) }
+    };
+    let (connected, cluster) = (member.shared.connected(), member.shared.view.read().cluster.clone());
+    let voters = cluster.members().filter(|it| !it.is_learner && connected.contains(&it.id));
+    let voters: Vec<_> = voters.map(|it| (it.id, it.peer_urls.clone())).collect();
+    join_all(voters.into_iter().map(check)).await.into_iter().collect()
 }
 
 fn mark_verified(member: &Handle, generation: u64) -> Outcome {
