@@ -9,7 +9,8 @@ use stanchion_member::Caller;
 use tokio::task::JoinSet;
 
 use crate::Front;
-use crate::calls::admission::{CallInfo, is_go_stream, token_caller};
+use crate::calls::admission::{CallInfo, token_caller};
+use crate::calls::library::{FIXED_TOKEN, Library};
 use crate::calls::route::Route;
 use crate::connection::origin::Origin;
 
@@ -63,8 +64,8 @@ pub(crate) fn adopt_token(front: &Front, origin: &Origin, headers: &HeaderMap) {
 /// Extends the life of the simple token of a stream, until the result is dropped. Each new watcher needs that token.
 /// The other calls of a tunnel's client may use it only at other members. The Go client takes another one when any of its streams moves.
 pub(crate) fn keep_token(front: &Arc<Front>, route: Route, call: &CallInfo<'_>) -> Option<JoinSet<()>> {
-    let is_needed =
-        || call.requester.origin.is_tunnel() || !route.renews_leases() && is_go_stream(call.metadata);
+    let is_go = || Library::of(call.metadata) == Library::Go && !call.metadata.contains_key(FIXED_TOKEN);
+    let is_needed = || call.requester.origin.is_tunnel() || !route.renews_leases() && is_go();
     (call.caller.has_simple_token() && is_needed()).then(|| {
         let (front, caller) = (front.clone(), call.caller.clone());
         JoinSet::from_iter([async move {

@@ -162,13 +162,14 @@ async fn the_token_of_a_forwarded_or_direct_watch_stream_stays_valid() {
     member.start();
     member.until_said("this damaged member forwards calls").await;
     tokio::join!(
-        creates_a_late_watcher(&members[victim]),
-        creates_a_late_watcher(&members[(victim + 1) % 3])
+        creates_a_late_watcher(&members[victim], "3.7"),
+        creates_a_late_watcher(&members[(victim + 1) % 3], "3.7"),
+        creates_a_late_watcher(&members[(victim + 2) % 3], "3.4")
     );
 }
 
 /// Adds a watcher to a Go client's stream after 11 s without a use of its token.
-async fn creates_a_late_watcher(member: &Member) {
+async fn creates_a_late_watcher(member: &Member, version: &str) {
     let mut auth = pb::auth_client::AuthClient::new(member.channel());
     let login = pb::AuthenticateRequest { name: "root".into(), password: "secret".into() };
     let token = answered(async || auth.authenticate(login.clone()).await).await.unwrap().token;
@@ -177,7 +178,7 @@ async fn creates_a_late_watcher(member: &Member) {
         let create = pb::WatchCreateRequest { key: "k3".into(), ..Default::default() };
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
     }));
-    watch.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
+    watch.metadata_mut().insert("client-api-version", version.parse().unwrap());
     watch.metadata_mut().insert("token", token.parse().unwrap());
     let responses = pb::watch_client::WatchClient::new(member.channel()).watch(watch).await.unwrap();
     let first = responses.into_inner().message().await.unwrap().unwrap();
