@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Administration as _, Caller, State as _, Writes as _, audit};
 use stanchion_mvcc::schema;
-use stanchion_peer::{AskError, Asker};
+use stanchion_peer::Asker;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::membership::Change;
 use stanchion_replica::supervisor::{Finding, Job, Outcome};
@@ -118,7 +118,7 @@ async fn check_new_connections(member: &Handle) -> Result<(), String> {
     let check = async |(id, urls): (u64, Vec<String>)| {
         let mut result = Ok(());
         for url in urls {
-            let Err(AskError::Io(error)) = asker.version(&url).await else { return Ok(()) };
+            let Err(error) = asker.version(&url).await else { return Ok(()) };
             result = Err(format!("{url} accepts no new connection: {error}"));
         }
         // The voter may have stopped meanwhile.
