@@ -705,7 +705,8 @@ impl Follower {
             state.damage.get().map_or(Ok(()), |damage| Err(Error::Damaged(damage.clone())))?;
             if state.is_hidden {
                 return Err(Error::Damaged(format!(
-                    "the repair has reached only revision {}, and db.broken may have later writes. To give them up, restart the standby",
+                    "the repair has reached only revision {}, and db.broken may have later writes. Restore that file, or restart the standby \
+                     to give them up",
                     state.committed.revision
                 )));
             }
