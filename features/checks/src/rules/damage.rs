@@ -9,9 +9,9 @@ use crate::survey::{Cluster, Silence};
 
 const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
                        --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
-const REBUILD_ONE: &str = "choose one damaged member, stop it last of all members (if its database is deleted, save a snapshot before \
-                           any stop), and run there: stanchion util rebuild --data-dir DIR --from ARCHIVE # then start all; one rebuilt \
-                           member repairs the others; without a continuous backup, see Damage on all members in docs/emergencies.md";
+const REBUILD_ONE: &str = "stop it last of all members (if its database is deleted, save a snapshot before any stop), and run: stanchion \
+                           util rebuild --data-dir DIR --from ARCHIVE # then start all; one rebuilt member repairs the others; \
+                           without a continuous backup, see Damage on all members in docs/emergencies.md";
 const UNMOUNT: &str = "to keep the data that it serves, unmount the volume from its data directory or --wal-dir, and only then \
                        restart it. If the volume has the right data, stop all covered members, and only then start \
                        them. With --auto-join and three or more voters, it moves to an empty volume by itself";
