@@ -41,12 +41,31 @@ impl Hub {
         if kind.is_some_and(|kind| self.enqueue(slot, Response { watch_id: id, revision, kind }).is_err()) {
             return false;
         }
+        self.skip_to(slot, revision);
+        true
+    }
+
+    /// Answers a progress request for the other source, which has [supplied](Self::supply) all watchers of the stream up to
+    /// `revision`. Queues nothing and returns `false` if a watcher is beyond that revision, or if the stream is full.
+    pub fn supply_progress(&mut self, stream: StreamId, revision: i64) -> bool {
+        let slots: Vec<u32> =
+            self.watch_ids(stream).into_iter().filter_map(|id| self.live_slot(stream, id)).collect();
+        let fits = |&slot: &u32| self.watcher(slot).group != Group::Victim && self.position(slot) <= revision;
+        let is_due = !slots.is_empty() && slots.iter().all(fits) && !self.is_full(stream);
+        if is_due {
+            // No later notification from the own store may go back.
+            slots.into_iter().for_each(|slot| self.skip_to(slot, revision));
+            self.reply(stream, Response { watch_id: -1, revision, kind: ResponseKind::Progress });
+        }
+        is_due
+    }
+
+    fn skip_to(&mut self, slot: u32, revision: i64) {
         self.watcher_mut(slot).seen = revision;
-        if group == Group::Scanned {
+        if self.watcher(slot).group == Group::Scanned {
             // The running scan began at the former position, so its result is dropped.
             self.enter_unsynced(slot);
         }
-        true
     }
 
     /// The revision up to which the watcher needs no more events.

@@ -65,3 +65,14 @@ fn progress_never_falls_behind_that_of_the_second_source() {
     assert!(!hub.request_progress(stream));
     assert_eq!(drain(&mut hub, stream), ["1@1 created", "1@5 progress", "2@1 created"]);
 }
+
+#[test]
+fn the_second_source_answers_a_progress_request_unless_a_watcher_is_ahead() {
+    let mut hub = Hub::new(1, 8);
+    let stream = hub.open();
+    assert!(!hub.supply_progress(stream, 5));
+    hub.create(stream, 1, key("a"), Options::default()).unwrap();
+    assert_eq!([5, 4, 5].map(|revision| hub.supply_progress(stream, revision)), [true, false, true]);
+    assert!(!hub.request_progress(stream));
+    assert_eq!(drain(&mut hub, stream), ["1@1 created", "-1@5 progress", "-1@5 progress"]);
+}
