@@ -2,10 +2,11 @@
 //!
 //! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
-//! After the member has recovered, a tunnel closes with its last call. Only renewals and Go's watches are ended for this.
+//! After the member has recovered, a tunnel closes with its last call. Only renewals and some of Go's watches are ended for this.
 
 pub(crate) mod lists;
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,10 @@ use crate::grpc::prefixed::PREFIX_LEN;
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
 
+/// Time over which the forwarded renewals of Go clients with a password leave their tunnels, in milliseconds. Each client then
+/// logs in, and a processor verifies about 15 passwords per second.
+const LOGIN_SPREAD_MILLIS: u64 = 60_000;
+
 /// The form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
@@ -44,7 +49,11 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())
+    front
+        .diverted
+        .policy()
+        .substitute(route, headers)
+        .filter(|_| !origin.is_tunnel() && !front.relays_new_stream(route, headers))
 }
 
 /// Sends a call through a tunnel.
@@ -62,31 +71,8 @@ pub(crate) async fn call(
     let kind = if encoding == Encoding::Grpc { "application/grpc" } else { "application/json" };
     request.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
     attest_token(&front, request.headers_mut());
-    let follows_substitute = match route.renews_leases() {
-        // A short lease would expire before the tunnel notices that a former substitute is gone.
-        true => encoding == Encoding::Grpc,
-        // Next to a damaged member, a former substitute may lack the witnesses that make it end its silent watches.
-        // The Go client would repeat a quiet watch from a revision that may be compacted.
-        false => front.diverted.policy().refuses_keys() && !is_go_stream(request.headers()),
-    };
-    // Other clients fail if a renewal under way gets no response.
-    let grace =
-        if is_go_stream(request.headers()) { Duration::ZERO } else { front.limits.election_timeout / 2 };
-    let is_watch = encoding == Encoding::Grpc && route.path.ends_with("/Watch");
-    let returns = is_go_stream(request.headers());
-    let closing = (is_watch && Library::of(request.headers()).takes_notifications()).then(|| {
-        let has_token = matches!(token_caller(request.headers()), Caller::Token(_));
-        let (front, substitute) = (front.clone(), Some(tunnel.substitute));
-        let ends = async move {
-            tokio::select! {
-                () = recovery(front.clone(), has_token), if returns => {}
-                () = front.diverted.until(|now| now != substitute), if follows_substitute => {}
-                () = front.stream_stops(route) => {}
-            }
-        };
-        ends.boxed().shared()
-    });
-    if let Some(closing) = closing.clone() {
+    let end = End::of(&front, tunnel.substitute, route, encoding, request.headers());
+    if let Some(closing) = end.closing.clone() {
         request.headers_mut().insert(RETURNS, http::HeaderValue::from_static("1"));
         let frames = |body| BodyStream::new(body).chain(stream::pending()).take_until(closing);
         request = request.map(|body| Body::new(StreamBody::new(frames(body))));
@@ -101,12 +87,57 @@ pub(crate) async fn call(
     *response.version_mut() = http::Version::default();
     let is_plain = response.body().is_end_stream() || !route.is_endless;
     Ok(response.map(|body| {
-        if is_plain {
-            Body::new(body)
-        } else {
-            endless(front, tunnel, body, route, encoding, follows_substitute.then_some(grace), closing)
-        }
+        if is_plain { Body::new(body) } else { endless(front, tunnel, body, route, encoding, end) }
     }))
+}
+
+/// The events that end a forwarded stream.
+struct End {
+    /// A silence of this length after a change of the substitute.
+    grace: Option<Duration>,
+    /// Ends the requests. The substitute then sends the last progress notifications.
+    closing: Option<Shared<BoxFuture<'static, ()>>>,
+    /// Ends the responses.
+    overdue: BoxFuture<'static, ()>,
+}
+
+impl End {
+    fn of(front: &Arc<Front>, substitute: u64, route: Route, encoding: Encoding, headers: &HeaderMap) -> End {
+        let (is_go, has_token) = (is_go_stream(headers), matches!(token_caller(headers), Caller::Token(_)));
+        let (front, is_other) = (front.clone(), move |now| now != Some(substitute));
+        if route.renews_leases() && is_go && has_token {
+            let delay = Duration::from_millis(RandomState::new().hash_one(()) % LOGIN_SPREAD_MILLIS);
+            let overdue = async move { front.diverted.until(is_other).then(|()| sleep(delay)).await };
+            return End { grace: None, closing: None, overdue: overdue.boxed() };
+        }
+        let follows_substitute = match route.renews_leases() {
+            // A short lease would expire before the tunnel notices that a former substitute is gone.
+            true => encoding == Encoding::Grpc,
+            // Next to a damaged member, a former substitute may lack the witnesses that make it end its silent watches.
+            // The Go client would repeat a quiet watch from a revision that may be compacted.
+            false => front.diverted.policy().refuses_keys() && !is_go,
+        };
+        // Other clients fail if a renewal under way gets no response.
+        let grace = follows_substitute
+            .then(|| if is_go { Duration::ZERO } else { front.limits.election_timeout / 2 });
+        let library = Library::of(headers);
+        let notifies =
+            library == Library::Node || library.takes_notifications() && front.diverted.returns_streams();
+        if !(notifies && route.watches_keys() && encoding == Encoding::Grpc) {
+            return End { grace, closing: None, overdue: std::future::pending().boxed() };
+        }
+        // Behind a narrow link, the substitute may never get to the end of its events.
+        let limit = front.limits.request_timeout;
+        let closing = async move {
+            tokio::select! {
+                () = recovery(front.clone(), has_token), if is_go => {}
+                () = front.diverted.until(is_other), if follows_substitute => {}
+                () = front.stream_stops(route) => {}
+            }
+        };
+        let closing = closing.boxed().shared();
+        End { grace, overdue: closing.clone().then(move |()| sleep(limit)).boxed(), closing: Some(closing) }
+    }
 }
 
 /// Resolves when a Go client can open its watch stream at this member again.
@@ -133,23 +164,18 @@ pub(crate) async fn peek_range(body: &mut Body) -> Option<RangeRequest> {
     RangeRequest::decode(message).ok()
 }
 
-/// Ends a stream with an error that clients repeat, when this member stops or loses the tunnel. With `grace`, it also
-/// ends if it is silent for that time after a change of the substitute. It ends at the latest a request timeout after `closing`.
+/// Ends a stream with an error that clients repeat: at `end`, or when this member stops or loses the tunnel.
 fn endless(
     front: Arc<Front>,
     tunnel: OpenTunnel,
     body: Incoming,
     route: Route,
     encoding: Encoding,
-    grace: Option<Duration>,
-    closing: Option<Shared<BoxFuture<'static, ()>>>,
+    end: End,
 ) -> Body {
-    // Behind a narrow link, the substitute may never get to the end of its events.
-    let limit = front.limits.request_timeout;
+    let End { grace, closing, overdue } = end;
     // A stop waits for the last progress notifications.
-    let linger = closing.as_ref().map(|_| front.limits.election_timeout / 2);
-    let overdue =
-        closing.map_or_else(|| std::future::pending().boxed(), |it| it.then(move |()| sleep(limit)).boxed());
+    let linger = closing.map(|_| front.limits.election_timeout / 2);
     let open = (front, tunnel, body, overdue, EventShare::default());
     let frames = stream::unfold(Some(open), move |open| async move {
         let (front, tunnel, mut body, mut overdue, mut share) = open?;

@@ -461,6 +461,17 @@ pub trait WatchControl: Send {
     fn supply(&mut self, _id: i64, _revision: i64, _events: &[Event]) -> bool {
         false
     }
+
+    /// Queues a [`WatchDelivery::Progress`] with id -1 after all watchers have been supplied up to `revision`. Returns false if one
+    /// of them is beyond it, or if the queue is full.
+    fn supply_progress(&mut self, _revision: i64) -> bool {
+        false
+    }
+
+    /// Whether the next delivery waits for a read from the disk. Supplied events wait behind it.
+    fn awaits_disk(&self) -> bool {
+        false
+    }
 }
 
 /// Deliveries of a watch stream. The member keeps them until the stream is polled, at most

@@ -43,14 +43,22 @@ impl CallInfo<'_> {
         self.metadata.get(HAS_LEADER).is_some_and(|value| value == "true")
     }
 
-    /// Whether the client is known to open a stream again after its end.
-    pub(crate) fn reopens_streams(&self, route: Route) -> bool {
+    fn returns(&self) -> bool {
+        self.requester.origin.is_tunnel() && self.metadata.contains_key(RETURNS)
+    }
+
+    /// Decides about a stream of watches or renewals.
+    pub(crate) fn mobility(&self, route: Route) -> Mobility {
         let has_token = matches!(self.caller, Caller::Token(_));
+        if is_go_stream(self.metadata) {
+            let is_free = route.renews_leases() && !has_token;
+            return if is_free || self.returns() { Mobility::Moves } else { Mobility::MovesWithoutRelay };
+        }
         match Library::of(self.metadata) {
-            Library::Go | Library::GrpcGo => is_go_stream(self.metadata),
-            Library::Patroni => true,
-            Library::Node => !has_token && !route.renews_leases(),
-            Library::Java | Library::Relay | Library::Other => false,
+            Library::Patroni => Mobility::Moves,
+            Library::Node if !has_token && !route.renews_leases() => Mobility::Moves,
+            _ if self.requester.origin.is_tunnel() => Mobility::Moves,
+            _ => Mobility::Stays,
         }
     }
 
@@ -70,6 +78,16 @@ impl CallInfo<'_> {
 /// progress notification.
 pub(crate) const RETURNS: &str = "stanchion-returns";
 
+/// Whether a blocked member ends a stream, so that its client continues elsewhere. It relays the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mobility {
+    Moves,
+    /// A move costs the client a login, or a progress notification that it may not expect.
+    MovesWithoutRelay,
+    /// The client may not open the stream again.
+    Stays,
+}
+
 /// An admitted call.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
@@ -77,14 +95,25 @@ pub(crate) struct Call {
     pub(crate) needs_leader: bool,
     /// Whether the member was a learner at the admission.
     pub(crate) is_at_learner: bool,
-    /// Whether it is a stream that the client opens again after its end.
-    pub(crate) can_move: bool,
+    pub(crate) mobility: Mobility,
     /// See [`RETURNS`].
     pub(crate) returns: bool,
     /// Known only for transactions, and for streams without an end.
     pub(crate) library: Library,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
+}
+
+impl Call {
+    /// Whether it is a stream that the client opens again after its end.
+    pub(crate) fn can_move(&self) -> bool {
+        self.mobility != Mobility::Stays
+    }
+
+    /// Whether it is a stream that a blocked member serves through its substitute.
+    pub(crate) fn can_be_relayed(&self) -> bool {
+        self.mobility != Mobility::Moves
+    }
 }
 
 /// The counters for the first kinds of calls and versions of clients. A lookup by labels needs a lock and two hashes.
@@ -180,7 +209,7 @@ impl Front {
         route: Route,
         kind: &'static str,
     ) -> Result<Call, RpcError> {
-        let needs_leader = call_info.needs_leader();
+        let (needs_leader, returns) = (call_info.needs_leader(), call_info.returns());
         let CallInfo { metadata, caller, requester, seen, .. } = call_info;
         let standing = self.backend.standing();
         if standing.is_learner && route.served_by == ServedBy::Voter {
@@ -193,7 +222,7 @@ impl Front {
             }
         };
         self.request_counters.count(&self.metrics, kind, version);
-        if needs_leader && standing.leader == 0 {
+        if needs_leader && standing.leader == 0 && !self.relays_new_stream(route, metadata) {
             return Err(NO_LEADER);
         }
         let policy = self.diverted.policy();
@@ -210,8 +239,8 @@ impl Front {
             caller,
             needs_leader,
             is_at_learner: standing.is_learner,
-            can_move: false,
-            returns: requester.origin.is_tunnel() && metadata.contains_key(RETURNS),
+            mobility: Mobility::Stays,
+            returns,
             library: if route.is_endless || route.path.ends_with("/Txn") {
                 Library::of(metadata)
             } else {
@@ -223,8 +252,8 @@ impl Front {
     }
 
     /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves
-    /// for a call that needs no leader. With `can_relay`, the leader of the substitute counts too.
-    pub(crate) async fn leader_lost(&self, call: &Call, can_relay: bool) {
+    /// for a call that needs no leader. With a relay, the leader of the substitute counts too.
+    pub(crate) async fn leader_lost(&self, call: &Call) {
         if !call.needs_leader {
             return std::future::pending().await;
         }
@@ -234,7 +263,8 @@ impl Front {
         let mut leaderless = 0;
         while leaderless < LEADERLESS_CHECKS {
             checks.tick().await;
-            let is_relayed = can_relay && self.diverted.policy().relays();
+            let is_relayed =
+                call.can_be_relayed() && self.diverted.policy().substitute_while_sick().is_some();
             leaderless = if self.backend.standing().leader == 0 && !is_relayed { leaderless + 1 } else { 0 };
         }
     }

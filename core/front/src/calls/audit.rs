@@ -29,7 +29,9 @@ impl Front {
         request: &(dyn Any + Sync),
         line: &mut Option<(AuditLog, Pending)>,
     ) -> Result<Call, RpcError> {
-        self.diverted.policy().admit(route, request)?;
+        if !self.relays_new_stream(route, call_info.metadata) {
+            self.diverted.policy().admit(route, request)?;
+        }
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {
             return self.admit(call_info, route, kind).await;
         };

@@ -15,7 +15,7 @@ use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::Front;
-use crate::calls::admission::{is_go_stream, token_caller};
+use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
 use crate::calls::hold::HeldWrites;
 use crate::calls::library::Library;
 use crate::calls::route::Route;
@@ -68,7 +68,7 @@ impl Policy {
     fn may_meet_damage(self, route: Route, headers: &HeaderMap) -> bool {
         match self.damage {
             Some(_) if route.is_endless && !route.renews_leases() => {
-                route.path.ends_with("/Watch") && (self.refuses_keys() || is_go_stream(headers))
+                route.watches_keys() && (self.refuses_keys() || is_go_stream(headers))
             }
             // The member knows no later tokens.
             Some(Damage::Stalled) => {
@@ -200,6 +200,8 @@ pub(crate) struct Diverted {
     /// The member has `--avoid-sick-members`. Otherwise calls need not wait for `blocking`, which takes a lock.
     may_block: AtomicBool,
     pub(super) held: HeldWrites,
+    /// A watch stream has ended since the start of the last block, because its relay has failed.
+    has_failed_relay: AtomicBool,
     blocking: Notify,
     changed: Notify,
 }
@@ -240,14 +242,26 @@ impl Diverted {
         self.find(|Policy { diversion, .. }| diversion.substitute.filter(|_| diversion.is_blocked)).await
     }
 
-    /// Waits while the member is blocked without a substitute. Returns that, unless the block has ended.
+    /// Waits while the member is blocked without a substitute. Returns that, if the member is still sick.
     pub(crate) async fn substitute_or_recovery(&self) -> Option<u64> {
-        self.find(
-            |Policy { diversion, .. }| {
-                if diversion.is_blocked { diversion.substitute.map(Some) } else { Some(None) }
-            },
-        )
-        .await
+        self.find(|policy| (policy.relays() || !policy.is_blocked()).then(|| policy.substitute_while_sick()))
+            .await
+    }
+
+    /// Waits until the member is blocked. Returns its substitute.
+    pub(crate) async fn until_blocked(&self) -> Option<u64> {
+        self.find(|policy| policy.is_blocked().then_some(policy.diversion.substitute)).await
+    }
+
+    /// Stops the relay of [new streams](Front::relays_new_stream) for this block.
+    pub(crate) fn note_failed_relay(&self) {
+        self.has_failed_relay.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a forwarded watch stream of the Go client ends at the recovery. That costs a progress notification, so it needs a
+    /// fault that sends those anyway.
+    pub(crate) fn returns_streams(&self) -> bool {
+        self.policy().damage.is_some() || self.has_failed_relay.load(Ordering::Relaxed)
     }
 
     /// Waits while the member [suspends](Policy::suspends_renewals) renewals. Fails if the client should try another member.
@@ -310,6 +324,19 @@ pub(crate) fn is_probe(range: &RangeRequest) -> bool {
 }
 
 impl Front {
+    /// Whether this member keeps and relays a new stream. A forwarded one could return only by its end.
+    pub(crate) fn relays_new_stream(&self, route: Route, headers: &HeaderMap) -> bool {
+        let policy = self.diverted.policy();
+        // A blocked member lacks new tokens and permissions.
+        let needs_auth = || self.backend.auth_is_enabled() || token_caller(headers) != Caller::Anonymous;
+        policy.substitute_while_sick().is_some()
+            && policy.damage.is_none()
+            && route.watches_keys()
+            && is_go_stream(headers)
+            && !headers.contains_key(RETURNS)
+            && !(policy.is_blocked() && (needs_auth() || self.diverted.returns_streams()))
+    }
+
     /// Applies the member's condition to its calls, now and then after each change.
     pub fn follow_condition(self: Arc<Self>) -> impl Future<Output = ()> {
         let conditions = self.backend.conditions();
@@ -327,6 +354,7 @@ impl Front {
         let policy = Policy::of(condition);
         let former = self.diverted.replace(policy);
         if !former.diversion.is_blocked && policy.diversion.is_blocked {
+            self.diverted.has_failed_relay.store(false, Ordering::Relaxed);
             self.diverted.blocking.notify_waiters();
             self.stream_ends.send_modify(|ends| ends.interruptions += 1);
         }

@@ -36,7 +36,7 @@ use tokio::task::coop::unconstrained;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use crate::calls::admission::{Call, CallInfo};
+use crate::calls::admission::{Call, CallInfo, Mobility};
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
@@ -63,7 +63,7 @@ struct Counted {
     usage: Usage,
     is_unary: bool,
     /// A stream that ends when the member is blocked, because its client then continues elsewhere.
-    can_move: bool,
+    moves: bool,
     code: Code,
     /// Whether it lacked a permission. Locks and elections report this to the client with the code `Unknown`.
     is_denied: bool,
@@ -90,7 +90,7 @@ impl Counted {
             usage: Usage { requests: 1, ..Usage::default() },
             is_unary: false,
             // The client has not chosen this member, and the probes of its own do not show that the stream is silent.
-            can_move: call_info.requester.origin.is_tunnel(),
+            moves: call_info.requester.origin.is_tunnel(),
             code: Code::Cancelled,
             is_denied: false,
             line: None,
@@ -321,10 +321,11 @@ pub(crate) async fn both_stream<Req: 'static>(
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
-    counted.can_move |= call_info.reopens_streams(route);
+    let mobility = call_info.mobility(route);
+    counted.moves = mobility == Mobility::Moves;
     let received = Received {
         method: counted.method.clone(),
-        api: if route.path.ends_with("Watch") { "watch" } else { "lease-keepalive" },
+        api: if route.watches_keys() { "watch" } else { "lease-keepalive" },
         front: front.clone(),
         requester: counted.requester.clone(),
         requests,
@@ -333,7 +334,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
     let opened = match front.diverted.unless_blocked(admitted).await {
         Ok(call) => {
-            let call = Call { can_move: counted.can_move, ..call };
+            let call = Call { mobility, ..call };
             counted.traced(serve(front, call, Box::pin(received))).await
         }
         Err(refusal) => Err(refusal),
@@ -353,10 +354,9 @@ fn answers(
         Ok(answers) => {
             let mut ends = counted.front.stream_ends.subscribe();
             let running = StreamEnds { is_stopping: false, ..*ends.borrow() };
-            let can_move = counted.can_move;
+            let moves = counted.moves;
             let has_ended = move |now: &StreamEnds| {
-                route.is_endless
-                    && (now.is_stopping || now.interruptions != running.interruptions && can_move)
+                route.is_endless && (now.is_stopping || now.interruptions != running.interruptions && moves)
             };
             // Without this adapter, a poll may return before it has stored the waker.
             let stopped = unconstrained(async move {

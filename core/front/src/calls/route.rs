@@ -39,6 +39,10 @@ impl Route {
         if self.logs_in() { NOT_SERVING_YET } else { TIMEOUT }
     }
 
+    pub(crate) fn watches_keys(self) -> bool {
+        self.path == "/etcdserverpb.Watch/Watch"
+    }
+
     pub(crate) fn renews_leases(self) -> bool {
         self.path.ends_with("/LeaseKeepAlive")
     }

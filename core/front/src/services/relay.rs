@@ -1,9 +1,9 @@
-//! Fetches the events of a watch stream from the substitute of a blocked member, if the client would not open the stream again.
+//! Fetches the events of a watch stream from the substitute of a sick member.
 //!
 //! The watchers stay at this member, which [takes each revision](WatchControl::supply) from the source that has it first.
 //! So neither a failure of the substitute nor the recovery ends the stream.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -15,7 +15,7 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb::watch_create_request::FilterType;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
 use stanchion_api::etcdserverpb::{
-    RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use stanchion_member::{Caller, NewWatcher, WatchControl};
 use tokio::sync::mpsc;
@@ -30,6 +30,8 @@ use crate::calls::tunnel::{EventShare, framed, read_key, send};
 use crate::connection::origin::Origin;
 use crate::{Front, Raw};
 
+/// Watch id in responses that belong to no watcher.
+pub(super) const NO_WATCHER: i64 = -1;
 /// Number of later creations and cancellations that may wait for the substitute. One more ends the relay.
 const CHANGES_MAX: usize = 1024;
 
@@ -51,6 +53,10 @@ pub(super) struct Relay {
     local_ids: HashMap<i64, i64>,
     /// The inverse of `local_ids`.
     remote_ids: HashMap<i64, i64>,
+    /// The ids at the substitute without a response. The progress of its stream may not include these watchers.
+    unanswered: HashSet<i64>,
+    /// The substitute has confirmed or refused a watcher.
+    is_connected: bool,
     last_id: i64,
     requests: mpsc::Sender<RequestUnion>,
     responses: mpsc::Receiver<WatchResponse>,
@@ -76,8 +82,18 @@ impl Relay {
                 () = front.diverted.until(|now| now != Some(substitute)) => {}
             }
         }]);
-        let (local_ids, remote_ids) = Default::default();
-        let mut relay = Relay { local_ids, remote_ids, last_id: 0, requests, responses, held: None, task };
+        let (local_ids, remote_ids, unanswered, is_connected) = Default::default();
+        let mut relay = Relay {
+            local_ids,
+            remote_ids,
+            unanswered,
+            is_connected,
+            last_id: 0,
+            requests,
+            responses,
+            held: None,
+            task,
+        };
         ids.into_iter().for_each(|id| relay.add(control, id));
         relay
     }
@@ -87,13 +103,31 @@ impl Relay {
         self.last_id += 1;
         self.local_ids.insert(self.last_id, id);
         self.remote_ids.insert(id, self.last_id);
+        self.unanswered.insert(self.last_id);
         self.request(RequestUnion::CreateRequest(creation(self.last_id, watcher)));
     }
 
     pub(super) fn remove(&mut self, id: i64) {
         let Some(watch_id) = self.remote_ids.remove(&id) else { return };
         self.local_ids.remove(&watch_id);
+        self.unanswered.remove(&watch_id);
         self.request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
+    }
+
+    /// Passes a progress request on. The own revision answers it too, while the substitute may lack a watcher.
+    pub(super) fn request_progress(&mut self, control: &mut dyn WatchControl) {
+        if !self.unanswered.is_empty() {
+            control.request_progress_all();
+        }
+        // A client must repeat a request that gets no answer.
+        if self.requests.capacity() > CHANGES_MAX / 2 {
+            self.request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        }
+    }
+
+    /// Whether watchers wait for the first response of the substitute.
+    pub(super) fn is_connecting(&self) -> bool {
+        !self.is_connected && !self.unanswered.is_empty()
     }
 
     fn request(&mut self, request: RequestUnion) {
@@ -110,6 +144,10 @@ impl Relay {
     ) -> Poll<Relayed> {
         if self.held.is_none() {
             self.held = ready!(self.responses.poll_recv(context));
+        }
+        if self.held.take_if(|it| it.created).is_some() {
+            self.is_connected = true;
+            return Poll::Ready(Relayed::Supplied);
         }
         if let Some(WatchResponse { watch_id, compact_revision, .. }) = self.held.take_if(|it| it.canceled) {
             let lags =
@@ -130,6 +168,12 @@ impl Relay {
             && !control.supply(*id, revision, events)
         {
             return Poll::Pending;
+        }
+        self.unanswered.remove(watch_id);
+        if let Some(revision) = revision.filter(|_| *watch_id == NO_WATCHER && self.unanswered.is_empty())
+            && !control.supply_progress(revision)
+        {
+            control.request_progress_all();
         }
         self.held = None;
         Poll::Ready(Relayed::Supplied)
@@ -157,7 +201,7 @@ fn creation(watch_id: i64, watcher: NewWatcher) -> WatchCreateRequest {
     WatchCreateRequest { key, range_end, start_revision, filters, prev_kv, watch_id, ..Default::default() }
 }
 
-/// Sends the requests to `substitute`, and passes its events, progress notifications and compactions on until the first failure.
+/// Sends the requests to `substitute`, and passes its responses on until the first failure, except those to cancellations.
 async fn receive(
     front: &Arc<Front>,
     origin: &Origin,
@@ -180,14 +224,15 @@ async fn receive(
         let Raw { message: response, bytes } = messages.message().await.ok()??;
         share.count(front, bytes.len());
         let WatchResponse { created, canceled, compact_revision, cancel_reason: reason, .. } = &response;
-        if !created && !canceled || *compact_revision > 0 {
-            responses.send(response).await.ok()?;
-        } else if !reason.is_empty() && !std::mem::replace(&mut has_warned, true) {
+        if !reason.is_empty() && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
                 remote = origin.address(),
                 reason,
                 "another member has refused a watcher, which gets its events when this one recovers"
             );
+        }
+        if *created || !canceled || *compact_revision > 0 {
+            responses.send(response).await.ok()?;
         }
     }
 }

@@ -18,11 +18,11 @@ use stanchion_api::etcdserverpb::watch_request::RequestUnion;
 use stanchion_api::mvccpb::Event;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
-use crate::calls::admission::Call;
+use crate::calls::admission::{Call, Mobility};
 use crate::calls::library::Library;
 use crate::calls::spans::WatcherSpans;
 use crate::calls::tokens::lasting_caller;
@@ -30,7 +30,7 @@ use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
 use crate::services::fan_out::Keys;
-use crate::services::relay::{Relay, Relayed, current_revision};
+use crate::services::relay::{NO_WATCHER, Relay, Relayed, current_revision};
 use crate::services::replays::Replays;
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::flows::Usage;
@@ -39,8 +39,6 @@ use stanchion_member::{
     Answer, Caller, Deliveries, Encoded, NewWatcher, WatchClient, WatchControl, WatchDelivery,
 };
 
-/// Watch id in responses that belong to no watcher.
-const NO_WATCHER: i64 = -1;
 /// Field number of the events in a response.
 const EVENTS_FIELD: u32 = 11;
 const NO_PUT: i32 = pb::watch_create_request::FilterType::Noput as i32;
@@ -110,8 +108,10 @@ struct Session {
     /// Wake-ups by the requests and the timers. Most polls are for deliveries only.
     for_others: WakeFlag,
     ended: bool,
-    /// The number of interruptions at the start, if the next one ends this stream.
-    interruptions: Option<u64>,
+    mobility: Mobility,
+    /// The number of interruptions at the last poll.
+    interruptions: u64,
+    departure: Departure,
     /// See [`Library::takes_notifications`].
     takes_notifications: bool,
     /// See [`Call::returns`].
@@ -119,8 +119,20 @@ struct Session {
     /// The user for a relay, if the stream stays at a blocked member.
     relay_user: Option<Caller>,
     relay: Option<Box<Relay>>,
+    /// The stream needs a relay until the member has recovered, also if that is not blocked.
+    is_relayed: bool,
     /// `None` unless the call is sampled.
     spans: Option<Box<WatcherSpans>>,
+}
+
+/// The steps by which a member ends a stream, so that its client opens it elsewhere.
+enum Departure {
+    Unplanned,
+    /// The relay delivers nothing, and has time until then.
+    Planned(Pin<Box<Sleep>>),
+    /// The watchers need their last progress notifications.
+    Notifying,
+    Notified,
 }
 
 /// Returns the configured interval plus up to 10%, so that streams do not send notifications at the same
@@ -152,6 +164,7 @@ impl Stream for Session {
                     || self.prepare_end()
                     || self.notify_relay()
                     || self.take_relayed(context)
+                    || self.plan_departure(context)
                 {
                     continue;
                 }
@@ -180,7 +193,7 @@ impl Session {
         let response_bytes = front.limits.max_message_bytes();
         let (control, deliveries) = match front.backend.upstream() {
             Some(upstream) => {
-                let Call { caller, seen, can_move, needs_leader, .. } = call.clone();
+                let (can_move, Call { caller, seen, needs_leader, .. }) = (call.can_move(), call.clone());
                 upstream.watch_stream(WatchClient { caller, seen, can_move, needs_leader }, response_bytes)
             }
             None => front.backend.reader()?.watch_stream(response_bytes),
@@ -191,8 +204,9 @@ impl Session {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let checking = front.clone();
         let task = Arc::default();
-        let interruptions = call.can_move.then(|| front.stream_ends.borrow().interruptions);
-        let stays = !call.can_move && front.diverted.may_block();
+        let interruptions = front.stream_ends.borrow().interruptions;
+        let is_relayed = call.can_move() && front.diverted.policy().substitute_while_sick().is_some();
+        let stays = call.can_be_relayed() && front.diverted.may_block();
         let relay_user = stays.then(|| lasting_caller(&front, &call.caller));
         Ok(Session {
             front,
@@ -207,10 +221,11 @@ impl Session {
             ranges: HashMap::new(),
             takes_notifications: call.library.takes_notifications(),
             returns: call.returns,
+            mobility: call.mobility,
             replayed_until: 0,
             replays: Replays::new(call.library),
             output: VecDeque::new(),
-            leader_lost: Box::pin(async move { checking.leader_lost(&call, !call.can_move).await }),
+            leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
             serves_relay,
             owes_progress: false,
@@ -220,6 +235,8 @@ impl Session {
             interruptions,
             relay_user,
             relay: None,
+            is_relayed,
+            departure: Departure::Unplanned,
             spans: WatcherSpans::of_call(),
         })
     }
@@ -227,22 +244,51 @@ impl Session {
     /// Prepares progress notifications before a sick, recovered or stopping member ends the stream. A watcher of a quiet key would otherwise
     /// resume at its last event, which may be compacted. Returns whether it has done so.
     fn prepare_end(&mut self) -> bool {
-        let returns = self.returns && self.requests.is_none();
-        if returns && self.interruptions.is_none() {
+        let notifies = matches!(self.departure, Departure::Notifying);
+        if matches!(self.departure, Departure::Notified) {
             self.end(STOPPED);
-            return true;
-        }
-        let ends = &self.front.stream_ends;
-        let moves = self.interruptions.is_some_and(|count| returns || count != ends.borrow().interruptions);
-        let rewinds = self.replays.has_rewinds() && (moves || ends.borrow().is_stopping);
-        if rewinds {
+        } else if self.replays.has_rewinds() && (notifies || self.front.stream_ends.borrow().is_stopping) {
             self.rewind();
-        } else if moves
-            && (self.takes_notifications && self.control.interrupt() || self.control.request_progress_each())
+        } else if !notifies {
+            return false;
+        } else if self.takes_notifications && self.control.interrupt() || self.control.request_progress_each()
         {
-            self.interruptions = None;
+            self.departure = Departure::Notified;
         }
-        moves || rewinds
+        true
+    }
+
+    /// Decides whether the client must open the stream elsewhere. Returns `true` if it must do so now.
+    fn plan_departure(&mut self, context: &mut Context<'_>) -> bool {
+        let count = self.front.stream_ends.borrow().interruptions;
+        let is_interrupted = std::mem::replace(&mut self.interruptions, count) != count;
+        let departs = match self.mobility {
+            Mobility::Moves => is_interrupted || self.returns && self.requests.is_none(),
+            Mobility::MovesWithoutRelay => self.has_failed_relay(is_interrupted, context),
+            Mobility::Stays => false,
+        };
+        if departs {
+            self.departure = Departure::Notifying;
+        }
+        departs
+    }
+
+    /// Whether no relay can serve the stream at the start of a block, or for a request timeout during it.
+    fn has_failed_relay(&mut self, is_interrupted: bool, context: &mut Context<'_>) -> bool {
+        let policy = self.front.diverted.policy();
+        let is_impossible = policy.is_blocked() && (!policy.relays() || self.control.awaits_disk());
+        let is_connecting = policy.is_blocked() && self.relay.as_ref().is_some_and(|it| it.is_connecting());
+        if !is_impossible && !is_connecting {
+            self.departure = Departure::Unplanned;
+        } else if matches!(self.departure, Departure::Unplanned) {
+            self.departure = Departure::Planned(Box::pin(sleep(self.front.limits.request_timeout)));
+        }
+        let Departure::Planned(deadline) = &mut self.departure else { return false };
+        let has_failed = is_interrupted && is_impossible || deadline.as_mut().poll(context).is_ready();
+        if has_failed {
+            self.front.diverted.note_failed_relay();
+        }
+        has_failed
     }
 
     /// Prepares the next progress notifications for a relay. Returns whether any were due.
@@ -254,9 +300,9 @@ impl Session {
 
     /// Gives the watchers a response of the substitute. Returns `false` if there was none. Each interruption polls the stream.
     fn take_relayed(&mut self, context: &mut Context<'_>) -> bool {
-        if let (None, Some(user)) = (&self.relay, &self.relay_user)
-            && self.front.diverted.policy().is_blocked()
-        {
+        let policy = self.front.diverted.policy();
+        self.is_relayed = policy.is_blocked() || self.is_relayed && policy.substitute_while_sick().is_some();
+        if let (None, Some(user), true) = (&self.relay, &self.relay_user, self.is_relayed) {
             let (front, origin) = (self.front.clone(), self.requester.origin.clone());
             self.relay = Some(Box::new(Relay::open(front, origin, user.clone(), &*self.control)));
         }
@@ -410,7 +456,10 @@ impl Session {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
-            Some(RequestUnion::ProgressRequest(_)) => self.control.request_progress_all(),
+            Some(RequestUnion::ProgressRequest(_)) => match &mut self.relay {
+                Some(relay) => relay.request_progress(&mut *self.control),
+                None => self.control.request_progress_all(),
+            },
             None => {}
         }
     }
@@ -452,7 +501,7 @@ impl Session {
         // This member may lack the forwarded writes of the same client.
         if let (Some(substitute), 0) =
             (self.front.diverted.policy().substitute_while_sick(), create.start_revision)
-            && !self.requester.origin.is_tunnel()
+            && (self.relay_user.is_some() || !self.requester.origin.is_tunnel())
         {
             let user = self.relay_user.as_ref().unwrap_or(&self.caller);
             let (front, origin) = (self.front.clone(), self.requester.origin.clone());
@@ -497,6 +546,10 @@ impl Session {
             Ok(created) => {
                 self.ranges.extend(range.map(|range| (created.id, range)));
                 self.relay.iter_mut().for_each(|relay| relay.add(&*self.control, created.id));
+                if self.serves_relay {
+                    // The relay can answer progress requests only after a response for each watcher.
+                    self.control.notify_when_synced(created.id);
+                }
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }

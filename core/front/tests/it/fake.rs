@@ -38,6 +38,7 @@ pub(crate) struct State {
     pub(crate) sync_waiters: Option<Vec<tokio::sync::oneshot::Sender<()>>>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
+    pub(crate) notifies_when_synced: bool,
     /// If set, ranges of several keys never return, and each needs a whole processor.
     pub(crate) hold_lists: bool,
     /// If set, proposals return only after it has become true.
@@ -237,6 +238,18 @@ impl WatchControl for Control {
 
     fn continuation(&self, id: i64) -> Option<NewWatcher> {
         self.created.iter().rfind(|watcher| watcher.id == id).cloned()
+    }
+
+    fn notify_when_synced(&mut self, id: i64) -> bool {
+        let notifies = self.fake.0.lock().unwrap().notifies_when_synced;
+        if notifies {
+            self.notify(id);
+        }
+        notifies
+    }
+
+    fn supply_progress(&mut self, revision: i64) -> bool {
+        self.deliveries.try_send(WatchDelivery::Progress { id: -1, revision }).is_ok()
     }
 
     fn supply(&mut self, id: i64, revision: i64, events: &[Event]) -> bool {
@@ -516,7 +529,9 @@ impl Administration for Fake {
     }
     fn open_tunnel(&self, _: u64, client: TunnelClient) -> Answer<Box<dyn Duplex>> {
         let (near, far) = tokio::io::duplex(1 << 16);
-        self.0.lock().unwrap().tunnels.as_ref().unwrap()().unwrap()(Tunnel { client, stream: Box::new(far) });
+        let admit = self.0.lock().unwrap().tunnels.as_ref().and_then(|admission| admission());
+        let Some(admit) = admit else { return done(Err(RpcError::unknown("no tunnel"))) };
+        admit(Tunnel { client, stream: Box::new(far) });
         Box::pin(async { Ok(Box::new(near) as _) })
     }
     fn member_add(&self, _: Vec<String>, _: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {

@@ -342,8 +342,80 @@ async fn a_watch_that_requires_a_leader_lasts_as_long_as_its_relay() {
 }
 
 #[tokio::test]
-async fn a_watch_of_go_leaves_its_tunnel_with_its_progress_after_the_recovery() {
+async fn the_watches_of_go_get_only_events_through_a_block_and_the_recovery() {
     let pair = Pair::new().await;
+    let earlier = watch(pair.connect("grpc-go/1")).await;
+    pair.block(Some(2), false).await;
+    let mut streams = [earlier, watch(pair.connect("grpc-go/1")).await];
+    pair.until_watched(&["k", "k"]).await;
+    for source in [&pair.substitute, &pair.fake] {
+        source.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
+        for stream in &mut streams {
+            assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+        }
+        pair.fake.0.lock().unwrap().diversion = None;
+        pair.front.clone().follow_condition().await;
+        pair.until_watched(&[]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_watch_of_go_moves_if_the_substitute_takes_no_tunnel() {
+    let pair = Pair::new().await;
+    let mut go = watch(pair.connect("grpc-go/1")).await;
+    pair.fake.0.lock().unwrap().tunnels = None;
+    pair.block(Some(2), false).await;
+    assert_eq!(go.message().await.unwrap().unwrap().events, []);
+    assert_eq!(go.message().await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn the_substitute_answers_the_progress_request_of_a_relayed_stream() {
+    use pb::watch_request::RequestUnion::{CreateRequest, ProgressRequest};
+    let pair = Pair::new().await;
+    pair.substitute.0.lock().unwrap().standing.revision = 50;
+    pair.substitute.0.lock().unwrap().notifies_when_synced = true;
+    pair.block(Some(2), false).await;
+    let create = CreateRequest(pb::WatchCreateRequest { key: "k".into(), ..Default::default() });
+    let requests =
+        [create, ProgressRequest(Default::default())].map(|it| pb::WatchRequest { request_union: Some(it) });
+    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-go/1"));
+    let mut responses = client.watch(tokio_stream::iter(requests)).await.unwrap().into_inner();
+    let progress = async {
+        while responses.message().await.unwrap().map(|it| (it.watch_id, it.header.unwrap().revision))
+            != Some((-1, 50))
+        {}
+    };
+    tokio::time::timeout(Duration::from_secs(60), progress).await.unwrap();
+}
+
+#[tokio::test]
+async fn renewals_of_go_with_a_token_move_only_if_neither_member_answers() {
+    let pair = Pair::new().await;
+    let (renewals, queued) = tokio::sync::mpsc::unbounded_channel();
+    let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(queued));
+    for (name, value) in [("client-api-version", "3.7"), ("token", "root")] {
+        request.metadata_mut().insert(name, value.parse().unwrap());
+    }
+    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-go/1"));
+    let mut responses = client.lease_keep_alive(request).await.unwrap().into_inner();
+    for (substitute, hangs, expected) in
+        [(Some(2), true, Ok(30)), (None, false, Ok(30)), (None, true, Err(Code::Unavailable))]
+    {
+        pair.fake.0.lock().unwrap().hold_renewals = hangs;
+        pair.block(substitute, false).await;
+        renewals.send(pb::LeaseKeepAliveRequest { id: 7 }).unwrap();
+        assert_eq!(responses.message().await.map(|it| it.unwrap().ttl).map_err(|it| it.code()), expected);
+    }
+}
+
+#[tokio::test]
+async fn after_a_failed_relay_a_watch_of_go_is_forwarded_until_the_recovery() {
+    let pair = Pair::new().await;
+    let mut moved = watch(pair.connect("grpc-go/1")).await;
+    pair.block(None, false).await;
+    assert_eq!(moved.message().await.unwrap().unwrap().events, []);
+    assert_eq!(moved.message().await.unwrap_err().code(), Code::Unavailable);
     pair.block(Some(2), false).await;
     let (mut go, mut java) = (watch(pair.connect("grpc-go/1")).await, watch(pair.connect("grpc-java")).await);
     let put =
@@ -384,7 +456,7 @@ async fn only_busy_watch_streams_wait_while_the_log_needs_the_link() {
     let pair = Pair::new().await;
     let relayed = watch(pair.connect("grpc-java")).await;
     pair.block(Some(2), false).await;
-    let mut streams = [relayed, watch(pair.connect("grpc-go/1")).await];
+    let mut streams = [relayed, watch(pair.connect("grpc-java")).await];
     pair.until_watched(&["k", "k"]).await;
     let hold = async |holds_events| {
         pair.fake.0.lock().unwrap().diversion.as_mut().unwrap().holds_events = holds_events;

@@ -64,6 +64,8 @@ struct State {
     is_interrupted: bool,
     /// The streams that have ended by [`WatchControl::interrupt`].
     interrupted: BTreeSet<StreamId>,
+    /// The streams that [wait for the disk](WatchControl::awaits_disk).
+    loading: BTreeSet<StreamId>,
     /// The compact revision for [`WatchHub::cancel_streams`].
     cancelled_at: Option<i64>,
     stopped: bool,
@@ -119,6 +121,7 @@ impl WatchHub {
             ended: false,
             is_interrupted: false,
             interrupted: BTreeSet::new(),
+            loading: BTreeSet::new(),
             cancelled_at: None,
             stopped: false,
         };
@@ -329,11 +332,15 @@ impl Stream {
         if loading.is_none() && events.len() < WORKER_EVENTS_MIN {
             return Err(response);
         }
-        let (hub, response_bytes) = (self.hub.clone(), self.response_bytes);
+        let (hub, stream, response_bytes) = (self.hub.clone(), self.stream, self.response_bytes);
+        if loading.is_some() {
+            hub.state.lock().loading.insert(stream);
+        }
         let (workers, undelivered) = (hub.workers.clone(), Undelivered::of(&response));
         let task = workers.spawn(async move {
             if let Some(loading) = loading {
                 loading.await;
+                hub.state.lock().loading.remove(&stream);
             }
             let mut rest = None;
             (hub.delivery(response, response_bytes, &mut rest), rest)
@@ -563,6 +570,14 @@ impl WatchControl for Control {
         };
         let batch = events.iter().filter_map(convert).collect();
         self.hub.with(|state| state.hub.supply(self.stream, id, revision, batch))
+    }
+
+    fn supply_progress(&mut self, revision: i64) -> bool {
+        self.hub.with(|state| state.hub.supply_progress(self.stream, revision))
+    }
+
+    fn awaits_disk(&self) -> bool {
+        self.hub.state.lock().loading.contains(&self.stream)
     }
 }
 
