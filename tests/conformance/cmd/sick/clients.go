@@ -98,7 +98,8 @@ func (s *session) watches() func(context.Context) error {
 }
 
 // watchesQuietKey returns a step that watches a key without events. It calls `fail` if that watch ends with an error.
-func (s *session) watchesQuietKey(fail func(error)) func(context.Context) error {
+// Only a watch that `moves` may get a progress notification.
+func (s *session) watchesQuietKey(moves bool, fail func(error)) func(context.Context) error {
 	return func(context.Context) error {
 		responses := s.Watch(s.Ctx(), prefix+"quiet", clientv3.WithCreatedNotify())
 		created := <-responses
@@ -106,6 +107,8 @@ func (s *session) watchesQuietKey(fail func(error)) func(context.Context) error 
 			for response := range responses {
 				if err := response.Err(); err != nil {
 					fail(fmt.Errorf("the watch of a quiet key: %w", err))
+				} else if !moves {
+					fail(errors.New("the watch of a quiet key has got a progress notification"))
 				}
 			}
 		}()

@@ -61,7 +61,7 @@ func play(dir string, s scenario, pause time.Duration, body func(*trial) error) 
 func (t *trial) judge() error {
 	t.await("the clients begin", t.load.succeeds(), t.all.watches(), t.lone.watches())
 	if !t.hasUsers {
-		t.await("a watched key has no history", t.lone.watchesQuietKey(t.fail), t.lone.watches(), t.lone.watches(), t.all.watches(), t.compacts)
+		t.await("a watched key has no history", t.lone.watchesQuietKey(t.etcds == 2, t.fail), t.lone.watches(), t.lone.watches(), t.all.watches(), t.compacts)
 	}
 	t.await("the JSON watch begins", t.opensPlainWatch, t.plain.watches())
 	repair := t.fault(t.cluster)
