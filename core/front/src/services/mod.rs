@@ -14,3 +14,4 @@ mod relay;
 mod repeated_campaign;
 mod replays;
 pub(crate) mod watch;
+mod watch_output;

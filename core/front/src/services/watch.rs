@@ -3,19 +3,15 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
-use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use prost::Message;
-use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint, key_len};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
-use stanchion_api::mvccpb::Event;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
@@ -28,19 +24,17 @@ use crate::calls::spans::WatcherSpans;
 use crate::calls::tokens::lasting_caller;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
-use crate::flows::{Flows, LARGE, Prefix, Requester, Resource};
+use crate::flows::{LARGE, Prefix, Requester, Resource};
 use crate::services::fan_out::Keys;
 use crate::services::relay::{NO_WATCHER, Relay, Relayed, current_revision};
 use crate::services::replays::Replays;
+use crate::services::watch_output::{Cut, Item, Parts, joined, key_of, revision_of};
 use crate::{Front, Inbound, Outbound};
-use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
 use stanchion_member::{
     Answer, Caller, Deliveries, Encoded, NewWatcher, WatchClient, WatchControl, WatchDelivery,
 };
 
-/// Field number of the events in a response.
-const EVENTS_FIELD: u32 = 11;
 const NO_PUT: i32 = pb::watch_create_request::FilterType::Noput as i32;
 const NO_DELETE: i32 = pb::watch_create_request::FilterType::Nodelete as i32;
 
@@ -50,14 +44,6 @@ pub(crate) async fn watch(
     requests: Inbound<pb::WatchRequest>,
 ) -> Result<Outbound<pb::WatchResponse>, RpcError> {
     Ok(Box::pin(Session::new(front, call, requests)?))
-}
-
-/// Output of a watch stream, sent in order.
-enum Item {
-    Response(pb::WatchResponse),
-    Events(Parts),
-    /// Ends the stream.
-    End(Status),
 }
 
 /// Number of waiting deliveries from which a stream lags; fewer suffice if they are large. It then joins the events of each watcher, so that it needs fewer
@@ -684,210 +670,5 @@ impl Session {
 
     fn send(&mut self, response: pb::WatchResponse) {
         self.output.push_back(Item::Response(response));
-    }
-}
-
-/// Size from which an event is not copied, in bytes. The responses of all watchers share its memory.
-const SHARED_BYTES: usize = 4 * 1024;
-
-/// Events for a watcher, to be sent in one or more responses.
-struct Parts {
-    header: pb::ResponseHeader,
-    id: i64,
-    events: Vec<Bytes>,
-    /// The events of the next response.
-    next: Range<usize>,
-    /// The events of each later response.
-    later: VecDeque<Range<usize>>,
-    /// Whether the events come from several deliveries.
-    is_joined: bool,
-}
-
-/// Joins the small responses with events of each watcher. No event passes a response of another kind.
-fn joined(items: VecDeque<Item>) -> VecDeque<Item> {
-    let (mut joined, mut last_of) = (VecDeque::new(), HashMap::new());
-    for item in items {
-        match item {
-            Item::Events(parts) if parts.can_join() => {
-                let at = *last_of.entry(parts.id).or_insert(joined.len());
-                match joined.get_mut(at) {
-                    Some(Item::Events(earlier)) => earlier.append(parts),
-                    _ => joined.push_back(Item::Events(parts)),
-                }
-            }
-            item => {
-                last_of.clear();
-                joined.push_back(item);
-            }
-        }
-    }
-    joined
-}
-
-/// A response, and the events for later ones if there are any.
-type Cut = (Encoded<pb::WatchResponse>, Option<Parts>);
-
-impl Parts {
-    /// Without `fragments`, one response contains all events.
-    fn new(header: pb::ResponseHeader, id: i64, events: Vec<Bytes>, fragments: Vec<Range<usize>>) -> Parts {
-        let mut later = VecDeque::from(fragments);
-        let next = later.pop_front().unwrap_or(0..events.len());
-        Parts { header, id, events, next, later, is_joined: false }
-    }
-
-    /// Size of the events of the next response, in bytes.
-    fn bytes(&self) -> usize {
-        self.events[self.next.clone()].iter().map(Bytes::len).sum()
-    }
-
-    /// Whether these are the events of one write. Scans of history give larger responses, and wait for a processor.
-    fn can_join(&self) -> bool {
-        self.later.is_empty() && self.bytes() < if self.events.len() == 1 { LARGE } else { COUNTED }
-    }
-
-    /// Adds the events of the following response. Neither has later fragments.
-    fn append(&mut self, following: Parts) {
-        self.events.extend_from_slice(&following.events[following.next]);
-        (self.header, self.next.end, self.is_joined) = (following.header, self.events.len(), true);
-    }
-
-    /// Cuts off the next response, and counts its traffic and its memory.
-    fn cut_counted(self, flows: &Flows, requester: &Requester) -> Cut {
-        let events = self.next.len() as u64;
-        let (response, rest) = self.cut();
-        flows.count(
-            &requester.flow,
-            &Usage { events, sent_bytes: response.encoded_len() as u64, ..Usage::default() },
-        );
-        (flows.transfers.until_sent(&requester.origin, response), rest)
-    }
-
-    /// Cuts off the next response.
-    fn cut(mut self) -> Cut {
-        let following = self.later.pop_front();
-        let head = pb::WatchResponse {
-            header: Some(self.header),
-            watch_id: self.id,
-            fragment: following.is_some(),
-            ..Default::default()
-        };
-        let response = assemble(&head, &self.events[self.next.clone()]);
-        (response, following.map(|next| Parts { next, ..self }))
-    }
-}
-
-/// Returns the revision of an encoded event.
-fn revision_of(event: &Bytes) -> Option<i64> {
-    Some(Event::decode(event.clone()).ok()?.kv?.mod_revision)
-}
-
-/// Returns the key of an encoded event. Its pair follows an optional type, and begins with the key.
-fn key_of(event: &[u8]) -> Option<&[u8]> {
-    let field = |tag: u8, bytes| {
-        let mut bytes = <[u8]>::strip_prefix(bytes, &[tag])?;
-        let len = decode_varint(&mut bytes).ok()?;
-        bytes.get(..usize::try_from(len).ok()?)
-    };
-    field(0x0a, field(0x12, event.strip_prefix(&[0x08, 1]).unwrap_or(event))?)
-}
-
-fn field_len(event: &Bytes) -> usize {
-    key_len(EVENTS_FIELD) + encoded_len_varint(event.len() as u64) + event.len()
-}
-
-/// Encodes `head` with the given events, which are already encoded.
-fn assemble(head: &pb::WatchResponse, events: &[Bytes]) -> Encoded<pb::WatchResponse> {
-    let is_shared = |event: &Bytes| event.len() >= SHARED_BYTES;
-    let copied = |event: &Bytes| field_len(event) - if is_shared(event) { event.len() } else { 0 };
-    let mut out = BytesMut::with_capacity(head.encoded_len() + events.iter().map(copied).sum::<usize>());
-    head.encode_raw(&mut out);
-    let mut parts = Vec::new();
-    for event in events {
-        encode_key(EVENTS_FIELD, WireType::LengthDelimited, &mut out);
-        encode_varint(event.len() as u64, &mut out);
-        if is_shared(event) {
-            parts.extend([out.split().freeze(), event.clone()]);
-        } else {
-            out.put_slice(event);
-        }
-    }
-    if parts.is_empty() {
-        return Encoded::from_bytes(out.freeze());
-    }
-    parts.push(out.freeze());
-    Encoded::from_parts(Bytes::new(), parts)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use stanchion_api::mvccpb::KeyValue;
-
-    fn events(sizes: &[usize]) -> Vec<Bytes> {
-        let event = |&size: &usize| {
-            let kv = KeyValue { key: "k".into(), value: vec![1; size].into(), ..Default::default() };
-            Event { kv: Some(kv), ..Default::default() }.encode_to_vec().into()
-        };
-        sizes.iter().map(event).collect()
-    }
-
-    #[test]
-    fn the_key_of_an_event_is_found_without_decoding() {
-        let deletion =
-            Event { r#type: 1, kv: Some(KeyValue { key: "d".into(), ..Default::default() }), prev_kv: None };
-        assert_eq!(key_of(&events(&[300])[0]), Some(&b"k"[..]));
-        assert_eq!(key_of(&deletion.encode_to_vec()), Some(&b"d"[..]));
-        assert_eq!(key_of(b"\x12\x05\x0a"), None);
-    }
-
-    #[test]
-    fn assembled_bytes_are_the_message() {
-        let head = pb::WatchResponse {
-            watch_id: 3,
-            fragment: true,
-            header: Some(Default::default()),
-            ..Default::default()
-        };
-        for sizes in [&[1, 2][..], &[SHARED_BYTES], &[1, SHARED_BYTES, 2, 3, 9000, 9000]] {
-            let given = events(sizes);
-            let response = assemble(&head, &given);
-            let shared = response.parts().filter(|part| given.contains(part)).count();
-            assert_eq!(shared, sizes.iter().filter(|size| **size >= SHARED_BYTES).count());
-            let read = response.decode().unwrap();
-            let read_events: Vec<Bytes> =
-                read.events.iter().map(|event| event.encode_to_vec().into()).collect();
-            assert_eq!(read_events, given);
-            assert_eq!(pb::WatchResponse { events: vec![], ..read }, head);
-        }
-    }
-
-    #[test]
-    fn events_are_joined_for_each_watcher_and_pass_no_other_response() {
-        let of = |id, revision, size| {
-            let header = pb::ResponseHeader { revision, ..Default::default() };
-            Item::Events(Parts::new(header, id, events(&[size]), Vec::new()))
-        };
-        let progress = Item::Response(pb::WatchResponse::default());
-        let items =
-            [of(1, 2, 1), of(2, 2, 1), of(1, 3, 1), progress, of(2, 4, 1), of(2, 5, LARGE), of(2, 6, 1)];
-        let described = joined(items.into()).into_iter().map(|item| match item {
-            Item::Events(parts) => (parts.id, parts.header.revision, parts.next.len()),
-            _ => (0, 0, 0),
-        });
-        assert!(described.eq([(1, 3, 2), (2, 2, 1), (0, 0, 0), (2, 4, 1), (2, 5, 1), (2, 6, 1)]));
-    }
-
-    #[test]
-    fn fragments_are_sent_in_order_and_the_last_one_is_marked() {
-        let given = events(&[1, 2, 3]);
-        let mut rest = Some(Parts::new(Default::default(), 7, given, vec![0..2, 2..3]));
-        let mut sent = Vec::new();
-        while let Some(parts) = rest {
-            let (response, following) = parts.cut();
-            let response = response.decode().unwrap();
-            sent.push((response.watch_id, response.events.len(), response.fragment));
-            rest = following;
-        }
-        assert_eq!(sent, [(7, 2, true), (7, 1, false)]);
     }
 }
