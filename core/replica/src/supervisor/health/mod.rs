@@ -234,7 +234,16 @@ impl Health {
         let suffice =
             |sickness, count| local.cluster.is_majority(count) || sickness == Sickness::CutOff && count > 0;
         let confirming = |sickness| witnesses.iter().filter(|it| it.confirms(sickness, election)).count();
-        let confirmed = symptoms.iter().copied().find(|sickness| suffice(*sickness, confirming(*sickness)));
+        // After this time a follower ignores the heartbeats of a sound leader, so the leader's barrier has passed without it.
+        let is_spared = witnesses.iter().any(|it| {
+            it.leads
+                && it.own.latencies.log.pending >= cx.config.request_timeout / 2
+                && it.confirms(Sickness::HungLog, election)
+        });
+        let confirmed = symptoms
+            .iter()
+            .copied()
+            .find(|it| suffice(*it, confirming(*it)) || *it == Sickness::HungLog && is_spared);
         witnesses.retain(|it| confirmed.is_none_or(|sickness| it.confirms(sickness, election)));
         let is_repeated = std::mem::replace(&mut self.was_confirmed, confirmed.is_some());
         let before = cx.state.health.sick;

@@ -265,6 +265,18 @@ fn a_follower_whose_log_hangs_forwards_then_ends_its_calls_and_returns() {
 }
 
 #[test]
+fn a_follower_with_a_hung_log_keeps_forwarding_if_it_reaches_only_the_leader() {
+    let mut model = Model::new(3);
+    model.machine(2).log.takes = NEVER;
+    model.run(5_000);
+    model.set_links(&[[2, 3]], NEVER);
+    for _ in 0..30 {
+        model.run(500);
+        assert_eq!(model.verdict(2), Some((Sickness::HungLog, Some(1), true)));
+    }
+}
+
+#[test]
 fn a_leader_with_a_slow_log_hands_over_and_stays_ready() {
     for voters in [3, 5] {
         let mut model = Model::new(voters);
