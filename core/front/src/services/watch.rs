@@ -95,6 +95,8 @@ struct Session {
     for_others: WakeFlag,
     ended: bool,
     mobility: Mobility,
+    /// A move needs no login, and all watchers have asked for progress notifications. Unlike a relay, it spares the peer link.
+    is_move_free: bool,
     /// The number of interruptions at the last poll.
     interruptions: u64,
     departure: Departure,
@@ -208,6 +210,7 @@ impl Session {
             takes_notifications: call.library.takes_notifications(),
             returns: call.returns,
             mobility: call.mobility,
+            is_move_free: !matches!(call.caller, Caller::Token(_)),
             replayed_until: 0,
             replays: Replays::new(call.library),
             output: VecDeque::new(),
@@ -250,7 +253,9 @@ impl Session {
         let is_interrupted = std::mem::replace(&mut self.interruptions, count) != count;
         let departs = match self.mobility {
             Mobility::Moves => is_interrupted || self.returns && self.requests.is_none(),
-            Mobility::MovesWithoutRelay => self.has_failed_relay(is_interrupted, context),
+            Mobility::MovesWithoutRelay => {
+                is_interrupted && self.is_move_free || self.has_failed_relay(is_interrupted, context)
+            }
             Mobility::Stays => false,
         };
         if departs {
@@ -444,7 +449,11 @@ impl Session {
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
             Some(RequestUnion::ProgressRequest(_)) => match &mut self.relay {
                 Some(relay) => relay.request_progress(&mut *self.control),
-                None => self.control.request_progress_all(),
+                None => {
+                    // Kubernetes waits for the revision of a forwarded read, which a member with slow syncs has much later.
+                    self.is_relayed |= self.front.diverted.policy().substitute_while_sick().is_some();
+                    self.control.request_progress_all();
+                }
             },
             None => {}
         }
@@ -457,6 +466,7 @@ impl Session {
             // The stream ends after the last deliveries of its watchers.
             return;
         }
+        self.is_move_free &= create.progress_notify;
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
         }

@@ -360,6 +360,35 @@ async fn the_watches_of_go_get_only_events_through_a_block_and_the_recovery() {
 }
 
 #[tokio::test]
+async fn a_watch_of_kubernetes_is_relayed_during_slow_syncs_and_moves_at_a_block() {
+    use pb::watch_request::RequestUnion::{CreateRequest, ProgressRequest};
+    let pair = Pair::new().await;
+    let (requests, queued) = tokio::sync::mpsc::unbounded_channel();
+    let send = |request| requests.send(pb::WatchRequest { request_union: Some(request) }).unwrap();
+    send(CreateRequest(pb::WatchCreateRequest {
+        key: "k".into(),
+        progress_notify: true,
+        ..Default::default()
+    }));
+    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-go/1"));
+    let queued = tokio_stream::wrappers::UnboundedReceiverStream::new(queued);
+    let mut responses = client.watch(queued).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+
+    pair.fake.0.lock().unwrap().diversion = Some(Diversion { substitute: Some(2), ..Default::default() });
+    pair.fake.0.lock().unwrap().sickness = Some(stanchion_member::condition::Sickness::SlowLog);
+    pair.front.clone().follow_condition().await;
+    send(ProgressRequest(Default::default()));
+    pair.until_watched(&["k"]).await;
+
+    pair.block(Some(2), false).await;
+    for _ in 0..2 {
+        assert_eq!(responses.message().await.unwrap().unwrap().events, []);
+    }
+    assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
 async fn a_watch_of_go_moves_if_the_substitute_takes_no_tunnel() {
     let pair = Pair::new().await;
     let mut go = watch(pair.connect("grpc-go/1")).await;
