@@ -31,10 +31,11 @@ impl Undelivered {
 }
 
 /// Empties the queue of a stream, which follows `taken`. Returns its watchers with the revisions up to which they have all
-/// events, as far as those are known.
+/// events, as far as those are known. Another member has supplied revisions up to `supplied`.
 pub(super) fn reached_revisions(
     hub: &mut Hub,
     stream: StreamId,
+    supplied: i64,
     taken: impl Iterator<Item = Undelivered>,
 ) -> Vec<(i64, i64)> {
     let mut all = BTreeMap::new();
@@ -45,6 +46,10 @@ pub(super) fn reached_revisions(
         queued.filter_map(|response| Undelivered::unless_empty(&response)).for_each(&mut note);
         if hub.notify_progress(stream, id) {
             note(Undelivered { id, reached: Some(hub.current()) });
+        } else if let Some((_, next)) = hub.continuation(stream, id)
+            && (hub.current() + 1..=supplied).contains(&(next.start_revision - 1))
+        {
+            note(Undelivered { id, reached: Some(next.start_revision - 1) });
         }
     }
     all.into_iter().filter_map(|(id, reached)| Some((id, reached?))).collect()
@@ -59,6 +64,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_relayed_watcher_resumes_at_its_supplied_revision() {
+        let mut hub = Hub::new(4, 4);
+        let stream = hub.open();
+        for (id, start_revision) in [(1, 0), (2, 100)] {
+            let options = Options { start_revision, ..Options::default() };
+            hub.create(stream, id, KeyRange::new(b"k", &[]).unwrap(), options).unwrap();
+            drop(hub.poll(stream));
+        }
+        assert!(hub.supply(stream, 1, 9, [].into()));
+        assert_eq!(reached_revisions(&mut hub, stream, 9, std::iter::empty()), [(1, 9)]);
+    }
+
+    #[test]
     fn no_watcher_resumes_after_an_event_that_waits_in_a_full_stream() {
         let mut hub = Hub::new(4, 4);
         let stream = hub.open();
@@ -71,6 +89,6 @@ mod tests {
             let event = Event { revision, kind: EventKind::Put, created: true, key, encoded: "e".into() };
             hub.publish(revision, Arc::from([event]));
         }
-        assert_eq!(reached_revisions(&mut hub, stream, std::iter::empty()), [(0, 20), (1, 4), (2, 14)]);
+        assert_eq!(reached_revisions(&mut hub, stream, 0, std::iter::empty()), [(0, 20), (1, 4), (2, 14)]);
     }
 }

@@ -66,6 +66,8 @@ struct State {
     interrupted: BTreeSet<StreamId>,
     /// The streams that [wait for the disk](WatchControl::awaits_disk).
     loading: BTreeSet<StreamId>,
+    /// The highest revision from another member.
+    supplied: i64,
     /// The compact revision for [`WatchHub::cancel_streams`].
     cancelled_at: Option<i64>,
     stopped: bool,
@@ -122,6 +124,7 @@ impl WatchHub {
             is_interrupted: false,
             interrupted: BTreeSet::new(),
             loading: BTreeSet::new(),
+            supplied: 0,
             cancelled_at: None,
             stopped: false,
         };
@@ -367,7 +370,7 @@ impl Stream {
         self.is_interrupted = true;
         let taken = failed.into_iter().chain(self.taken.iter().filter_map(Undelivered::unless_empty));
         WatchDelivery::Interrupted(
-            self.hub.with(|state| reached_revisions(&mut state.hub, self.stream, taken)),
+            self.hub.with(|state| reached_revisions(&mut state.hub, self.stream, state.supplied, taken)),
         )
     }
 
@@ -569,11 +572,17 @@ impl WatchControl for Control {
             })
         };
         let batch = events.iter().filter_map(convert).collect();
-        self.hub.with(|state| state.hub.supply(self.stream, id, revision, batch))
+        self.hub.with(|state| {
+            state.supplied = state.supplied.max(revision);
+            state.hub.supply(self.stream, id, revision, batch)
+        })
     }
 
     fn supply_progress(&mut self, revision: i64) -> bool {
-        self.hub.with(|state| state.hub.supply_progress(self.stream, revision))
+        self.hub.with(|state| {
+            state.supplied = state.supplied.max(revision);
+            state.hub.supply_progress(self.stream, revision)
+        })
     }
 
     fn awaits_disk(&self) -> bool {
