@@ -138,6 +138,8 @@ pub(super) struct Health {
     justified: Duration,
     /// Last time at which the member was not sick, or has made progress.
     progressed: Duration,
+    /// Last time at which the substitute was new, or a witness.
+    chosen: Duration,
     catch_up: CatchUp,
     handover: Handover,
 }
@@ -253,9 +255,14 @@ impl Health {
             return;
         };
         let catches_up = symptoms.is_empty() && suffice(sickness, witnesses.len());
+        // The start of many relays delays the probes. A member with a hung disk would serve no better, unless it withholds entries.
+        let can_wait = before.is_some_and(|(_, it)| it.is_blocked && it.substitute.is_some())
+            && sickness != Sickness::CutOff
+            && !cx.state.health.pauses_appends;
+        let patience = if can_wait { cx.config.request_timeout } else { election * PATIENCE };
         if confirmed.is_some() || catches_up {
             self.justified = now;
-        } else if now >= self.justified + election * PATIENCE {
+        } else if now >= self.justified + patience {
             return end_sickness(cx, "the other members serve no better");
         }
         let pauses_appends = local.has_full_buffer && symptoms.contains(&Sickness::HungDatabase);
@@ -269,8 +276,20 @@ impl Health {
             self.progressed = now;
         }
         let present = before.and_then(|(_, diversion)| diversion.substitute);
-        let substitute = substitute(cx, sickness, witnesses, present);
         let is_blocked = now >= self.progressed + election * PATIENCE;
+        // A block resets the connection to the leader, which then counts as silent. Each change reopens all tunnels.
+        let is_near =
+            present.and_then(|id| local.latencies.links.get(&id)).is_some_and(|trip| *trip < election);
+        let is_silent = present.is_some_and(|id| !is_near || witnesses.iter().all(|it| it.id != id));
+        let may_return = now < self.chosen + election * PATIENCE || is_near && confirmed.is_none();
+        let substitute = if is_blocked && is_silent && may_return {
+            present
+        } else {
+            substitute(cx, sickness, witnesses, present)
+        };
+        if !is_silent || substitute != present {
+            self.chosen = now;
+        }
         let diversion = Diversion { substitute, is_blocked, holds_events: self.catch_up.holds_events(now) };
         // A slow log counts as hung during each long sync, so a new cause alone gets no line.
         if before.is_none_or(|(_, former)| (former.substitute, former.is_blocked) != (substitute, is_blocked))

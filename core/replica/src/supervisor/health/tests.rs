@@ -277,6 +277,31 @@ fn a_follower_with_a_hung_log_keeps_forwarding_if_it_reaches_only_the_leader() {
 }
 
 #[test]
+fn a_blocked_member_leaves_its_substitute_only_after_a_long_silence() {
+    let mut model = Model::new(5);
+    model.machine(2).log.takes = NEVER;
+    model.run(5_000);
+    model.set_links(&[[1, 2]], NEVER);
+    model.run(1_500);
+    assert_eq!(model.verdict(2).unwrap().1, Some(1));
+    model.run(4_000);
+    assert!(model.verdict(2).unwrap().1 > Some(2));
+}
+
+#[test]
+fn a_blocked_member_keeps_forwarding_while_its_probes_are_late() {
+    let mut model = Model::new(3);
+    model.machine(2).log.takes = NEVER;
+    model.run(5_000);
+    let late = model.now + ms(6_000);
+    while model.now < late + ms(2_000) {
+        model.machine(2).probes.iter_mut().for_each(|(due, ..)| *due = late.max(*due));
+        model.run(STEP.as_millis() as u64);
+        assert_eq!(model.verdict(2), Some((Sickness::HungLog, Some(1), true)));
+    }
+}
+
+#[test]
 fn a_leader_with_a_slow_log_hands_over_and_stays_ready() {
     for voters in [3, 5] {
         let mut model = Model::new(voters);
