@@ -10,7 +10,7 @@ pub(crate) mod grpc_health;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
-mod relay;
+pub(crate) mod relay;
 mod repeated_campaign;
 mod replays;
 pub(crate) mod watch;

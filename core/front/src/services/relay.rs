@@ -35,6 +35,9 @@ pub(super) const NO_WATCHER: i64 = -1;
 /// Number of later creations and cancellations that may wait for the substitute. One more ends the relay.
 const CHANGES_MAX: usize = 1024;
 
+/// Number of relays that may open at once. Hundreds would delay the probes of the peers, and so end the sickness.
+pub(crate) const OPENING_MAX: usize = 32;
+
 /// The result of [`Relay::poll`].
 pub(super) enum Relayed {
     /// A watcher has got a response, or needs it no more.
@@ -213,8 +216,11 @@ async fn receive(
     let frames = ReceiverStream::new(requests)
         .map_while(|it| framed(&WatchRequest { request_union: Some(it) }.encode_to_vec()));
     let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
-    let (response, _tunnel) =
-        send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body).await?;
+    let (response, _tunnel) = {
+        let _turn = front.opening_relays.acquire().await.ok()?;
+        let opening = send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body);
+        tokio::time::timeout(front.limits.request_timeout, opening).await.ok()??
+    };
     // The decoder of requests ignores the final status, which makes no difference here.
     let (decoder, limit) = (RawDecoder::<WatchResponse>::default(), Some(front.limits.client_memory));
     let mut messages = Streaming::new_request(decoder, response.into_body(), None, limit);
