@@ -186,7 +186,7 @@ pub struct Front {
     /// Places of ended writes, which the window gets back when the member has caught up. A task waits for that unless it is empty.
     behind: Mutex<Vec<flows::Permit>>,
     fan_out: services::fan_out::FanOut,
-    opening_relays: tokio::sync::Semaphore,
+    opening_relays: services::relay::Openings,
     /// Control of this process's log, if it has one.
     log: Option<Control>,
     audit: Option<AuditLog>,
@@ -234,7 +234,7 @@ impl Front {
             flows,
             behind: Mutex::default(),
             fan_out: services::fan_out::FanOut::default(),
-            opening_relays: tokio::sync::Semaphore::new(services::relay::OPENING_MAX),
+            opening_relays: services::relay::Openings::new(),
             audit: backend.audit_log(),
             tracer: OnceLock::new(),
             backend,

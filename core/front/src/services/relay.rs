@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::Frame;
@@ -18,8 +19,10 @@ use stanchion_api::etcdserverpb::{
     RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use stanchion_member::{Caller, NewWatcher, WatchControl};
-use tokio::sync::mpsc;
+use stanchion_sync::Mutex;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -36,7 +39,34 @@ pub(super) const NO_WATCHER: i64 = -1;
 const CHANGES_MAX: usize = 1024;
 
 /// Number of relays that may open at once. Hundreds would delay the probes of the peers, and so end the sickness.
-pub(crate) const OPENING_MAX: usize = 32;
+const OPENING_MAX: usize = 32;
+
+/// The queue of the relays that open.
+pub(crate) struct Openings {
+    turns: Semaphore,
+    advanced: Mutex<Option<Instant>>,
+}
+
+impl Openings {
+    pub(crate) fn new() -> Openings {
+        Openings { turns: Semaphore::new(OPENING_MAX), advanced: Mutex::default() }
+    }
+
+    /// The last time at which a relay has opened while all turns were taken.
+    pub(super) fn advanced(&self) -> Option<Instant> {
+        *self.advanced.lock()
+    }
+
+    /// Runs `opening` in its turn, for at most `limit`.
+    async fn run<T>(&self, limit: Duration, opening: impl Future<Output = Option<T>>) -> Option<T> {
+        let _turn = self.turns.acquire().await.ok()?;
+        let opened = timeout(limit, opening).await.ok()??;
+        if self.turns.available_permits() == 0 {
+            *self.advanced.lock() = Some(Instant::now());
+        }
+        Some(opened)
+    }
+}
 
 /// The result of [`Relay::poll`].
 pub(super) enum Relayed {
@@ -193,7 +223,7 @@ pub(super) async fn current_revision(
 ) -> Option<i64> {
     let range = RangeRequest { key, count_only: true, serializable: true, ..Default::default() };
     let read = async { read_key(&front, &origin, &user, substitute, &range).await?.ok()?.header };
-    Some(tokio::time::timeout(front.limits.election_timeout, read).await.ok()??.revision)
+    Some(timeout(front.limits.election_timeout, read).await.ok()??.revision)
 }
 
 /// The request for whole responses to a watcher. This member splits them for its client.
@@ -216,11 +246,8 @@ async fn receive(
     let frames = ReceiverStream::new(requests)
         .map_while(|it| framed(&WatchRequest { request_union: Some(it) }.encode_to_vec()));
     let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
-    let (response, _tunnel) = {
-        let _turn = front.opening_relays.acquire().await.ok()?;
-        let opening = send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body);
-        tokio::time::timeout(front.limits.request_timeout, opening).await.ok()??
-    };
+    let opening = send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body);
+    let (response, _tunnel) = front.opening_relays.run(front.limits.request_timeout, opening).await?;
     // The decoder of requests ignores the final status, which makes no difference here.
     let (decoder, limit) = (RawDecoder::<WatchResponse>::default(), Some(front.limits.client_memory));
     let mut messages = Streaming::new_request(decoder, response.into_body(), None, limit);

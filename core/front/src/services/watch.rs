@@ -275,6 +275,11 @@ impl Session {
             self.departure = Departure::Planned(Box::pin(sleep(self.front.limits.request_timeout)));
         }
         let Departure::Planned(deadline) = &mut self.departure else { return false };
+        // The wait for a turn is no failure while the relays before this one open.
+        if let Some(advanced) = self.front.opening_relays.advanced().filter(|_| !is_impossible) {
+            let later = deadline.deadline().max(advanced + self.front.limits.request_timeout);
+            deadline.as_mut().reset(later);
+        }
         let has_failed = is_interrupted && is_impossible || deadline.as_mut().poll(context).is_ready();
         if has_failed {
             self.front.diverted.note_failed_relay();

@@ -38,6 +38,8 @@ pub(crate) struct State {
     pub(crate) sync_waiters: Option<Vec<tokio::sync::oneshot::Sender<()>>>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
+    /// The time that a tunnel needs to open.
+    pub(crate) tunnel_delay: Option<std::time::Duration>,
     pub(crate) notifies_when_synced: bool,
     /// If set, ranges of several keys never return, and each needs a whole processor.
     pub(crate) hold_lists: bool,
@@ -532,7 +534,13 @@ impl Administration for Fake {
         let admit = self.0.lock().unwrap().tunnels.as_ref().and_then(|admission| admission());
         let Some(admit) = admit else { return done(Err(RpcError::unknown("no tunnel"))) };
         admit(Tunnel { client, stream: Box::new(far) });
-        Box::pin(async { Ok(Box::new(near) as _) })
+        let delay = self.0.lock().unwrap().tunnel_delay;
+        Box::pin(async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
+            Ok(Box::new(near) as _)
+        })
     }
     fn member_add(&self, _: Vec<String>, _: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
         not_faked()

@@ -51,7 +51,7 @@ impl Pair {
     /// Waits until the substitute has watchers of exactly these keys.
     async fn until_watched(&self, keys: &[&str]) {
         while !self.substitute.0.lock().unwrap().watchers.iter().map(|(_, key, _)| key).eq(keys) {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
@@ -396,6 +396,24 @@ async fn a_watch_of_go_moves_if_the_substitute_takes_no_tunnel() {
     pair.block(Some(2), false).await;
     assert_eq!(go.message().await.unwrap().unwrap().events, []);
     assert_eq!(go.message().await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn watches_of_go_stay_while_their_relays_wait_for_a_turn() {
+    // Six rounds of 32 relays take longer than a request timeout.
+    let (pair, keys, mut streams) = (Pair::new().await, ["k"; 5 * 32 + 1], Vec::new());
+    for _ in keys {
+        streams.push(watch(pair.connect("grpc-go/1")).await);
+    }
+    pair.fake.0.lock().unwrap().tunnel_delay = Some(Limits::default().request_timeout / 5);
+    let began = std::time::Instant::now();
+    pair.block(Some(2), false).await;
+    tokio::time::timeout(Duration::from_secs(60), pair.until_watched(&keys)).await.unwrap();
+    assert!(began.elapsed() > Limits::default().request_timeout);
+    pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
+    for stream in &mut streams {
+        assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+    }
 }
 
 #[tokio::test]
