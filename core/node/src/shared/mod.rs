@@ -374,13 +374,13 @@ impl Shared {
         self.connected_since.lock().keys().copied().collect()
     }
 
-    /// Number of voters, including this member, that have been connected for at least `long`.
-    pub(crate) fn steady_voters(&self, long: Duration) -> usize {
+    /// The voters, including this member, that have been connected for at least `long`.
+    pub(crate) fn steady_voters(&self, long: Duration) -> Vec<u64> {
         let connected = self.connected_since.lock();
         let steady = |id: u64| {
             id == self.identity.member_id || connected.get(&id).is_some_and(|since| since.elapsed() >= long)
         };
-        self.view.read().cluster.voters().filter(|voter| steady(voter.id)).count()
+        self.view.read().cluster.voters().map(|voter| voter.id).filter(|id| steady(*id)).collect()
     }
 
     /// Whether this member and the connected ones are a majority of the voters.
@@ -390,7 +390,7 @@ impl Shared {
 
     /// Whether this member and those that have been connected since `began` are a majority of the voters.
     pub(crate) fn has_reached_quorum_since(&self, began: Instant) -> bool {
-        let steady = self.steady_voters(began.elapsed());
+        let steady = self.steady_voters(began.elapsed()).len();
         self.view.read().cluster.is_majority(steady)
     }
 

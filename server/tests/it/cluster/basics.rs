@@ -190,6 +190,23 @@ pub(super) async fn renewed(member: &Member, id: i64) -> Option<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_can_be_removed_just_after_it_has_connected() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path());
+    let leader = agreed_leader(&members).await;
+    members.swap(leader, 0);
+    let id = id_of(&members[2]).await;
+    members[2].kill();
+    put(&members[1], "k", "1").await;
+    // The connection of the other two becomes steady.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    members[2].start();
+    agreed_leader(&members).await;
+    ClusterClient::new(members[0].channel()).member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
+    assert_eq!(listed(&members[0]).await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_replaced_and_the_removed_one_stops() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path());

@@ -161,7 +161,7 @@ impl Reconfiguration {
             view.cluster.voters().count()
         };
         let quorum_after = voters.div_ceil(2) + 1;
-        if voters > 1 && self.shared.steady_voters(STEADY) < quorum_after {
+        if voters > 1 && self.shared.steady_voters(STEADY).len() < quorum_after {
             return Err(refusal::UNHEALTHY);
         }
         Ok(())
@@ -186,7 +186,8 @@ impl Reconfiguration {
             return Ok(());
         }
         let quorum_after = (view.voters().count().saturating_sub(1)) / 2 + 1;
-        if self.shared.steady_voters(STEADY).saturating_sub(1) < quorum_after {
+        // etcd also needs a steady connection to the member that leaves. A sick member resets its own.
+        if self.shared.steady_voters(STEADY).iter().filter(|voter| **voter != id).count() < quorum_after {
             return Err(refusal::UNHEALTHY);
         }
         Ok(())
