@@ -275,7 +275,7 @@ impl Session {
             self.departure = Departure::Planned(Box::pin(sleep(self.front.limits.request_timeout)));
         }
         let Departure::Planned(deadline) = &mut self.departure else { return false };
-        // The wait for a turn is no failure while the relays before this one open.
+        // The wait for a turn does not count while the relays before this one open.
         if let Some(advanced) = self.front.opening_relays.advanced().filter(|_| !is_impossible) {
             let later = deadline.deadline().max(advanced + self.front.limits.request_timeout);
             deadline.as_mut().reset(later);
