@@ -1,12 +1,15 @@
 //! Opens the tunnel of a client connection to a substitute, and reads through it for a call that stays at this member.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
 use http::header::{CONTENT_TYPE, USER_AGENT};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -16,13 +19,14 @@ use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, TIMEOUT};
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 
-use crate::Front;
 use crate::calls::admission::TOKEN;
+use crate::calls::codec::RawDecoder;
 use crate::calls::library::RELAY_AGENT;
 use crate::calls::tokens::{attest_token, attest_user};
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
+use crate::{Front, Raw};
 
 /// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
 pub(crate) const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
@@ -106,7 +110,7 @@ pub(crate) fn framed(message: &[u8]) -> Option<Bytes> {
 }
 
 /// Begins a gRPC call at `substitute`, with the credentials of `caller`. Keep the tunnel until the response has ended.
-pub(crate) async fn send(
+async fn send(
     front: &Arc<Front>,
     origin: &Origin,
     caller: &Caller,
@@ -127,6 +131,22 @@ pub(crate) async fn send(
     }
     let mut tunnel = tunnel(front, origin, substitute).await?;
     Some((tunnel.sender.send_request(request).await.ok()?, tunnel))
+}
+
+/// Opens a stream of [`framed`] requests at `substitute`. Keep the tunnel until the responses have ended.
+pub(crate) async fn streaming<M: Message + Default + 'static>(
+    front: &Arc<Front>,
+    origin: &Origin,
+    caller: &Caller,
+    substitute: u64,
+    path: &str,
+    requests: impl Stream<Item = Bytes> + Send + 'static,
+) -> Option<(Streaming<Raw<M>>, OpenTunnel)> {
+    let body = Body::new(StreamBody::new(requests.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
+    let (response, tunnel) = send(front, origin, caller, substitute, path, body).await?;
+    // The decoder of requests ignores the final status, which makes no difference to a relay.
+    let (decoder, limit) = (RawDecoder::<M>::default(), Some(front.limits.client_memory));
+    Some((Streaming::new_request(decoder, response.into_body(), None, limit), tunnel))
 }
 
 /// Reads at most one key at `substitute`, with the credentials of `caller`. The error is a refusal of the credentials.

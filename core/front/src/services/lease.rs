@@ -5,25 +5,20 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use futures_util::StreamExt as _;
 use futures_util::stream::unfold;
-use prost::Message as _;
 use prost::encoding::int64;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
 use stanchion_observe::trace::{self, Value};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 use tonic::Status;
 
 use crate::calls::admission::Call;
-use crate::calls::tokens::lasting_caller;
-use crate::calls::tunnel::unary;
+use crate::services::renewal_relay::{RENEWALS_MAX, RenewalRelay};
 use crate::{Front, Inbound, Outbound, Raw};
-use stanchion_member::refusal::{NO_LEADER, RpcError, STOPPED};
+use stanchion_member::refusal::{NO_LEADER, RpcError};
 use stanchion_member::{Answer, Encoded, refused};
 
 const ID_FIELD: u32 = 2;
-/// Maximum number of concurrent renewals of one stream. It bounds the stream's memory, and allows 20,000 renewals per
-/// second at a round trip of 200 ms to the leader.
-const RENEWALS_MAX: usize = 4096;
 
 pub(crate) async fn grant(
     front: Arc<Front>,
@@ -93,10 +88,11 @@ pub(crate) async fn keep_alive(
     let (looking, asked) = (front.clone(), call.clone());
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
     let call_span = trace::current();
+    let relay = (call.can_be_relayed() && front.diverted.may_block()).then(Arc::default);
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
             let span = call_span.as_ref().map(|call| call.child("lease_renew", vec![("id", Value::Int(id))]));
-            (Some(front.header()), id, span, renew(&front, &call, id))
+            (Some(front.header()), id, span, renew(&front, &call, relay.clone(), id))
         });
         async move {
             let (header, id, _span, renewal) = begun?;
@@ -115,13 +111,11 @@ pub(crate) async fn keep_alive(
     })))
 }
 
-fn renew(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
+fn renew(front: &Arc<Front>, call: &Call, relay: Option<Arc<RenewalRelay>>, id: i64) -> Answer<i64> {
     if let Some(upstream) = front.backend.upstream() {
         return upstream.lease_renew(call.caller.clone(), id);
     }
-    if !call.can_be_relayed() || !front.diverted.may_block() {
-        return renew_here(front, call, id);
-    }
+    let Some(relay) = relay else { return renew_here(front, call, id) };
     let (front, call) = (front.clone(), call.clone());
     Box::pin(async move {
         let here = async {
@@ -134,7 +128,7 @@ fn renew(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
         tokio::select! {
             biased;
             renewed = here => renewed,
-            renewed = relay_renewal(&front, &call, id) => renewed,
+            renewed = relay.renew(&front, &call, id) => renewed,
         }
     })
 }
@@ -151,31 +145,6 @@ fn renew_here(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
         front.diverted.permit_renewal(call.can_move()).await?;
         front.backend.member()?.lease_renew(call.caller, id).await
     })
-}
-
-/// Renews a lease at the substitute as soon as this member is blocked. It fails only for a client that can move.
-async fn relay_renewal(front: &Arc<Front>, call: &Call, id: i64) -> Result<i64, RpcError> {
-    let (began, election) = (Instant::now(), front.limits.election_timeout);
-    loop {
-        if let Some(substitute) = front.diverted.until_blocked().await
-            // This future is large, and most renewals do not need it.
-            && let Ok(Some(ttl)) = Box::pin(timeout(2 * election, renew_at(front, call, substitute, id))).await
-        {
-            return Ok(ttl);
-        }
-        if call.can_move() && began.elapsed() >= election {
-            return Err(STOPPED);
-        }
-        sleep(election / 2).await;
-    }
-}
-
-async fn renew_at(front: &Arc<Front>, call: &Call, substitute: u64, id: i64) -> Option<i64> {
-    let request =
-        ("/etcdserverpb.Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id }.encode_to_vec().into());
-    let (user, limit) = (lasting_caller(front, &call.caller), front.limits.max_message_bytes());
-    let response = unary(front, &call.requester.origin, &user, substitute, request, limit).await?.ok()?;
-    Some(pb::LeaseKeepAliveResponse::decode(response).ok()?.ttl)
 }
 
 impl Front {

@@ -11,6 +11,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
 pub(crate) mod relay;
+mod renewal_relay;
 mod repeated_campaign;
 mod replays;
 pub(crate) mod watch;

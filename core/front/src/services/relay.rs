@@ -10,8 +10,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body::Frame;
-use http_body_util::StreamBody;
 use prost::Message as _;
 use stanchion_api::etcdserverpb::watch_create_request::FilterType;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
@@ -25,11 +23,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
-use tonic::body::Body;
 
-use crate::calls::codec::RawDecoder;
-use crate::calls::tunnel::{EventShare, framed, read_key, send};
+use crate::calls::tunnel::{EventShare, framed, read_key, streaming};
 use crate::connection::origin::Origin;
 use crate::{Front, Raw};
 
@@ -245,12 +240,8 @@ async fn receive(
 ) -> Option<Infallible> {
     let frames = ReceiverStream::new(requests)
         .map_while(|it| framed(&WatchRequest { request_union: Some(it) }.encode_to_vec()));
-    let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
-    let opening = send(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", body);
-    let (response, _tunnel) = front.opening_relays.run(front.limits.request_timeout, opening).await?;
-    // The decoder of requests ignores the final status, which makes no difference here.
-    let (decoder, limit) = (RawDecoder::<WatchResponse>::default(), Some(front.limits.client_memory));
-    let mut messages = Streaming::new_request(decoder, response.into_body(), None, limit);
+    let opening = streaming(front, origin, user, substitute, "/etcdserverpb.Watch/Watch", frames);
+    let (mut messages, _tunnel) = front.opening_relays.run(front.limits.request_timeout, opening).await?;
     let (mut share, mut has_warned) = (EventShare::default(), false);
     loop {
         share.ready(front).await;

@@ -457,6 +457,26 @@ async fn renewals_of_go_with_a_token_move_only_if_neither_member_answers() {
 }
 
 #[tokio::test]
+async fn each_relayed_renewal_gets_the_ttl_of_its_own_lease() {
+    let pair = Pair::new().await;
+    let (renewals, queued) = tokio::sync::mpsc::unbounded_channel();
+    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-java"));
+    let queued = tokio_stream::wrappers::UnboundedReceiverStream::new(queued);
+    let mut responses = client.lease_keep_alive(queued).await.unwrap().into_inner();
+    pair.fake.0.lock().unwrap().hold_renewals = true;
+    pair.block(Some(2), false).await;
+    let ids = (0..10_000).map(|it| it % 11);
+    ids.clone().for_each(|id| renewals.send(pb::LeaseKeepAliveRequest { id }).unwrap());
+    for (count, id) in ids.enumerate() {
+        if count == 3_000 {
+            pair.block(Some(3), false).await;
+        }
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!((response.id, response.ttl), (id, if id == 7 { 30 } else { 0 }));
+    }
+}
+
+#[tokio::test]
 async fn after_a_failed_relay_a_watch_of_go_is_forwarded_until_the_recovery() {
     let pair = Pair::new().await;
     let mut moved = watch(pair.connect("grpc-go/1")).await;
