@@ -2,7 +2,7 @@
 //!
 //! Each client connection gets its own tunnel, which the substitute serves like a connection of that client. Permissions,
 //! limits, fairness and the audit log are thus those of the substitute, and a client that does not read delays no other one.
-//! After the member has recovered, a tunnel closes with its last call. Only renewals and some of Go's watches are ended for this.
+//! After the member has recovered, a tunnel closes with its last call. Only Go's renewals and some of its watches are ended for this.
 
 pub(crate) mod lists;
 
@@ -112,12 +112,13 @@ impl End {
         }
         let follows_substitute = match route.renews_leases() {
             // A short lease would expire before the tunnel notices that a former substitute is gone.
-            true => encoding == Encoding::Grpc,
+            // Other clients may never open the stream again.
+            true => is_go && encoding == Encoding::Grpc,
             // Next to a damaged member, a former substitute may lack the witnesses that make it end its silent watches.
             // The Go client would repeat a quiet watch from a revision that may be compacted.
             false => front.diverted.policy().refuses_keys() && !is_go,
         };
-        // Other clients fail if a renewal under way gets no response.
+        // Watches first get the events that are under way.
         let grace = follows_substitute
             .then(|| if is_go { Duration::ZERO } else { front.limits.election_timeout / 2 });
         let library = Library::of(headers);

@@ -329,9 +329,14 @@ impl Front {
         let policy = self.diverted.policy();
         // A blocked member lacks new tokens and permissions.
         let needs_auth = || self.backend.auth_is_enabled() || token_caller(headers) != Caller::Anonymous;
-        policy.substitute_while_sick().is_some()
-            && policy.damage.is_none()
-            && route.watches_keys()
+        if policy.substitute_while_sick().is_none() || policy.damage.is_some() {
+            return false;
+        }
+        if route.renews_leases() {
+            let can_move = is_go_stream(headers) || Library::of(headers) == Library::Patroni;
+            return policy.is_blocked() && !can_move && !needs_auth();
+        }
+        route.watches_keys()
             && is_go_stream(headers)
             && !headers.contains_key(RETURNS)
             && !(policy.is_blocked() && (needs_auth() || self.diverted.returns_streams()))

@@ -132,19 +132,32 @@ async fn a_frozen_member_suspends_renewals_only_without_a_substitute() {
 }
 
 #[tokio::test]
-async fn forwarded_renewals_end_only_after_a_silence() {
-    let pair = Pair::new().await;
-    pair.block(Some(2), false).await;
-    let renewal = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
-    let requests = tokio_stream::StreamExt::chain(renewal, tokio_stream::pending());
-    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-java"));
-    let mut responses = client.lease_keep_alive(requests).await.unwrap().into_inner();
-    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 30);
+async fn renewals_that_begin_in_a_block_outlast_it_unless_their_client_is_go() {
+    for (agent, has_token) in [("grpc-c++/1", false), ("grpc-node-js/1", true), ("grpc-go/1", false)] {
+        let pair = Pair::new().await;
+        pair.fake.0.lock().unwrap().hold_renewals = true;
+        pair.block(Some(2), false).await;
+        let (renewals, queued) = tokio::sync::mpsc::unbounded_channel();
+        let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(queued));
+        if has_token {
+            request.metadata_mut().insert("token", "root".parse().unwrap());
+        }
+        let mut client = pb::lease_client::LeaseClient::new(pair.connect(agent));
+        let mut responses = client.lease_keep_alive(request).await.unwrap().into_inner();
+        let mut renew = async || {
+            let _ = renewals.send(pb::LeaseKeepAliveRequest { id: 7 });
+            responses.message().await.map(|it| it.unwrap().ttl).map_err(|it| it.code())
+        };
+        assert_eq!(renew().await, Ok(30));
 
-    let changed = std::time::Instant::now();
-    pair.block(Some(3), false).await;
-    assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
-    assert!(changed.elapsed() >= Limits::default().election_timeout / 2);
+        // Only a stream with a token still needs the substitute.
+        pair.substitute.0.lock().unwrap().hold_renewals = !has_token;
+        pair.fake.0.lock().unwrap().hold_renewals = has_token;
+        pair.fake.0.lock().unwrap().diversion = None;
+        pair.front.clone().follow_condition().await;
+        tokio::time::sleep(Limits::default().election_timeout).await;
+        assert_eq!(renew().await, if agent == "grpc-go/1" { Err(Code::Unavailable) } else { Ok(30) });
+    }
 }
 
 #[tokio::test]
