@@ -89,6 +89,11 @@ impl Frames {
         Some(bytes.len() - rest.len())
     }
 
+    /// Number of bytes that the payload of the last frame still lacks.
+    pub(super) fn payload_left(&self) -> usize {
+        self.left
+    }
+
     /// Whether any frame may follow.
     pub(super) fn is_between(&self) -> bool {
         self.known == 0 && self.left == 0 && !self.is_continued

@@ -1,5 +1,5 @@
-//! A socket that follows the HTTP/2 frames in both directions, for the ping policy and the window of the link. The library
-//! has no interface for either.
+//! A socket that follows the HTTP/2 frames in both directions, for the ping policy, the window of the link and the
+//! authority. The library has no interface for these.
 
 use std::io;
 use std::pin::Pin;
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::connection::authority::AuthorityMask;
 use crate::connection::frames::{ACK, DATA, Frames, PREFACE, SETTINGS};
 use crate::connection::link_window::LinkWindow;
 use crate::connection::pings::{PingPolicy, TOO_MANY_PINGS};
@@ -23,6 +24,7 @@ pub(crate) struct Inspected<S> {
     preface: Option<usize>,
     inbound: Frames,
     outbound: Frames,
+    authority: AuthorityMask,
     policy: Option<PingPolicy>,
     window: LinkWindow,
     /// The part of a window update that is still to be sent.
@@ -44,6 +46,7 @@ impl<S> Inspected<S> {
             preface: Some(0),
             inbound: Frames::default(),
             outbound: Frames::default(),
+            authority: AuthorityMask::default(),
             policy: min.map(PingPolicy::new),
             window: LinkWindow::new(Instant::now()),
             update: Vec::new(),
@@ -51,7 +54,7 @@ impl<S> Inspected<S> {
         }
     }
 
-    fn inspect(&mut self, mut bytes: &[u8]) {
+    fn inspect(&mut self, mut bytes: &mut [u8]) {
         let Some(seen) = self.preface else { return };
         if seen < PREFACE.len() {
             let part = bytes.len().min(PREFACE.len() - seen);
@@ -60,8 +63,9 @@ impl<S> Inspected<S> {
                 return;
             }
             self.preface = Some(seen + part);
-            bytes = &bytes[part..];
+            bytes = &mut bytes[part..];
         }
+        self.authority.apply(bytes);
         let now = Instant::now();
         let mut too_many = false;
         self.inbound.feed(bytes, |frame| match frame.kind {
@@ -119,7 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Inspected<S> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buf);
         if let Poll::Ready(Ok(())) = &read {
-            self.inspect(&buf.filled()[before..]);
+            self.inspect(&mut buf.filled_mut()[before..]);
             if self.goaway.is_some() {
                 buf.set_filled(before);
                 return self.send_goaway(context);
@@ -188,10 +192,10 @@ mod tests {
             let (near, mut far) = duplex(capacity);
             let mut near =
                 Inspected::new(near, None, Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
-            near.inspect(PREFACE);
+            near.inspect(&mut PREFACE.to_vec());
             let writing = async {
                 near.write_all(&[&data[..], &update[..], &headers[..11]].concat()).await.unwrap();
-                near.inspect(&[0, 64, 0, DATA, 0, 0, 0, 0, 1]);
+                near.inspect(&mut [0, 64, 0, DATA, 0, 0, 0, 0, 1]);
                 near.write_all(&headers[11..]).await.unwrap();
                 near.write_all(&rest).await.unwrap();
                 near.flush().await.unwrap();

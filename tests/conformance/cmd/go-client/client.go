@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"stanchion.invalid/conformance/internal/harness"
 )
@@ -434,4 +436,23 @@ func restart(ctx context.Context, b *bench) error {
 	}
 	left, err := c.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys())
 	return expect(err == nil && left.TTL > 0 && len(left.Keys) == 1, "lease after the restart: %v %v", left, err)
+}
+
+func authorities(ctx context.Context, b *bench) error {
+	// The first one gets the Huffman code. It would lengthen the second one.
+	for _, authority := range []string{"#initially=[127.0.0.1:2379;127.0.0.2:2379]", "[::1]:1,[::2]:2"} {
+		options := []grpc.DialOption{grpc.WithAuthority(authority)}
+		c, err := clientv3.New(clientv3.Config{Endpoints: []string{b.member.Endpoint}, DialOptions: options})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		// New headers evict the authority from the HPACK table several times.
+		for i := range 300 {
+			if _, err := c.Get(metadata.AppendToOutgoingContext(ctx, "call", fmt.Sprint(i)), "k"); err != nil {
+				return fmt.Errorf("%s, call %d: %w", authority, i, err)
+			}
+		}
+	}
+	return nil
 }
