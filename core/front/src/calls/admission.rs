@@ -234,7 +234,11 @@ impl Front {
         if policy.refuses_write(route) && Library::of(metadata) == Library::Go {
             return Err(NOT_SERVING_YET);
         }
-        self.permit(route.need, &caller).await.map_err(|refusal| policy.refusal(route, refusal))?;
+        // Each renewal checks its token, so a relayed stream need not wait until this member has applied the login.
+        let is_relayed = self.relays_new_stream(route, metadata) && !requester.origin.is_tunnel();
+        if !(is_relayed && route.renews_leases()) {
+            self.permit(route.need, &caller).await.map_err(|refusal| policy.refusal(route, refusal))?;
+        }
         Ok(Call {
             caller,
             needs_leader,

@@ -333,8 +333,7 @@ impl Front {
             return false;
         }
         if route.renews_leases() {
-            let can_move = is_go_stream(headers) || Library::of(headers) == Library::Patroni;
-            return policy.is_blocked() && !can_move && !needs_auth();
+            return !is_go_stream(headers) && Library::of(headers) != Library::Patroni;
         }
         route.watches_keys()
             && is_go_stream(headers)

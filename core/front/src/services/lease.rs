@@ -88,7 +88,8 @@ pub(crate) async fn keep_alive(
     let (looking, asked) = (front.clone(), call.clone());
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
     let call_span = trace::current();
-    let relay = (call.can_be_relayed() && front.diverted.may_block()).then(Arc::default);
+    let relay = (call.can_be_relayed() && front.diverted.may_block())
+        .then(|| Arc::new(RenewalRelay::new(&front, &call)));
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
             let span = call_span.as_ref().map(|call| call.child("lease_renew", vec![("id", Value::Int(id))]));
@@ -123,7 +124,7 @@ fn renew(front: &Arc<Front>, call: &Call, relay: Option<Arc<RenewalRelay>>, id: 
             if front.diverted.policy().relays() {
                 sleep(front.limits.election_timeout / 3).await;
             }
-            renew_here(&front, &call, id).await
+            relay.review(&front, &call, id, renew_here(&front, &call, id).await).await
         };
         tokio::select! {
             biased;

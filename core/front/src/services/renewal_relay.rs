@@ -8,7 +8,7 @@ use futures_util::StreamExt as _;
 use prost::Message as _;
 use stanchion_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use stanchion_member::Caller;
-use stanchion_member::refusal::{RpcError, STOPPED};
+use stanchion_member::refusal::{INVALID_TOKEN, RpcError, STOPPED};
 use stanchion_sync::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -27,8 +27,11 @@ pub(super) const RENEWALS_MAX: usize = 4096;
 const FRAME_RENEWALS: usize = 128;
 
 /// The relay of one client stream. Its renewals share a stream at the substitute, because single calls need far more CPU time.
-#[derive(Default)]
-pub(super) struct RenewalRelay(Mutex<Option<Remote>>);
+pub(super) struct RenewalRelay {
+    remote: Mutex<Option<Remote>>,
+    /// The substitute at the start of a stream that cannot move. This member may lack the login of such a stream.
+    first_substitute: Option<u64>,
+}
 
 /// The sending side of the stream at a substitute. Its responses have the order of its requests.
 struct Remote {
@@ -39,6 +42,42 @@ struct Remote {
 }
 
 impl RenewalRelay {
+    pub(super) fn new(front: &Front, call: &Call) -> RenewalRelay {
+        let first_substitute = front.diverted.policy().substitute_while_sick().filter(|_| !call.can_move());
+        RenewalRelay { remote: Mutex::default(), first_substitute }
+    }
+
+    /// Takes this member's `own` result of a renewal. A substitute overrules a refusal that may come from outdated users or tokens.
+    pub(super) async fn review(
+        &self,
+        front: &Arc<Front>,
+        call: &Call,
+        id: i64,
+        own: Result<i64, RpcError>,
+    ) -> Result<i64, RpcError> {
+        let Some(first) = self.first_substitute else { return own };
+        let Err(refusal) = &own else {
+            self.remote.lock().take_if(|it| matches!(it.user, Caller::Token(_)));
+            return own;
+        };
+        let deadline = Instant::now() + front.limits.request_timeout;
+        loop {
+            // A snapshot has no simple tokens, so the member can lack one after its recovery, too.
+            let last = self.remote.lock().as_ref().map_or(first, |it| it.substitute);
+            let former = (*refusal == INVALID_TOKEN).then_some(last);
+            let Some(substitute) = front.diverted.policy().substitute_while_sick().or(former) else {
+                return own;
+            };
+            if let Ok(ttl) = self.send(front, call, substitute, id).await {
+                return Ok(ttl);
+            }
+            if front.backend.await_token(&call.caller).is_none() || Instant::now() >= deadline {
+                return own;
+            }
+            sleep(front.limits.election_timeout / 2).await;
+        }
+    }
+
     /// Renews a lease as soon as this member is blocked. It fails only for a client that can move.
     pub(super) async fn renew(&self, front: &Arc<Front>, call: &Call, id: i64) -> Result<i64, RpcError> {
         let (began, election) = (Instant::now(), front.limits.election_timeout);
@@ -57,7 +96,7 @@ impl RenewalRelay {
 
     fn send(&self, front: &Arc<Front>, call: &Call, substitute: u64, id: i64) -> oneshot::Receiver<i64> {
         let (user, (reply, ttl)) = (lasting_caller(front, &call.caller), oneshot::channel());
-        let mut remote = self.0.lock();
+        let mut remote = self.remote.lock();
         remote.take_if(|it| it.substitute != substitute || it.user != user || it.replies.is_closed());
         let remote = remote.get_or_insert_with(|| {
             let ((ids, queued), (replies, awaited)) =
@@ -74,7 +113,7 @@ impl RenewalRelay {
     }
 }
 
-/// Sends the renewals to `substitute`, and passes their TTLs on until a failure or a change of the substitute.
+/// Sends the renewals to `substitute`, and passes their TTLs on until a failure, or until this member can do without it.
 async fn exchange(
     front: Arc<Front>,
     origin: Origin,
@@ -90,13 +129,14 @@ async fn exchange(
     let (path, silence) = ("/etcdserverpb.Lease/LeaseKeepAlive", 2 * front.limits.election_timeout);
     let opening = streaming::<LeaseKeepAliveResponse>(&front, &origin, &user, substitute, path, requests);
     let (mut responses, _tunnel) = timeout(silence, opening).await.ok()??;
+    let knows_user = !matches!(user, Caller::Token(_));
     loop {
         let reply = tokio::select! {
             biased;
             // An exhausted budget of the task must not hide a reply that waits for the next response.
             reply = tokio::task::unconstrained(replies.recv()) => reply?,
             _ = responses.message() => return None,
-            () = front.diverted.until(|now| now != Some(substitute)) => return None,
+            () = front.diverted.until(|now| now != Some(substitute)), if knows_user => return None,
         };
         let response = timeout(silence, responses.message()).await.ok()?.ok()??;
         let _ = reply.send(response.message.ttl);

@@ -38,6 +38,7 @@ pub(crate) struct State {
     pub(crate) sync_waiters: Option<Vec<tokio::sync::oneshot::Sender<()>>>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
+    pub(crate) renewal_refusal: Option<RpcError>,
     /// The time that a tunnel needs to open.
     pub(crate) tunnel_delay: Option<std::time::Duration>,
     pub(crate) notifies_when_synced: bool,
@@ -511,7 +512,7 @@ impl Leases for Fake {
         if self.0.lock().unwrap().hold_renewals {
             return Box::pin(std::future::pending());
         }
-        done(Ok(if id == 7 { 30 } else { 0 }))
+        done(self.0.lock().unwrap().renewal_refusal.clone().map_or(Ok(if id == 7 { 30 } else { 0 }), Err))
     }
     fn lease_time_to_live(
         &self,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stanchion_front::Servers;
-use stanchion_member::refusal::PERMISSION_DENIED;
+use stanchion_member::refusal::{INVALID_TOKEN, PERMISSION_DENIED};
 use stanchion_member::{Backend, Caller, Tunnel, TunnelClient, WatchDelivery};
 
 use super::*;
@@ -150,13 +150,31 @@ async fn renewals_that_begin_in_a_block_outlast_it_unless_their_client_is_go() {
         };
         assert_eq!(renew().await, Ok(30));
 
-        // Only a stream with a token still needs the substitute.
-        pair.substitute.0.lock().unwrap().hold_renewals = !has_token;
-        pair.fake.0.lock().unwrap().hold_renewals = has_token;
+        pair.substitute.0.lock().unwrap().hold_renewals = true;
+        pair.fake.0.lock().unwrap().hold_renewals = false;
         pair.fake.0.lock().unwrap().diversion = None;
         pair.front.clone().follow_condition().await;
         tokio::time::sleep(Limits::default().election_timeout).await;
         assert_eq!(renew().await, if agent == "grpc-go/1" { Err(Code::Unavailable) } else { Ok(30) });
+    }
+}
+
+#[tokio::test]
+async fn the_former_substitute_decides_about_a_token_that_the_member_has_missed() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().renewal_refusal = Some(INVALID_TOKEN);
+    pair.block(Some(2), false).await;
+    let (renewals, queued) = tokio::sync::mpsc::unbounded_channel();
+    let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(queued));
+    request.metadata_mut().insert("token", "new".parse().unwrap());
+    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-c++/1"));
+    let mut responses = client.lease_keep_alive(request).await.unwrap().into_inner();
+    pair.fake.0.lock().unwrap().diversion = None;
+    pair.front.clone().follow_condition().await;
+    for (refusal, expected) in [(None, Ok(30)), (Some(INVALID_TOKEN), Err(Code::Unauthenticated))] {
+        pair.substitute.0.lock().unwrap().renewal_refusal = refusal;
+        renewals.send(pb::LeaseKeepAliveRequest { id: 7 }).unwrap();
+        assert_eq!(responses.message().await.map(|it| it.unwrap().ttl).map_err(|it| it.code()), expected);
     }
 }
 
