@@ -12,7 +12,7 @@ pub(crate) fn is_own(request: &HttpRequest) -> bool {
         return site.as_bytes() == b"same-origin";
     }
     let Some(origin) = headers.get(ORIGIN) else { return true };
-    // HTTP/2 has the host in the URI.
+    // HTTP/2 can have the host in the URI.
     let host = request.uri().authority().map(|host| host.as_str().as_bytes());
     let host = host.or_else(|| headers.get(HOST).map(|host| host.as_bytes()));
     let origin = origin.as_bytes();

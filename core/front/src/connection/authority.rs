@@ -1,17 +1,19 @@
-//! Overwrites the part of an HTTP/2 `:authority` that the HTTP library would refuse.
+//! Hides an HTTP/2 `:authority` that the HTTP library could refuse. etcd accepts any text there.
 //!
-//! gRPC for C++, Python and Ruby sends its whole target there: a list of addresses, or the path of a socket. etcd's Go client 3.5.0
-//! sends an empty value, or `#initially=[...]` with the Huffman code. etcd accepts all of these.
-//! The decoded value never grows, so the HPACK table of this side keeps each entry that the client still uses.
+//! - gRPC for C++, Python and Ruby sends a list of addresses or the path of a socket, without the Huffman code. Commas replace
+//!   the text after the first address.
+//! - Versions of etcd's Go client send an empty text, a path, a list, or an IPv6 address without brackets. The field is their
+//!   last pseudo-header, so it can become the header `host`.
+//!
+//! No field grows, so the HPACK table of this side keeps each entry that the client still uses.
 
 use super::frames::{CONTINUATION, Frames, HEADERS};
 
 const NAME: &[u8] = b":authority";
 /// Index of that name in the static table of HPACK.
 const NAME_INDEX: u32 = 1;
-/// Two fields of that table. `accept-charset` has no effect, and gRPC for Go sends no pseudo-header after the authority.
-const EMPTY_AUTHORITY: u8 = 0x81;
-const EMPTY_CHARSET: u8 = 0x8f;
+/// Number of pseudo-headers at the start of a request.
+const PSEUDO_HEADERS: u8 = 4;
 /// The flags `PADDED` and `PRIORITY`. They add other bytes to a header block, and these clients use neither.
 const EXTRAS: u8 = 0x28;
 
@@ -19,19 +21,20 @@ const EXTRAS: u8 = 0x28;
 #[derive(Debug, Default)]
 pub(super) struct AuthorityMask {
     frames: Frames,
-    is_in_block: bool,
+    /// Number of fields of the present block that have begun.
+    fields: u8,
     next: Next,
     /// The name of the present field is [`NAME`], as far as it has arrived.
     is_authority: bool,
-    /// The present string has the Huffman code.
-    is_coded: bool,
     has_masked: bool,
 }
 
 /// The meaning of the next byte of a header block (RFC 7541, sections 5 and 6).
 #[derive(Clone, Copy, Debug, Default)]
 enum Next {
+    /// It lies outside the pseudo-headers.
     #[default]
+    Ignored,
     Field,
     Length(Integer),
     Digit {
@@ -59,70 +62,63 @@ enum Integer {
 }
 
 /// A position in an authority.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     FirstAddress,
     Brackets,
     Rest,
-    CodedStart,
-    CodedSecond,
-    CodedRest,
-    /// In a value that stays as it is.
-    Elsewhere,
-}
-
-impl Place {
-    /// Returns the position after `byte`, and its replacement.
-    fn after(self, byte: u8) -> (Place, Option<u8>) {
-        match (self, byte) {
-            (Place::FirstAddress, b',' | b'%' | b'/' | b'#') | (Place::Rest, _) => (Place::Rest, Some(b',')),
-            (Place::FirstAddress, b'[') => (Place::Brackets, None),
-            (Place::Brackets, b']') => (Place::FirstAddress, None),
-            // The code of `#i` begins with `ff a3`. `ff 60` is that of `+0`, and `fa` that of a comma.
-            (Place::CodedStart, 0xff) => (Place::CodedSecond, None),
-            (Place::CodedSecond, 0xa3) => (Place::CodedRest, Some(0x60)),
-            (Place::CodedRest, _) => (self, Some(0xfa)),
-            (Place::CodedStart | Place::CodedSecond, _) => (Place::Elsewhere, None),
-            (Place::FirstAddress | Place::Brackets | Place::Elsewhere, _) => (self, None),
-        }
-    }
 }
 
 impl AuthorityMask {
     /// Takes the next bytes after the preface.
     pub(super) fn apply(&mut self, mut bytes: &mut [u8]) {
         while !bytes.is_empty() && !matches!(self.next, Next::Unneeded) {
-            let payload = self.frames.payload_left().min(bytes.len());
-            let (part, rest) = bytes.split_at_mut(payload.max(1));
-            if payload > 0 && self.is_in_block {
-                part.iter_mut().for_each(|byte| self.next = self.step(byte));
-            }
-            self.frames.feed(part, |frame| {
-                self.is_in_block = matches!(frame.kind, HEADERS | CONTINUATION);
-                if frame.kind == HEADERS
-                    && (frame.flags & EXTRAS != 0 || frame.stream > 1 && !self.has_masked)
-                {
-                    self.next = Next::Unneeded;
+            let (len, is_payload) = self.frames.next_part();
+            let (part, rest) = bytes.split_at_mut(len.min(bytes.len()));
+            for byte in &mut *part {
+                if !is_payload || matches!(self.next, Next::Ignored) {
+                    break;
                 }
+                self.next = self.step(byte);
+            }
+            self.frames.feed(part, |frame| match frame.kind {
+                HEADERS if frame.flags & EXTRAS != 0 || frame.stream > 1 && !self.has_masked => {
+                    self.next = Next::Unneeded
+                }
+                HEADERS => (self.next, self.fields) = (Next::Field, 0),
+                CONTINUATION => {}
+                _ => self.next = Next::Ignored,
             });
             bytes = rest;
         }
     }
 
+    fn field(&mut self, byte: &mut u8) -> Next {
+        if (0x20..0x40).contains(byte) {
+            return self.begin(Integer::Whole, *byte, 0x1f);
+        }
+        self.fields += 1;
+        *byte = match (self.fields, *byte) {
+            (fields, _) if fields > PSEUDO_HEADERS => return Next::Ignored,
+            // The empty authority of the static table becomes its empty `accept-charset`.
+            (PSEUDO_HEADERS, 0x81) => 0x8f,
+            // An authority for the dynamic table gets the name `host`.
+            (PSEUDO_HEADERS, 0x41) => 0x66,
+            (_, 0x80..) => return self.begin(Integer::Whole, *byte, 0x7f),
+            (_, 0x40..) => return self.begin(Integer::NameIndex, *byte, 0x3f),
+            _ => return self.begin(Integer::NameIndex, *byte, 0x0f),
+        };
+        self.has_masked = true;
+        Next::Ignored
+    }
+
     fn step(&mut self, byte: &mut u8) -> Next {
         match self.next {
-            Next::Field => match *byte {
-                EMPTY_AUTHORITY => {
-                    (*byte, self.has_masked) = (EMPTY_CHARSET, true);
-                    Next::Field
-                }
-                0x80.. => self.begin(Integer::Whole, *byte, 0x7f),
-                0x40.. => self.begin(Integer::NameIndex, *byte, 0x3f),
-                0x20.. => self.begin(Integer::Whole, *byte, 0x1f),
-                _ => self.begin(Integer::NameIndex, *byte, 0x0f),
-            },
+            Next::Ignored => Next::Ignored,
+            Next::Field => self.field(byte),
             Next::Length(of) => {
-                self.is_coded = *byte >= 0x80;
+                // The first bit announces the Huffman code.
+                self.is_authority &= *byte < 0x80;
                 self.begin(of, *byte, 0x7f)
             }
             // The library refuses such a long integer.
@@ -136,9 +132,15 @@ impl AuthorityMask {
                 Next::name(left - 1)
             }
             Next::Value { left, place } => {
-                let (place, replacement) = place.after(*byte);
-                self.has_masked |= replacement.is_some();
-                *byte = replacement.unwrap_or(*byte);
+                let place = match (place, *byte) {
+                    (Place::FirstAddress, b',' | b'%' | b'/' | b'#') => Place::Rest,
+                    (Place::FirstAddress, b'[') => Place::Brackets,
+                    (Place::Brackets, b']') => Place::FirstAddress,
+                    _ => place,
+                };
+                if self.is_authority && place == Place::Rest {
+                    (*byte, self.has_masked) = (b',', true);
+                }
                 Next::value(left - 1, place)
             }
         }
@@ -158,11 +160,9 @@ impl AuthorityMask {
                 Next::Length(if value == 0 { Integer::NameLength } else { Integer::ValueLength })
             }
             Integer::NameLength => {
-                self.is_authority &= !self.is_coded && value as usize == NAME.len();
+                self.is_authority &= value as usize == NAME.len();
                 Next::name(value as usize)
             }
-            Integer::ValueLength if !self.is_authority => Next::value(value as usize, Place::Elsewhere),
-            Integer::ValueLength if self.is_coded => Next::value(value as usize, Place::CodedStart),
             Integer::ValueLength => Next::value(value as usize, Place::FirstAddress),
         }
     }
@@ -224,12 +224,18 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_authority_becomes_another_field_in_each_request() {
+    fn only_the_last_pseudo_header_becomes_an_ordinary_one() {
         let requests =
-            |field| [1, 3].map(|stream| frame(HEADERS, END_HEADERS, stream, &[0x83, field])).concat();
-        let mut bytes = requests(0x81);
-        AuthorityMask::default().apply(&mut bytes);
-        assert_eq!(bytes, requests(0x8f));
+            |block: &[u8]| [1, 3].map(|stream| frame(HEADERS, END_HEADERS, stream, block)).concat();
+        for (sent, read) in [
+            (&b"\x83\x86\x84\x81"[..], &b"\x83\x86\x84\x8f"[..]),
+            (b"\x83\x86\x84\x41\x03::1", b"\x83\x86\x84\x66\x03::1"),
+            (b"\x20\x83\x86\x41\x01a\x84", b"\x20\x83\x86\x41\x01a\x84"),
+        ] {
+            let mut bytes = requests(sent);
+            AuthorityMask::default().apply(&mut bytes);
+            assert_eq!(bytes, requests(read));
+        }
     }
 
     #[test]

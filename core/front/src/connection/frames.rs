@@ -83,15 +83,15 @@ impl Frames {
     pub(super) fn find(&self, bytes: &[u8], head: &[u8; HEAD_LEN]) -> Option<usize> {
         let (mut ahead, mut rest) = (self.clone(), bytes);
         while !(ahead.is_between() && rest.starts_with(head)) {
-            let step = if ahead.left > 0 { ahead.left } else { HEAD_LEN - ahead.known };
+            let (step, _) = ahead.next_part();
             ahead.feed(rest.split_off(..step)?, |_| {});
         }
         Some(bytes.len() - rest.len())
     }
 
-    /// Number of bytes that the payload of the last frame still lacks.
-    pub(super) fn payload_left(&self) -> usize {
-        self.left
+    /// The number of bytes that the present header or payload still lacks, and whether it is a payload.
+    pub(super) fn next_part(&self) -> (usize, bool) {
+        if self.left > 0 { (self.left, true) } else { (HEAD_LEN - self.known, false) }
     }
 
     /// Whether any frame may follow.

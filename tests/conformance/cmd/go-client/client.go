@@ -439,8 +439,7 @@ func restart(ctx context.Context, b *bench) error {
 }
 
 func authorities(ctx context.Context, b *bench) error {
-	// The first one gets the Huffman code. It would lengthen the second one.
-	for _, authority := range []string{"#initially=[127.0.0.1:2379;127.0.0.2:2379]", "[::1]:1,[::2]:2"} {
+	for _, authority := range []string{"#initially=[127.0.0.1:2379;127.0.0.2:2379]", "::1", "2001:db8::10", "/run/etcd"} {
 		options := []grpc.DialOption{grpc.WithAuthority(authority)}
 		c, err := clientv3.New(clientv3.Config{Endpoints: []string{b.member.Endpoint}, DialOptions: options})
 		if err != nil {

@@ -29,7 +29,7 @@ func (b *bench) another() (*clientv3.Client, error) { return b.member.Client() }
 
 var tests = []test{
 	{"put, get, delete", keyValue},
-	{"authorities of gRPC for C++ and of the client 3.5.0", authorities},
+	{"authorities of older clients", authorities},
 	{"transactions", transactions},
 	{"past revisions and compaction", history},
 	{"range stream", rangeStream},
