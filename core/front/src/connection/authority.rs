@@ -1,9 +1,9 @@
-//! Hides an HTTP/2 `:authority` that the HTTP library could refuse. etcd accepts any text there.
+//! Hides an HTTP/2 `:authority` that the HTTP library would refuse. etcd accepts any text there.
 //!
 //! - gRPC for C++, Python and Ruby sends a list of addresses or the path of a socket, without the Huffman code. Commas replace
 //!   the text after the first address.
 //! - Versions of etcd's Go client send an empty text, a path, a list, or an IPv6 address without brackets. The field is their
-//!   last pseudo-header, so it can become the header `host`.
+//!   last pseudo-header, so it can become the header `host`. A valid one stays, because a proxy can reuse it at another position.
 //!
 //! No field grows, so the HPACK table of this side keeps each entry that the client still uses.
 
@@ -75,11 +75,12 @@ impl AuthorityMask {
         while !bytes.is_empty() && !matches!(self.next, Next::Unneeded) {
             let (len, is_payload) = self.frames.next_part();
             let (part, rest) = bytes.split_at_mut(len.min(bytes.len()));
-            for byte in &mut *part {
+            let mut unread = &mut *part;
+            while let Some(byte) = unread.split_off_first_mut() {
                 if !is_payload || matches!(self.next, Next::Ignored) {
                     break;
                 }
-                self.next = self.step(byte);
+                self.next = self.step(byte, unread);
             }
             self.frames.feed(part, |frame| match frame.kind {
                 HEADERS if frame.flags & EXTRAS != 0 || frame.stream > 1 && !self.has_masked => {
@@ -93,7 +94,7 @@ impl AuthorityMask {
         }
     }
 
-    fn field(&mut self, byte: &mut u8) -> Next {
+    fn field(&mut self, byte: &mut u8, ahead: &[u8]) -> Next {
         if (0x20..0x40).contains(byte) {
             return self.begin(Integer::Whole, *byte, 0x1f);
         }
@@ -103,7 +104,7 @@ impl AuthorityMask {
             // The empty authority of the static table becomes its empty `accept-charset`.
             (PSEUDO_HEADERS, 0x81) => 0x8f,
             // An authority for the dynamic table gets the name `host`.
-            (PSEUDO_HEADERS, 0x41) => 0x66,
+            (PSEUDO_HEADERS, 0x41) if is_invalid(ahead).unwrap_or(self.has_masked) => 0x66,
             (_, 0x80..) => return self.begin(Integer::Whole, *byte, 0x7f),
             (_, 0x40..) => return self.begin(Integer::NameIndex, *byte, 0x3f),
             _ => return self.begin(Integer::NameIndex, *byte, 0x0f),
@@ -112,10 +113,10 @@ impl AuthorityMask {
         Next::Ignored
     }
 
-    fn step(&mut self, byte: &mut u8) -> Next {
+    fn step(&mut self, byte: &mut u8, ahead: &[u8]) -> Next {
         match self.next {
             Next::Ignored => Next::Ignored,
-            Next::Field => self.field(byte),
+            Next::Field => self.field(byte, ahead),
             Next::Length(of) => {
                 // The first bit announces the Huffman code.
                 self.is_authority &= *byte < 0x80;
@@ -178,6 +179,46 @@ impl Next {
     }
 }
 
+/// Whether the library would refuse the string at the start of `bytes`. `None` if a part of it has not arrived.
+fn is_invalid(mut bytes: &[u8]) -> Option<bool> {
+    let first = *bytes.split_off_first()?;
+    let more = if first & 0x7f == 0x7f { *bytes.split_off_first()? } else { 0 };
+    if more >= 0x80 {
+        // No host has such a long name.
+        return Some(true);
+    }
+    let sent = bytes.get(..usize::from((first & 0x7f) + more))?;
+    let text = if first < 0x80 { Some(sent.to_vec()) } else { decode_huffman(sent) };
+    Some(text.is_none_or(|text| http::uri::Authority::try_from(text).is_err()))
+}
+
+/// Decodes the canonical Huffman code of HPACK. `None` at a code of over 13 bits, which no character of an authority has.
+fn decode_huffman(coded: &[u8]) -> Option<Vec<u8>> {
+    const BY_LENGTH: [&[u8]; 13] = [
+        b"",
+        b"",
+        b"",
+        b"",
+        b"012aceiost",
+        b" %-./3456789=A_bdfghlmnpru",
+        b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz",
+        b"&*,;XZ",
+        b"",
+        b"!\"()?",
+        b"'+|",
+        b"#>",
+        b"\0$@[]~",
+    ];
+    let (mut text, mut bits, mut rank) = (Vec::new(), 0, 0);
+    for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| usize::from(byte >> at & 1))) {
+        let symbols = BY_LENGTH.get(bits)?;
+        rank = 2 * rank + bit;
+        text.extend(symbols.get(rank));
+        (bits, rank) = rank.checked_sub(symbols.len()).map_or((0, 0), |rank| (bits + 1, rank));
+    }
+    Some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::frames::{DATA, END_HEADERS};
@@ -224,12 +265,23 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_pseudo_header_becomes_an_ordinary_one() {
+    fn the_examples_of_rfc_7541_are_decoded() {
+        assert_eq!(
+            decode_huffman(b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff").unwrap(),
+            b"www.example.com"
+        );
+        assert_eq!(decode_huffman(b"\xa8\xeb\x10\x64\x9c\xbf").unwrap(), b"no-cache");
+        assert_eq!(decode_huffman(b"\xff\xff"), None);
+    }
+
+    #[test]
+    fn only_an_invalid_last_pseudo_header_becomes_an_ordinary_one() {
         let requests =
             |block: &[u8]| [1, 3].map(|stream| frame(HEADERS, END_HEADERS, stream, block)).concat();
         for (sent, read) in [
             (&b"\x83\x86\x84\x81"[..], &b"\x83\x86\x84\x8f"[..]),
             (b"\x83\x86\x84\x41\x03::1", b"\x83\x86\x84\x66\x03::1"),
+            (b"\x83\x86\x84\x41\x03a:1", b"\x83\x86\x84\x41\x03a:1"),
             (b"\x20\x83\x86\x41\x01a\x84", b"\x20\x83\x86\x41\x01a\x84"),
         ] {
             let mut bytes = requests(sent);
