@@ -210,6 +210,7 @@ impl Front {
         kind: &'static str,
     ) -> Result<Call, RpcError> {
         let (needs_leader, returns) = (call_info.needs_leader(), call_info.returns());
+        let stays = route.is_endless && route.renews_leases() && call_info.mobility(route) == Mobility::Stays;
         let CallInfo { metadata, caller, requester, seen, .. } = call_info;
         let standing = self.backend.standing();
         if standing.is_learner && route.served_by == ServedBy::Voter {
@@ -234,9 +235,8 @@ impl Front {
         if policy.refuses_write(route) && Library::of(metadata) == Library::Go {
             return Err(NOT_SERVING_YET);
         }
-        // Each renewal checks its token, so a relayed stream need not wait until this member has applied the login.
-        let is_relayed = self.relays_new_stream(route, metadata) && !requester.origin.is_tunnel();
-        if !(is_relayed && route.renews_leases()) {
+        // Each renewal of such a stream waits for its token instead, so a block during that wait does not end the stream.
+        if !(stays && self.diverted.may_block()) {
             self.permit(route.need, &caller).await.map_err(|refusal| policy.refusal(route, refusal))?;
         }
         Ok(Call {

@@ -273,7 +273,7 @@ impl Diverted {
         .await
     }
 
-    pub(super) async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
+    pub(crate) async fn find<T>(&self, select: impl Fn(Policy) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
             if let Some(found) = select(self.policy()) {

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::calls::admission::Call;
+use crate::calls::diversion::Policy;
 use crate::services::renewal_relay::{RENEWALS_MAX, RenewalRelay};
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::refusal::{NO_LEADER, RpcError};
@@ -88,8 +89,8 @@ pub(crate) async fn keep_alive(
     let (looking, asked) = (front.clone(), call.clone());
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
     let call_span = trace::current();
-    let relay = (call.can_be_relayed() && front.diverted.may_block())
-        .then(|| Arc::new(RenewalRelay::new(&front, &call)));
+    let relay =
+        (call.can_be_relayed() && front.diverted.may_block()).then(|| Arc::new(RenewalRelay::new(&front)));
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
             let span = call_span.as_ref().map(|call| call.child("lease_renew", vec![("id", Value::Int(id))]));
@@ -123,6 +124,15 @@ fn renew(front: &Arc<Front>, call: &Call, relay: Option<Arc<RenewalRelay>>, id: 
             // Otherwise the renewals would fill the queue of an applier that hangs.
             if front.diverted.policy().relays() {
                 sleep(front.limits.election_timeout / 3).await;
+            }
+            if !call.can_move()
+                && let Some(known) = front.backend.await_token(&call.caller)
+            {
+                // A substitute has the login sooner than a sick member.
+                tokio::select! {
+                known = known => known?,
+                _ = front.diverted.find(Policy::substitute_while_sick) => {}
+                }
             }
             relay.review(&front, &call, id, renew_here(&front, &call, id).await).await
         };

@@ -29,7 +29,7 @@ const FRAME_RENEWALS: usize = 128;
 /// The relay of one client stream. Its renewals share a stream at the substitute, because single calls need far more CPU time.
 pub(super) struct RenewalRelay {
     remote: Mutex<Option<Remote>>,
-    /// The substitute at the start of a stream that cannot move. This member may lack the login of such a stream.
+    /// The substitute at the start of the stream. It may have a login that this member lacks.
     first_substitute: Option<u64>,
 }
 
@@ -42,8 +42,8 @@ struct Remote {
 }
 
 impl RenewalRelay {
-    pub(super) fn new(front: &Front, call: &Call) -> RenewalRelay {
-        let first_substitute = front.diverted.policy().substitute_while_sick().filter(|_| !call.can_move());
+    pub(super) fn new(front: &Front) -> RenewalRelay {
+        let first_substitute = front.diverted.policy().substitute_while_sick();
         RenewalRelay { remote: Mutex::default(), first_substitute }
     }
 
@@ -55,7 +55,9 @@ impl RenewalRelay {
         id: i64,
         own: Result<i64, RpcError>,
     ) -> Result<i64, RpcError> {
-        let Some(first) = self.first_substitute else { return own };
+        if call.can_move() {
+            return own;
+        }
         let Err(refusal) = &own else {
             self.remote.lock().take_if(|it| matches!(it.user, Caller::Token(_)));
             return own;
@@ -63,8 +65,8 @@ impl RenewalRelay {
         let deadline = Instant::now() + front.limits.request_timeout;
         loop {
             // A snapshot has no simple tokens, so the member can lack one after its recovery, too.
-            let last = self.remote.lock().as_ref().map_or(first, |it| it.substitute);
-            let former = (*refusal == INVALID_TOKEN).then_some(last);
+            let last = self.remote.lock().as_ref().map(|it| it.substitute).or(self.first_substitute);
+            let former = last.filter(|_| *refusal == INVALID_TOKEN);
             let Some(substitute) = front.diverted.policy().substitute_while_sick().or(former) else {
                 return own;
             };

@@ -38,6 +38,8 @@ pub(crate) struct State {
     pub(crate) sync_waiters: Option<Vec<tokio::sync::oneshot::Sender<()>>>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
+    /// No login is ever applied.
+    pub(crate) hold_tokens: bool,
     pub(crate) renewal_refusal: Option<RpcError>,
     /// The time that a tunnel needs to open.
     pub(crate) tunnel_delay: Option<std::time::Duration>,
@@ -280,6 +282,9 @@ impl Drop for Control {
 }
 
 impl stanchion_member::State for Fake {
+    fn await_token(&self, _: &Caller) -> Option<Answer<()>> {
+        self.0.lock().unwrap().hold_tokens.then(|| Box::pin(std::future::pending()) as _)
+    }
     fn standing(&self) -> Standing {
         self.0.lock().unwrap().standing
     }

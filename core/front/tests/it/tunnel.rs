@@ -179,6 +179,20 @@ async fn the_former_substitute_decides_about_a_token_that_the_member_has_missed(
 }
 
 #[tokio::test]
+async fn a_renewal_that_waits_for_its_login_outlasts_the_start_of_a_block() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().auth = super::admission::users();
+    pair.fake.0.lock().unwrap().hold_tokens = true;
+    let mut request = tonic::Request::new(tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 }));
+    request.metadata_mut().insert("token", "new".parse().unwrap());
+    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-c++/1"));
+    let opened = tokio::time::timeout(Duration::from_secs(60), client.lease_keep_alive(request)).await;
+    let mut responses = opened.unwrap().unwrap().into_inner();
+    pair.block(Some(2), false).await;
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 30);
+}
+
+#[tokio::test]
 async fn a_blocked_member_ends_nodes_watch_and_relays_javas() {
     let pair = Pair::new().await;
     let mut java = watch(pair.connect("grpc-java")).await;
