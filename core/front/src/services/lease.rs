@@ -130,8 +130,8 @@ fn renew(front: &Arc<Front>, call: &Call, relay: Option<Arc<RenewalRelay>>, id: 
             {
                 // A substitute has the login sooner than a sick member.
                 tokio::select! {
-                known = known => known?,
-                _ = front.diverted.find(Policy::substitute_while_sick) => {}
+                    known = known => known?,
+                    _ = front.diverted.find(Policy::substitute_while_sick) => {}
                 }
             }
             relay.review(&front, &call, id, renew_here(&front, &call, id).await).await
