@@ -29,7 +29,8 @@ use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
 use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
-use crate::calls::tunnel::EventShare;
+use crate::calls::tunnel::{EventShare, tunnel};
+use crate::calls::users;
 use crate::connection::origin::{OpenTunnel, Origin};
 use crate::grpc::message::announced;
 use crate::grpc::prefixed::PREFIX_LEN;
@@ -49,11 +50,25 @@ pub(crate) enum Encoding {
 
 /// The substitute for a call of this connection. A call passes at most one tunnel.
 pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: &HeaderMap) -> Option<u64> {
-    front
-        .diverted
-        .policy()
-        .substitute(route, headers)
-        .filter(|_| !origin.is_tunnel() && !front.relays_new_stream(route, headers))
+    front.diverted.policy().substitute(route, headers).filter(|_| !origin.is_tunnel())
+}
+
+/// The tunnel for a call that has a [`substitute`]. Returns `None` if this member relays the call, or cannot forward it.
+pub(crate) async fn tunnel_for(
+    front: &Arc<Front>,
+    route: Route,
+    origin: &Origin,
+    headers: &HeaderMap,
+    substitute: u64,
+) -> Option<OpenTunnel> {
+    if front.relays_new_stream(route, origin, headers) {
+        // This member checks the permissions of relayed watchers.
+        let needs_users = route.watches_keys() && !is_go_stream(headers);
+        if !needs_users || users::compare(front, origin, &token_caller(headers), substitute).await? {
+            return None;
+        }
+    }
+    tunnel(front, origin, substitute).await
 }
 
 /// Sends a call through a tunnel.

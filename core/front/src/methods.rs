@@ -11,12 +11,14 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use crate::calls::admission::token_caller;
 use crate::calls::diversion::is_probe;
 use crate::calls::permissions::Need;
 use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
 use crate::calls::tokens::adopt_token;
 use crate::calls::tunnel::tunnel;
+use crate::calls::users::{self, IDENTIFY};
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
 use crate::connection::unread;
@@ -140,6 +142,13 @@ static METHODS: &[Method] = grpc_methods!(methods);
 pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<ClientInfo>) -> grpc::Serving {
     let path = request.uri().path();
     let Some(method) = by_path(path) else {
+        if path == IDENTIFY && client.origin.is_tunnel() {
+            return Box::pin(async move {
+                let mut response = refused(&Status::ok(""));
+                users::identify(&front, &token_caller(request.headers()), response.headers_mut()).await;
+                response
+            });
+        }
         let unknown = unknown(path);
         unread::discard(request.into_body());
         return Box::pin(async { unknown });
@@ -172,7 +181,8 @@ fn route_grpc(
         return Box::pin(divert_range(front, method, request.map(Body::new), client, substitute));
     }
     Box::pin(async move {
-        let Some(tunnel) = tunnel(&front, &client.origin, substitute).await else {
+        let tunnel = forward::tunnel_for(&front, method.route, &client.origin, request.headers(), substitute);
+        let Some(tunnel) = tunnel.await else {
             return execute_grpc(front, method, request, client).await;
         };
         relayed(forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await)
@@ -276,7 +286,8 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
         return gateway::error(&refusal.into());
     }
     if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
-        && let Some(tunnel) = Box::pin(tunnel(&front, &origin, substitute)).await
+        && let Some(tunnel) =
+            Box::pin(forward::tunnel_for(&front, *route, &origin, request.headers(), substitute)).await
     {
         let response = Box::pin(forward::call(front, tunnel, request, *route, Encoding::Json)).await;
         return response.unwrap_or_else(|status| gateway::error(&status));

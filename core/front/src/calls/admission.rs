@@ -1,6 +1,6 @@
 //! Admission of calls: checks that do not need the request, and the caller's credentials.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
@@ -13,6 +13,7 @@ use crate::Front;
 use crate::calls::library::{CLIENT_API_VERSION, FIXED_TOKEN, Library};
 use crate::calls::route::{Route, ServedBy};
 use crate::calls::tokens::attested_user;
+use crate::calls::users;
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
@@ -43,25 +44,6 @@ impl CallInfo<'_> {
         self.metadata.get(HAS_LEADER).is_some_and(|value| value == "true")
     }
 
-    fn returns(&self) -> bool {
-        self.requester.origin.is_tunnel() && self.metadata.contains_key(RETURNS)
-    }
-
-    /// Decides about a stream of watches or renewals.
-    pub(crate) fn mobility(&self, route: Route) -> Mobility {
-        let has_token = matches!(self.caller, Caller::Token(_));
-        if is_go_stream(self.metadata) {
-            let is_free = route.renews_leases() && !has_token;
-            return if is_free || self.returns() { Mobility::Moves } else { Mobility::MovesWithoutRelay };
-        }
-        match Library::of(self.metadata) {
-            Library::Patroni => Mobility::Moves,
-            Library::Node if !has_token && !route.renews_leases() => Mobility::Moves,
-            _ if self.requester.origin.is_tunnel() => Mobility::Moves,
-            _ => Mobility::Stays,
-        }
-    }
-
     /// Prepares the call for another server, which decides on its admission.
     pub(crate) fn forwarded(&self, path: &'static str, request: &Bytes) -> ForwardedCall {
         ForwardedCall {
@@ -86,6 +68,38 @@ pub(crate) enum Mobility {
     MovesWithoutRelay,
     /// The client may not open the stream again.
     Stays,
+}
+
+impl Mobility {
+    /// Decides about a stream of watches or renewals.
+    pub(crate) fn of(route: Route, origin: &Origin, metadata: &HeaderMap) -> Mobility {
+        let has_token = token_caller(metadata) != Caller::Anonymous;
+        if is_go_stream(metadata) {
+            let is_free = route.renews_leases() && !has_token;
+            return if is_free || returns(origin, metadata) {
+                Mobility::Moves
+            } else {
+                Mobility::MovesWithoutRelay
+            };
+        }
+        match Library::of(metadata) {
+            Library::Patroni => Mobility::Moves,
+            Library::Node if !has_token && !route.renews_leases() => Mobility::Moves,
+            _ if origin.is_tunnel() => Mobility::Moves,
+            _ => Mobility::Stays,
+        }
+    }
+}
+
+/// Whether the call is a stream of watches or renewals that [stays](Mobility::Stays).
+pub(crate) fn stays(route: Route, origin: &Origin, metadata: &HeaderMap) -> bool {
+    route.is_endless
+        && (route.watches_keys() || route.renews_leases())
+        && Mobility::of(route, origin, metadata) == Mobility::Stays
+}
+
+fn returns(origin: &Origin, metadata: &HeaderMap) -> bool {
+    origin.is_tunnel() && metadata.contains_key(RETURNS)
 }
 
 /// An admitted call.
@@ -204,13 +218,12 @@ impl Front {
 
     /// Admits a call or returns an error. Checks in this order: learner, client version, leader, permission.
     pub(crate) async fn admit(
-        &self,
+        self: &Arc<Self>,
         call_info: CallInfo<'_>,
         route: Route,
         kind: &'static str,
     ) -> Result<Call, RpcError> {
-        let (needs_leader, returns) = (call_info.needs_leader(), call_info.returns());
-        let stays = route.is_endless && route.renews_leases() && call_info.mobility(route) == Mobility::Stays;
+        let needs_leader = call_info.needs_leader();
         let CallInfo { metadata, caller, requester, seen, .. } = call_info;
         let standing = self.backend.standing();
         if standing.is_learner && route.served_by == ServedBy::Voter {
@@ -223,7 +236,8 @@ impl Front {
             }
         };
         self.request_counters.count(&self.metrics, kind, version);
-        if needs_leader && standing.leader == 0 && !self.relays_new_stream(route, metadata) {
+        if needs_leader && standing.leader == 0 && !self.relays_new_stream(route, &requester.origin, metadata)
+        {
             return Err(NO_LEADER);
         }
         let policy = self.diverted.policy();
@@ -235,16 +249,17 @@ impl Front {
         if policy.refuses_write(route) && Library::of(metadata) == Library::Go {
             return Err(NOT_SERVING_YET);
         }
-        // Each renewal of such a stream waits for its token instead, so a block during that wait does not end the stream.
-        if !(stays && self.diverted.may_block()) {
-            self.permit(route.need, &caller).await.map_err(|refusal| policy.refusal(route, refusal))?;
-        }
+        let permitted = match stays(route, &requester.origin, metadata) {
+            true => Box::pin(users::await_token(self, route, &requester.origin, &caller)).await,
+            false => self.permit(route.need, &caller).await,
+        };
+        permitted.map_err(|refusal| policy.refusal(route, refusal))?;
         Ok(Call {
             caller,
             needs_leader,
             is_at_learner: standing.is_learner,
             mobility: Mobility::Stays,
-            returns,
+            returns: returns(&requester.origin, metadata),
             library: if route.is_endless || route.path.ends_with("/Txn") {
                 Library::of(metadata)
             } else {

@@ -2,6 +2,7 @@
 //! and keys, never values or passwords.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
@@ -22,14 +23,14 @@ impl Front {
     /// Same as [`admit`](Self::admit), and starts the audit record if the call needs one. Rejected calls are
     /// recorded, too.
     pub(crate) async fn admit_recorded(
-        &self,
+        self: &Arc<Self>,
         call_info: CallInfo<'_>,
         route: Route,
         kind: &'static str,
         request: &(dyn Any + Sync),
         line: &mut Option<(AuditLog, Pending)>,
     ) -> Result<Call, RpcError> {
-        if !self.relays_new_stream(route, call_info.metadata) {
+        if !self.relays_new_stream(route, &call_info.requester.origin, call_info.metadata) {
             self.diverted.policy().admit(route, request)?;
         }
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {

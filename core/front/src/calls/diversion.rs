@@ -15,10 +15,11 @@ use stanchion_sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::Front;
-use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
+use crate::calls::admission::{RETURNS, is_go_stream, stays, token_caller};
 use crate::calls::hold::HeldWrites;
 use crate::calls::library::Library;
 use crate::calls::route::Route;
+use crate::connection::origin::Origin;
 
 /// The key that `etcdctl endpoint health` reads.
 const PROBED_KEY: &[u8] = b"health";
@@ -324,16 +325,16 @@ pub(crate) fn is_probe(range: &RangeRequest) -> bool {
 }
 
 impl Front {
-    /// Whether this member keeps and relays a new stream. A forwarded one could return only by its end.
-    pub(crate) fn relays_new_stream(&self, route: Route, headers: &HeaderMap) -> bool {
+    /// Whether this member can keep and relay a new stream. A forwarded one could return only by its end.
+    pub(crate) fn relays_new_stream(&self, route: Route, origin: &Origin, headers: &HeaderMap) -> bool {
         let policy = self.diverted.policy();
         // A blocked member lacks new tokens and permissions.
         let needs_auth = || self.backend.auth_is_enabled() || token_caller(headers) != Caller::Anonymous;
         if policy.substitute_while_sick().is_none() || policy.damage.is_some() {
             return false;
         }
-        if route.renews_leases() {
-            return !is_go_stream(headers) && Library::of(headers) != Library::Patroni;
+        if stays(route, origin, headers) {
+            return true;
         }
         route.watches_keys()
             && is_go_stream(headers)

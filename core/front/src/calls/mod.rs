@@ -12,6 +12,7 @@ mod hold;
 pub(crate) mod library;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
+mod repeat;
 pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod route;
@@ -21,6 +22,7 @@ pub(crate) mod tokens;
 pub(crate) mod tunnel;
 pub(crate) mod turns;
 pub(crate) mod upload;
+pub(crate) mod users;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -37,6 +39,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use crate::calls::admission::{Call, CallInfo, Mobility};
+use crate::calls::repeat::Repeatable;
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
@@ -216,7 +219,11 @@ pub(crate) async fn unary(
     counted.is_unary = true;
     counted.received(request.bytes().len());
     let is_repeated = diversion::is_repeated_blindly(route, call_info.metadata);
-    let answer = {
+    let repeatable = match front.diverted.may_block() {
+        true => Repeatable::of(route, &call_info, request.message(), request.bytes()),
+        false => None,
+    };
+    let mut answer = {
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
             if let Some(upstream) = front.upstream_of(route) {
@@ -236,10 +243,14 @@ pub(crate) async fn unary(
         });
         tokio::select! {
             biased;
-            answer = within(deadline, answer) => answer,
-            () = front.diverted.interruption(route), if !is_repeated => Err(route.unanswered()),
+            answer = within(deadline, answer) => Some(answer),
+            () = front.diverted.interruption(route), if !is_repeated => None,
         }
     };
+    if let (None, Some(call)) = (&answer, repeatable) {
+        answer = Box::pin(call.repeat(&front, route, &counted.requester)).await;
+    }
+    let answer = answer.unwrap_or_else(|| Err(route.unanswered()));
     match &answer {
         Ok(answer) => {
             counted.code = Code::Ok;
@@ -321,7 +332,7 @@ pub(crate) async fn both_stream<Req: 'static>(
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
-    let mobility = call_info.mobility(route);
+    let mobility = Mobility::of(route, &call_info.requester.origin, call_info.metadata);
     counted.moves = mobility == Mobility::Moves;
     let received = Received {
         method: counted.method.clone(),
@@ -332,7 +343,11 @@ pub(crate) async fn both_stream<Req: 'static>(
         _token: keep_token(&front, route, &call_info),
     };
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
-    let opened = match front.diverted.unless_blocked(admitted).await {
+    let admitted = match mobility {
+        Mobility::Stays => admitted.await,
+        _ => front.diverted.unless_blocked(admitted).await,
+    };
+    let opened = match admitted {
         Ok(call) => {
             let call = Call { mobility, ..call };
             counted.traced(serve(front, call, Box::pin(received))).await

@@ -14,7 +14,7 @@ use crate::calls::library::{FIXED_TOKEN, Library};
 use crate::calls::route::Route;
 use crate::connection::origin::Origin;
 
-/// The auth revision at which the forwarding member has accepted the token, a space, and the percent-encoded user.
+/// The auth revision at which the sending member has accepted the token, a space, and the percent-encoded user.
 /// Without a token, it names the user of the member's own read, and the revision is 0.
 const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
 
@@ -47,8 +47,12 @@ pub(crate) fn attest_user(headers: &mut HeaderMap, revision: u64, user: &str) {
 
 /// Reads [`attest_user`]. Only the header of a tunnel counts, because a client could name any user.
 pub(crate) fn attested_user<'a>(origin: &Origin, headers: &'a HeaderMap) -> Option<(u64, Cow<'a, str>)> {
-    let value = origin.is_tunnel().then(|| headers.get(TOKEN_USER))??;
-    let (revision, user) = value.to_str().ok()?.split_once(' ')?;
+    origin.is_tunnel().then(|| attestation(headers))?
+}
+
+/// Reads [`attest_user`] from headers that another member has written.
+pub(super) fn attestation(headers: &HeaderMap) -> Option<(u64, Cow<'_, str>)> {
+    let (revision, user) = headers.get(TOKEN_USER)?.to_str().ok()?.split_once(' ')?;
     Some((revision.parse().ok()?, percent_decode_str(user).decode_utf8().ok()?))
 }
 

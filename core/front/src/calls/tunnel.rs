@@ -110,7 +110,7 @@ pub(crate) fn framed(message: &[u8]) -> Option<Bytes> {
 }
 
 /// Begins a gRPC call at `substitute`, with the credentials of `caller`. Keep the tunnel until the response has ended.
-async fn send(
+pub(super) async fn send(
     front: &Arc<Front>,
     origin: &Origin,
     caller: &Caller,

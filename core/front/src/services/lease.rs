@@ -13,7 +13,6 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::calls::admission::Call;
-use crate::calls::diversion::Policy;
 use crate::services::renewal_relay::{RENEWALS_MAX, RenewalRelay};
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::refusal::{NO_LEADER, RpcError};
@@ -124,15 +123,6 @@ fn renew(front: &Arc<Front>, call: &Call, relay: Option<Arc<RenewalRelay>>, id: 
             // Otherwise the renewals would fill the queue of an applier that hangs.
             if front.diverted.policy().relays() {
                 sleep(front.limits.election_timeout / 3).await;
-            }
-            if !call.can_move()
-                && let Some(known) = front.backend.await_token(&call.caller)
-            {
-                // A substitute has the login sooner than a sick member.
-                tokio::select! {
-                    known = known => known?,
-                    _ = front.diverted.find(Policy::substitute_while_sick) => {}
-                }
             }
             relay.review(&front, &call, id, renew_here(&front, &call, id).await).await
         };

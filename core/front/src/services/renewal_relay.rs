@@ -73,7 +73,8 @@ impl RenewalRelay {
             if let Ok(ttl) = self.send(front, call, substitute, id).await {
                 return Ok(ttl);
             }
-            if front.backend.await_token(&call.caller).is_none() || Instant::now() >= deadline {
+            let lacks_login = *refusal == INVALID_TOKEN && front.backend.await_token(&call.caller).is_some();
+            if !lacks_login || Instant::now() >= deadline {
                 return own;
             }
             sleep(front.limits.election_timeout / 2).await;

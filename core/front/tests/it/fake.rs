@@ -38,8 +38,13 @@ pub(crate) struct State {
     pub(crate) sync_waiters: Option<Vec<tokio::sync::oneshot::Sender<()>>>,
     /// If set, lease renewals never return.
     pub(crate) hold_renewals: bool,
-    /// No login is ever applied.
+    /// No login is ever applied, so only the adopted tokens are valid.
     pub(crate) hold_tokens: bool,
+    pub(crate) adopted_tokens: Vec<Caller>,
+    /// If set, read barriers never return.
+    pub(crate) hold_barriers: bool,
+    /// The number of waits for a held token or barrier.
+    pub(crate) held_calls: usize,
     pub(crate) renewal_refusal: Option<RpcError>,
     /// The time that a tunnel needs to open.
     pub(crate) tunnel_delay: Option<std::time::Duration>,
@@ -283,7 +288,14 @@ impl Drop for Control {
 
 impl stanchion_member::State for Fake {
     fn await_token(&self, _: &Caller) -> Option<Answer<()>> {
-        self.0.lock().unwrap().hold_tokens.then(|| Box::pin(std::future::pending()) as _)
+        let mut state = self.0.lock().unwrap();
+        state.held_calls += usize::from(state.hold_tokens);
+        state.hold_tokens.then(|| Box::pin(std::future::pending()) as _)
+    }
+    fn adopt_token(&self, token: &str, _: &str, revision: u64) {
+        if revision == self.auth().revision() {
+            self.0.lock().unwrap().adopted_tokens.push(Caller::from_token(token));
+        }
     }
     fn standing(&self) -> Standing {
         self.0.lock().unwrap().standing
@@ -337,11 +349,14 @@ impl stanchion_member::State for Fake {
         if !auth.is_enabled() {
             return Ok(None);
         }
-        let revision = auth.revision();
+        let (revision, state) = (auth.revision(), self.0.lock().unwrap());
+        if state.hold_tokens && matches!(caller, Caller::Token(_)) && !state.adopted_tokens.contains(caller) {
+            return Err(stanchion_member::refusal::INVALID_TOKEN);
+        }
         Ok(Some(match caller {
             Caller::Anonymous => Identity { auth, username: "".into(), revision: 0 },
             Caller::Token(name) | Caller::CommonName(name) => {
-                Identity { auth, username: name.clone(), revision }
+                Identity { auth, username: name.split('.').next().unwrap().into(), revision }
             }
             Caller::Server => Identity { auth, username: "root".into(), revision },
             Caller::Checked(revision) => Identity { auth, username: "root".into(), revision: *revision },
@@ -383,7 +398,12 @@ impl RowSource for Pairs {
 
 impl Reads for Fake {
     fn read_barrier(&self) -> Answer<()> {
-        done(if self.0.lock().unwrap().diversion.is_some() { Err(TIMEOUT) } else { Ok(()) })
+        let mut state = self.0.lock().unwrap();
+        if state.hold_barriers {
+            state.held_calls += 1;
+            return Box::pin(std::future::pending());
+        }
+        done(if state.diversion.is_some() { Err(TIMEOUT) } else { Ok(()) })
     }
     fn range(&self, caller: Caller, request: pb::RangeRequest) -> Answer<Encoded<pb::RangeResponse>> {
         let mut state = self.0.lock().unwrap();

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use stanchion_front::Servers;
-use stanchion_member::refusal::{INVALID_TOKEN, PERMISSION_DENIED};
+use stanchion_member::refusal::{
+    AUTH_NOT_ENABLED, INVALID_TOKEN, NOT_SERVING_YET, PERMISSION_DENIED, TIMEOUT,
+};
 use stanchion_member::{Backend, Caller, Tunnel, TunnelClient, WatchDelivery};
 
 use super::*;
@@ -35,6 +37,27 @@ impl Pair {
         let (stop, stopped) = tokio::sync::watch::channel(false);
         tokio::spawn(serve(front.clone(), Listener::Tcp(listener), Offer::Everything, stopped));
         Pair { fake, front, substitute, url, _running: ([servers, its_servers], stop) }
+    }
+
+    /// Both have the same users, but only the substitute knows tokens.
+    async fn without_tokens() -> Pair {
+        let pair = Pair::new().await;
+        for fake in [&pair.fake, &pair.substitute] {
+            fake.0.lock().unwrap().auth = super::admission::users();
+        }
+        pair.fake.0.lock().unwrap().hold_tokens = true;
+        pair
+    }
+
+    /// Blocks the member as soon as `call` waits there.
+    async fn block_during<T>(&self, substitute: Option<u64>, call: impl Future<Output = T>) -> T {
+        let block = async {
+            while self.fake.0.lock().unwrap().held_calls == 0 {
+                tokio::task::yield_now().await;
+            }
+            self.block(substitute, false).await;
+        };
+        tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(call, block).0 }).await.unwrap()
     }
 
     fn connect(&self, agent: &str) -> Channel {
@@ -78,14 +101,31 @@ impl Pair {
     }
 }
 
+fn with_token<T>(message: T, token: Option<&str>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token.parse().unwrap());
+    }
+    request
+}
+
 async fn watch(channel: Channel) -> tonic::Streaming<pb::WatchResponse> {
+    let (first, responses) = watch_as(channel, None).await;
+    assert!(first.created);
+    responses
+}
+
+async fn watch_as(
+    channel: Channel,
+    token: Option<&str>,
+) -> (pb::WatchResponse, tonic::Streaming<pb::WatchResponse>) {
     let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
     let create =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
     let mut client = pb::watch_client::WatchClient::new(channel);
-    let mut responses = client.watch(tokio_stream::iter([create])).await.unwrap().into_inner();
-    assert!(responses.message().await.unwrap().unwrap().created);
-    responses
+    let mut responses =
+        client.watch(with_token(tokio_stream::iter([create]), token)).await.unwrap().into_inner();
+    (responses.message().await.unwrap().unwrap(), responses)
 }
 
 async fn renew(channel: Channel) -> Result<i64, tonic::Status> {
@@ -180,16 +220,86 @@ async fn the_former_substitute_decides_about_a_token_that_the_member_has_missed(
 
 #[tokio::test]
 async fn a_renewal_that_waits_for_its_login_outlasts_the_start_of_a_block() {
-    let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().auth = super::admission::users();
-    pair.fake.0.lock().unwrap().hold_tokens = true;
-    let mut request = tonic::Request::new(tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 }));
-    request.metadata_mut().insert("token", "new".parse().unwrap());
-    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-c++/1"));
-    let opened = tokio::time::timeout(Duration::from_secs(60), client.lease_keep_alive(request)).await;
-    let mut responses = opened.unwrap().unwrap().into_inner();
+    for has_same_users in [false, true] {
+        let pair = Pair::without_tokens().await;
+        pair.fake.0.lock().unwrap().hold_renewals = true;
+        if !has_same_users {
+            Arc::make_mut(&mut pair.substitute.0.lock().unwrap().auth).delete_user("ann").unwrap();
+        }
+        let request = with_token(tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 }), Some("root.9"));
+        let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-c++/1"));
+        let mut responses = pair.block_during(Some(2), client.lease_keep_alive(request)).await.unwrap();
+        assert_eq!(responses.get_mut().message().await.unwrap().unwrap().ttl, 30);
+        assert_eq!(pair.fake.0.lock().unwrap().adopted_tokens.len(), usize::from(has_same_users));
+    }
+}
+
+#[tokio::test]
+async fn watches_with_new_tokens_outlast_a_block_and_its_substitute() {
+    let pair = Pair::without_tokens().await;
+    let open = |token| watch_as(pair.connect("grpc-c++/1"), Some(token));
+    let mut streams = [pair.block_during(Some(2), open("root.8")).await.1, open("root.9").await.1];
+    assert!(open("ann.10").await.0.cancel_reason.ends_with(&*PERMISSION_DENIED.message));
+    pair.until_watched(&["k", "k"]).await;
+    for source in [&pair.substitute, &pair.fake] {
+        source.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
+        for stream in &mut streams {
+            assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+        }
+        pair.fake.0.lock().unwrap().diversion = None;
+        pair.front.clone().follow_condition().await;
+        pair.until_watched(&[]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_watch_is_forwarded_if_the_member_lacks_a_permission() {
+    let pair = Pair::without_tokens().await;
+    Arc::make_mut(&mut pair.substitute.0.lock().unwrap().auth).grant_role("ann", "root").unwrap();
     pair.block(Some(2), false).await;
-    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 30);
+    let (first, _responses) = watch_as(pair.connect("grpc-c++/1"), Some("ann.9")).await;
+    assert!(first.created && !first.canceled);
+    assert_eq!([&pair.fake, &pair.substitute].map(|it| it.0.lock().unwrap().watchers.len()), [0, 1]);
+}
+
+#[tokio::test]
+async fn a_client_cannot_ask_for_the_user_of_a_token() {
+    let pair = Pair::new().await;
+    let mut channel = pair.connect("app");
+    let request =
+        ::http::Request::post("/stanchion.Tunnel/Identify").body(tonic::body::Body::empty()).unwrap();
+    std::future::poll_fn(|it| tonic::client::GrpcService::poll_ready(&mut channel, it)).await.unwrap();
+    let response = tonic::client::GrpcService::call(&mut channel, request).await.unwrap();
+    assert_eq!(tonic::Status::from_header_map(response.headers()).unwrap().code(), Code::Unimplemented);
+}
+
+#[tokio::test]
+async fn a_waiting_login_gets_the_response_of_the_substitute() {
+    for (substitute, expected) in [(Some(2), AUTH_NOT_ENABLED), (None, NOT_SERVING_YET)] {
+        let pair = Pair::new().await;
+        pair.fake.0.lock().unwrap().hold_barriers = true;
+        let mut client = pb::auth_client::AuthClient::new(pair.connect("grpc-c++/1"));
+        let login = client.authenticate(pb::AuthenticateRequest::default());
+        assert_eq!(pair.block_during(substitute, login).await.unwrap_err().message(), expected.message);
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_read_is_repeated_but_no_probe_or_write() {
+    for (key, expected) in [("k", Ok(())), ("health", Err(Code::Unavailable))] {
+        let pair = Pair::without_tokens().await;
+        let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-c++/1"));
+        let range = with_token(pb::RangeRequest { key: key.into(), ..Default::default() }, Some("root.9"));
+        assert_eq!(
+            pair.block_during(Some(2), client.range(range)).await.map(drop).map_err(|it| it.code()),
+            expected
+        );
+    }
+    let pair = Pair::without_tokens().await;
+    let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-c++/1"));
+    let write = client.put(with_token(put("k", "v"), Some("root.9")));
+    assert_eq!(pair.block_during(Some(2), write).await.unwrap_err().message(), TIMEOUT.message);
+    assert_eq!(pair.substitute.0.lock().unwrap().proposed, []);
 }
 
 #[tokio::test]
@@ -529,7 +639,8 @@ async fn after_a_failed_relay_a_watch_of_go_is_forwarded_until_the_recovery() {
     assert_eq!(moved.message().await.unwrap().unwrap().events, []);
     assert_eq!(moved.message().await.unwrap_err().code(), Code::Unavailable);
     pair.block(Some(2), false).await;
-    let (mut go, mut java) = (watch(pair.connect("grpc-go/1")).await, watch(pair.connect("grpc-java")).await);
+    let (mut go, mut node) =
+        (watch(pair.connect("grpc-go/1")).await, watch(pair.connect("grpc-node-js/1")).await);
     let put =
         || pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
     let revision = put().header.unwrap().revision;
@@ -542,7 +653,7 @@ async fn after_a_failed_relay_a_watch_of_go_is_forwarded_until_the_recovery() {
     assert_eq!(go.message().await.unwrap_err().code(), Code::Unavailable);
     put();
     for _ in 0..2 {
-        assert_eq!(java.message().await.unwrap().unwrap().events.len(), 1);
+        assert_eq!(node.message().await.unwrap().unwrap().events.len(), 1);
     }
 }
 
@@ -568,7 +679,7 @@ async fn only_busy_watch_streams_wait_while_the_log_needs_the_link() {
     let pair = Pair::new().await;
     let relayed = watch(pair.connect("grpc-java")).await;
     pair.block(Some(2), false).await;
-    let mut streams = [relayed, watch(pair.connect("grpc-java")).await];
+    let mut streams = [relayed, watch(pair.connect("grpc-node-js/1")).await];
     pair.until_watched(&["k", "k"]).await;
     let hold = async |holds_events| {
         pair.fake.0.lock().unwrap().diversion.as_mut().unwrap().holds_events = holds_events;
