@@ -291,6 +291,18 @@ mod tests {
     }
 
     #[test]
+    fn no_malformed_block_changes_the_next_message() {
+        const BYTES: [u8; 8] = [0x00, 0x01, b',', 0x3f, 0x41, 0x7f, 0x81, 0xff];
+        let message = frame(DATA, 0, 1, b"\x41\x03a,b");
+        for choice in 0..BYTES.len().pow(6) {
+            let block = [0, 1, 2, 3, 4, 5].map(|at| BYTES[choice / BYTES.len().pow(at) % BYTES.len()]);
+            let mut bytes = [frame(HEADERS, END_HEADERS, 1, &block), message.clone()].concat();
+            AuthorityMask::default().apply(&mut bytes);
+            assert!(bytes.ends_with(&message), "{block:x?}");
+        }
+    }
+
+    #[test]
     fn an_endless_integer_and_a_padded_block_pass_unchanged() {
         for sent in [frame(HEADERS, 0, 1, &[0xff; 40]), frame(HEADERS, 8, 1, b"\x01\x03a,b")] {
             let mut bytes = sent.clone();
