@@ -100,8 +100,7 @@ struct Session {
     /// The number of interruptions at the last poll.
     interruptions: u64,
     departure: Departure,
-    /// See [`Library::takes_notifications`].
-    takes_notifications: bool,
+    library: Library,
     /// See [`Call::returns`].
     returns: bool,
     /// The user for a relay, if the stream stays at a blocked member.
@@ -207,7 +206,7 @@ impl Session {
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
-            takes_notifications: call.library.takes_notifications(),
+            library: call.library,
             returns: call.returns,
             mobility: call.mobility,
             is_move_free: !matches!(call.caller, Caller::Token(_)),
@@ -240,7 +239,8 @@ impl Session {
             self.rewind();
         } else if !notifies {
             return false;
-        } else if self.takes_notifications && self.control.interrupt() || self.control.request_progress_each()
+        } else if self.library.takes_notifications() && self.control.interrupt()
+            || self.control.request_progress_each()
         {
             self.departure = Departure::Notified;
         }
@@ -554,8 +554,9 @@ impl Session {
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
-                // Node resumes at this header. The revision of a blocked member would set it back before its start.
-                let floor = if self.front.diverted.policy().relays() { start_revision - 1 } else { 0 };
+                // Node resumes at this header. The revision of a member that lags would set it back before its start.
+                let may_resume = self.library == Library::Node || self.front.diverted.policy().relays();
+                let floor = if may_resume { start_revision - 1 } else { 0 };
                 // Only this task reads deliveries, so none of this watcher can precede this response.
                 let header = Some(self.front.backend.header(current.unwrap_or(created.revision.max(floor))));
                 let confirmation =
@@ -650,7 +651,7 @@ impl Session {
             WatchDelivery::Interrupted(reached) => {
                 self.rewind();
                 for (id, revision) in reached {
-                    if self.takes_notifications && !self.cancelled.contains(&id) {
+                    if self.library.takes_notifications() && !self.cancelled.contains(&id) {
                         self.send_progress(id, revision);
                     }
                 }
