@@ -54,21 +54,26 @@ pub(crate) fn substitute(front: &Front, route: Route, origin: &Origin, headers: 
 }
 
 /// The tunnel for a call that has a [`substitute`]. Returns `None` if this member relays the call, or cannot forward it.
+/// Fails for a watch stream that would stay silent.
 pub(crate) async fn tunnel_for(
     front: &Arc<Front>,
     route: Route,
     origin: &Origin,
     headers: &HeaderMap,
     substitute: u64,
-) -> Option<OpenTunnel> {
+) -> Result<Option<OpenTunnel>, RpcError> {
     if front.relays_new_stream(route, origin, headers) {
         // This member checks the permissions of relayed watchers.
         let needs_users = route.watches_keys() && !is_go_stream(headers);
-        if !needs_users || users::compare(front, origin, &token_caller(headers), substitute).await? {
-            return None;
+        if !needs_users
+            || users::compare(front, origin, &token_caller(headers), substitute)
+                .await
+                .ok_or(NOT_SERVING_YET)?
+        {
+            return Ok(None);
         }
     }
-    tunnel(front, origin, substitute).await
+    Ok(tunnel(front, origin, substitute).await)
 }
 
 /// Sends a call through a tunnel.
@@ -86,6 +91,7 @@ pub(crate) async fn call(
     let kind = if encoding == Encoding::Grpc { "application/grpc" } else { "application/json" };
     request.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
     attest_token(&front, request.headers_mut());
+    let caller = token_caller(request.headers());
     let end = End::of(&front, tunnel.substitute, route, encoding, request.headers());
     if let Some(closing) = end.closing.clone() {
         request.headers_mut().insert(RETURNS, http::HeaderValue::from_static("1"));
@@ -99,6 +105,7 @@ pub(crate) async fn call(
     };
     let mut response = response
         .map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { route.unanswered() })?;
+    users::adopt(&front, &caller, response.headers_mut());
     *response.version_mut() = http::Version::default();
     let is_plain = response.body().is_end_stream() || !route.is_endless;
     Ok(response.map(|body| {

@@ -144,8 +144,10 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
     let Some(method) = by_path(path) else {
         if path == IDENTIFY && client.origin.is_tunnel() {
             return Box::pin(async move {
-                let mut response = refused(&Status::ok(""));
-                users::identify(&front, &token_caller(request.headers()), response.headers_mut()).await;
+                let (caller, mut response) = (token_caller(request.headers()), refused(&Status::ok("")));
+                if front.permit(Need::Content, &caller).await.is_ok() {
+                    users::attest(&front, &caller, response.headers_mut());
+                }
                 response
             });
         }
@@ -182,8 +184,13 @@ fn route_grpc(
     }
     Box::pin(async move {
         let tunnel = forward::tunnel_for(&front, method.route, &client.origin, request.headers(), substitute);
-        let Some(tunnel) = tunnel.await else {
-            return execute_grpc(front, method, request, client).await;
+        let tunnel = match tunnel.await {
+            Ok(Some(tunnel)) => tunnel,
+            Ok(None) => return execute_grpc(front, method, request, client).await,
+            Err(refusal) => {
+                unread::discard(request.into_body());
+                return refused(&refusal.into());
+            }
         };
         relayed(forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await)
     })
@@ -287,8 +294,14 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
     }
     if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
         && let Some(tunnel) =
-            Box::pin(forward::tunnel_for(&front, *route, &origin, request.headers(), substitute)).await
+            Box::pin(forward::tunnel_for(&front, *route, &origin, request.headers(), substitute))
+                .await
+                .transpose()
     {
+        let tunnel = match tunnel {
+            Ok(tunnel) => tunnel,
+            Err(refusal) => return gateway::error(&refusal.into()),
+        };
         let response = Box::pin(forward::call(front, tunnel, request, *route, Encoding::Json)).await;
         return response.unwrap_or_else(|status| gateway::error(&status));
     }

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::body::Body;
 
+use crate::calls::users;
 use crate::connection::accept::{Client, ClientInfo, CommonName, Listener, Security, Socket, Stream, accept};
 use crate::connection::coalescing::CoalescingWriter;
 use crate::connection::executor::CallExecutor;
@@ -287,7 +288,11 @@ async fn connection(
     let stream = HalfClosed::new(stream, pending_response.clone());
     let (serving, origin, client_info) = (front.clone(), client_info.origin.clone(), Arc::new(client_info));
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let answer = answer(serving.clone(), request, &client_info, offer, pending_response.clone());
+        let unattested = users::unattested(&client_info.origin, request.headers());
+        let mut answer = answer(serving.clone(), request, &client_info, offer, pending_response.clone());
+        if let Some(caller) = unattested {
+            answer = attested(serving.clone(), caller, answer);
+        }
         async move { Ok::<_, Infallible>(answer.await) }
     });
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -332,6 +337,15 @@ async fn connection(
         }
         () = front.stalled(&origin) => {}
     }
+}
+
+/// Names the user of a token to the member that has forwarded the call.
+fn attested(front: Arc<Front>, caller: stanchion_member::Caller, answer: grpc::Serving) -> grpc::Serving {
+    Box::pin(async move {
+        let mut response = answer.await;
+        users::attest(&front, &caller, response.headers_mut());
+        response
+    })
 }
 
 /// Dispatches a request. Without TLS, HTTP/2 is always gRPC and HTTP/1.1 never is. With TLS, clients choose

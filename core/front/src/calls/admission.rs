@@ -13,7 +13,6 @@ use crate::Front;
 use crate::calls::library::{CLIENT_API_VERSION, FIXED_TOKEN, Library};
 use crate::calls::route::{Route, ServedBy};
 use crate::calls::tokens::attested_user;
-use crate::calls::users;
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
@@ -249,10 +248,7 @@ impl Front {
         if policy.refuses_write(route) && Library::of(metadata) == Library::Go {
             return Err(NOT_SERVING_YET);
         }
-        let permitted = match stays(route, &requester.origin, metadata) {
-            true => Box::pin(users::await_token(self, route, &requester.origin, &caller)).await,
-            false => self.permit(route.need, &caller).await,
-        };
+        let permitted = self.permit_call(route, &requester.origin, metadata, &caller).await;
         permitted.map_err(|refusal| policy.refusal(route, refusal))?;
         Ok(Call {
             caller,

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
@@ -203,6 +204,10 @@ pub(crate) struct Diverted {
     pub(super) held: HeldWrites,
     /// A watch stream has ended since the start of the last block, because its relay has failed.
     has_failed_relay: AtomicBool,
+    /// The substitute before the last change of the policy that had one, and the time of that change.
+    former: Mutex<Option<(u64, Instant)>>,
+    /// `former` may be recent.
+    has_former: AtomicBool,
     blocking: Notify,
     changed: Notify,
 }
@@ -214,10 +219,25 @@ impl Diverted {
 
     /// Returns the former policy.
     fn replace(&self, policy: Policy) -> Policy {
+        if let Some(substitute) = self.policy().diversion.substitute {
+            let mut former = self.former.lock();
+            *former = Some((substitute, Instant::now()));
+            self.has_former.store(true, Ordering::Relaxed);
+        }
         let former = std::mem::replace(&mut *self.policy.lock(), policy);
         self.is_active.store(policy != Policy::default(), Ordering::Relaxed);
         self.changed.notify_waiters();
         former
+    }
+
+    /// The last substitute in the past `period`.
+    pub(crate) fn substitute_within(&self, period: Duration) -> Option<u64> {
+        self.policy().diversion.substitute.or_else(|| {
+            let mut former = self.has_former.load(Ordering::Relaxed).then(|| self.former.lock())?;
+            former.take_if(|(_, until)| until.elapsed() >= period);
+            self.has_former.store(former.is_some(), Ordering::Relaxed);
+            former.map(|(id, _)| id)
+        })
     }
 
     /// Resolves when the member has no substitute.
@@ -508,5 +528,6 @@ mod tests {
             diverted.replace(Policy { diversion: Diversion { substitute, ..FORWARDING }, ..sick(false) });
             assert_eq!(end.as_mut().now_or_never().is_some(), substitute.is_none());
         }
+        assert_eq!([Duration::MAX, Duration::ZERO].map(|it| diverted.substitute_within(it)), [Some(2), None]);
     }
 }

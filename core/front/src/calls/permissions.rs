@@ -1,6 +1,14 @@
 //! Permissions that the methods require while authentication is enabled.
 
+use std::sync::Arc;
+
+use http::HeaderMap;
+
 use crate::Front;
+use crate::calls::admission::stays;
+use crate::calls::route::Route;
+use crate::calls::users;
+use crate::connection::origin::Origin;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, USER_EMPTY};
 
@@ -27,6 +35,36 @@ impl Front {
         if let Some(known) = self.backend.await_token(caller) {
             known.await?;
         }
+        self.check(need, caller)
+    }
+
+    /// Same as [`permit`](Self::permit) for a client's call. Its simple token can also come from a substitute.
+    pub(super) async fn permit_call(
+        self: &Arc<Self>,
+        route: Route,
+        origin: &Origin,
+        metadata: &HeaderMap,
+        caller: &Caller,
+    ) -> Result<(), RpcError> {
+        if route.need == Need::Nothing || !self.backend.auth_is_enabled() {
+            return Ok(());
+        }
+        match self.backend.await_token(caller) {
+            Some(applied) if stays(route, origin, metadata) => tokio::select! {
+                biased;
+                applied = applied => applied?,
+                () = Box::pin(users::await_adoption(self, route, origin, caller)) => return Ok(()),
+            },
+            Some(applied) => applied.await?,
+            None => {}
+        }
+        if let Some(substitute) = users::source(self, origin, caller) {
+            Box::pin(users::compare(self, origin, caller, substitute)).await;
+        }
+        self.check(route.need, caller)
+    }
+
+    fn check(&self, need: Need, caller: &Caller) -> Result<(), RpcError> {
         match need {
             Need::Nothing | Need::Content => Ok(()),
             Need::Identity if *caller == Caller::Anonymous => Err(USER_EMPTY),

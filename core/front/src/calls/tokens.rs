@@ -16,7 +16,7 @@ use crate::connection::origin::Origin;
 
 /// The auth revision at which the sending member has accepted the token, a space, and the percent-encoded user.
 /// Without a token, it names the user of the member's own read, and the revision is 0.
-const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
+pub(super) const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
 
 /// Names the user of a valid simple token to the substitute. The lookup extends the token's life here, where its client returns.
 pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {

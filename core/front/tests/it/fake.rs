@@ -40,6 +40,8 @@ pub(crate) struct State {
     pub(crate) hold_renewals: bool,
     /// No login is ever applied, so only the adopted tokens are valid.
     pub(crate) hold_tokens: bool,
+    /// The same, but no call waits, as after a snapshot.
+    pub(crate) lacks_tokens: bool,
     pub(crate) adopted_tokens: Vec<Caller>,
     /// If set, read barriers never return.
     pub(crate) hold_barriers: bool,
@@ -350,7 +352,10 @@ impl stanchion_member::State for Fake {
             return Ok(None);
         }
         let (revision, state) = (auth.revision(), self.0.lock().unwrap());
-        if state.hold_tokens && matches!(caller, Caller::Token(_)) && !state.adopted_tokens.contains(caller) {
+        if (state.hold_tokens || state.lacks_tokens)
+            && matches!(caller, Caller::Token(_))
+            && !state.adopted_tokens.contains(caller)
+        {
             return Err(stanchion_member::refusal::INVALID_TOKEN);
         }
         Ok(Some(match caller {

@@ -263,6 +263,46 @@ async fn a_new_watch_is_forwarded_if_the_member_lacks_a_permission() {
 }
 
 #[tokio::test]
+async fn tokens_from_a_block_stay_valid_after_a_snapshot() {
+    let pair = Pair::without_tokens().await;
+    pair.block(Some(2), false).await;
+    let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-c++/1"));
+    let response = client.put(with_token(put("k", "v"), Some("root.8"))).await.unwrap();
+    assert!(!response.metadata().contains_key("stanchion-token-user"));
+
+    pair.fake.0.lock().unwrap().hold_tokens = false;
+    pair.fake.0.lock().unwrap().lacks_tokens = true;
+    pair.fake.0.lock().unwrap().diversion = None;
+    pair.front.clone().follow_condition().await;
+    let is_valid = async |token| !watch_as(pair.connect("grpc-c++/1"), Some(token)).await.0.canceled;
+    assert!(is_valid("root.9").await);
+    pair.substitute.0.lock().unwrap().lacks_tokens = true;
+    assert!(is_valid("root.8").await && is_valid("root.9").await && !is_valid("root.10").await);
+}
+
+#[tokio::test]
+async fn a_new_watch_fails_at_a_blocked_member_without_a_tunnel() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().tunnels = None;
+    pair.block(Some(2), false).await;
+    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
+    assert_eq!(client.watch(tokio_stream::pending()).await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn the_confirmation_does_not_set_nodes_watcher_back_before_its_start() {
+    let pair = Pair::new().await;
+    for (agent, expected) in [("grpc-node-js/1", 49), ("grpc-go/1", 1)] {
+        let create = pb::WatchCreateRequest { key: "k".into(), start_revision: 50, ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let mut client = pb::watch_client::WatchClient::new(pair.connect(agent));
+        let mut responses =
+            client.watch(tokio_stream::once(pb::WatchRequest { request_union })).await.unwrap();
+        assert_eq!(responses.get_mut().message().await.unwrap().unwrap().header.unwrap().revision, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_client_cannot_ask_for_the_user_of_a_token() {
     let pair = Pair::new().await;
     let mut channel = pair.connect("app");
