@@ -109,9 +109,12 @@ impl Policy {
         self.damage.is_some_and(Damage::affects_all_keys)
     }
 
-    /// Whether a member with a substitute could still answer each call itself.
+    /// Whether the member has a substitute, but could still answer each call itself.
     pub(crate) fn is_only_slow(self) -> bool {
-        !self.is_unready && !self.diversion.is_blocked && self.damage.is_none()
+        self.diversion.substitute.is_some()
+            && !self.is_unready
+            && !self.diversion.is_blocked
+            && self.damage.is_none()
     }
 
     /// Whether the member must fail a [probe](is_probe). Its substitute would answer for its own health.

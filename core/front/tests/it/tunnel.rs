@@ -274,6 +274,7 @@ async fn tokens_from_a_block_stay_valid_after_a_snapshot() {
     pair.fake.0.lock().unwrap().lacks_tokens = true;
     pair.fake.0.lock().unwrap().diversion = None;
     pair.front.clone().follow_condition().await;
+    pair.fake.0.lock().unwrap().tunnel_delay = Some(Limits::default().election_timeout / 2);
     let is_valid = async |token| !watch_as(pair.connect("grpc-c++/1"), Some(token)).await.0.canceled;
     assert!(is_valid("root.9").await);
     pair.substitute.0.lock().unwrap().lacks_tokens = true;
