@@ -4,7 +4,6 @@ use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use stanchion_api::etcdserverpb::{AlarmType, RangeRequest};
@@ -19,6 +18,7 @@ use crate::Front;
 use crate::calls::admission::{RETURNS, is_go_stream, stays, token_caller};
 use crate::calls::hold::HeldWrites;
 use crate::calls::library::Library;
+use crate::calls::missed_logins::MissedLogins;
 use crate::calls::route::Route;
 use crate::connection::origin::Origin;
 
@@ -207,10 +207,7 @@ pub(crate) struct Diverted {
     pub(super) held: HeldWrites,
     /// A watch stream has ended since the start of the last block, because its relay has failed.
     has_failed_relay: AtomicBool,
-    /// The substitute before the last change of the policy that had one, and the time of that change.
-    former: Mutex<Option<(u64, Instant)>>,
-    /// `former` may be recent.
-    has_former: AtomicBool,
+    pub(super) missed_logins: MissedLogins,
     blocking: Notify,
     changed: Notify,
 }
@@ -222,25 +219,10 @@ impl Diverted {
 
     /// Returns the former policy.
     fn replace(&self, policy: Policy) -> Policy {
-        if let Some(substitute) = self.policy().diversion.substitute {
-            let mut former = self.former.lock();
-            *former = Some((substitute, Instant::now()));
-            self.has_former.store(true, Ordering::Relaxed);
-        }
         let former = std::mem::replace(&mut *self.policy.lock(), policy);
         self.is_active.store(policy != Policy::default(), Ordering::Relaxed);
         self.changed.notify_waiters();
         former
-    }
-
-    /// The last substitute in the past `period`.
-    pub(crate) fn substitute_within(&self, period: Duration) -> Option<u64> {
-        self.policy().diversion.substitute.or_else(|| {
-            let mut former = self.has_former.load(Ordering::Relaxed).then(|| self.former.lock())?;
-            former.take_if(|(_, until)| until.elapsed() >= period);
-            self.has_former.store(former.is_some(), Ordering::Relaxed);
-            former.map(|(id, _)| id)
-        })
     }
 
     /// Resolves when the member has no substitute.
@@ -380,6 +362,8 @@ impl Front {
 
     fn apply(&self, condition: &Condition) {
         let policy = Policy::of(condition);
+        let (applied, ttl) = (self.backend.applied_index(), self.limits.simple_token_ttl);
+        self.diverted.missed_logins.follow(policy.diversion.substitute, applied, ttl);
         let former = self.diverted.replace(policy);
         if !former.diversion.is_blocked && policy.diversion.is_blocked {
             self.diverted.has_failed_relay.store(false, Ordering::Relaxed);
@@ -531,6 +515,5 @@ mod tests {
             diverted.replace(Policy { diversion: Diversion { substitute, ..FORWARDING }, ..sick(false) });
             assert_eq!(end.as_mut().now_or_never().is_some(), substitute.is_none());
         }
-        assert_eq!([Duration::MAX, Duration::ZERO].map(|it| diverted.substitute_within(it)), [Some(2), None]);
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod codec;
 pub(crate) mod diversion;
 mod hold;
 pub(crate) mod library;
+mod missed_logins;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
 mod repeat;

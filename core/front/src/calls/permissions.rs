@@ -58,8 +58,8 @@ impl Front {
             Some(applied) => applied.await?,
             None => {}
         }
-        if let Some(substitute) = users::source(self, origin, caller) {
-            Box::pin(users::compare(self, origin, caller, substitute)).await;
+        if let Some(lookup) = users::look_up(self, origin, caller) {
+            lookup.await.map_err(RpcError::unknown)?;
         }
         self.check(route.need, caller)
     }

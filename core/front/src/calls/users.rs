@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use stanchion_member::Caller;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 
@@ -66,11 +67,18 @@ pub(crate) async fn compare(
     Some(adopt(front, caller, response.headers_mut()))
 }
 
-/// The member to ask about a simple token that this one lacks. A token from an older sickness has been used here, or has expired.
-pub(crate) fn source(front: &Front, origin: &Origin, caller: &Caller) -> Option<u64> {
-    let substitute = front.diverted.substitute_within(front.limits.simple_token_ttl)?;
-    let is_unknown = caller.has_simple_token() && front.backend.user(caller).is_none();
-    (is_unknown && !origin.is_tunnel()).then_some(substitute)
+/// Asks for a simple token that this member may have missed. The task outlasts a short deadline, so the next call gets its result.
+pub(crate) fn look_up(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinHandle<()>> {
+    let substitute = front.diverted.missed_logins.source(caller, front.limits.simple_token_ttl)?;
+    if origin.is_tunnel() || front.backend.user(caller).is_some() {
+        return None;
+    }
+    let (front, origin, caller) = (front.clone(), origin.clone(), caller.clone());
+    Some(tokio::spawn(async move {
+        if compare(&front, &origin, &caller, substitute).await.is_none() {
+            front.diverted.missed_logins.give_up();
+        }
+    }))
 }
 
 /// Resolves when the member is sick, and can relay a stream although it has not applied its login.

@@ -282,6 +282,31 @@ async fn tokens_from_a_block_stay_valid_after_a_snapshot() {
 }
 
 #[tokio::test]
+async fn a_silent_former_substitute_does_not_hide_an_invalid_token() {
+    let pair = Pair::without_tokens().await;
+    pair.block(Some(2), false).await;
+    pair.fake.0.lock().unwrap().hold_tokens = false;
+    pair.fake.0.lock().unwrap().lacks_tokens = true;
+    pair.fake.0.lock().unwrap().diversion = None;
+    pair.fake.0.lock().unwrap().tunnel_delay = Some(Duration::from_secs(600));
+    pair.front.clone().follow_condition().await;
+    let refused = async {
+        loop {
+            let attempt = watch_as(pair.connect("grpc-go/1"), Some("root.9"));
+            if let Ok((first, _)) = tokio::time::timeout(Limits::default().election_timeout, attempt).await {
+                return first.cancel_reason;
+            }
+        }
+    };
+    assert!(
+        tokio::time::timeout(Duration::from_secs(60), refused)
+            .await
+            .unwrap()
+            .ends_with(&*INVALID_TOKEN.message)
+    );
+}
+
+#[tokio::test]
 async fn a_new_watch_fails_at_a_blocked_member_without_a_tunnel() {
     let pair = Pair::new().await;
     pair.fake.0.lock().unwrap().tunnels = None;

@@ -209,6 +209,10 @@ impl State for Handle {
         Some(Box::pin(async { applied.await.map_err(|_| refusal::TIMEOUT) }))
     }
 
+    fn applied_index(&self) -> u64 {
+        self.shared.applied()
+    }
+
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
         let index = self.shared.access.index_of(caller).filter(|index| *index >= self.shared.applied())?;
         // This member never applies the login. The client repeats its call at one that has.

@@ -1,0 +1,72 @@
+//! Records the logins that a sick member may have missed, and the member that has them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use stanchion_member::Caller;
+use stanchion_sync::Mutex;
+
+/// The logins since the start of a sickness. One token TTL after its end, each token has been used here or has expired.
+#[derive(Debug, Default)]
+pub(super) struct MissedLogins {
+    gap: Mutex<Option<Gap>>,
+    /// Spares the calls of a sound member the lock.
+    has_gap: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    /// The applied index at the start. A token has the index of its login, or the one before.
+    applied: u64,
+    substitute: u64,
+    ended: Option<Instant>,
+}
+
+impl MissedLogins {
+    /// Takes the present substitute and applied index.
+    pub(super) fn follow(&self, substitute: Option<u64>, applied: u64, ttl: Duration) {
+        self.update(ttl, |gap| match substitute {
+            Some(substitute) => {
+                Some(Gap { applied: gap.map_or(applied, |it| it.applied), substitute, ended: None })
+            }
+            None => gap.map(|it| Gap { ended: it.ended.or(Some(Instant::now())), ..it }),
+        });
+    }
+
+    /// The member that has the login of `caller`, if this one may have missed it.
+    pub(super) fn source(&self, caller: &Caller, ttl: Duration) -> Option<u64> {
+        let (true, Caller::Token(token)) = (self.has_gap.load(Ordering::Relaxed), caller) else {
+            return None;
+        };
+        let index: u64 = token.split_once('.')?.1.parse().ok()?;
+        self.update(ttl, |gap| gap).filter(|it| index >= it.applied).map(|it| it.substitute)
+    }
+
+    /// Forgets a former substitute that has not answered, so that no further call waits for it.
+    pub(super) fn give_up(&self) {
+        self.update(Duration::ZERO, |gap| gap);
+    }
+
+    fn update(&self, ttl: Duration, change: impl FnOnce(Option<Gap>) -> Option<Gap>) -> Option<Gap> {
+        let mut gap = self.gap.lock();
+        *gap = change(gap.filter(|it| it.ended.is_none_or(|ended| ended.elapsed() < ttl)));
+        self.has_gap.store(gap.is_some(), Ordering::Relaxed);
+        *gap
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_simple_tokens_since_a_recent_sickness_have_a_source() {
+        let logins = MissedLogins::default();
+        for (substitute, applied) in [(None, 3), (Some(1), 7), (None, 50), (Some(2), 60), (None, 90)] {
+            logins.follow(substitute, applied, Duration::MAX);
+        }
+        let sources = |ttl| ["a.6", "a.7", "a.7.7"].map(|it| logins.source(&Caller::from_token(it), ttl));
+        assert_eq!(sources(Duration::MAX), [None, Some(2), None]);
+        assert_eq!(sources(Duration::ZERO), [None; 3]);
+    }
+}
