@@ -14,7 +14,7 @@ use crate::calls::audit::effect;
 use crate::calls::diversion::is_probe;
 use crate::calls::library::Library;
 use crate::calls::route::Route;
-use crate::calls::tunnel::unary;
+use crate::calls::tunnel::{STREAM_WINDOW, unary};
 use crate::flows::Requester;
 
 /// A call that may run twice.
@@ -33,7 +33,7 @@ impl Repeatable {
         is_repeatable.then(|| Repeatable { caller: call.caller.clone(), request: bytes.clone() })
     }
 
-    /// Returns `None` without a substitute or its response. All calls repeat at once, so a response may have only the size of a request.
+    /// Returns `None` without a substitute or its response. All calls repeat at once, so a response gets only the memory of a forwarded one.
     pub(super) async fn repeat(
         self,
         front: &Arc<Front>,
@@ -42,7 +42,7 @@ impl Repeatable {
     ) -> Option<Result<Encoded<()>, RpcError>> {
         let substitute = front.diverted.policy().substitute_while_sick()?;
         front.metrics.server.forwarded_calls.inc();
-        let (call, limit) = ((route.path, self.request), front.limits.max_message_bytes());
+        let (call, limit) = ((route.path, self.request), STREAM_WINDOW.0);
         let response = unary(front, &requester.origin, &self.caller, substitute, call, limit).await?;
         Some(response.map(|it| front.flows.transfers.until_sent(&requester.origin, Encoded::from_bytes(it))))
     }

@@ -351,9 +351,12 @@ async fn a_waiting_login_gets_the_response_of_the_substitute() {
 }
 
 #[tokio::test]
-async fn a_waiting_read_is_repeated_but_no_probe_or_write() {
-    for (key, expected) in [("k", Ok(())), ("health", Err(Code::Unavailable))] {
+async fn a_small_waiting_read_is_repeated_but_no_probe_or_write() {
+    for (key, expected) in
+        [("k", Ok(())), ("large", Err(Code::Unavailable)), ("health", Err(Code::Unavailable))]
+    {
         let pair = Pair::without_tokens().await;
+        pair.substitute.0.lock().unwrap().put(put("large", &"v".repeat(64 << 10)));
         let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-c++/1"));
         let range = with_token(pb::RangeRequest { key: key.into(), ..Default::default() }, Some("root.9"));
         assert_eq!(
