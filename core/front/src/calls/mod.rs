@@ -249,7 +249,9 @@ pub(crate) async fn unary(
         }
     };
     if let (None, Some(call)) = (&answer, repeatable) {
-        answer = Box::pin(call.repeat(&front, route, &counted.requester)).await;
+        let left = deadline.map_or(Duration::MAX, |it| it.saturating_sub(counted.began.elapsed()));
+        let repeated = Box::pin(tokio::time::timeout(left, call.repeat(&front, route, &counted.requester)));
+        answer = repeated.await.unwrap_or(Some(Err(DEADLINE)));
     }
     let answer = answer.unwrap_or_else(|| Err(route.unanswered()));
     match &answer {

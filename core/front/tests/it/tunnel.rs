@@ -78,6 +78,20 @@ impl Pair {
         }
     }
 
+    /// Checks that two watches of `k` get one event from the substitute, and the next one from the recovered member.
+    async fn expect_events_through_recovery(&self, streams: &mut [tonic::Streaming<pb::WatchResponse>; 2]) {
+        self.until_watched(&["k", "k"]).await;
+        for source in [&self.substitute, &self.fake] {
+            source.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
+            for stream in &mut *streams {
+                assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+            }
+            self.fake.0.lock().unwrap().diversion = None;
+            self.front.clone().follow_condition().await;
+            self.until_watched(&[]).await;
+        }
+    }
+
     /// Queues the key `l/2` behind `l/1`, and waits until the blocked member polls its substitute.
     async fn waiter(&self) -> tokio::task::JoinHandle<Result<(), tonic::Status>> {
         let mut client = lk::lock_client::LockClient::new(self.connect("grpc-java"));
@@ -240,16 +254,7 @@ async fn watches_with_new_tokens_outlast_a_block_and_its_substitute() {
     let open = |token| watch_as(pair.connect("grpc-c++/1"), Some(token));
     let mut streams = [pair.block_during(Some(2), open("root.8")).await.1, open("root.9").await.1];
     assert!(open("ann.10").await.0.cancel_reason.ends_with(&*PERMISSION_DENIED.message));
-    pair.until_watched(&["k", "k"]).await;
-    for source in [&pair.substitute, &pair.fake] {
-        source.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
-        for stream in &mut streams {
-            assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
-        }
-        pair.fake.0.lock().unwrap().diversion = None;
-        pair.front.clone().follow_condition().await;
-        pair.until_watched(&[]).await;
-    }
+    pair.expect_events_through_recovery(&mut streams).await;
 }
 
 #[tokio::test]
@@ -348,6 +353,25 @@ async fn a_waiting_login_gets_the_response_of_the_substitute() {
         let login = client.authenticate(pb::AuthenticateRequest::default());
         assert_eq!(pair.block_during(substitute, login).await.unwrap_err().message(), expected.message);
     }
+}
+
+#[tokio::test]
+async fn a_repeated_call_keeps_its_deadline() {
+    let pair = Pair::new().await;
+    for fake in [&pair.fake, &pair.substitute] {
+        fake.0.lock().unwrap().hold_barriers = true;
+    }
+    // Unlike tonic's client, this one leaves the deadline to the server.
+    let stream = tokio::net::TcpStream::connect(pair.url.trim_start_matches("http://")).await.unwrap();
+    let (executor, stream) = (hyper_util::rt::TokioExecutor::new(), hyper_util::rt::TokioIo::new(stream));
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(executor, stream).await.unwrap();
+    tokio::spawn(connection);
+    let login = ::http::Request::post(format!("{}/etcdserverpb.Auth/Authenticate", pair.url))
+        .header("content-type", "application/grpc")
+        .header("grpc-timeout", "2S")
+        .body(http_body_util::Full::new(&[0u8; 5][..]));
+    let response = pair.block_during(Some(2), sender.send_request(login.unwrap())).await.unwrap();
+    assert_eq!(tonic::Status::from_header_map(response.headers()).unwrap().code(), Code::DeadlineExceeded);
 }
 
 #[tokio::test]
@@ -571,16 +595,7 @@ async fn the_watches_of_go_get_only_events_through_a_block_and_the_recovery() {
     let earlier = watch(pair.connect("grpc-go/1")).await;
     pair.block(Some(2), false).await;
     let mut streams = [earlier, watch(pair.connect("grpc-go/1")).await];
-    pair.until_watched(&["k", "k"]).await;
-    for source in [&pair.substitute, &pair.fake] {
-        source.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
-        for stream in &mut streams {
-            assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
-        }
-        pair.fake.0.lock().unwrap().diversion = None;
-        pair.front.clone().follow_condition().await;
-        pair.until_watched(&[]).await;
-    }
+    pair.expect_events_through_recovery(&mut streams).await;
 }
 
 #[tokio::test]
