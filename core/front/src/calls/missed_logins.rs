@@ -1,17 +1,33 @@
 //! Records the logins that a sick member may have missed, and the member that has them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use stanchion_member::Caller;
 use stanchion_sync::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Maximum number of concurrent lookups. They outlast their calls, so the limits of a connection do not bound their memory.
+const LOOKUPS_MAX: usize = 1024;
 
 /// The logins since the start of a sickness. One token TTL after its end, each token has been used here or has expired.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct MissedLogins {
     gap: Mutex<Option<Gap>>,
     /// Spares the calls of a sound member the lock.
     has_gap: AtomicBool,
+    lookups: Arc<Semaphore>,
+}
+
+impl Default for MissedLogins {
+    fn default() -> MissedLogins {
+        MissedLogins {
+            gap: Mutex::default(),
+            has_gap: AtomicBool::new(false),
+            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +58,16 @@ impl MissedLogins {
         self.update(ttl, |gap| gap).filter(|it| index >= it.applied).map(|it| it.substitute)
     }
 
+    /// Waits until another lookup may begin, and returns its [`source`](Self::source) at that time.
+    pub(super) async fn begin_lookup(
+        &self,
+        caller: &Caller,
+        ttl: Duration,
+    ) -> Option<(u64, OwnedSemaphorePermit)> {
+        let permit = self.lookups.clone().acquire_owned().await.ok()?;
+        Some((self.source(caller, ttl)?, permit))
+    }
+
     /// Forgets a former substitute that has not answered, so that no further call waits for it.
     pub(super) fn give_up(&self) {
         self.update(Duration::ZERO, |gap| gap);
@@ -57,7 +83,23 @@ impl MissedLogins {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
+
+    #[test]
+    fn a_lookup_beyond_the_limit_waits_and_notices_a_failure_of_the_others() {
+        let (logins, caller) = (MissedLogins::default(), Caller::from_token("a.7"));
+        logins.follow(Some(1), 7, Duration::MAX);
+        logins.follow(None, 9, Duration::MAX);
+        let begin = || logins.begin_lookup(&caller, Duration::MAX);
+        let running: Vec<_> = (0..LOOKUPS_MAX).map(|_| begin().now_or_never().unwrap().unwrap()).collect();
+        let mut next = Box::pin(begin());
+        assert!(next.as_mut().now_or_never().is_none());
+        logins.give_up();
+        drop(running);
+        assert!(next.now_or_never().unwrap().is_none());
+    }
 
     #[test]
     fn only_the_simple_tokens_since_a_recent_sickness_have_a_source() {

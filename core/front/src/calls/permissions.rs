@@ -58,8 +58,8 @@ impl Front {
             Some(applied) => applied.await?,
             None => {}
         }
-        if let Some(lookup) = users::look_up(self, origin, caller) {
-            lookup.await.map_err(RpcError::unknown)?;
+        if users::may_lack_login(self, origin, caller) {
+            Box::pin(users::look_up(self, origin, caller)).await.map_err(RpcError::unknown)?;
         }
         self.check(route.need, caller)
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use stanchion_member::Caller;
-use tokio::task::JoinHandle;
+use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 
@@ -67,18 +67,25 @@ pub(crate) async fn compare(
     Some(adopt(front, caller, response.headers_mut()))
 }
 
-/// Asks for a simple token that this member may have missed. The task outlasts a short deadline, so the next call gets its result.
-pub(crate) fn look_up(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Option<JoinHandle<()>> {
-    let substitute = front.diverted.missed_logins.source(caller, front.limits.simple_token_ttl)?;
-    if origin.is_tunnel() || front.backend.user(caller).is_some() {
-        return None;
-    }
+/// Whether this member may have missed the login of a client's simple token.
+pub(crate) fn may_lack_login(front: &Front, origin: &Origin, caller: &Caller) -> bool {
+    front.diverted.missed_logins.source(caller, front.limits.simple_token_ttl).is_some()
+        && !origin.is_tunnel()
+        && front.backend.user(caller).is_none()
+}
+
+/// Asks the last substitute for a simple token. The lookup outlasts a short deadline, so the next call gets its result.
+pub(crate) async fn look_up(front: &Arc<Front>, origin: &Origin, caller: &Caller) -> Result<(), JoinError> {
+    let lookup = front.diverted.missed_logins.begin_lookup(caller, front.limits.simple_token_ttl);
+    let Some((substitute, permit)) = lookup.await else { return Ok(()) };
     let (front, origin, caller) = (front.clone(), origin.clone(), caller.clone());
-    Some(tokio::spawn(async move {
+    tokio::spawn(async move {
         if compare(&front, &origin, &caller, substitute).await.is_none() {
             front.diverted.missed_logins.give_up();
         }
-    }))
+        drop(permit);
+    })
+    .await
 }
 
 /// Resolves when the member is sick, and can relay a stream although it has not applied its login.
