@@ -301,7 +301,9 @@ impl Supervisor {
     /// The latencies for the probe of a peer. `None` if the member takes no part in their comparison.
     #[must_use]
     pub fn latencies(&self, now: Duration, local: &Local) -> Option<Latencies> {
-        self.config.avoids_sick_members.then(|| self.tasks.health.report(now, &local.latencies))
+        self.config
+            .avoids_sick_members
+            .then(|| self.tasks.health.report(now, local, self.config.election_timeout))
     }
 
     /// Returns the next action for the driver.

@@ -195,11 +195,16 @@ impl Task for Health {
 }
 
 impl Health {
-    /// Adds the last handover to the latencies for a peer.
-    pub(super) fn report(&self, now: Duration, own: &Latencies) -> Latencies {
+    /// The latencies for a peer, with the last handover.
+    pub(super) fn report(&self, now: Duration, local: &Local, election: Duration) -> Latencies {
+        let mut own = local.latencies.clone();
+        // A member in a crash loop answers single pings. Without a connection, its link must not attract the leadership.
+        for (_, trip) in own.links.iter_mut().filter(|(id, _)| !local.connected.contains(id)) {
+            *trip = (*trip).max(election / MUCH);
+        }
         let (has_handed_over, has_extended_leases) =
             (self.handover.is_recent(now), self.handover.has_extended_leases(now));
-        Latencies { has_handed_over, has_extended_leases, ..own.clone() }
+        Latencies { has_handed_over, has_extended_leases, ..own }
     }
 
     fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {

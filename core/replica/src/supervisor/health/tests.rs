@@ -859,3 +859,16 @@ fn a_long_read_blocks_only_a_member_with_a_hung_database() {
     model.run(6_000);
     assert_eq!(model.verdict(2), Some((Sickness::HungDatabase, Some(1), true)));
 }
+
+#[test]
+fn a_member_in_a_crash_loop_causes_no_handover() {
+    let mut model = Model::new(3);
+    model.set_links(&[[1, 3], [2, 3]], NEVER);
+    for _ in 0..40 {
+        // Only the follower's pings fall into the short runs.
+        let now = model.now;
+        model.machine(2).links.answered(now, 3, ms(1));
+        model.run(500);
+    }
+    assert_eq!(model.transfers, []);
+}
