@@ -303,7 +303,7 @@ impl Supervisor {
     pub fn latencies(&self, now: Duration, local: &Local) -> Option<Latencies> {
         self.config
             .avoids_sick_members
-            .then(|| self.tasks.health.report(now, local, self.config.election_timeout))
+            .then(|| self.tasks.health.report(now, &local.latencies, self.config.election_timeout))
     }
 
     /// Returns the next action for the driver.

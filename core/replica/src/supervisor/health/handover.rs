@@ -231,10 +231,14 @@ fn successor(cx: &Context<'_>, witnesses: &[Witness], has_bad_disk: bool) -> Opt
     let has_cut_follower =
         known.any(|its| its.reach(cluster, election) < cx.local.latencies.reach(cluster, election));
     let ranked = witnesses.iter().filter(|witness| !witness.is_damaged).filter_map(|witness| {
-        let Some(its) = &witness.latencies else {
+        let Some(mut its) = witness.latencies.clone() else {
             return (has_bad_disk && !has_cut_follower).then_some((None, witness.id, Cause::Disk));
         };
         let own = &witness.own.latencies;
+        // A member does not measure its own pauses, so the shared link counts with the worse of its two values.
+        if let Some((trip, measured)) = its.links.get_mut(&cx.id()).zip(own.links.get(&witness.id)) {
+            *trip = (*trip).max(*measured);
+        }
         let (reach, distance) = (its.reach(cluster, election), its.to_majority(cluster));
         let cause = match () {
             // The clients of a voter without a leader would pay more than those of this member, which forwards them.

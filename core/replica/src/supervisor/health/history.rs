@@ -55,6 +55,13 @@ impl History {
         }
     }
 
+    /// Whether the round trip to a member has reached `limit` at any time from `since` on.
+    pub(super) fn had_slow_link(&self, id: u64, since: Duration, limit: Duration) -> bool {
+        self.0
+            .iter()
+            .any(|it| it.time >= since && it.latencies.links.get(&id).is_some_and(|trip| *trip >= limit))
+    }
+
     /// The best state from `lead` before `time` until now. `None` if the samples do not reach back so far.
     pub(super) fn best(&self, time: Duration, lead: Duration) -> Option<Best> {
         let at = self.0.iter().rposition(|sample| sample.time + lead <= time)?;

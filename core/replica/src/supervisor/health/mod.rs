@@ -196,11 +196,13 @@ impl Task for Health {
 
 impl Health {
     /// The latencies for a peer, with the last handover.
-    pub(super) fn report(&self, now: Duration, local: &Local, election: Duration) -> Latencies {
-        let mut own = local.latencies.clone();
-        // A member in a crash loop answers single pings. Without a connection, its link must not attract the leadership.
-        for (_, trip) in own.links.iter_mut().filter(|(id, _)| !local.connected.contains(id)) {
-            *trip = (*trip).max(election / MUCH);
+    pub(super) fn report(&self, now: Duration, own: &Latencies, election: Duration) -> Latencies {
+        let (mut own, since) = (own.clone(), now.saturating_sub(election * PATIENCE));
+        // A peer that crashes or pauses again and again answers single pings. These must not attract the leadership.
+        for (id, trip) in &mut own.links {
+            if self.history.had_slow_link(*id, since, election / MUCH) {
+                *trip = (*trip).max(election / MUCH);
+            }
         }
         let (has_handed_over, has_extended_leases) =
             (self.handover.is_recent(now), self.handover.has_extended_leases(now));

@@ -862,13 +862,34 @@ fn a_long_read_blocks_only_a_member_with_a_hung_database() {
 
 #[test]
 fn a_member_in_a_crash_loop_causes_no_handover() {
-    let mut model = Model::new(3);
-    model.set_links(&[[1, 3], [2, 3]], NEVER);
-    for _ in 0..40 {
-        // Only the follower's pings fall into the short runs.
-        let now = model.now;
-        model.machine(2).links.answered(now, 3, ms(1));
-        model.run(500);
+    for period in (1_100..3_000).step_by(300) {
+        let mut model = Model::new(3);
+        model.set_links(&[[1, 3], [2, 3]], NEVER);
+        for _ in 0..20 {
+            model.run(period);
+            // Only the follower's pings fall into the short runs.
+            let now = model.now;
+            model.machine(2).links.answered(now, 3, ms(1));
+        }
+        assert_eq!(model.transfers, [], "{period}");
     }
-    assert_eq!(model.transfers, []);
+}
+
+#[test]
+fn a_member_that_answers_late_gets_no_leadership_for_its_own_quick_pings() {
+    for has_third_voter in [true, false] {
+        let mut model = Model::new(3);
+        if !has_third_voter {
+            model.set_links(&[[1, 2], [2, 3]], NEVER);
+        }
+        for _ in 0..1_000 {
+            let now = model.now;
+            for id in [1, 2] {
+                model.machine(id).pings.insert(3, now + PING);
+                model.machine(id).links.answered(now, 3, ms(1_500));
+            }
+            model.run(STEP.as_millis() as u64);
+        }
+        assert_eq!(model.transfers, []);
+    }
 }
