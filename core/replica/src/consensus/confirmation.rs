@@ -63,21 +63,34 @@ impl Confirmation {
 pub(super) struct Confirmations {
     /// Time from a request to the end of its confirmation.
     period: Duration,
+    /// Context of the newest request, unless a pause has followed it.
+    newest: Option<[u8; 8]>,
     current: Confirmation,
     has_changed: bool,
 }
 
 impl Confirmations {
     pub(super) fn new(election_timeout: Duration) -> Confirmations {
-        Confirmations { period: election_timeout / 2, current: Confirmation::default(), has_changed: false }
+        Confirmations {
+            period: election_timeout / 2,
+            newest: None,
+            current: Confirmation::default(),
+            has_changed: false,
+        }
     }
 
     /// Takes raft's answer to a request for a read index. The requests of reads have longer contexts.
-    pub(super) fn answer(&mut self, context: &[u8]) {
-        if let Ok(asked) = context.try_into() {
-            self.current.until = Duration::from_micros(u64::from_be_bytes(asked)) + self.period;
-            self.has_changed = true;
-        }
+    /// Returns whether it answers the newest request.
+    pub(super) fn answer(&mut self, context: &[u8]) -> bool {
+        let Ok(asked) = context.try_into() else { return false };
+        self.current.until = Duration::from_micros(u64::from_be_bytes(asked)) + self.period;
+        self.has_changed = true;
+        self.newest == Some(asked)
+    }
+
+    /// Marks the newest request as outdated.
+    pub(super) fn forget_request(&mut self) {
+        self.newest = None;
     }
 
     /// Takes the entries that the leader appends to its log.
@@ -109,7 +122,9 @@ impl<R> Consensus<R> {
         if !self.node.is_leader() || !is_current || self.confirmations.period.is_zero() {
             return Ok(());
         }
-        self.request_read_index(Bytes::copy_from_slice(&(now.as_micros() as u64).to_be_bytes()))
+        let context = (now.as_micros() as u64).to_be_bytes();
+        self.confirmations.newest = Some(context);
+        self.request_read_index(Bytes::copy_from_slice(&context))
     }
 
     /// Returns the confirmation if it has changed since the last call.

@@ -253,9 +253,11 @@ impl<R> Consensus<R> {
     }
 
     /// Processes a pause of this process that may have caused an election. Entries of a former term would be lost, so a leader
-    /// reads its waiting messages first: it holds proposals until the second tick after the overdue one.
+    /// reads its waiting messages first: it holds proposals until its majority confirms it, and at most for three ticks.
     pub fn handle_pause(&mut self) {
-        if self.node.is_leader() && !self.node.is_only_voter() {
+        self.confirmations.forget_request();
+        // Further pauses do not prolong a hold, which could otherwise fill all of the running time.
+        if self.held_ticks == 0 && self.node.is_leader() && !self.node.is_only_voter() {
             self.held_ticks = 3;
         }
     }
@@ -402,17 +404,25 @@ impl<R> Consensus<R> {
         Ok(())
     }
 
-    /// Passes waiting proposals to raft and returns all results since the last call.
-    pub fn take_outputs(&mut self) -> Result<Outputs<R>, ConsensusError> {
+    fn offer_proposals(&mut self) -> Result<(), ConsensusError> {
         if !self.delays_proposals() {
             self.proposals.offer_to(&mut self.node)?;
         }
+        Ok(())
+    }
+
+    /// Passes waiting proposals to raft and returns all results since the last call.
+    pub fn take_outputs(&mut self) -> Result<Outputs<R>, ConsensusError> {
+        self.offer_proposals()?;
         self.begin_reads()?;
         while self.node.has_ready() {
             let ready = self.node.ready()?;
             for read in &ready.read_states {
                 self.reads.answer(&read.context, read.index);
-                self.confirmations.answer(&read.context);
+                if self.confirmations.answer(&read.context) && self.held_ticks > 0 {
+                    self.held_ticks = 0;
+                    self.offer_proposals()?;
+                }
             }
             for message in ready.messages {
                 self.route(message);

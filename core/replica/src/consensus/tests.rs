@@ -307,6 +307,33 @@ fn forwarded_proposals_outlast_a_pause_and_a_time_without_a_leader() {
 }
 
 #[test]
+fn repeated_pauses_do_not_prolong_the_hold_of_proposals() {
+    let mut raft = leader_of_two();
+    raft.propose(Duration::ZERO, "a".into());
+    for last_index in [1, 1, 2] {
+        raft.handle_pause();
+        raft.handle_tick(Duration::ZERO).unwrap();
+        settle(&mut raft);
+        assert_eq!(raft.status().last_index, last_index);
+    }
+}
+
+#[test]
+fn only_a_confirmation_from_after_the_pause_releases_the_proposals() {
+    let mut raft = leader_of_two();
+    let earlier = heartbeat(&mut raft, 0);
+    raft.handle_pause();
+    raft.propose(Duration::ZERO, "a".into());
+    from_follower(&mut raft, earlier);
+    settle(&mut raft);
+    let later = heartbeat(&mut raft, 1_100);
+    assert_eq!(raft.status().last_index, 1);
+    from_follower(&mut raft, later);
+    let _ = outputs(&mut raft);
+    assert_eq!(raft.status().last_index, 2);
+}
+
+#[test]
 fn a_throttled_leader_takes_proposals_once_per_election_timeout() {
     let mut raft = first_of(vec![1]);
     raft.start().unwrap();
