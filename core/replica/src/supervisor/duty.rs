@@ -64,8 +64,8 @@ pub(super) struct State {
     /// The owner of the member has begun to stop it.
     pub(super) is_stopping: bool,
     pub(super) peers: Peers,
-    /// See [`Reconciler::needs_leaders_links`](crate::membership::auto::Reconciler::needs_leaders_links).
-    pub(super) needs_leaders_links: bool,
+    /// See [`Reconciler::asks_for_leadership`](crate::membership::auto::Reconciler::asks_for_leadership).
+    pub(super) asks_for_leadership: bool,
     pub(super) health: health::Verdict,
     pub(super) findings: Findings,
     pub(super) laggards: Laggards,
@@ -99,7 +99,7 @@ impl State {
             is_published: false,
             is_stopping: false,
             peers,
-            needs_leaders_links: false,
+            asks_for_leadership: false,
             health: health::Verdict::default(),
             findings,
             laggards: Laggards::default(),

@@ -116,7 +116,7 @@ impl Rounds {
 
     fn decide(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing, answers: &Answers) -> Next {
         let step = self.reconciler.decide(cx.now, view, known(list), answers);
-        cx.state.needs_leaders_links = self.reconciler.needs_leaders_links(view, answers);
+        cx.state.asks_for_leadership = self.reconciler.asks_for_leadership(view, answers);
         self.show(cx, view, list);
         if self.short_log.recover(cx) && known(list).is_some_and(|list| answers.has_member_with(list)) {
             return cx.exit(Exit::Removed);

@@ -26,7 +26,7 @@ impl Task for Survey {
             || cx.local.disk != Disk::Usable
             || ends_alarms
             || cx.state.health.needs_peers
-            || cx.state.needs_leaders_links
+            || cx.state.asks_for_leadership
             || has_short_log;
         let peers = &mut cx.state.peers;
         if !is_needed {

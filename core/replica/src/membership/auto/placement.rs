@@ -16,7 +16,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Upper limit of this time.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Time after the last transfer at which failures are forgotten.
-const MEMORY: Duration = Duration::from_secs(900);
+pub(crate) const LOSS_MEMORY: Duration = Duration::from_secs(900);
 /// Time for which a member must be current after its second loss of the leadership. It doubles with each further one, because
 /// each new leader restarts all leases.
 const REST: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl Placement {
         waits: &mut Vec<Wait>,
     ) -> Option<Step> {
         let (now, view) = (round.now, round.view);
-        self.attempts.retain(|_, attempts| now < attempts.last + MEMORY);
+        self.attempts.retain(|_, attempts| now < attempts.last + LOSS_MEMORY);
         let (own, leader) = (view.identity.member_id, view.cluster.member(view.leadership.leader)?);
         self.note_leader(now, (leader.id, round.priority(leader.id)));
         let is_better =
@@ -100,11 +100,11 @@ impl Placement {
     }
 
     fn note_leader(&mut self, now: Duration, (id, priority): (u64, u32)) {
-        self.losses.retain(|_, (time, rest)| now < *time + *rest + MEMORY);
+        self.losses.retain(|_, (time, rest)| now < *time + *rest + LOSS_MEMORY);
         let (former, its_priority) = self.leader;
         if former != id && its_priority > priority {
             let rest = self.losses.get(&its_priority).map_or(Duration::ZERO, |(_, rest)| REST.max(*rest * 2));
-            self.losses.insert(its_priority, (now, rest.min(MEMORY)));
+            self.losses.insert(its_priority, (now, rest.min(LOSS_MEMORY)));
         }
         // A leader that has just ended has no descriptor.
         self.leader = (id, if former == id { priority.max(its_priority) } else { priority });

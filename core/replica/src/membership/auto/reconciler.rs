@@ -42,7 +42,7 @@ pub struct View {
     pub connected: Vec<u64>,
     /// Members that answer no pings. A link with a wrong MTU still has a connection.
     pub silent: Vec<u64>,
-    /// Voters that the leader does not reach, according to a probe. See [`Reconciler::needs_leaders_links`].
+    /// Voters that the leader does not reach, according to a probe. See [`Reconciler::asks_for_leadership`].
     pub lost_by_leader: Vec<u64>,
     /// The revision of the store.
     pub revision: i64,
@@ -199,12 +199,12 @@ impl Reconciler {
         !self.rivals.are_known()
     }
 
-    /// Whether the own priority depends on the links of a leader that has no descriptor.
+    /// Whether this voter has a priority under a leader without a descriptor. It then needs the reports of its peers.
     #[must_use]
-    pub fn needs_leaders_links(&self, view: &View, answers: &Answers) -> bool {
+    pub fn asks_for_leadership(&self, view: &View, answers: &Answers) -> bool {
         self.settings.priority > 0
             && view.cluster.member(view.leadership.leader).is_some_and(|it| answers.is_plain(&it.peer_urls))
-            && view.cluster.voters().any(|voter| !view.reaches(voter.id))
+            && view.cluster.voters().any(|voter| voter.id == view.identity.member_id)
     }
 
     /// Takes an operator's order to remove the member `id`. Returns whether this is the id of a second cluster instead. Its

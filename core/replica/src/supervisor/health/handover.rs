@@ -136,7 +136,8 @@ impl Handover {
             // A priority must not make a member the leader that would hand over.
             let is_in_doubt = has_priority(cx) && (is_far || has_slow_link(cx, own));
             if is_in_doubt && (witnesses.is_empty() || successor(cx, witnesses, false).is_some()) {
-                cx.state.health.outranked_until = now + election * OUTRANKED;
+                cx.state.health.outranked_until =
+                    cx.state.health.outranked_until.max(now + election * OUTRANKED);
             }
             return is_in_doubt;
         }
@@ -219,7 +220,7 @@ fn has_slow_link(cx: &Context<'_>, own: &Best) -> bool {
     reach(cx.config.election_timeout / MUCH) < reach(cx.config.election_timeout) && own.send_rate < BUSY_LINK
 }
 
-fn peer_reports(cx: &Context<'_>, property: fn(&Latencies) -> bool) -> bool {
+pub(super) fn peer_reports(cx: &Context<'_>, property: impl Fn(&Latencies) -> bool) -> bool {
     let reports = cx.local.cluster.voters().filter_map(|voter| cx.state.peers.report(voter));
     reports.filter_map(|it| it.latencies()).any(property)
 }

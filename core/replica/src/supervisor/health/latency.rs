@@ -31,6 +31,8 @@ pub struct Latencies {
     pub has_handed_over: bool,
     /// Leases from the time of that handover may still exist.
     pub has_extended_leases: bool,
+    /// The members that it has recently seen losing the leadership twice.
+    pub unsteady_leaders: BTreeSet<u64>,
     /// It sends its database to a damaged member.
     pub is_donating: bool,
     /// See [`has_room_to_donate`](crate::space::disk::has_room_to_donate).

@@ -6,6 +6,7 @@
 
 mod catch_up;
 mod comeback;
+mod crash_loop;
 mod damaged;
 mod handover;
 mod history;
@@ -24,6 +25,7 @@ use super::{Config, Job, Local, Outcome};
 use crate::membership::auto::round_limit;
 pub use catch_up::Received;
 use catch_up::{CatchUp, Progress};
+use crash_loop::CrashLoop;
 use handover::Handover;
 use history::{Best, History};
 pub use latency::{DiskLatency, DiskTimer, Latencies, LinkTimers};
@@ -51,7 +53,7 @@ pub(super) struct Verdict {
     pub(super) pauses_appends: bool,
     /// The member has no priority before this time.
     unfit_until: Duration,
-    /// The same for a follower with worse links than a peer.
+    /// The same for a follower with worse links than a peer, or in a crash loop.
     outranked_until: Duration,
     /// See [`View::suspends_priorities`](crate::membership::auto::View::suspends_priorities).
     pub(super) suspends_priorities: bool,
@@ -142,6 +144,7 @@ pub(super) struct Health {
     chosen: Duration,
     catch_up: CatchUp,
     handover: Handover,
+    crash_loop: CrashLoop,
 }
 
 impl Task for Health {
@@ -160,6 +163,7 @@ impl Task for Health {
         }
         let election = cx.config.election_timeout;
         self.history.add(cx.now, cx.local, cx.config.request_timeout + election);
+        self.crash_loop.check(cx);
         damaged::update_substitute(cx);
         cx.state.health.needs_peers |= damaged::needs_substitute(cx);
         let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
@@ -206,7 +210,8 @@ impl Health {
         }
         let (has_handed_over, has_extended_leases) =
             (self.handover.is_recent(now), self.handover.has_extended_leases(now));
-        Latencies { has_handed_over, has_extended_leases, ..own }
+        let unsteady_leaders = self.crash_loop.unsteady_leaders();
+        Latencies { has_handed_over, has_extended_leases, unsteady_leaders, ..own }
     }
 
     fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {

@@ -893,3 +893,25 @@ fn a_member_that_answers_late_gets_no_leadership_for_its_own_quick_pings() {
         assert_eq!(model.transfers, []);
     }
 }
+
+#[test]
+fn a_priority_rests_for_a_minute_after_the_second_crash_of_its_leader() {
+    let mut model = Model::new(3);
+    for (leads_for, returns_at_once) in [(1_000, true), (1_000, false), (900_000, true)] {
+        model.leader = 1;
+        model.run(leads_for);
+        model.leader = 2;
+        let (identity, version) = (Identity { member_id: 1, cluster_id: 9 }, Version { major: 3, minor: 7 });
+        let config = Config { avoids_sick_members: true, ..Config::new(version) };
+        let mut restarted = Supervisor::new(model.now, identity, config, Memory::default());
+        restarted.handle_published();
+        restarted.state.asks_for_leadership = true;
+        model.machine(1).supervisor = restarted;
+        for time in [2_000, 55_000] {
+            model.run(time);
+            assert_eq!(has_priority(&model, 1), returns_at_once);
+        }
+        model.run(5_000);
+        assert!(has_priority(&model, 1));
+    }
+}
