@@ -23,6 +23,7 @@ const STEP_PAUSE: Duration = Duration::from_millis(100);
 
 const SHORT_LOG: &str =
     "its disk has gone back in time; it catches up under the next leader, for example after 'move-leader'";
+const UNSTEADY: &str = "it has lost the leadership twice, and leads again a minute after its start";
 
 #[derive(Debug)]
 pub(super) struct Rounds {
@@ -152,7 +153,10 @@ impl Rounds {
     fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {
         let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
         let short = has_short_log(cx).then(|| Wait::new(&self.name, SHORT_LOG));
-        let waits = [self.reconciler.waits(), unknown.as_slice(), short.as_slice()].concat();
+        let is_unsteady = !cx.leads() && cx.now < cx.state.health.unsteady_until;
+        let unsteady = is_unsteady.then(|| Wait::new(&self.name, UNSTEADY));
+        let waits =
+            [self.reconciler.waits(), unknown.as_slice(), short.as_slice(), unsteady.as_slice()].concat();
         let descriptor = self.reconciler.descriptor(view, known(list));
         self.founding =
             (view.leadership.log == LogState::Founding).then(|| (descriptor.clone(), waits.clone()));

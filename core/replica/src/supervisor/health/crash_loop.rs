@@ -32,7 +32,7 @@ impl CrashLoop {
             self.leader = leader;
         }
         if cx.state.asks_for_leadership && peer_reports(cx, |it| it.unsteady_leaders.contains(&cx.id())) {
-            cx.state.health.outranked_until = cx.state.health.outranked_until.max(self.joined + PAUSE);
+            cx.state.health.unsteady_until = self.joined + PAUSE;
         }
     }
 

@@ -136,8 +136,7 @@ impl Handover {
             // A priority must not make a member the leader that would hand over.
             let is_in_doubt = has_priority(cx) && (is_far || has_slow_link(cx, own));
             if is_in_doubt && (witnesses.is_empty() || successor(cx, witnesses, false).is_some()) {
-                cx.state.health.outranked_until =
-                    cx.state.health.outranked_until.max(now + election * OUTRANKED);
+                cx.state.health.outranked_until = now + election * OUTRANKED;
             }
             return is_in_doubt;
         }

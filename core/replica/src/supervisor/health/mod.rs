@@ -53,8 +53,10 @@ pub(super) struct Verdict {
     pub(super) pauses_appends: bool,
     /// The member has no priority before this time.
     unfit_until: Duration,
-    /// The same for a follower with worse links than a peer, or in a crash loop.
+    /// The same for a follower with worse links than a peer.
     outranked_until: Duration,
+    /// The same for a member in a [`crash_loop`].
+    pub(super) unsteady_until: Duration,
     /// See [`View::suspends_priorities`](crate::membership::auto::View::suspends_priorities).
     pub(super) suspends_priorities: bool,
 }
@@ -62,7 +64,7 @@ pub(super) struct Verdict {
 impl Verdict {
     /// Whether the member's priority rests.
     pub(super) fn is_unfit(&self, now: Duration) -> bool {
-        now < self.unfit_until.max(self.outranked_until)
+        now < self.unfit_until.max(self.outranked_until).max(self.unsteady_until)
     }
 
     pub(super) fn diversion(&self) -> Option<Diversion> {
