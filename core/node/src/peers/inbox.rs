@@ -11,7 +11,7 @@ use stanchion_replica::snapshot::Incoming;
 use stanchion_snap::Snapshotter;
 
 use crate::inboxes::{PeerMessage, RaftInbox, ToRaft, Waiting};
-use crate::shared::Shared;
+use crate::shared::{Fatal, Shared};
 
 /// Receives messages and reports from the peer transport.
 #[derive(Debug)]
@@ -32,6 +32,19 @@ impl Inbox {
         rejoins: bool,
     ) -> Inbox {
         Inbox { shared, to_raft, snapshots, waiting: Arc::default(), rejoins }
+    }
+
+    /// Ends a new member that has lost the directory for the leader's snapshot, because only a restart lets it catch up.
+    /// A member with data stays: its open database may be the last right one.
+    fn end_without_directory(&self, error: &stanchion_snap::Error) {
+        let is_lost = matches!(error, stanchion_snap::Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound);
+        if is_lost && self.shared.applied.load(Ordering::Relaxed) == 0 {
+            let cause = format!(
+                "{} has been deleted, or a volume covers it; check the mounts, and start the member again",
+                self.snapshots.dir().display()
+            );
+            self.shared.fail(Fatal::new("the leader's snapshot cannot be stored", cause));
+        }
     }
 }
 
@@ -96,8 +109,9 @@ impl Handler for Inbox {
         let Some(snapshot) = message.snapshot.as_ref().filter(|snapshot| snapshot.metadata.index > 0) else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the message holds no snapshot"));
         };
-        let file =
-            timed(&self.shared, || Incoming::new(&self.snapshots, snapshot)).map_err(io::Error::other)?;
+        let file = timed(&self.shared, || Incoming::new(&self.snapshots, snapshot))
+            .inspect_err(|error| self.end_without_directory(error))
+            .map_err(io::Error::other)?;
         Ok(Box::new(Sink { file, shared: self.shared.clone() }))
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use super::basics::relay;
 use super::repairs::ctl;
 use super::*;
 
@@ -488,6 +489,58 @@ async fn a_covered_member_adds_no_segment_to_the_log_of_the_volume() {
     assert!(!member.ended().await.success());
     member.start();
     assert_eq!(get(&member, "k").await.as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_member_ends_without_its_directory_and_catches_up_after_a_restart() {
+    for is_covered in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let members = founders(1, dir.path(), &[("snapshot-count", "20"), ("snapshot-catchup-entries", "5")]);
+        for n in 0..50 {
+            put(&members[0], "k", &n.to_string()).await;
+        }
+        members[0].until_said("saved snapshot to disk").await;
+        let mut new = joining(dir.path(), &members);
+        let (url, data) = (flag(&new, "initial-advertise-peer-urls"), flag(&new, "data-dir"));
+        let address = format!("127.0.0.1:{}", ports(1)[0]);
+        // No snapshot arrives before the relay runs.
+        new.set("listen-peer-urls", &format!("http://{address}"));
+        mount(Path::new(&data), "mount-point");
+        let id = added(&members[0], &url, true).await;
+        new.start();
+        new.until_said("elected leader").await;
+        match is_covered {
+            true => mount(Path::new(&data), "volume"),
+            false => fs::rename(Path::new(&data).join("member"), dir.path().join("deleted")).unwrap(),
+        }
+        relay(&url, address, u64::MAX);
+        new.until_said("member/snap has been deleted, or a volume covers it").await;
+        assert!(!new.ended().await.success());
+        new.start();
+        promoted(&members[0], id).await;
+        assert_eq!(get(&new, "k").await.as_deref(), Some("49"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_member_without_its_directory_keeps_its_open_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three_with(dir.path(), &[("snapshot-count", "20"), ("snapshot-catchup-entries", "5")]);
+    put(&members[2], "k", "v").await;
+    members[2].stop().await;
+    for n in 0..200 {
+        put(&members[0], "k", &n.to_string()).await;
+    }
+    let (lagging, address) = (&mut members[2], format!("127.0.0.1:{}", ports(1)[0]));
+    lagging.set("listen-peer-urls", &format!("http://{address}"));
+    let leaders = lagging.lines(&["elected leader"]);
+    lagging.start();
+    eventually("a leader", async || (lagging.lines(&["elected leader"]) > leaders).then_some(())).await;
+    fs::rename(flag(lagging, "data-dir"), dir.path().join("deleted")).unwrap();
+    relay(&flag(lagging, "initial-advertise-peer-urls"), address, u64::MAX);
+    let refusals = || lagging.lines(&["failed to save incoming database snapshot"]);
+    eventually("two refusals", async || (refusals() > 1).then_some(())).await;
+    assert!(!lagging.said("fatal"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

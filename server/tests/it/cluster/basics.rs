@@ -290,8 +290,18 @@ async fn lagging_and_new_members_get_the_database() {
     all_have_the_same_history(&members).await;
 }
 
-/// Passes a peer's connection on to `address`. Of a snapshot, only the beginning arrives.
-fn relay_without_snapshots(mut peer: TcpStream, address: &str) -> io::Result<()> {
+/// Passes the connections at the peer URL `url` on to `address`. Of a snapshot, only the first `snapshot_bytes` arrive.
+pub(super) fn relay(url: &str, address: String, snapshot_bytes: u64) {
+    let relay = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
+    std::thread::spawn(move || {
+        for peer in relay.incoming().map_while(Result::ok) {
+            let address = address.clone();
+            std::thread::spawn(move || relay_connection(peer, &address, snapshot_bytes));
+        }
+    });
+}
+
+fn relay_connection(mut peer: TcpStream, address: &str, snapshot_bytes: u64) -> io::Result<()> {
     const SNAPSHOT: &[u8] = b"POST /raft/snapshot";
     let mut member = TcpStream::connect(address)?;
     let (mut from, mut to) = (member.try_clone()?, peer.try_clone()?);
@@ -299,7 +309,8 @@ fn relay_without_snapshots(mut peer: TcpStream, address: &str) -> io::Result<()>
     let mut start = [0; SNAPSHOT.len()];
     peer.read_exact(&mut start)?;
     member.write_all(&start)?;
-    let passed = io::copy(&mut (&peer).take(if start == SNAPSHOT { 4096 } else { u64::MAX }), &mut member);
+    let passed =
+        io::copy(&mut (&peer).take(if start == SNAPSHOT { snapshot_bytes } else { u64::MAX }), &mut member);
     let dropped = io::copy(&mut peer, &mut io::sink());
     member.shutdown(Shutdown::Both).and(passed).and(dropped).map(drop)
 }
@@ -314,17 +325,11 @@ async fn a_new_member_warns_only_if_no_snapshot_arrives() {
     members[0].until_said("saved snapshot to disk").await;
     let mut learner = joining(dir.path(), &members);
     let url = flag(&learner, "initial-advertise-peer-urls");
-    let relay = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
     let address = format!("127.0.0.1:{}", ports(1)[0]);
     learner.set("listen-peer-urls", &format!("http://{address}"));
     // This shortens the timeout of requests. A learner begins no elections.
     learner.set("election-timeout", "500");
-    std::thread::spawn(move || {
-        for peer in relay.incoming().map_while(Result::ok) {
-            let address = address.clone();
-            std::thread::spawn(move || relay_without_snapshots(peer, &address));
-        }
-    });
+    relay(&url, address, 4096);
     added(&members[0], &url, true).await;
     learner.start();
     learner.until_said("waiting for the leader's database snapshot").await;
