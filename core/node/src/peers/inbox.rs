@@ -38,7 +38,10 @@ impl Inbox {
     /// A member with data stays: its open database may be the last right one.
     fn end_without_directory(&self, error: &stanchion_snap::Error) {
         let is_lost = matches!(error, stanchion_snap::Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound);
-        if is_lost && self.shared.applied.load(Ordering::Relaxed) == 0 {
+        // A member that votes without its database has applied nothing either, but the others need it.
+        let is_new =
+            self.shared.applied.load(Ordering::Relaxed) == 0 && !self.shared.supervision.is_stalled();
+        if is_lost && is_new {
             let cause = format!(
                 "{} has been deleted, or a volume covers it; check the mounts, and start the member again",
                 self.snapshots.dir().display()
