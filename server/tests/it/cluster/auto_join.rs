@@ -524,6 +524,20 @@ async fn a_new_member_ends_without_its_directory_and_catches_up_after_a_restart(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_member_without_its_directory_keeps_its_open_database() {
+    stays_without_its_directory(|_| {}).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_only_votes_stays_without_its_directory() {
+    stays_without_its_directory(|members| {
+        members[1].kill();
+        fs::write(super::damage::file(&members[2], "member/snap/db"), vec![7; 1 << 16]).unwrap();
+    })
+    .await;
+}
+
+/// The third member needs a snapshot, and loses its directory. `harm` runs before its start.
+async fn stays_without_its_directory(harm: impl FnOnce(&mut [Member])) {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three_with(dir.path(), &[("snapshot-count", "20"), ("snapshot-catchup-entries", "5")]);
     put(&members[2], "k", "v").await;
@@ -531,6 +545,7 @@ async fn a_lagging_member_without_its_directory_keeps_its_open_database() {
     for n in 0..200 {
         put(&members[0], "k", &n.to_string()).await;
     }
+    harm(&mut members);
     let (lagging, address) = (&mut members[2], format!("127.0.0.1:{}", ports(1)[0]));
     lagging.set("listen-peer-urls", &format!("http://{address}"));
     let leaders = lagging.lines(&["elected leader"]);
