@@ -171,7 +171,12 @@ async fn a_released_directory_opens_with_all_its_files() {
     for key in ["account", "last"] {
         assert_eq!(get(&member, key).await.as_deref(), Some("balance=1000"));
     }
-    assert!(ctl(&member, "status").1.contains("dropped log entries"), "the journal is read");
+    // `status` shows a repair only for a week.
+    let assert_journal_is_read = |member: &Member| {
+        let repair = r#"stanchion_damage_timestamp_seconds{part="log",repair="dropped log entries that the database has"}"#;
+        assert_eq!(super::backup::metric(member, repair), Some(1_798_318_641.0));
+    };
+    assert_journal_is_read(&member);
     assert!(!member.said(SHORT_LOG) && !member.said("checkpoint"));
     assert!(run(dir.path(), &member, "test $(ls -A $DATA) = member"));
 
@@ -191,7 +196,8 @@ async fn a_released_directory_opens_with_all_its_files() {
     assert!(run(dir.path(), &member, &format!("{unpack}; {link}")));
     member.start();
     assert_eq!(get(&member, "last").await.as_deref(), Some("balance=1000"));
-    assert!(ctl(&member, "status").1.contains("dropped log entries") && !member.said("checkpoint"));
+    assert_journal_is_read(&member);
+    assert!(!member.said("checkpoint"));
     assert!(run(dir.path(), &member, "test $(ls -A $DATA) = member"));
 
     // Without `log-end`, or without the checksums, this log would be refused as older than the database.
