@@ -94,7 +94,8 @@ impl Events {
 pub struct Response {
     /// The watcher's id; −1 if the response concerns the whole stream or a watcher that does not exist.
     pub watch_id: WatchId,
-    /// The store's revision for the response header.
+    /// The revision for the response header. With events, the watcher has all of them up to this revision, and can resume after it.
+    /// Otherwise it is the store's revision.
     pub revision: i64,
     /// The content of the response.
     pub kind: ResponseKind,

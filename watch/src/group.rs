@@ -21,6 +21,7 @@
 //! | victim | has one response that its full stream did not accept |
 //! | parked | needs history, but its stream has no room |
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -155,7 +156,7 @@ impl Hub {
     /// Queues the events that a scan found. Watchers that need no more history become synced. Results for watchers
     /// that were removed or restored meanwhile are dropped. So is the result of another hub's job.
     pub fn finish_catch_up(&mut self, caught_up: CaughtUp) {
-        let CaughtUp { token, batch, readers, to, .. } = caught_up;
+        let CaughtUp { token, batch, readers, .. } = caught_up;
         let Some(job) = self.slow.jobs.iter().position(|job| Arc::ptr_eq(&job.token, &token)) else { return };
         self.slow.jobs.remove(job);
         for (reader, found) in readers {
@@ -173,8 +174,7 @@ impl Hub {
                 Found::Events { picks, seen } => {
                     self.watcher_mut(slot).seen = seen;
                     let events = Events::new(batch.clone(), picks);
-                    // The header names the store's revision at the time when the scan was created.
-                    let response = (!events.is_empty()).then(|| self.watcher(slot).events(to, events));
+                    let response = (!events.is_empty()).then(|| self.watcher(slot).events(events));
                     match response.map_or(Ok(()), |response| self.enqueue(slot, response)) {
                         #[cfg(feature = "mutants")]
                         Ok(()) if crate::mutant::active(crate::mutant::Mutant::SyncedTooEarly) => {
@@ -239,11 +239,12 @@ impl Hub {
         self.recent.bytes
     }
 
-    /// Resumes watchers that waited for room in this stream, until the stream is full again.
+    /// Resumes watchers that waited for room in this stream, until the stream is full again. The one with the lowest revision
+    /// comes first, so that the events of the backlog keep their order across watchers.
     pub(crate) fn readmit(&mut self, stream: StreamId) {
         while !self.is_full(stream) {
             let Some(open) = self.streams.get_mut(&stream) else { return };
-            let Some((slot, generation)) = open.waiting.pop_front() else { return };
+            let Some(Reverse((_, slot, generation))) = open.waiting.pop() else { return };
             if self.same(slot, generation).is_none() {
                 continue;
             }
@@ -281,8 +282,7 @@ impl Hub {
             if picks.is_empty() {
                 continue;
             }
-            // The header names the store's current revision, which is never below that of an earlier header.
-            let response = self.watcher(slot).events(self.current, Events::new(batch.clone(), picks));
+            let response = self.watcher(slot).events(Events::new(batch.clone(), picks));
             if let Err(response) = self.enqueue(slot, response) {
                 return self.enter_victims(slot, response);
             }
@@ -326,7 +326,7 @@ impl Hub {
             self.synced.remove(&watcher.range, slot);
         }
         watcher.group = group;
-        let entry = (slot, watcher.generation);
-        self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open").waiting.push_back(entry);
+        let entry = Reverse((watcher.seen, slot, watcher.generation));
+        self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open").waiting.push(entry);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Module `group` describes how watchers move between the groups.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use crate::event::Events;
@@ -121,10 +122,11 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    pub(crate) fn events(&self, revision: i64, events: Events) -> Response {
+    /// The response with its last events up to `seen`.
+    pub(crate) fn events(&self, events: Events) -> Response {
         let (prev_kv, fragment) = (self.flags.has(Flags::PREV_KV), self.flags.has(Flags::FRAGMENT));
         let kind = ResponseKind::Events { events, prev_kv, fragment };
-        Response { watch_id: self.id, revision, kind }
+        Response { watch_id: self.id, revision: self.seen, kind }
     }
 }
 
@@ -136,9 +138,9 @@ pub(crate) struct Stream {
     pub(crate) outbox: VecDeque<Response>,
     /// Total event bytes in `outbox`.
     bytes: usize,
-    /// Queue of its watchers in [`Group::Victim`] and [`Group::Parked`], as slots with generations. Entries whose
+    /// Its watchers in [`Group::Victim`] and [`Group::Parked`], each as its revision `seen`, slot and generation. Entries whose
     /// watcher no longer exists are skipped.
-    pub(crate) waiting: VecDeque<(u32, u32)>,
+    pub(crate) waiting: BinaryHeap<Reverse<(i64, u32, u32)>>,
     next_id: WatchId,
     /// Whether the stream is in the list of ready streams.
     announced: bool,
@@ -515,7 +517,7 @@ impl Hub {
             Events::new(batch.clone(), picks.filter(keep).collect())
         };
         if !events.is_empty() {
-            let response = watcher.events(revision, events);
+            let response = watcher.events(events);
             if let Err(response) = self.enqueue(slot, response) {
                 #[cfg(feature = "mutants")]
                 if crate::mutant::active(crate::mutant::Mutant::FullStreamLoses) {
@@ -526,10 +528,12 @@ impl Hub {
         }
     }
 
-    /// Queues a response with events. Returns it as the error if the stream is full.
+    /// Queues a response with events. Returns it as the error if the stream is full, or if an earlier revision waits for room.
     pub(crate) fn enqueue(&mut self, slot: u32, response: Response) -> Result<(), Response> {
         let stream = self.watcher(slot).stream;
-        if self.is_full(stream) {
+        let open = &self.streams[&stream];
+        let would_overtake = open.waiting.peek().is_some_and(|Reverse((seen, ..))| *seen < response.revision);
+        if would_overtake || self.lacks_space(open) {
             return Err(response);
         }
         if let ResponseKind::Events { events, .. } = &response.kind {

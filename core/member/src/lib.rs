@@ -378,7 +378,7 @@ pub enum WatchDelivery {
     Events {
         /// The watcher's id.
         id: i64,
-        /// Revision for the response header.
+        /// Revision for the response header. The watcher has all events up to it.
         revision: i64,
         /// Encoded `mvccpb.Event`s, shared by all watchers that receive them.
         events: Vec<Bytes>,

@@ -163,9 +163,12 @@ impl World {
                     assert!(event.revision <= response.revision);
                     client.seen.push((event.revision, event.key.to_vec(), event.kind));
                 }
-                let last = client.seen.last().unwrap().0;
                 let client = &self.clients[&(stream, response.watch_id)];
-                assert_eq!(client.seen, self.expected(client, last), "whole revisions, each once, in order");
+                assert_eq!(
+                    client.seen,
+                    self.expected(client, response.revision),
+                    "all up to the header, each once, in order"
+                );
             }
         }
         true

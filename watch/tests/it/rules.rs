@@ -130,10 +130,8 @@ fn catching_up_takes_a_thousand_revisions_at_a_time() {
     let lines = drain(&mut hub, stream);
     let count = |line: &String| line.split(' ').count() - 1;
     assert_eq!(count(&lines[1]), 2 * CATCH_UP_REVISIONS_MAX);
-    assert!(
-        lines[1..].iter().all(|line| line.starts_with(&format!("1@{all} "))),
-        "the header is the store's revision"
-    );
+    assert!(lines[1].starts_with(&format!("1@{CATCH_UP_REVISIONS_MAX} ")), "the header is not ahead");
+    assert!(lines[lines.len() - 1].starts_with(&format!("1@{all} ")));
     assert_eq!(lines[1..].iter().map(count).sum::<usize>(), 2 * all as usize);
 }
 
@@ -273,7 +271,7 @@ fn a_scan_of_large_events_ends_early() {
     hub.create(stream, 1, key("a"), from(1)).unwrap();
     let job = hub.begin_catch_up().unwrap();
     hub.finish_catch_up(job.run(&store));
-    assert_eq!(drain(&mut hub, stream)[..2], ["1@5 created", "1@5 1:a 2:a"]);
+    assert_eq!(drain(&mut hub, stream)[..2], ["1@5 created", "1@2 1:a 2:a"]);
 }
 
 #[test]
@@ -434,4 +432,22 @@ fn the_highest_revision_is_delivered_once() {
         assert_eq!(lines[1..], vec![format!("1@{MAX} {MAX}:a"); count]);
         assert!(hub.request_progress(stream));
     }
+}
+
+#[test]
+fn a_full_stream_keeps_the_order_of_revisions_across_its_watchers() {
+    let (mut store, mut hub) = (Store::default(), Hub::new(0, 4));
+    let (stream, keys, mut headers) = (hub.open(), ["a", "b", "c"], Vec::new());
+    for name in keys {
+        hub.create(stream, 0, key(name), Options::default()).unwrap();
+    }
+    drain(&mut hub, stream);
+    for number in 0..200 {
+        store.put(&mut hub, keys[number * number % 11 % 3].as_bytes());
+        if number % 3 == 0 {
+            headers.extend(hub.poll(stream).map(|response| response.revision));
+        }
+    }
+    headers.extend(std::iter::from_fn(|| hub.poll(stream)).map(|response| response.revision));
+    assert_eq!(headers, Vec::from_iter(1..=200));
 }

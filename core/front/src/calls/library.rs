@@ -13,11 +13,10 @@ pub(crate) const FIXED_TOKEN: HeaderName = HeaderName::from_static("stanchion-fi
 pub(crate) const RELAY_AGENT: &str = "stanchion-relay";
 
 /// A part of each library's user agent.
-const AGENTS: [(&str, Library); 5] = [
+const AGENTS: [(&str, Library); 4] = [
     ("grpc-go/", Library::GrpcGo),
     ("Patroni/", Library::Patroni),
     ("grpc-node-js/", Library::Node),
-    ("grpc-java", Library::Java),
     (RELAY_AGENT, Library::Relay),
 ];
 
@@ -32,8 +31,6 @@ pub(crate) enum Library {
     Patroni,
     /// Node's `etcd3`. It reopens a stream with its old token. It has a stream per lease, and three failures stop all its calls.
     Node,
-    /// Java's `jetcd`.
-    Java,
     /// A blocked member. It needs frequent progress notifications, so that a quiet watcher outlasts a compaction.
     Relay,
     Other,

@@ -415,7 +415,7 @@ impl Steps<'_> {
         let mut changes = Changes::of(self, key.clone(), Bytes::new(), seen_at + 1)?;
         loop {
             // After a compaction the delete event may be lost. The caller then reads the queue again.
-            let Some((_, events)) = changes.next().await? else { return Ok(()) };
+            let Some(events) = changes.next().await? else { return Ok(()) };
             if events.iter().any(|e| e.r#type() == EventType::Delete) {
                 return Ok(());
             }
@@ -437,11 +437,11 @@ impl Steps<'_> {
                 return Ok(());
             }
             let mut changes = Changes::of(self, key, Bytes::new(), header.revision + 1)?;
-            'leader: while let Some((revision, events)) = changes.next().await? {
+            'leader: while let Some(events) = changes.next().await? {
                 for event in events {
                     match (event.r#type(), event.kv) {
                         (EventType::Put, Some(kv)) => {
-                            let header = self.front.backend.header(revision);
+                            let header = self.front.backend.header(kv.mod_revision);
                             if !tell(news, header, kv).await {
                                 return Ok(());
                             }
@@ -485,8 +485,8 @@ impl Changes {
         Ok(Changes { _control: control, deliveries })
     }
 
-    /// Returns the next events and their revision, or `None` if the start revision is compacted.
-    async fn next(&mut self) -> Result<Option<(i64, Vec<Event>)>, RpcError> {
+    /// Returns the next events, or `None` if the start revision is compacted.
+    async fn next(&mut self) -> Result<Option<Vec<Event>>, RpcError> {
         loop {
             match self.deliveries.next().await {
                 None => return Err(inner(STOPPED)),
@@ -496,9 +496,9 @@ impl Changes {
                     | WatchDelivery::Canceled { .. }
                     | WatchDelivery::Interrupted(_),
                 ) => {}
-                Some(WatchDelivery::Events { revision, events, .. }) => {
+                Some(WatchDelivery::Events { events, .. }) => {
                     let events: Result<Vec<_>, _> = events.into_iter().map(Event::decode).collect();
-                    return Ok(Some((revision, events.map_err(RpcError::unknown)?)));
+                    return Ok(Some(events.map_err(RpcError::unknown)?));
                 }
             }
         }

@@ -3,6 +3,7 @@
 pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod concurrency;
+mod confirmation;
 mod damaged_rows;
 pub(crate) mod downgrade;
 pub(crate) mod fan_out;
@@ -13,6 +14,5 @@ pub(crate) mod maintenance;
 pub(crate) mod relay;
 mod renewal_relay;
 mod repeated_campaign;
-mod replays;
 pub(crate) mod watch;
 mod watch_output;

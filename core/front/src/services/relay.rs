@@ -187,7 +187,7 @@ impl Relay {
         let Some(WatchResponse { watch_id, header, events, .. }) = &self.held else {
             return Poll::Ready(Relayed::Ended);
         };
-        // The header of a replay is ahead of its events.
+        // With earlier releases, the header of a replay is ahead of its events.
         let revision = match events.last() {
             Some(last) => last.kv.as_ref().map(|pair| pair.mod_revision),
             None => header.map(|header| header.revision),

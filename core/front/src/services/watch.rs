@@ -1,7 +1,7 @@
 //! The Watch service. Each stream has a session that connects the client's requests with the member's
 //! deliveries. The member finds the events.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::calls::tokens::lasting_caller;
 use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{LARGE, Prefix, Requester, Resource};
+use crate::services::confirmation::HeldConfirmation;
 use crate::services::fan_out::Keys;
 use crate::services::relay::{NO_WATCHER, Relay, Relayed, current_revision};
-use crate::services::replays::Replays;
-use crate::services::watch_output::{Cut, Item, Parts, joined, key_of, revision_of};
+use crate::services::watch_output::{Cut, Item, Pace, Parts, joined, key_of, revision_of};
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
 use stanchion_member::{
@@ -46,8 +46,7 @@ pub(crate) async fn watch(
     Ok(Box::pin(Session::new(front, call, requests)?))
 }
 
-/// Number of waiting deliveries from which a stream lags; fewer suffice if they are large. It then joins the events of each watcher, so that it needs fewer
-/// responses the more it lags. Otherwise each revision has its own response, as in etcd.
+/// Number of waiting deliveries from which a stream [lags](joined); fewer suffice if they are large.
 const LAGGING: usize = 16;
 
 /// Size of the queued events at which no further delivery is taken, in bytes. The member limits the memory for
@@ -81,7 +80,9 @@ struct Session {
     ranges: HashMap<i64, Keys>,
     /// Revision at the last creation of a watcher that begins in the past.
     replayed_until: i64,
-    replays: Replays,
+    confirmation: HeldConfirmation,
+    /// The watchers whose next progress only marks the end of their history. The client has not asked for it.
+    replaying: BTreeSet<i64>,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
@@ -211,7 +212,8 @@ impl Session {
             mobility: call.mobility,
             is_move_free: !matches!(call.caller, Caller::Token(_)),
             replayed_until: 0,
-            replays: Replays::new(call.library),
+            confirmation: HeldConfirmation::new(),
+            replaying: BTreeSet::new(),
             output: VecDeque::new(),
             leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
@@ -235,8 +237,6 @@ impl Session {
         let notifies = matches!(self.departure, Departure::Notifying);
         if matches!(self.departure, Departure::Notified) {
             self.end(STOPPED);
-        } else if self.replays.has_rewinds() && (notifies || self.front.stream_ends.borrow().is_stopping) {
-            self.rewind();
         } else if !notifies {
             return false;
         } else if self.library.takes_notifications() && self.control.interrupt()
@@ -312,25 +312,18 @@ impl Session {
         true
     }
 
-    fn rewind(&mut self) {
-        for (id, revision) in self.replays.take_rewinds() {
-            self.send_progress(id, revision);
-        }
-    }
-
     fn end(&mut self, refusal: RpcError) {
-        self.rewind();
         self.output.push_back(Item::End(refusal.into()));
     }
 
-    /// Builds the next response of `parts`, or starts a task for a large or a joined one.
+    /// Builds the next response of `parts`, or starts a task for a large or a lagging one.
     fn build(&mut self, parts: Parts) -> Option<Cut> {
         let events = &parts.events[parts.next.clone()];
         let key = events.first().and_then(|event| key_of(event)).unwrap_or_default();
         Arc::make_mut(&mut self.requester).flow.prefix = Prefix::of(key);
         let (flows, bytes) = (&self.front.flows, parts.bytes());
         let has_memory = || bytes < COUNTED || !flows.transfers.is_used_up_by(&self.requester.origin);
-        if parts.is_joined && has_memory() {
+        if parts.pace == Pace::Lagging && has_memory() {
             let watched = self.ranges.get(&parts.id).cloned().unwrap_or_else(|| [key.into(), Box::default()]);
             let (busy, (sender, cut)) =
                 (self.front.fan_out.begin(self.requester.flow.prefix, watched), oneshot::channel());
@@ -345,7 +338,7 @@ impl Session {
             self.building = Some(cut);
             return None;
         }
-        if bytes < LARGE && has_memory() {
+        if (bytes < LARGE || parts.pace == Pace::Immediate) && has_memory() {
             return Some(parts.cut_counted(flows, &self.requester));
         }
         let (flows, requester, (mut sender, cut)) =
@@ -402,6 +395,9 @@ impl Session {
     }
 
     fn take_request(&mut self, context: &mut Context<'_>) -> bool {
+        if let Some(id) = self.confirmation.watch_id() {
+            return self.confirmation.is_overdue(&mut self.for_others.context()) && self.confirm(id);
+        }
         if let Some((permitted, _)) = &mut self.permitting {
             let permitted = permitted.as_mut().poll(&mut self.for_others.context());
             let Poll::Ready(permitted) = permitted else { return false };
@@ -440,15 +436,12 @@ impl Session {
             taken += 1;
         }
         if taken >= LAGGING || bytes >= bytes_max {
-            self.output = joined(std::mem::take(&mut self.output));
+            self.output = joined(std::mem::take(&mut self.output), self.front.backend.standing().revision);
         }
         taken > 0
     }
 
     fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
-        if !matches!(request.request_union, Some(RequestUnion::ProgressRequest(_))) {
-            self.confirm();
-        }
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
@@ -554,17 +547,15 @@ impl Session {
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
-                // Node resumes at this header. The revision of a member that lags would set it back before its start.
-                let may_resume = self.library == Library::Node || self.front.diverted.policy().relays();
-                let floor = if may_resume { start_revision - 1 } else { 0 };
+                // Some clients resume at this header. The revision of a blocked member would set them back before their start.
+                let floor = if self.front.diverted.policy().relays() { start_revision - 1 } else { 0 };
                 // Only this task reads deliveries, so none of this watcher can precede this response.
                 let header = Some(self.front.backend.header(current.unwrap_or(created.revision.max(floor))));
                 let confirmation =
                     pb::WatchResponse { header, watch_id: created.id, created: true, ..Default::default() };
                 if (1..=created.revision).contains(&create.start_revision) {
                     self.replayed_until = created.revision;
-                    let due = self.replays.begin(&mut *self.control, create.start_revision, confirmation);
-                    self.output.extend(due.map(Item::Response));
+                    self.begin_replay(confirmation);
                 } else {
                     self.send(confirmation);
                 }
@@ -573,8 +564,24 @@ impl Session {
         }
     }
 
-    fn confirm(&mut self) {
-        self.output.extend(self.replays.take_confirmation().map(Item::Response));
+    /// Holds the confirmation of a watcher back, if the member will report the end of its history.
+    fn begin_replay(&mut self, confirmation: pb::WatchResponse) {
+        let id = confirmation.watch_id;
+        if !self.serves_relay && self.confirmation.has_patience() && self.control.notify_when_synced(id) {
+            self.replaying.insert(id);
+            self.confirmation.hold(confirmation);
+        } else {
+            self.send(confirmation);
+        }
+    }
+
+    /// Sends the held confirmation of a watcher. Returns whether there was one.
+    fn confirm(&mut self, id: i64) -> bool {
+        let Some(confirmation) = self.confirmation.take(id) else { return false };
+        self.send(confirmation);
+        // Requests may have waited for it.
+        self.for_others.set();
+        true
     }
 
     fn refuse(&mut self, code: Code, cancel_reason: String) -> Code {
@@ -592,7 +599,7 @@ impl Session {
 
     /// Ends a watcher. `compact_revision` is 0 if the client has asked for that.
     fn cancel(&mut self, id: i64, compact_revision: i64, context: &mut Context<'_>) {
-        self.confirm();
+        self.confirm(id);
         self.ranges.remove(&id);
         if !self.control.cancel(id) {
             return;
@@ -614,7 +621,7 @@ impl Session {
                 Poll::Pending => break self.cancelled.push(id),
             }
         }
-        self.replays.end(id);
+        self.replaying.remove(&id);
         let header = Some(self.front.header());
         self.send(pb::WatchResponse {
             header,
@@ -626,10 +633,6 @@ impl Session {
     }
 
     fn deliver(&mut self, delivery: WatchDelivery) {
-        // Java would resume at the confirmation, after events that it has not got.
-        if !matches!(delivery, WatchDelivery::Interrupted(_)) {
-            self.confirm();
-        }
         match delivery {
             WatchDelivery::Canceled { id } => {
                 let at = self.cancelled.iter().position(|cancelled| *cancelled == id);
@@ -640,24 +643,29 @@ impl Session {
             | WatchDelivery::Compacted { id, .. }
                 if self.cancelled.contains(&id) => {}
             WatchDelivery::Events { id, revision, events, fragments } => {
-                let reached = self.replays.advance(id, || revision_of(events.last()?));
-                let header = self.front.backend.header(reached.unwrap_or(revision));
-                self.output.push_back(Item::Events(Parts::new(header, id, events, fragments)));
+                let mut parts = Parts::new(self.front.backend.header(revision), id, events, fragments);
+                if self.confirm(id) {
+                    parts.pace = Pace::Immediate;
+                }
+                self.output.push_back(Item::Events(parts));
             }
-            WatchDelivery::Progress { id, revision } => match self.replays.end(id) {
-                true => self.finish_replay(id, revision),
-                false => self.send_progress(id, revision),
-            },
+            WatchDelivery::Progress { id, revision } => {
+                self.confirm(id);
+                if !self.replaying.remove(&id) {
+                    self.send_progress(id, revision);
+                }
+            }
             WatchDelivery::Interrupted(reached) => {
-                self.rewind();
                 for (id, revision) in reached {
-                    if self.library.takes_notifications() && !self.cancelled.contains(&id) {
+                    let is_known = !self.cancelled.contains(&id) && self.confirmation.watch_id() != Some(id);
+                    if self.library.takes_notifications() && is_known {
                         self.send_progress(id, revision);
                     }
                 }
             }
             WatchDelivery::Compacted { id, compact_revision } => {
-                self.replays.end(id);
+                self.confirm(id);
+                self.replaying.remove(&id);
                 self.ranges.remove(&id);
                 let header = Some(self.front.backend.header(0));
                 self.send(pb::WatchResponse {
@@ -668,14 +676,6 @@ impl Session {
                     ..Default::default()
                 });
             }
-        }
-    }
-
-    /// Gives the last events of a replay the current revision, if they still wait. The client has asked for no notification.
-    fn finish_replay(&mut self, id: i64, revision: i64) {
-        let last = self.output.iter_mut().rfind(|item| matches!(item, Item::Events(parts) if parts.id == id));
-        if let Some(Item::Events(parts)) = last {
-            parts.header.revision = revision;
         }
     }
 

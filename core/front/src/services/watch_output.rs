@@ -8,8 +8,8 @@ use prost::Message;
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint, key_len};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::mvccpb::Event;
-use stanchion_member::Encoded;
 use stanchion_member::flows::Usage;
+use stanchion_member::{Encoded, WATCH_STREAM_CAPACITY};
 use tonic::Status;
 
 use crate::connection::transfers::COUNTED;
@@ -19,6 +19,10 @@ use crate::flows::{Flows, LARGE, Requester};
 const EVENTS_FIELD: u32 = 11;
 /// Size from which an event is not copied, in bytes. The responses of all watchers share its memory.
 const SHARED_BYTES: usize = 4 * 1024;
+/// Lag in revisions from which consecutive responses of a watcher are joined. etcd joins them when its queue is full.
+const JOINING_LAG: i64 = WATCH_STREAM_CAPACITY as i64;
+/// Lag in revisions from which events pass those of other watchers to be joined. It exceeds a full window of writes.
+const PASSING_LAG: i64 = 2048;
 
 /// Output of a watch stream, sent in order.
 pub(super) enum Item {
@@ -37,24 +41,48 @@ pub(super) struct Parts {
     pub(super) next: Range<usize>,
     /// The events of each later response.
     later: VecDeque<Range<usize>>,
-    /// Whether the events come from several deliveries.
-    pub(super) is_joined: bool,
+    pub(super) pace: Pace,
 }
 
-/// Joins the small responses with events of each watcher. No event passes a response of another kind.
-pub(super) fn joined(items: VecDeque<Item>) -> VecDeque<Item> {
-    let (mut joined, mut last_of) = (VecDeque::new(), HashMap::new());
+/// The wait that precedes a response with events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// A large response waits for a processor.
+    InTurn,
+    /// More events of the watcher are queued. The response takes a round of the event loop, and writers wait meanwhile.
+    Lagging,
+    /// The response follows its confirmation without a wait.
+    Immediate,
+}
+
+/// Marks the watchers with several small responses as lagging, and joins those responses if they are far behind the revision
+/// `current`. No event passes a response of another kind.
+pub(super) fn joined(items: VecDeque<Item>, current: i64) -> VecDeque<Item> {
+    let first = items.iter().find_map(|item| match item {
+        Item::Events(parts) if parts.can_join() => Some(parts.header.revision),
+        _ => None,
+    });
+    let lag = first.map_or(0, |first| current - first);
+    let (mut joined, mut first_of) = (VecDeque::new(), HashMap::new());
     for item in items {
         match item {
             Item::Events(parts) if parts.can_join() => {
-                let at = *last_of.entry(parts.id).or_insert(joined.len());
-                match joined.get_mut(at) {
-                    Some(Item::Events(earlier)) => earlier.append(parts),
+                let first = *first_of.entry(parts.id).or_insert(joined.len());
+                if let Some(Item::Events(first)) = joined.get_mut(first) {
+                    first.pace = Pace::Lagging;
+                }
+                let earlier = match lag {
+                    PASSING_LAG.. => joined.get_mut(first),
+                    JOINING_LAG.. if first < joined.len() => joined.back_mut(),
+                    _ => None,
+                };
+                match earlier {
+                    Some(Item::Events(earlier)) if earlier.id == parts.id => earlier.append(parts),
                     _ => joined.push_back(Item::Events(parts)),
                 }
             }
             item => {
-                last_of.clear();
+                first_of.clear();
                 joined.push_back(item);
             }
         }
@@ -75,7 +103,7 @@ impl Parts {
     ) -> Parts {
         let mut later = VecDeque::from(fragments);
         let next = later.pop_front().unwrap_or(0..events.len());
-        Parts { header, id, events, next, later, is_joined: false }
+        Parts { header, id, events, next, later, pace: Pace::InTurn }
     }
 
     /// Size of the events of the next response, in bytes.
@@ -85,13 +113,14 @@ impl Parts {
 
     /// Whether these are the events of one write. Scans of history give larger responses, and wait for a processor.
     fn can_join(&self) -> bool {
-        self.later.is_empty() && self.bytes() < if self.events.len() == 1 { LARGE } else { COUNTED }
+        let limit = if self.events.len() == 1 { LARGE } else { COUNTED };
+        self.pace != Pace::Immediate && self.later.is_empty() && self.bytes() < limit
     }
 
     /// Adds the events of the following response. Neither has later fragments.
     fn append(&mut self, following: Parts) {
         self.events.extend_from_slice(&following.events[following.next]);
-        (self.header, self.next.end, self.is_joined) = (following.header, self.events.len(), true);
+        (self.header, self.next.end) = (following.header, self.events.len());
     }
 
     /// Cuts off the next response, and counts its traffic and its memory.
@@ -205,19 +234,28 @@ mod tests {
     }
 
     #[test]
-    fn events_are_joined_for_each_watcher_and_pass_no_other_response() {
+    fn events_are_joined_by_their_lag_and_pass_no_other_response() {
         let of = |id, revision, size| {
             let header = pb::ResponseHeader { revision, ..Default::default() };
             Item::Events(Parts::new(header, id, events(&[size]), Vec::new()))
         };
-        let progress = Item::Response(pb::WatchResponse::default());
-        let items =
-            [of(1, 2, 1), of(2, 2, 1), of(1, 3, 1), progress, of(2, 4, 1), of(2, 5, LARGE), of(2, 6, 1)];
-        let described = joined(items.into()).into_iter().map(|item| match item {
-            Item::Events(parts) => (parts.id, parts.header.revision, parts.next.len()),
-            _ => (0, 0, 0),
-        });
-        assert!(described.eq([(1, 3, 2), (2, 2, 1), (0, 0, 0), (2, 4, 1), (2, 5, 1), (2, 6, 1)]));
+        for (lag, expected) in [
+            (JOINING_LAG - 1, &[(1, 1, 1), (1, 2, 1), (2, 2, 1), (1, 3, 1)][..]),
+            (JOINING_LAG, &[(1, 2, 2), (2, 2, 1), (1, 3, 1)]),
+            (PASSING_LAG, &[(1, 3, 3), (2, 2, 1)]),
+        ] {
+            let small = [of(1, 1, 1), of(1, 2, 1), of(2, 2, 1), of(1, 3, 1)];
+            let progress = Item::Response(pb::WatchResponse::default());
+            let items = small.into_iter().chain([progress, of(2, 4, 1), of(2, 5, LARGE), of(2, 6, 1)]);
+            let described = joined(items.collect(), 1 + lag).into_iter().map(|item| match item {
+                Item::Events(parts) => (parts.id, parts.header.revision, parts.next.len()),
+                _ => (0, 0, 0),
+            });
+            assert_eq!(
+                Vec::from_iter(described),
+                [expected, &[(0, 0, 0), (2, 4, 1), (2, 5, 1), (2, 6, 1)]].concat()
+            );
+        }
     }
 
     #[test]

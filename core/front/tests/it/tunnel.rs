@@ -323,7 +323,7 @@ async fn a_new_watch_fails_at_a_blocked_member_without_a_tunnel() {
 #[tokio::test]
 async fn the_confirmation_does_not_set_nodes_watcher_back_before_its_start() {
     let pair = Pair::new().await;
-    for (agent, expected) in [("grpc-node-js/1", 49), ("grpc-go/1", 1)] {
+    for (agent, expected) in [("grpc-node-js/1", 1), ("grpc-go/1", 1)] {
         let create = pb::WatchCreateRequest { key: "k".into(), start_revision: 50, ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let mut client = pb::watch_client::WatchClient::new(pair.connect(agent));

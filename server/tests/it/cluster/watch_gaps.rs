@@ -28,11 +28,9 @@ async fn watch_and_send(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_and_java_resume_before_the_history_that_damage_withholds() {
+async fn no_header_is_ahead_of_the_history_that_damage_withholds() {
     let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-    for (agent, second, expected) in
-        [(NODE, None, &[3, 1][..]), (JAVA, None, &[]), (JAVA, Some(progress), &[])]
-    {
+    for (agent, second) in [(NODE, None), ("other", None), (JAVA, Some(progress))] {
         let dir = tempfile::tempdir().unwrap();
         let member = &mut with_balance(vec![alone(dir.path())]).await[0];
         // The restart empties the write buffer.
@@ -45,7 +43,7 @@ async fn node_and_java_resume_before_the_history_that_damage_withholds() {
         while let Ok(Some(response)) = responses.message().await {
             revisions.push(response.header.unwrap().revision);
         }
-        assert_eq!(revisions, expected, "{agent}");
+        assert!(revisions.is_empty(), "{agent}: {revisions:?}");
     }
 }
 
@@ -65,14 +63,14 @@ async fn node_and_java_get_the_responses_of_etcd_for_sound_history() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_last_header_of_a_replay_is_ahead_of_nodes_events() {
+async fn only_the_last_header_of_a_replay_is_ahead_of_its_events() {
     let dir = tempfile::tempdir().unwrap();
     let member = &alone(dir.path());
     // The large value ends the first scan.
     for (key, size) in [("quiet", 1 << 20), ("quiet", 1), ("other", 1)] {
         put(member, key, &"x".repeat(size)).await;
     }
-    let mut responses = watch_as(NODE, &member.client, 2).await;
+    let mut responses = watch_as("other", &member.client, 2).await;
     for expected in [(0, 4), (1, 2), (1, 4)] {
         let response = responses.message().await.unwrap().unwrap();
         assert_eq!((response.events.len(), response.header.unwrap().revision), expected);
@@ -106,5 +104,26 @@ async fn a_member_that_is_outvoted_for_its_revision_cancels_its_watchers() {
     for responses in &mut streams {
         let last = responses.message().await.unwrap().unwrap();
         assert_eq!((last.canceled, last.compact_revision), (true, revision));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_that_previous_pairs_divide_has_the_headers_of_its_events() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = &alone(dir.path());
+    for size in [300 << 10, 1, 1] {
+        put(member, "large", &"x".repeat(size)).await;
+    }
+    let create = pb::WatchCreateRequest {
+        key: "large".into(),
+        start_revision: 3,
+        prev_kv: true,
+        ..Default::default()
+    };
+    let mut responses =
+        watch_and_send("other", &member.client, 0, Some(RequestUnion::CreateRequest(create))).await;
+    for expected in [(0, 4), (0, 4), (1, 3), (1, 4)] {
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!((response.events.len(), response.header.unwrap().revision), expected);
     }
 }

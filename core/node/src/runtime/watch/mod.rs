@@ -254,7 +254,7 @@ impl WatchHub {
     /// previous pairs make the delivery large, later revisions remain in `rest`.
     fn delivery(&self, response: Response, response_bytes: usize, rest: &mut Option<Response>) -> Prepared {
         let undelivered = Undelivered::of(&response);
-        let Response { watch_id: id, revision, kind } = response;
+        let Response { watch_id: id, mut revision, kind } = response;
         Ok(Some(match kind {
             ResponseKind::Created => return Ok(None),
             ResponseKind::Canceled => WatchDelivery::Canceled { id },
@@ -284,6 +284,7 @@ impl WatchHub {
                     let events = events.split_off(encoded.len());
                     let kind = ResponseKind::Events { events, prev_kv, fragment };
                     *rest = Some(Response { watch_id: id, revision, kind });
+                    revision = last;
                 }
                 let fragments = if fragment { split(&encoded, response_bytes) } else { Vec::new() };
                 WatchDelivery::Events { id, revision, events: encoded, fragments }
