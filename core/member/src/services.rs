@@ -86,6 +86,10 @@ pub trait State: Send + Sync + 'static {
     fn await_slow_sync(&self) -> Option<Answer<()>> {
         None
     }
+    /// Waits for the leader of an election that has just begun. Returns `None` if the server has lacked one for longer.
+    fn await_election(&self) -> Option<Answer<()>> {
+        None
+    }
     /// Waits until this member has applied the login that issued the caller's token, at most for the request
     /// timeout. Returns `None` if no wait is necessary.
     fn await_token(&self, _caller: &Caller) -> Option<Answer<()>> {

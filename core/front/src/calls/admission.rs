@@ -237,7 +237,8 @@ impl Front {
         self.request_counters.count(&self.metrics, kind, version);
         if needs_leader && standing.leader == 0 && !self.relays_new_stream(route, &requester.origin, metadata)
         {
-            return Err(NO_LEADER);
+            // The members of etcd would still name the former leader, because they begin their election later.
+            self.backend.await_election().ok_or(NO_LEADER)?.await?;
         }
         let policy = self.diverted.policy();
         // The Go client logs in before each stream. With two endpoints, its round robin would send each login to the sound one, and

@@ -165,6 +165,8 @@ pub(crate) struct Shared {
     pub(crate) active_peers: tokio::sync::watch::Sender<usize>,
     /// Time at which this member last became leader.
     pub(crate) elected: Mutex<Option<Instant>>,
+    /// Time at which this member has last lost its leader, or has started.
+    pub(crate) leader_lost: Mutex<Instant>,
     /// The descriptor for the peer port. `None` without `--auto-join` and `--leader-priority`.
     pub(crate) descriptor: Mutex<Option<bytes::Bytes>>,
     /// Becomes true when this member is removed from its cluster.
@@ -251,6 +253,7 @@ impl Shared {
             connected_since: Mutex::default(),
             active_peers: tokio::sync::watch::Sender::default(),
             elected: Mutex::default(),
+            leader_lost: Mutex::new(Instant::now()),
             descriptor: Mutex::default(),
             removed: tokio::sync::watch::Sender::new(false),
             lags: Mutex::default(),
@@ -421,6 +424,9 @@ impl Shared {
         self.vote.store(vote, Ordering::Relaxed);
         if leadership.role == Role::Leader {
             *self.elected.lock() = Some(Instant::now());
+        }
+        if leadership.leader == 0 && self.leader() != 0 {
+            *self.leader_lost.lock() = Instant::now();
         }
         *self.leadership.write() = leadership;
         self.leader_changes.send_replace(leadership);

@@ -213,6 +213,19 @@ impl State for Handle {
         self.shared.applied()
     }
 
+    fn await_election(&self) -> Option<Answer<()>> {
+        let election = Duration::from_millis(self.config.election_ms());
+        let left = election.checked_sub(self.shared.leader_lost.lock().elapsed())?;
+        let mut changes = self.shared.leader_changes.subscribe();
+        Some(Box::pin(async move {
+            // After a split vote, the next campaign begins within two election timeouts.
+            match timeout(left + election, changes.wait_for(|now| now.leader != 0)).await {
+                Ok(Ok(_)) => Ok(()),
+                _ => Err(refusal::NO_LEADER),
+            }
+        }))
+    }
+
     fn await_token(&self, caller: &Caller) -> Option<Answer<()>> {
         let index = self.shared.access.index_of(caller).filter(|index| *index >= self.shared.applied())?;
         // This member never applies the login. The client repeats its call at one that has.
