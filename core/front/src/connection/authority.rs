@@ -1,9 +1,8 @@
 //! Hides an HTTP/2 `:authority` that the HTTP library would refuse. etcd accepts any text there.
 //!
-//! - gRPC for C++, Python and Ruby sends a list of addresses or the path of a socket, without the Huffman code. Commas replace
-//!   the text after the first address.
-//! - Versions of etcd's Go client send an empty text, a path, a list, or an IPv6 address without brackets. The field is their
-//!   last pseudo-header, so it can become the header `host`. A valid one stays, because a proxy can reuse it at another position.
+//! gRPC libraries send a list of addresses, the path of a socket, or an IPv6 address without brackets, and proxies pass it on.
+//! Commas replace such a text, and one that two reads divide. Only the console uses the authority, for browsers that do not name
+//! the site of a request.
 //!
 //! No field grows, so the HPACK table of this side keeps each entry that the client still uses.
 
@@ -14,19 +13,20 @@ const NAME: &[u8] = b":authority";
 const NAME_INDEX: u32 = 1;
 /// Number of pseudo-headers at the start of a request.
 const PSEUDO_HEADERS: u8 = 4;
-/// The flags `PADDED` and `PRIORITY`. They add other bytes to a header block, and these clients use neither.
+/// The flags `PADDED` and `PRIORITY`. They add other bytes to a header block, and gRPC libraries and proxies use neither.
 const EXTRAS: u8 = 0x28;
+/// The bit in the length of a string that announces the Huffman code.
+const HUFFMAN: u8 = 0x80;
 
-/// Follows the header blocks of a connection, unless its first authority needs no change.
+/// Follows the header blocks of a connection.
 #[derive(Debug, Default)]
 pub(super) struct AuthorityMask {
     frames: Frames,
     /// Number of fields of the present block that have begun.
     fields: u8,
     next: Next,
-    /// The name of the present field is [`NAME`], as far as it has arrived.
+    /// The present field is an invalid authority, as far as it has arrived.
     is_authority: bool,
-    has_masked: bool,
 }
 
 /// The meaning of the next byte of a header block (RFC 7541, sections 5 and 6).
@@ -47,9 +47,7 @@ enum Next {
     },
     Value {
         left: usize,
-        place: Place,
     },
-    Unneeded,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,18 +59,10 @@ enum Integer {
     ValueLength,
 }
 
-/// A position in an authority.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    FirstAddress,
-    Brackets,
-    Rest,
-}
-
 impl AuthorityMask {
     /// Takes the next bytes after the preface.
     pub(super) fn apply(&mut self, mut bytes: &mut [u8]) {
-        while !bytes.is_empty() && !matches!(self.next, Next::Unneeded) {
+        while !bytes.is_empty() {
             let (len, is_payload) = self.frames.next_part();
             let (part, rest) = bytes.split_at_mut(len.min(bytes.len()));
             let mut unread = &mut *part;
@@ -83,10 +73,7 @@ impl AuthorityMask {
                 self.next = self.step(byte, unread);
             }
             self.frames.feed(part, |frame| match frame.kind {
-                HEADERS if frame.flags & EXTRAS != 0 || frame.stream > 1 && !self.has_masked => {
-                    self.next = Next::Unneeded
-                }
-                HEADERS => (self.next, self.fields) = (Next::Field, 0),
+                HEADERS if frame.flags & EXTRAS == 0 => (self.next, self.fields) = (Next::Field, 0),
                 CONTINUATION => {}
                 _ => self.next = Next::Ignored,
             });
@@ -94,36 +81,38 @@ impl AuthorityMask {
         }
     }
 
-    fn field(&mut self, byte: &mut u8, ahead: &[u8]) -> Next {
+    fn field(&mut self, byte: &mut u8) -> Next {
         if (0x20..0x40).contains(byte) {
             return self.begin(Integer::Whole, *byte, 0x1f);
         }
         self.fields += 1;
-        *byte = match (self.fields, *byte) {
-            (fields, _) if fields > PSEUDO_HEADERS => return Next::Ignored,
-            // The empty authority of the static table becomes its empty `accept-charset`.
-            (PSEUDO_HEADERS, 0x81) => 0x8f,
-            // An authority for the dynamic table gets the name `host`.
-            (PSEUDO_HEADERS, 0x41) if is_invalid(ahead).unwrap_or(self.has_masked) => 0x66,
-            (_, 0x80..) => return self.begin(Integer::Whole, *byte, 0x7f),
-            (_, 0x40..) => return self.begin(Integer::NameIndex, *byte, 0x3f),
-            _ => return self.begin(Integer::NameIndex, *byte, 0x0f),
-        };
-        self.has_masked = true;
-        Next::Ignored
+        match (self.fields, *byte) {
+            (fields, _) if fields > PSEUDO_HEADERS => Next::Ignored,
+            // The empty authority of the static table has no text to replace. It becomes the empty `accept-charset`.
+            (PSEUDO_HEADERS, 0x81) => {
+                *byte = 0x8f;
+                Next::Ignored
+            }
+            (_, 0x80..) => self.begin(Integer::Whole, *byte, 0x7f),
+            (_, 0x40..) => self.begin(Integer::NameIndex, *byte, 0x3f),
+            _ => self.begin(Integer::NameIndex, *byte, 0x0f),
+        }
     }
 
     fn step(&mut self, byte: &mut u8, ahead: &[u8]) -> Next {
         match self.next {
             Next::Ignored => Next::Ignored,
-            Next::Field => self.field(byte, ahead),
+            Next::Field => self.field(byte),
+            Next::Length(Integer::ValueLength) if self.is_authority && !is_valid(*byte, ahead) => {
+                *byte &= !HUFFMAN;
+                self.begin(Integer::ValueLength, *byte, 0x7f)
+            }
             Next::Length(of) => {
-                // The first bit announces the Huffman code.
-                self.is_authority &= *byte < 0x80;
+                self.is_authority &= matches!(of, Integer::NameLength) && *byte & HUFFMAN == 0;
                 self.begin(of, *byte, 0x7f)
             }
             // The library refuses such a long integer.
-            Next::Digit { shift: 28.., .. } | Next::Unneeded => Next::Unneeded,
+            Next::Digit { shift: 28.., .. } => Next::Ignored,
             Next::Digit { of, sum, shift } => {
                 let sum = sum + (u32::from(*byte & 0x7f) << shift);
                 if *byte < 0x80 { self.after(of, sum) } else { Next::Digit { of, sum, shift: shift + 7 } }
@@ -132,17 +121,11 @@ impl AuthorityMask {
                 self.is_authority &= NAME.iter().nth_back(left - 1) == Some(byte);
                 Next::name(left - 1)
             }
-            Next::Value { left, place } => {
-                let place = match (place, *byte) {
-                    (Place::FirstAddress, b',' | b'%' | b'/' | b'#') => Place::Rest,
-                    (Place::FirstAddress, b'[') => Place::Brackets,
-                    (Place::Brackets, b']') => Place::FirstAddress,
-                    _ => place,
-                };
-                if self.is_authority && place == Place::Rest {
-                    (*byte, self.has_masked) = (b',', true);
+            Next::Value { left } => {
+                if self.is_authority {
+                    *byte = b',';
                 }
-                Next::value(left - 1, place)
+                Next::value(left - 1)
             }
         }
     }
@@ -164,7 +147,7 @@ impl AuthorityMask {
                 self.is_authority &= value as usize == NAME.len();
                 Next::name(value as usize)
             }
-            Integer::ValueLength => Next::value(value as usize, Place::FirstAddress),
+            Integer::ValueLength => Next::value(value as usize),
         }
     }
 }
@@ -174,22 +157,21 @@ impl Next {
         if left == 0 { Next::Length(Integer::ValueLength) } else { Next::Name { left } }
     }
 
-    fn value(left: usize, place: Place) -> Next {
-        if left == 0 { Next::Field } else { Next::Value { left, place } }
+    fn value(left: usize) -> Next {
+        if left == 0 { Next::Field } else { Next::Value { left } }
     }
 }
 
-/// Whether the library would refuse the string at the start of `bytes`. `None` if a part of it has not arrived.
-fn is_invalid(mut bytes: &[u8]) -> Option<bool> {
-    let first = *bytes.split_off_first()?;
-    let more = if first & 0x7f == 0x7f { *bytes.split_off_first()? } else { 0 };
-    if more >= 0x80 {
-        // No host has such a long name.
-        return Some(true);
-    }
-    let sent = bytes.get(..usize::from((first & 0x7f) + more))?;
-    let text = if first < 0x80 { Some(sent.to_vec()) } else { decode_huffman(sent) };
-    Some(text.is_none_or(|text| http::uri::Authority::try_from(text).is_err()))
+/// Whether all of a string has arrived, and the library accepts it as an authority. `first` is the first byte of its length.
+fn is_valid(first: u8, ahead: &[u8]) -> bool {
+    let sent = match (first & !HUFFMAN, ahead) {
+        (len @ ..0x7f, _) => ahead.get(..usize::from(len)),
+        (len, [more @ ..0x80, rest @ ..]) => rest.get(..usize::from(len + more)),
+        // No host has a longer name.
+        _ => None,
+    };
+    let text = if first & HUFFMAN == 0 { sent.map(<[u8]>::to_vec) } else { sent.and_then(decode_huffman) };
+    text.is_some_and(|text| http::uri::Authority::try_from(text).is_ok())
 }
 
 /// Decodes the canonical Huffman code of HPACK. `None` at a code of over 13 bits, which no character of an authority has.
@@ -239,27 +221,20 @@ mod tests {
             frame(HEADERS, 0, 1, head),
             frame(CONTINUATION, END_HEADERS, 1, tail),
             frame(DATA, 0, 1, b"\x41\x03a,b"),
-            frame(HEADERS, END_HEADERS, 3, &[b"\x41", &value[..], b"\x41\x83a,b"].concat()),
+            frame(HEADERS, END_HEADERS, 3, &[b"\x41", &value[..], b"\x44\x83a,b"].concat()),
         ]
         .concat()
     }
 
     #[test]
-    fn only_the_rest_of_a_target_changes_in_any_chunks() {
-        for (sent, read) in [
-            ("a:1,b:2", "a:1,,,,"),
-            ("a:1%2Cb:2", "a:1,,,,,,"),
-            ("[::1]:1,[::2]:2", "[::1]:1,,,,,,,,"),
-            ("run%2Fetcd", "run,,,,,,,"),
-            ("[fe80::1%25eth0]:1", "[fe80::1%25eth0]:1"),
-            ("a:1", "a:1"),
-        ] {
+    fn only_an_invalid_authority_changes_in_any_chunks() {
+        for sent in ["a:1,b:2", "a:1%2Cb:2", "[::1]:1,[::2]:2", "run%2Fetcd", "::1:2379"] {
+            let read = &",".repeat(sent.len());
             read.parse::<http::uri::Authority>().unwrap();
             for piece in 1..=requests(sent).len() {
                 let (mut bytes, mut mask) = (requests(sent), AuthorityMask::default());
                 bytes.chunks_mut(piece).for_each(|chunk| mask.apply(chunk));
                 assert_eq!(bytes, requests(read), "{sent} in pieces of {piece}");
-                assert_eq!(matches!(mask.next, Next::Unneeded), sent == read);
             }
         }
     }
@@ -275,12 +250,15 @@ mod tests {
     }
 
     #[test]
-    fn only_an_invalid_last_pseudo_header_becomes_an_ordinary_one() {
-        let requests =
-            |block: &[u8]| [1, 3].map(|stream| frame(HEADERS, END_HEADERS, stream, block)).concat();
+    fn each_request_of_a_proxy_gets_a_valid_authority() {
+        let first = frame(HEADERS, END_HEADERS, 1, b"\x83\x86\x01\x12[fe80::1%25eth0]:1\x84");
+        let requests = |block: &[u8]| [first.clone(), frame(HEADERS, END_HEADERS, 3, block)].concat();
         for (sent, read) in [
             (&b"\x83\x86\x84\x81"[..], &b"\x83\x86\x84\x8f"[..]),
-            (b"\x83\x86\x84\x41\x03::1", b"\x83\x86\x84\x66\x03::1"),
+            (b"\x83\x86\x84\x41\x03::1", b"\x83\x86\x84\x41\x03,,,"),
+            // `run%2Fetcd.sock` and `no-cache` in the Huffman code.
+            (b"\x41\x8b\xb2\xda\x95\x16\x12\xa4\x92\x2e\x83\x93\xaf\x83", b"\x41\x0b,,,,,,,,,,,\x83"),
+            (b"\x41\x86\xa8\xeb\x10\x64\x9c\xbf", b"\x41\x86\xa8\xeb\x10\x64\x9c\xbf"),
             (b"\x83\x86\x84\x41\x03a:1", b"\x83\x86\x84\x41\x03a:1"),
             (b"\x20\x83\x86\x41\x01a\x84", b"\x20\x83\x86\x41\x01a\x84"),
         ] {
