@@ -26,14 +26,13 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::calls::admission::{RETURNS, is_go_stream, token_caller};
+use crate::calls::codec::{PREFIX_LEN, announced};
 use crate::calls::library::Library;
 use crate::calls::route::Route;
 use crate::calls::tokens::attest_token;
 use crate::calls::tunnel::{EventShare, tunnel};
 use crate::calls::users;
 use crate::connection::origin::{OpenTunnel, Origin};
-use crate::grpc::message::announced;
-use crate::grpc::prefixed::PREFIX_LEN;
 use crate::grpc::status;
 use crate::{Front, HttpRequest, HttpResponse, gateway};
 

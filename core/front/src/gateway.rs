@@ -19,12 +19,13 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::calls::admission::{CallInfo, token_caller};
+use crate::calls::codec::too_large;
 use crate::calls::request::{Arrived, Serve};
 use crate::calls::route::Route;
 use crate::calls::upload::{BodyError, Upload};
 use crate::connection::origin::Origin;
 use crate::flows::{LARGE, Permit, Requester, Resource};
-use crate::grpc::parse_timeout;
+use crate::grpc::head::parse_timeout;
 use crate::{Front, HttpRequest, HttpResponse, Inbound, Outbound, Raw, calls};
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Deferred, Encoded};
@@ -198,10 +199,6 @@ fn raw<Req: Message>(message: Req, limit: usize) -> Result<Raw<Req>, Status> {
         return Err(too_large(bytes.len(), limit));
     }
     Ok(Raw { message, bytes })
-}
-
-fn too_large(size: usize, limit: usize) -> Status {
-    Status::resource_exhausted(format!("grpc: received message larger than max ({size} vs. {limit})"))
 }
 
 /// Maximum ratio of JSON to message size, including base64, field names and whitespace.

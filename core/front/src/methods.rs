@@ -25,6 +25,7 @@ use crate::connection::unread;
 use crate::forward::lists::{LocalRead, local_read};
 use crate::forward::{self, Encoding};
 use crate::gateway::{self, Json};
+use crate::grpc::head::Head;
 use crate::grpc::message::{Answer, refused};
 use crate::grpc::{GrpcRequest, GrpcResponse};
 use crate::services::grpc_health::{HealthListRequest, HealthListResponse};
@@ -58,7 +59,7 @@ pub(crate) struct OneRequest<Out: 'static> {
 /// Functions for a method with a stream of requests and a stream of responses.
 pub(crate) struct RequestStream {
     /// Serves a gRPC call.
-    pub(crate) serve: fn(Arc<Front>, GrpcRequest, Arc<ClientInfo>, Route) -> grpc::Serving,
+    pub(crate) serve: fn(Arc<Front>, GrpcRequest, Head, Arc<ClientInfo>, Route) -> grpc::Serving,
     /// Serves a call through the JSON gateway.
     pub(crate) serve_json: fn(Arc<Front>, HttpRequest, Route) -> gateway::Serving,
 }
@@ -104,7 +105,7 @@ macro_rules! handler {
             Box::pin(async move { $handler(front, call, requests).await.map(responses::<$response>) })
         };
         Handler::BothStreams(RequestStream {
-            serve: |front, request, client, route| Box::pin(grpc::both_stream(front, request, client, route, SERVE)),
+            serve: |front, request, head, client, route| Box::pin(grpc::both_stream(front, request, head, client, route, SERVE)),
             serve_json: |front, request, route| {
                 Box::pin(gateway::both_stream(front, request, route, SERVE, gateway::write::<$response>))
             },
@@ -118,7 +119,7 @@ macro_rules! one_request {
             Box::pin(async move { $handler(front, call, request).await.map($untyped::<$response>) })
         };
         OneRequest {
-            decode: |bytes| Ok(request::request(grpc::decode(bytes)?, SERVE)),
+            decode: |bytes, kind| Ok(request::request(grpc::decode(bytes, kind)?, SERVE)),
             json: json!($json, $response, SERVE),
         }
     }};
@@ -140,7 +141,14 @@ static METHODS: &[Method] = grpc_methods!(methods);
 
 /// Serves a gRPC call.
 pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<ClientInfo>) -> grpc::Serving {
-    let path = request.uri().path();
+    let head = match Head::of(&request) {
+        Ok(head) => head,
+        Err(refusal) => {
+            unread::discard(request.into_body());
+            return Box::pin(async { *refusal });
+        }
+    };
+    let path = request.uri().path_and_query().map_or("", |path| path.as_str());
     let Some(method) = by_path(path) else {
         if path == IDENTIFY && client.origin.is_tunnel() {
             return Box::pin(async move {
@@ -151,20 +159,20 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<Cl
                 response
             });
         }
-        let unknown = unknown(path);
+        let unknown = head.respond(request.headers(), Err(unknown(path)));
         unread::discard(request.into_body());
         return Box::pin(async { unknown });
     };
     adopt_token(&front, &client.origin, request.headers());
     let Some(held) = front.hold(method.route, request.headers()) else {
-        return route_grpc(front, method, request, client);
+        return route_grpc(front, method, request, head, client);
     };
     Box::pin(async move {
         if let Err(refusal) = held.await {
             unread::discard(request.into_body());
             return refused(&refusal.into());
         }
-        route_grpc(front, method, request, client).await
+        route_grpc(front, method, request, head, client).await
     })
 }
 
@@ -173,20 +181,21 @@ fn route_grpc(
     front: Arc<Front>,
     method: &'static Method,
     request: GrpcRequest,
+    head: Head,
     client: Arc<ClientInfo>,
 ) -> grpc::Serving {
     let Some(substitute) = forward::substitute(&front, method.route, &client.origin, request.headers())
     else {
-        return execute_grpc(front, method, request, client);
+        return execute_grpc(front, method, request, head, client);
     };
     if method.route.path.contains("/Range") {
-        return Box::pin(divert_range(front, method, request.map(Body::new), client, substitute));
+        return Box::pin(divert_range(front, method, request.map(Body::new), head, client, substitute));
     }
     Box::pin(async move {
         let tunnel = forward::tunnel_for(&front, method.route, &client.origin, request.headers(), substitute);
         let tunnel = match tunnel.await {
             Ok(Some(tunnel)) => tunnel,
-            Ok(None) => return execute_grpc(front, method, request, client).await,
+            Ok(None) => return execute_grpc(front, method, request, head, client).await,
             Err(refusal) => {
                 unread::discard(request.into_body());
                 return refused(&refusal.into());
@@ -205,6 +214,7 @@ async fn divert_range(
     front: Arc<Front>,
     method: &Method,
     mut request: HttpRequest,
+    head: Head,
     client: Arc<ClientInfo>,
     substitute: u64,
 ) -> GrpcResponse {
@@ -238,9 +248,11 @@ async fn divert_range(
     };
     let (front, client) = (front.clone(), client.clone());
     match &method.handler {
-        Handler::Unary(handler) => grpc::unary(front, local, client, method.route, handler.decode).await,
+        Handler::Unary(handler) => {
+            grpc::unary(front, local, head, client, method.route, handler.decode).await
+        }
         Handler::ServerStream(handler) => {
-            grpc::server_stream(front, local, client, method.route, handler.decode).await
+            grpc::server_stream(front, local, head, client, method.route, handler.decode).await
         }
         Handler::BothStreams(_) => unreachable!("a range has one request"),
     }
@@ -250,29 +262,30 @@ fn execute_grpc(
     front: Arc<Front>,
     method: &Method,
     request: GrpcRequest,
+    head: Head,
     client: Arc<ClientInfo>,
 ) -> grpc::Serving {
     match &method.handler {
         Handler::Unary(handler) => {
-            Box::pin(grpc::unary(front, request, client, method.route, handler.decode))
+            Box::pin(grpc::unary(front, request, head, client, method.route, handler.decode))
         }
         Handler::ServerStream(handler) => {
-            Box::pin(grpc::server_stream(front, request, client, method.route, handler.decode))
+            Box::pin(grpc::server_stream(front, request, head, client, method.route, handler.decode))
         }
-        Handler::BothStreams(handler) => (handler.serve)(front, request, client, method.route),
+        Handler::BothStreams(handler) => (handler.serve)(front, request, head, client, method.route),
     }
 }
 
-fn unknown(path: &str) -> GrpcResponse {
+fn unknown(path: &str) -> Status {
     let Some((service, method)) = path.strip_prefix('/').unwrap_or(path).rsplit_once('/') else {
-        return refused(&Status::unimplemented(format!("malformed method name: {path:?}")));
+        return Status::unimplemented(format!("malformed method name: {path:?}"));
     };
     let text = if is_service(service) {
         format!("unknown method {method} for service {service}")
     } else {
         format!("unknown service {service}")
     };
-    refused(&Status::unimplemented(text))
+    Status::unimplemented(text)
 }
 
 /// Serves a path under `/v3/` through the JSON gateway.

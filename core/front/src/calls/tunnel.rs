@@ -19,14 +19,14 @@ use stanchion_member::Caller;
 use stanchion_member::refusal::{RpcError, TIMEOUT};
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
 use crate::calls::admission::TOKEN;
-use crate::calls::codec::RawDecoder;
+use crate::calls::codec::{Decoder, Kind, PREFIX_LEN};
 use crate::calls::library::RELAY_AGENT;
 use crate::calls::tokens::{attest_token, attest_user};
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
-use crate::{Front, Raw};
+use crate::{Front, Inbound};
 
 /// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
 pub(crate) const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
@@ -36,8 +36,6 @@ const UNREAD_STREAMS: usize = 1024;
 const RATE: f64 = 50e6;
 /// Largest factor of that growth.
 const GROWTH: usize = 16;
-/// Size of the compression flag and the length before each gRPC message.
-const PREFIX_BYTES: usize = 5;
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
@@ -141,12 +139,11 @@ pub(crate) async fn streaming<M: Message + Default + 'static>(
     substitute: u64,
     path: &str,
     requests: impl Stream<Item = Bytes> + Send + 'static,
-) -> Option<(Streaming<Raw<M>>, OpenTunnel)> {
+) -> Option<(Inbound<M>, OpenTunnel)> {
     let body = Body::new(StreamBody::new(requests.map(|it| Ok::<_, Infallible>(Frame::data(it)))));
     let (response, tunnel) = send(front, origin, caller, substitute, path, body).await?;
-    // The decoder of requests ignores the final status, which makes no difference to a relay.
-    let (decoder, limit) = (RawDecoder::<M>::default(), Some(front.limits.client_memory));
-    Some((Streaming::new_request(decoder, response.into_body(), None, limit), tunnel))
+    // The decoder ignores the final status, which makes no difference to a relay.
+    Some((Decoder::new(response.into_body(), Kind::Stream, front.limits.client_memory).into_stream(), tunnel))
 }
 
 /// Reads at most one key at `substitute`, with the credentials of `caller`. The error is a refusal of the credentials.
@@ -183,7 +180,7 @@ pub(crate) async fn unary(
     let body = Limited::new(body, limit).collect().await.ok()?;
     let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;
     match (status.code(), body.to_bytes()) {
-        (Code::Ok, body) => (body.len() >= PREFIX_BYTES).then(|| Ok(body.slice(PREFIX_BYTES..))),
+        (Code::Ok, body) => (body.len() >= PREFIX_LEN).then(|| Ok(body.slice(PREFIX_LEN..))),
         (code, _) => Some(Err(RpcError { code, message: status.message().to_owned().into() })),
     }
 }

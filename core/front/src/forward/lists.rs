@@ -12,8 +12,8 @@ use stanchion_sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 
+use crate::calls::codec::announced;
 use crate::calls::tunnel::STREAM_WINDOW;
-use crate::grpc::message::announced;
 use crate::{HttpRequest, HttpResponse};
 
 /// Bytes of a response that show the speed of the link. They fit into each window.

@@ -2,16 +2,15 @@
 
 use std::task::{Context, Poll};
 
-use bytes::{BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, BytesMut};
+use futures_util::stream::BoxStream;
 use http::{HeaderMap, Response};
 use http_body::Frame;
 use tonic::Status;
 
-use crate::Outbound;
 use crate::grpc::message::{Answer, grpc_headers, succeeded};
-use crate::grpc::prefixed::{PREFIX_LEN, Prefixed, prefix};
+use crate::grpc::prefixed::Prefixed;
 use crate::grpc::status;
-use stanchion_member::Encoded;
 
 /// Size from which messages are sent without copying, in bytes.
 const UNCOPIED_BYTES: usize = 4 * 1024;
@@ -22,15 +21,15 @@ const SHARED_FRAME_BYTES: usize = 16 * 1024;
 /// Response body with a stream of messages. It polls the stream only when the connection can send, so that a
 /// slow client occupies little memory. Short messages that are ready together share a frame.
 pub(crate) struct Messages {
-    messages: Outbound<()>,
+    messages: BoxStream<'static, Result<Prefixed, Status>>,
     /// A long message that follows short messages just sent.
-    next_long: Option<Encoded<()>>,
+    next_long: Option<Prefixed>,
     /// The trailers, after the last message.
     trailers: Option<HeaderMap>,
 }
 
 /// Creates a response with a stream of messages.
-pub(crate) fn answer(messages: Outbound<()>) -> Response<Answer> {
+pub(crate) fn answer(messages: BoxStream<'static, Result<Prefixed, Status>>) -> Response<Answer> {
     let messages = Messages { messages, next_long: None, trailers: None };
     let mut response = Response::new(Answer::Messages(messages));
     *response.headers_mut() = grpc_headers();
@@ -41,16 +40,16 @@ impl Messages {
     /// Returns the next data frame, or the trailers at the end.
     pub(crate) fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Frame<Prefixed>> {
         if let Some(next_long) = self.next_long.take() {
-            return Poll::Ready(Frame::data(Prefixed::message(next_long)));
+            return Poll::Ready(Frame::data(next_long));
         }
         let mut short = ShortMessages::default();
         while self.trailers.is_none() && short.len() < SHARED_FRAME_BYTES {
             match self.messages.as_mut().poll_next(context) {
                 Poll::Pending if short.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
-                Poll::Ready(Some(Ok(message))) if message.encoded_len() >= UNCOPIED_BYTES => {
+                Poll::Ready(Some(Ok(message))) if message.remaining() >= UNCOPIED_BYTES => {
                     if short.is_empty() {
-                        return Poll::Ready(Frame::data(Prefixed::message(message)));
+                        return Poll::Ready(Frame::data(message));
                     }
                     self.next_long = Some(message);
                     break;
@@ -70,7 +69,7 @@ impl Messages {
 /// Short messages that are sent together. A single one is not copied.
 #[derive(Default)]
 struct ShortMessages {
-    first: Option<Encoded<()>>,
+    first: Option<Prefixed>,
     /// All messages with their prefixes, if there are several.
     joined: BytesMut,
 }
@@ -82,22 +81,21 @@ impl ShortMessages {
 
     /// Length with the prefixes, in bytes.
     fn len(&self) -> usize {
-        self.first.as_ref().map_or(0, |first| PREFIX_LEN + first.encoded_len()) + self.joined.len()
+        self.first.as_ref().map_or(0, Prefixed::remaining) + self.joined.len()
     }
 
-    fn push(&mut self, message: Encoded<()>) {
+    fn push(&mut self, message: Prefixed) {
         if self.is_empty() {
             self.first = Some(message);
             return;
         }
         for message in self.first.take().into_iter().chain([message]) {
-            self.joined.put_slice(&prefix(message.encoded_len()));
-            message.parts().for_each(|part| self.joined.put_slice(part));
+            self.joined.put(message);
         }
     }
 
     fn into_data(self) -> Prefixed {
-        self.first.map_or_else(|| Prefixed::bare(self.joined.freeze()), Prefixed::message)
+        self.first.unwrap_or_else(|| Prefixed::bare(self.joined.freeze()))
     }
 }
 
@@ -115,11 +113,14 @@ mod tests {
     use tokio_stream::{Stream, StreamExt as _};
 
     use super::*;
+    use crate::grpc::prefixed::prefix;
+    use stanchion_member::Encoded;
 
     type Item = Result<Bytes, Status>;
 
     fn body(messages: impl Stream<Item = Item> + Send + 'static) -> Answer {
-        let messages = Box::pin(messages.map(|message| message.map(Encoded::from_bytes)));
+        let messages =
+            Box::pin(messages.map(|message| message.map(Encoded::<()>::from_bytes).map(Prefixed::message)));
         Answer::Messages(Messages { messages, next_long: None, trailers: None })
     }
 

@@ -1,136 +1,169 @@
 //! Calls over gRPC: their messages, deadlines and statuses.
 
+mod gzip;
+pub(crate) mod head;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod prefixed;
 pub(crate) mod status;
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::Poll;
 
 use bytes::Bytes;
-use http::HeaderName;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::body::Incoming;
 use prost::Message;
 use stanchion_api::txn;
-use tonic::{Status, Streaming};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tonic::Status;
 
-use crate::calls::codec::RawDecoder;
+use crate::calls::codec::{Decoder, Kind, Source};
 use crate::calls::request::{Arrived, Serve};
 use crate::calls::route::Route;
 use crate::calls::upload::Upload;
 use crate::connection::accept::ClientInfo;
-use crate::grpc::message::{Answer, refused};
+use crate::flows::{LARGE, Requester};
+use crate::grpc::head::Head;
+use crate::grpc::message::Answer;
+use crate::grpc::prefixed::Prefixed;
 use crate::{Front, Inbound, Outbound, Raw, calls};
 use stanchion_member::Encoded;
-use stanchion_member::refusal::TOO_MANY_OPS;
-
-const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+use stanchion_member::refusal::{DEADLINE, TOO_MANY_OPS};
 
 pub(crate) type GrpcRequest = http::Request<Incoming>;
 pub(crate) type GrpcResponse = http::Response<Answer>;
 
 /// Decodes the request of a method. `Out` is its response or its stream of responses.
-pub(crate) type Decode<Out> = fn(Bytes) -> Arrived<Out>;
+pub(crate) type Decode<Out> = fn(Bytes, Kind) -> Arrived<Out>;
 
 /// Future that creates a response. It is boxed, so that its memory is freed when the response starts. The
 /// HTTP/2 library keeps a slot for the future until the response ends, which may take days for a stream.
 pub(crate) type Serving = Pin<Box<dyn Future<Output = GrpcResponse> + Send>>;
 
-/// Serves a call with one request and one response.
+/// Serves a call with one request and one response. It begins with the first message, and ignores the rest of the body.
 pub(crate) async fn unary(
     front: Arc<Front>,
-    request: http::Request<impl http_body::Body<Data = Bytes, Error: std::fmt::Display> + Unpin>,
+    request: http::Request<impl Source>,
+    head: Head,
     client: Arc<ClientInfo>,
     route: Route,
     decode: Decode<Encoded<()>>,
 ) -> GrpcResponse {
-    let limit = front.limits.max_message_bytes();
-    let deadline = timeout_of(request.headers());
-    let (head, body) = request.into_parts();
+    let (http::request::Parts { headers, .. }, body) = request.into_parts();
+    let requester = || front.call_info(&headers, &client).requester;
     let answer = async {
-        let mut call_info = front.call_info(&head.headers, &client);
-        let upload = Upload::new(&front, &call_info.requester);
-        let received = message::receive(body, &head.headers, limit, Some(upload)).await?;
-        call_info.memory = received.memory;
-        let request = decode(received.message)?;
-        calls::unary(front.clone(), route, call_info, deadline, request).await
+        head.check_encoding(&headers)?;
+        let mut call_info = front.call_info(&headers, &client);
+        let mut decoder = decoder(&front, body, head, Kind::Unary);
+        let receiving = async {
+            let mut upload = Upload::new(&front, &call_info.requester);
+            let message = decoder.next(Some(&mut upload)).await?.ok_or_else(|| Status::unknown("EOF"))?;
+            if message.len() >= LARGE {
+                call_info.memory = Box::pin(upload.finish(message.len())).await?;
+            }
+            decode(message, Kind::Unary)
+        };
+        let request = until(head.deadline, pin!(receiving)).await?;
+        let answer = calls::unary(front.clone(), route, call_info, head.time_left()?, request).await?;
+        Ok(match answer.into_deferred() {
+            // The prefix needs the length, so a message in pieces cannot be compressed.
+            Ok(deferred) => message::answer_in_pieces(&front, requester(), *deferred),
+            Err(whole) if head.has_gzip => {
+                message::answer(Box::pin(gzip::compress(front.clone(), requester(), whole)).await?)
+            }
+            Err(whole) => message::answer(Prefixed::message(whole)),
+        })
     };
-    match answer.await.map(Encoded::into_deferred) {
-        Ok(Ok(deferred)) => {
-            message::answer_in_pieces(&front, front.call_info(&head.headers, &client).requester, *deferred)
-        }
-        Ok(Err(whole)) => message::answer(whole),
-        Err(status) => refused(&status),
-    }
+    head.respond(&headers, answer.await)
 }
 
-/// Serves a call with one request and a stream of responses.
+/// Serves a call with one request and a stream of responses. It begins at the end of the body.
 pub(crate) async fn server_stream(
     front: Arc<Front>,
-    request: http::Request<impl http_body::Body<Data = Bytes, Error: std::fmt::Display> + Unpin>,
+    request: http::Request<impl Source>,
+    head: Head,
     client: Arc<ClientInfo>,
     route: Route,
     decode: Decode<Outbound<()>>,
 ) -> GrpcResponse {
-    let limit = front.limits.max_message_bytes();
-    let (head, body) = request.into_parts();
-    let answers = async {
-        let call_info = front.call_info(&head.headers, &client);
-        let upload = Some(Upload::new(&front, &call_info.requester));
-        let request = decode(message::receive(body, &head.headers, limit, upload).await?.message)?;
-        calls::server_stream(front, route, call_info, request).await
-    };
-    answers.await.map_or_else(|status| refused(&status), messages::answer)
+    let (http::request::Parts { headers, .. }, body) = request.into_parts();
+    let violation =
+        |found| Status::internal(format!("cardinality violation: received {found} non-client-streaming RPC"));
+    let answer = pin!(async {
+        head.check_encoding(&headers)?;
+        let call_info = front.call_info(&headers, &client);
+        let (requester, mut decoder) =
+            (call_info.requester.clone(), decoder(&front, body, head, Kind::Stream));
+        let message = decoder.next(Some(&mut Upload::new(&front, &requester))).await?;
+        let request = decode(message.ok_or_else(|| violation("no request message from"))?, Kind::Stream)?;
+        if decoder.next(Some(&mut Upload::new(&front, &requester))).await?.is_some() {
+            return Err(violation("multiple request messages for"));
+        }
+        let answers = calls::server_stream(front.clone(), route, call_info, request).await?;
+        Ok(streamed(front, requester, head, answers))
+    });
+    head.respond(&headers, until(head.deadline, answer).await)
 }
 
 /// Serves a call with a stream of requests and a stream of responses.
 pub(crate) async fn both_stream<Req: Message + Default + 'static>(
     front: Arc<Front>,
     request: GrpcRequest,
+    head: Head,
     client: Arc<ClientInfo>,
     route: Route,
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> GrpcResponse {
-    let limit = front.limits.max_message_bytes();
-    let (head, body) = request.into_parts();
-    let answers = async {
-        let encoding = message::encoding(&head.headers)?;
-        let requests = Streaming::new_request(RawDecoder::default(), body, encoding, Some(limit));
-        let call_info = front.call_info(&head.headers, &client);
-        calls::both_stream(front, route, call_info, Box::pin(requests), serve).await
+    let (http::request::Parts { headers, .. }, body) = request.into_parts();
+    let answer = pin!(async {
+        head.check_encoding(&headers)?;
+        let call_info = front.call_info(&headers, &client);
+        let (requester, decoder) = (call_info.requester.clone(), decoder(&front, body, head, Kind::Stream));
+        let answers =
+            calls::both_stream(front.clone(), route, call_info, decoder.into_stream(), serve).await?;
+        Ok(streamed(front, requester, head, answers))
+    });
+    head.respond(&headers, until(head.deadline, answer).await)
+}
+
+fn decoder<B: Source>(front: &Front, body: B, head: Head, kind: Kind) -> Decoder<B> {
+    Decoder::new(body, kind, front.limits.max_message_bytes()).with_gzip(head.has_gzip)
+}
+
+/// Runs a step of a call until its deadline.
+async fn until<T>(
+    deadline: Option<Instant>,
+    step: Pin<&mut impl Future<Output = Result<T, Status>>>,
+) -> Result<T, Status> {
+    match deadline {
+        None => step.await,
+        Some(deadline) => timeout_at(deadline, step).await.map_err(|_| DEADLINE)?,
+    }
+}
+
+/// Creates a response with a stream of messages, which ends at the deadline.
+fn streamed(front: Arc<Front>, requester: Requester, head: Head, answers: Outbound<()>) -> GrpcResponse {
+    let mut messages = match head.has_gzip {
+        true => answers.and_then(move |it| gzip::compress(front.clone(), requester.clone(), it)).boxed(),
+        false => answers.map_ok(Prefixed::message).boxed(),
     };
-    answers.await.map_or_else(|status| refused(&status), messages::answer)
+    let Some(deadline) = head.deadline else { return messages::answer(messages) };
+    let mut timer = Box::pin(sleep_until(deadline));
+    messages::answer(Box::pin(stream::poll_fn(move |context| match timer.as_mut().poll(context) {
+        Poll::Ready(()) => Poll::Ready(Some(Err(DEADLINE.into()))),
+        Poll::Pending => messages.poll_next_unpin(context),
+    })))
 }
 
 /// Decodes the message of a request.
-pub(crate) fn decode<Req: Message + Default + 'static>(bytes: Bytes) -> Result<Raw<Req>, Status> {
+pub(crate) fn decode<Req: Message + Default + 'static>(bytes: Bytes, kind: Kind) -> Result<Raw<Req>, Status> {
     let message = txn::decode::<Req>(bytes.clone()).map_err(|error| match error {
         // Each nesting level needs at least one operation.
         txn::MessageError::TooDeep => TOO_MANY_OPS.into(),
-        error => Status::internal(format!("grpc: error unmarshalling request: {error}")),
+        error => kind.malformed(error),
     })?;
     Ok(Raw { message, bytes })
-}
-
-/// Returns the deadline of the `grpc-timeout` header. A malformed one is ignored.
-fn timeout_of(headers: &http::HeaderMap) -> Option<Duration> {
-    parse_timeout(headers.get(GRPC_TIMEOUT)?.to_str().ok()?)
-}
-
-/// Parses an integer followed by its unit: H, M, S, m, u or n.
-pub(crate) fn parse_timeout(text: &str) -> Option<Duration> {
-    let unit = text.chars().last()?;
-    let number = text.strip_suffix(unit)?.parse::<u64>().ok()?;
-    Some(match unit {
-        'H' => Duration::from_secs(number.checked_mul(3600)?),
-        'M' => Duration::from_secs(number.checked_mul(60)?),
-        'S' => Duration::from_secs(number),
-        'm' => Duration::from_millis(number),
-        'u' => Duration::from_micros(number),
-        'n' => Duration::from_nanos(number),
-        _ => return None,
-    })
 }

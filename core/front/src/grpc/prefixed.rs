@@ -4,10 +4,8 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
+use crate::calls::codec::PREFIX_LEN;
 use stanchion_member::Encoded;
-
-/// Length of the prefix: compression flag and message length.
-pub(crate) const PREFIX_LEN: usize = 5;
 
 /// Returns the prefix of an uncompressed message of `len` bytes.
 pub(crate) fn prefix(len: usize) -> [u8; PREFIX_LEN] {
@@ -39,6 +37,13 @@ impl Prefixed {
         let later_len = later.iter().map(Bytes::len).sum();
         let mut prefixed = Prefixed { prefix, sent: 0, part, later, later_len };
         prefixed.skip_empty();
+        prefixed
+    }
+
+    /// Creates a buffer for a message that is compressed.
+    pub(crate) fn compressed(message: Encoded<()>) -> Prefixed {
+        let mut prefixed = Prefixed::message(message);
+        prefixed.prefix[0] = 1;
         prefixed
     }
 

@@ -21,6 +21,7 @@ use tonic::Code;
 use tonic::body::Body;
 
 use crate::calls::admission::token_caller;
+use crate::calls::codec::Kind;
 use crate::calls::permissions::Need;
 use crate::calls::reserved::writes_of;
 use crate::calls::upload::{BodyError, Upload};
@@ -229,7 +230,7 @@ impl Pass {
             code: status.code(),
             message: status.message().to_owned().into(),
         };
-        let request = (handler.decode)(request.encode_to_vec().into()).map_err(refusal)?;
+        let request = (handler.decode)(request.encode_to_vec().into(), Kind::Unary).map_err(refusal)?;
         self.line = None;
         let Entrance { front, origin, .. } = &self.entrance;
         let metadata = HeaderMap::new();

@@ -245,7 +245,7 @@ async fn receive(
     let (mut share, mut has_warned) = (EventShare::default(), false);
     loop {
         share.ready(front).await;
-        let Raw { message: response, bytes } = messages.message().await.ok()??;
+        let Raw { message: response, bytes } = messages.next().await?.ok()?;
         share.count(front, bytes.len());
         let WatchResponse { created, canceled, compact_revision, cancel_reason: reason, .. } = &response;
         if !reason.is_empty() && !std::mem::replace(&mut has_warned, true) {

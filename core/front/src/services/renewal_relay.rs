@@ -138,10 +138,10 @@ async fn exchange(
             biased;
             // An exhausted budget of the task must not hide a reply that waits for the next response.
             reply = tokio::task::unconstrained(replies.recv()) => reply?,
-            _ = responses.message() => return None,
+            _ = responses.next() => return None,
             () = front.diverted.until(|now| now != Some(substitute)), if knows_user => return None,
         };
-        let response = timeout(silence, responses.message()).await.ok()?.ok()??;
+        let response = timeout(silence, responses.next()).await.ok()??.ok()?;
         let _ = reply.send(response.message.ttl);
     }
 }

@@ -58,6 +58,7 @@ impl Frames {
             head.extend([name, value.len() as u8]);
             head.extend(value.as_bytes());
         }
+        head.extend(b"\x0f\x10\x10application/grpc");
         self.add(HEADERS, END_HEADERS | flags, stream, &head);
     }
 
