@@ -233,7 +233,12 @@ async fn read_all<Req: FromJson>(
     let (limit, mut text) = (front.limits.max_message_bytes(), BytesMut::new());
     let mut upload = Upload::new(&front, &requester);
     loop {
-        let frame = match upload.next(text.len(), None, body.frame()).await {
+        let next = tokio::select! {
+            next = upload.next(text.len(), None, body.frame()) => next,
+            // The body would keep a dropped stream open.
+            () = requests.closed() => return,
+        };
+        let frame = match next {
             Ok(frame) => frame.transpose().map_err(|status| Status::cancelled(status.to_string())),
             Err(refusal) => Err(refusal.into()),
         };

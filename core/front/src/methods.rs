@@ -59,7 +59,7 @@ pub(crate) struct OneRequest<Out: 'static> {
 /// Functions for a method with a stream of requests and a stream of responses.
 pub(crate) struct RequestStream {
     /// Serves a gRPC call.
-    pub(crate) serve: fn(Arc<Front>, GrpcRequest, Head, Arc<ClientInfo>, Route) -> grpc::Serving,
+    pub(crate) serve: fn(Arc<Front>, GrpcRequest, Head, ClientInfo, Route) -> grpc::Serving,
     /// Serves a call through the JSON gateway.
     pub(crate) serve_json: fn(Arc<Front>, HttpRequest, Route) -> gateway::Serving,
 }
@@ -140,7 +140,7 @@ macro_rules! json {
 static METHODS: &[Method] = grpc_methods!(methods);
 
 /// Serves a gRPC call.
-pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Arc<ClientInfo>) -> grpc::Serving {
+pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: ClientInfo) -> grpc::Serving {
     let head = match Head::of(&request) {
         Ok(head) => head,
         Err(refusal) => {
@@ -182,7 +182,7 @@ fn route_grpc(
     method: &'static Method,
     request: GrpcRequest,
     head: Head,
-    client: Arc<ClientInfo>,
+    client: ClientInfo,
 ) -> grpc::Serving {
     let Some(substitute) = forward::substitute(&front, method.route, &client.origin, request.headers())
     else {
@@ -215,7 +215,7 @@ async fn divert_range(
     method: &Method,
     mut request: HttpRequest,
     head: Head,
-    client: Arc<ClientInfo>,
+    client: ClientInfo,
     substitute: u64,
 ) -> GrpcResponse {
     let is_stream = matches!(method.handler, Handler::ServerStream(_));
@@ -263,7 +263,7 @@ fn execute_grpc(
     method: &Method,
     request: GrpcRequest,
     head: Head,
-    client: Arc<ClientInfo>,
+    client: ClientInfo,
 ) -> grpc::Serving {
     match &method.handler {
         Handler::Unary(handler) => {

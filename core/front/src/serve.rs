@@ -286,14 +286,19 @@ async fn connection(
     let stream = Inspected::new(writer.clone(), ping_interval_min, permit);
     let pending_response = PendingResponse::default();
     let stream = HalfClosed::new(stream, pending_response.clone());
-    let (serving, origin, client_info) = (front.clone(), client_info.origin.clone(), Arc::new(client_info));
+    let (serving, origin, calls) = (front.clone(), client_info.origin.clone(), executor.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
+        let mut client_info = client_info.clone();
+        if request.version() == http::Version::HTTP_2 {
+            client_info.origin = calls.begin_stream(&client_info.origin);
+        }
+        let origin = client_info.origin.clone();
         let unattested = users::unattested(&client_info.origin, request.headers());
-        let mut answer = answer(serving.clone(), request, &client_info, offer, pending_response.clone());
+        let mut answer = answer(serving.clone(), request, client_info, offer, pending_response.clone());
         if let Some(caller) = unattested {
             answer = attested(serving.clone(), caller, answer);
         }
-        async move { Ok::<_, Infallible>(answer.await) }
+        async move { Ok::<_, Infallible>(answer.await.map(|body| Progress(body, origin))) }
     });
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut input = writer.clone();
@@ -353,19 +358,19 @@ fn attested(front: Arc<Front>, caller: stanchion_member::Caller, answer: grpc::S
 fn answer(
     front: Arc<Front>,
     mut request: http::Request<Incoming>,
-    client_info: &Arc<ClientInfo>,
+    client_info: ClientInfo,
     offer: Offer,
     pending_response: PendingResponse,
 ) -> grpc::Serving {
     let http2 = request.version() == http::Version::HTTP_2;
     let is_grpc = http2 && (!client_info.is_secure || offer == Offer::Grpc || has_grpc_type(&request));
     if is_grpc && matches!(offer, Offer::Everything | Offer::Grpc) {
-        return methods::serve_grpc(front, request, client_info.clone());
+        return methods::serve_grpc(front, request, client_info);
     }
     if let Some(name) = &client_info.common_name {
         request.extensions_mut().insert(name.clone());
     }
-    request.extensions_mut().insert(client_info.origin.clone());
+    request.extensions_mut().insert(client_info.origin);
     if client_info.is_secure {
         request.extensions_mut().insert(plain::Encrypted);
     }

@@ -228,12 +228,8 @@ pub(crate) async fn unary(
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
             if let Some(upstream) = front.upstream_of(route) {
-                let (transfers, origin) = (&front.flows.transfers, &counted.requester.origin);
-                if memory.is_none() && is_for_keys() && counted.subject.is_rated {
-                    Box::pin(transfers.await_own(origin)).await;
-                }
                 let answer = upstream.call(call_info.forwarded(route.path, request.bytes())).await?;
-                return Ok(transfers.until_sent(origin, Encoded::from_bytes(answer)));
+                return Ok(front.until_sent(&counted.requester, Encoded::from_bytes(answer)));
             }
             let message = request.message();
             let call = front.admit_recorded(call_info, route, "unary", message, &mut counted.line).await?;

@@ -124,15 +124,12 @@ impl Response {
         }
         let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);
         let work = bytes * PIECE_WORK;
-        let processor = match refreshing(
-            &mut **rows,
-            front.flows.take_to_respond(Resource::Reads, requester, work),
-        )
-        .await
-        {
-            Some(processor) => processor,
-            None => front.flows.take_processor(Resource::Reads, requester, work).await,
-        };
+        let processor =
+            match refreshing(&mut **rows, front.flows.take_processor(Resource::Reads, requester, work)).await
+            {
+                Some(processor) => processor,
+                None => front.flows.take_processor(Resource::Reads, requester, work).await,
+            };
         Ok((bytes, processor))
     }
 }

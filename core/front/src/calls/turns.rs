@@ -165,11 +165,19 @@ impl Front {
         self.passwords.hash(password).await
     }
 
-    /// Resolves when a connection must end, because it uses up the memory and makes no progress.
+    /// Ends the streams of a connection that use up the memory and make no progress. Resolves when the connection must end too.
     pub(crate) async fn stalled(&self, origin: &Origin) {
-        self.flows.transfers.stalled(origin, self.limits.request_timeout).await;
-        self.metrics.clients.stalled.inc();
         let remote = origin.address();
+        let report = |streams| {
+            self.metrics.clients.stalled.inc_by(streams as u64);
+            tracing::warn!(
+                remote,
+                streams,
+                "ending streams that use up the memory for clients and make no progress"
+            );
+        };
+        self.flows.transfers.stalled(origin, self.limits.request_timeout, report).await;
+        self.metrics.clients.stalled.inc();
         tracing::warn!(
             remote,
             "closing a connection that uses up the memory for clients and makes no progress"

@@ -159,6 +159,7 @@ pub(crate) enum Connection {
 pub struct CommonName(pub Arc<str>);
 
 /// Facts about the client that apply to each request of its connection.
+#[derive(Clone)]
 pub(crate) struct ClientInfo {
     pub(crate) is_secure: bool,
     pub(crate) common_name: Option<CommonName>,

@@ -7,7 +7,8 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use futures_util::task::AtomicWaker;
@@ -15,27 +16,60 @@ use hyper::rt::Executor;
 use stanchion_sync::Mutex;
 use tokio::task::coop::has_budget_remaining;
 
+use crate::connection::origin::Origin;
 use crate::connection::wake_flag::WakeFlag;
 
 /// Number of times that calls continue before the connection writes their data. More rounds save system calls, but a client
 /// then waits for its first data: 4 keep the latency of 100 large streams on one connection, and all rounds raise it by half.
 const CALL_ROUNDS: usize = 4;
 
-type Call = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// A stream of the HTTP/2 library. The library resets it if it is dropped before its end.
+struct Call {
+    serving: Pin<Box<dyn Future<Output = ()> + Send>>,
+    origin: Option<Origin>,
+}
+
+impl Future for Call {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let polled = self.serving.as_mut().poll(context);
+        let Some(origin) = &self.origin else { return polled };
+        if polled.is_pending() && !origin.stream().is_some_and(|stream| stream.is_reset(context.waker())) {
+            return Poll::Pending;
+        }
+        origin.account().streams.fetch_sub(1, Relaxed);
+        Poll::Ready(())
+    }
+}
 
 /// Queue of the calls that the HTTP/2 library has started.
 #[derive(Clone, Default)]
 pub(crate) struct CallExecutor {
-    new: Arc<Mutex<Vec<Call>>>,
+    new: Arc<Mutex<NewCalls>>,
+}
+
+#[derive(Default)]
+struct NewCalls {
+    calls: Vec<Call>,
+    /// The stream of the next call.
+    next: Option<Origin>,
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for CallExecutor {
     fn execute(&self, call: F) {
-        self.new.lock().push(Box::pin(call));
+        let NewCalls { calls, next } = &mut *self.new.lock();
+        calls.push(Call { serving: Box::pin(call), origin: next.take() });
     }
 }
 
 impl CallExecutor {
+    /// Returns the origin for a request that the library has just passed to its service. The library starts that call next.
+    pub(crate) fn begin_stream(&self, connection: &Origin) -> Origin {
+        connection.account().streams.fetch_add(1, Relaxed);
+        self.new.lock().next.insert(connection.with_stream()).clone()
+    }
+
     /// Polls a connection and its calls until the connection ends. Remaining calls are dropped, because their
     /// client is gone.
     pub(crate) async fn drive<C: Future>(&self, connection: C) -> C::Output {
@@ -50,7 +84,7 @@ impl CallExecutor {
                     if let Poll::Ready(ended) = polled {
                         return Poll::Ready(ended);
                     }
-                    running.extend(self.new.lock().drain(..));
+                    running.extend(self.new.lock().calls.drain(..));
                     for_calls.set();
                 }
                 // Completed calls have queued responses, which wakes the connection. The HTTP/2 library also wakes each call

@@ -79,10 +79,10 @@ impl Frames {
         }
     }
 
-    /// Returns the offset of the first frame with the header `head` in `bytes`, which follow those that were fed.
-    pub(super) fn find(&self, bytes: &[u8], head: &[u8; HEAD_LEN]) -> Option<usize> {
+    /// Returns the offset of the first frame in `bytes` whose beginning `matches`. The bytes follow those that were fed.
+    pub(super) fn find(&self, bytes: &[u8], matches: impl Fn(&[u8]) -> bool) -> Option<usize> {
         let (mut ahead, mut rest) = (self.clone(), bytes);
-        while !(ahead.is_between() && rest.starts_with(head)) {
+        while !(ahead.is_between() && matches(rest)) {
             let (step, _) = ahead.next_part();
             ahead.feed(rest.split_off(..step)?, |_| {});
         }

@@ -1,5 +1,5 @@
-//! A socket that follows the HTTP/2 frames in both directions, for the ping policy, the window of the link and the
-//! authority. The library has no interface for these.
+//! A socket that follows the HTTP/2 frames in both directions, for the ping policy, the window of the link, the
+//! authority and the code of resets. The library has no interface for these.
 
 use std::io;
 use std::pin::Pin;
@@ -10,12 +10,22 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::connection::authority::AuthorityMask;
-use crate::connection::frames::{ACK, DATA, Frames, PREFACE, SETTINGS};
+use crate::connection::frames::{ACK, DATA, Frames, PREFACE, RST_STREAM, SETTINGS};
 use crate::connection::link_window::LinkWindow;
 use crate::connection::pings::{PingPolicy, TOO_MANY_PINGS};
 
 /// Header of a `WINDOW_UPDATE` frame for the connection.
 const UPDATE: [u8; 9] = [0, 0, 4, 8, 0, 0, 0, 0, 0];
+/// Length of a `WINDOW_UPDATE` or `RST_STREAM` frame.
+const CONTROL_LEN: usize = 13;
+/// The code with which the library resets a dropped stream. etcd's clients give up a watch after it.
+const CANCEL: u8 = 8;
+/// The code that replaces it. They resume a watch, and repeat no write.
+const INTERNAL_ERROR: u8 = 2;
+
+fn is_cancel(frame: &[u8]) -> bool {
+    matches!(frame, [0, 0, 4, RST_STREAM, _, _, _, _, _, 0, 0, 0, CANCEL, ..])
+}
 
 /// A connection. Other protocols than HTTP/2 pass unchanged.
 pub(crate) struct Inspected<S> {
@@ -27,7 +37,7 @@ pub(crate) struct Inspected<S> {
     authority: AuthorityMask,
     policy: Option<PingPolicy>,
     window: LinkWindow,
-    /// The part of a window update that is still to be sent.
+    /// The part of a window update or a reset that is still to be sent.
     update: Vec<u8>,
     /// Set after too many pings: the part of the `GOAWAY` frame that is still to be sent. Nothing more is
     /// read from the client.
@@ -143,17 +153,21 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
             return Pin::new(&mut self.stream).poll_write(context, buf);
         }
         ready!(self.send_update(context))?;
-        let Inspected { stream, outbound, policy, window, .. } = &mut *self;
-        // A write ends before an update of the library, so that the next one begins with all of it.
-        let end = match (outbound.find(buf, &UPDATE), buf.get(UPDATE.len()..)) {
-            (Some(0), Some(&[a, b, c, d, ..])) => {
-                window.hold(u32::from_be_bytes([a, b, c, d]));
-                return Poll::Ready(Ok(UPDATE.len() + size_of::<u32>()));
+        let Inspected { stream, outbound, policy, window, update, .. } = &mut *self;
+        // A write ends before a frame that needs a change, so that the next one begins with all of it.
+        let changed = outbound.find(buf, |frame| frame.starts_with(&UPDATE) || is_cancel(frame));
+        let written = match (changed, buf.first_chunk::<CONTROL_LEN>()) {
+            (Some(0), Some([reset @ .., _])) if is_cancel(buf) => {
+                update.extend(reset.iter().chain(&[INTERNAL_ERROR]));
+                CONTROL_LEN
             }
-            (Some(end @ 1..), _) => end,
-            _ => buf.len(),
+            (Some(0), Some(&[.., a, b, c, d])) => {
+                window.hold(u32::from_be_bytes([a, b, c, d]));
+                return Poll::Ready(Ok(CONTROL_LEN));
+            }
+            (Some(end @ 1..), _) => ready!(Pin::new(stream).poll_write(context, &buf[..end]))?,
+            _ => ready!(Pin::new(stream).poll_write(context, buf))?,
         };
-        let written = ready!(Pin::new(stream).poll_write(context, &buf[..end]))?;
         outbound.feed(&buf[..written], |frame| {
             if let Some(policy) = policy {
                 policy.sent(frame);

@@ -1,6 +1,7 @@
 //! Client connections below HTTP: sockets, TLS handshakes, event loops, keep-alive and the memory of transfers.
 
 pub(crate) mod accept;
+mod account;
 mod authority;
 pub(crate) mod coalescing;
 pub(crate) mod connection_limits;

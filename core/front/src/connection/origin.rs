@@ -9,14 +9,17 @@ use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use crate::connection::transfers::Account;
+use crate::connection::account::{Account, StreamAccount};
 
 /// Name of a user, else of a certificate, else an address without its port. All connections of a client have the same.
 pub(crate) type Client = Arc<str>;
 
-/// Shared handle of a connection.
+/// Shared handle of a connection, or of one of its HTTP/2 streams.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin(Arc<Connection>);
+pub(crate) struct Origin {
+    connection: Arc<Connection>,
+    stream: Option<Arc<StreamAccount>>,
+}
 
 #[derive(Debug)]
 struct Connection {
@@ -62,7 +65,7 @@ impl Origin {
     pub(crate) fn of_client(verified: TunnelClient, is_tunnel: bool) -> Origin {
         let (remote, common_name) = (verified.remote, verified.common_name.as_ref());
         let host = || remote.map_or("unix".into(), |remote| remote.ip().to_canonical().to_string().into());
-        Origin(Arc::new(Connection {
+        let connection = Arc::new(Connection {
             address: remote.map_or("unix".to_owned(), |remote| remote.to_string()),
             client: common_name.filter(|name| !name.is_empty()).cloned().unwrap_or_else(host),
             last_user: Mutex::default(),
@@ -71,7 +74,17 @@ impl Origin {
             is_tunnel,
             outlet: Arc::default(),
             goaway: Notify::new(),
-        }))
+        });
+        Origin { connection, stream: None }
+    }
+
+    /// Returns the handle for a new stream of this connection.
+    pub(super) fn with_stream(&self) -> Origin {
+        Origin { connection: self.connection.clone(), stream: Some(Arc::default()) }
+    }
+
+    pub(super) fn stream(&self) -> Option<&Arc<StreamAccount>> {
+        self.stream.as_ref()
     }
 
     /// Returns the connection of a plain HTTP request.
@@ -80,7 +93,7 @@ impl Origin {
     }
 
     pub(crate) fn address(&self) -> &str {
-        &self.0.address
+        &self.connection.address
     }
 
     /// Returns the client of a request. Invalid credentials count like none.
@@ -88,39 +101,41 @@ impl Origin {
         match caller {
             Caller::CommonName(name) if !name.is_empty() => name.clone(),
             Caller::Token(_) if server.auth_is_enabled() => {
-                let mut last = self.0.last_user.lock();
+                let mut last = self.connection.last_user.lock();
                 match &*last {
                     Some((known, client)) if known == caller => client.clone(),
                     // The member has not applied the login yet.
-                    _ if server.await_token(caller).is_some() => self.0.client.clone(),
+                    _ if server.await_token(caller).is_some() => self.connection.client.clone(),
                     _ => {
                         let user = server.user(caller);
-                        last.insert((caller.clone(), user.unwrap_or_else(|| self.0.client.clone()))).1.clone()
+                        last.insert((caller.clone(), user.unwrap_or_else(|| self.connection.client.clone())))
+                            .1
+                            .clone()
                     }
                 }
             }
-            _ => self.0.client.clone(),
+            _ => self.connection.client.clone(),
         }
     }
 
     pub(crate) fn is_tunnel(&self) -> bool {
-        self.0.is_tunnel
+        self.connection.is_tunnel
     }
 
     pub(crate) fn tunnel_client(&self) -> TunnelClient {
-        self.0.verified.clone()
+        self.connection.verified.clone()
     }
 
     pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Outlet>> {
-        &self.0.outlet
+        &self.connection.outlet
     }
 
     /// The signal to send `GOAWAY`. Running calls continue, and later ones need a new connection.
     pub(crate) fn goaway(&self) -> &Notify {
-        &self.0.goaway
+        &self.connection.goaway
     }
 
     pub(crate) fn account(&self) -> &Account {
-        &self.0.account
+        &self.connection.account
     }
 }

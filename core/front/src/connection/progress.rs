@@ -1,9 +1,12 @@
-//! A socket that reports the bytes that it moves as the progress of its connection.
+//! Wrapper that reports moved bytes as progress: those of a socket for its connection, and those of a body for its stream.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
+use bytes::Buf;
+use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::connection::origin::Origin;
@@ -29,6 +32,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Progress<S> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.0).poll_write(context, buf);
+        self.1.account().is_congested.store(written.is_pending(), Relaxed);
         if let Poll::Ready(Ok(bytes)) = written {
             self.1.account().progress(bytes);
         }
@@ -41,5 +45,29 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Progress<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+impl<B: Body + Unpin> Body for Progress<B> {
+    type Data = B::Data;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
+        let polled = Pin::new(&mut self.0).poll_frame(context);
+        if let (Poll::Ready(Some(Ok(frame))), Some(stream)) = (&polled, self.1.stream()) {
+            stream.progress.fetch_add(frame.data_ref().map_or(0, Buf::remaining), Relaxed);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
     }
 }

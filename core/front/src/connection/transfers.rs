@@ -6,7 +6,9 @@
 //! |---|---|
 //! | the more of the first half | the smaller the ranges that are built at once; larger ones are sent in pieces |
 //! | more than half | large requests are read in turn |
-//! | more than all | a connection with its share gets no further large response; the heaviest ones end without progress |
+//! | more than all | responses share all their events; the streams of the heaviest connections end without progress |
+//!
+//! Flow control limits each stream to one large response, so no stream waits for the others of its connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,9 +21,9 @@ use prost::Message;
 use stanchion_member::Encoded;
 use stanchion_member::refusal::RpcError;
 use stanchion_sync::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use crate::connection::account::Stall;
 use crate::connection::origin::Origin;
 
 /// Size from which a response counts, in bytes. Point reads and lease renewals are smaller.
@@ -42,38 +44,6 @@ pub(crate) struct Transfers {
     held: AtomicUsize,
     /// Number of connections that hold any.
     holders: AtomicUsize,
-}
-
-/// The state of one connection's transfers.
-#[derive(Debug, Default)]
-pub(crate) struct Account {
-    /// Bytes that only the connection's network can free.
-    held: AtomicUsize,
-    /// Bytes that the socket has moved, and the sizes of ended holdings.
-    progress: AtomicUsize,
-    /// Signals the first holding.
-    began: Notify,
-    /// Signals the end of a holding.
-    released: Notify,
-    /// Queue of the responses that wait for `released`.
-    pub(crate) queue: tokio::sync::Mutex<()>,
-}
-
-impl Account {
-    pub(crate) fn progress(&self, bytes: usize) {
-        self.progress.fetch_add(bytes, Relaxed);
-    }
-
-    /// Resolves when the connection has made no progress for `patience`.
-    pub(crate) async fn paused(&self, patience: Duration) {
-        let mut stall = Stall { progress: self.progress.load(Relaxed), checks: 0 };
-        loop {
-            sleep(patience / Stall::CHECKS).await;
-            if stall.check(self.progress.load(Relaxed)) {
-                return;
-            }
-        }
-    }
 }
 
 /// Bytes that count as used until this is dropped.
@@ -97,8 +67,9 @@ impl Drop for Holding {
         if account.held.fetch_sub(*bytes, Relaxed) == *bytes {
             transfers.holders.fetch_sub(1, Relaxed);
         }
-        account.progress(*bytes);
-        account.released.notify_one();
+        if let Some(stream) = self.1.stream() {
+            account.release(stream, *bytes);
+        }
     }
 }
 
@@ -181,15 +152,6 @@ impl Transfers {
         Ok(Encoded::from_bytes(response.into_bytes()?).with_rows(rows))
     }
 
-    /// Whether the memory is used up, and this connection holds at least an equal share of it.
-    pub(crate) fn is_used_up_by(&self, origin: &Origin) -> bool {
-        self.is_used_up() && self.has_share(origin, self.limit)
-    }
-
-    fn has_share(&self, origin: &Origin, total: usize) -> bool {
-        origin.account().held.load(Relaxed) >= (total / self.holders.load(Relaxed).max(1)).max(1)
-    }
-
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         self.used.fetch_add(bytes, Relaxed);
         Charge(self.clone(), bytes)
@@ -202,6 +164,9 @@ impl Transfers {
         if origin.account().held.fetch_add(bytes, Relaxed) == 0 {
             self.holders.fetch_add(1, Relaxed);
             origin.account().began.notify_one();
+        }
+        if let Some(stream) = origin.stream() {
+            origin.account().hold(stream, bytes);
         }
         Holding(self.clone(), origin.clone(), bytes)
     }
@@ -233,51 +198,36 @@ impl Transfers {
         }
     }
 
-    /// Waits while the connection uses up the memory.
-    pub(crate) async fn await_own(&self, origin: &Origin) {
-        while self.is_used_up_by(origin) {
-            // Other connections end the wait without a signal.
-            let _ = timeout(RECHECK, origin.account().released.notified()).await;
+    /// Returns the connection's part of the bytes above the limit. Those that hold less than the average have none.
+    fn excess(&self, origin: &Origin) -> usize {
+        let (held, used) = (origin.account().held.load(Relaxed), self.used());
+        if used <= self.limit || held < self.held.load(Relaxed) / self.holders.load(Relaxed).max(1) {
+            return 0;
         }
+        (held as u128 * (used - self.limit) as u128).div_ceil(used as u128) as usize
     }
 
-    /// Resolves when a connection that uses up the memory has made no progress for `patience`. Pings and lease renewals
-    /// move too few bytes to count. The timer runs only while the connection holds memory.
-    pub(crate) async fn stalled(&self, origin: &Origin, patience: Duration) {
-        let (account, mut stall) = (origin.account(), Stall::default());
+    /// Resets the streams of a connection that use up the memory and have made no progress for `patience`, and reports their
+    /// numbers. Resolves when the whole connection must end. The timer runs only while the connection holds memory.
+    pub(crate) async fn stalled(&self, origin: &Origin, patience: Duration, report: impl Fn(usize)) {
+        let account = origin.account();
+        let mut stall = Stall::at(&account.progress);
         loop {
             if account.held.load(Relaxed) == 0 {
                 account.began.notified().await;
-                stall = Stall { progress: account.progress.load(Relaxed), checks: 0 };
+                stall = Stall::at(&account.progress);
             }
             sleep(patience / Stall::CHECKS).await;
-            // Connections that share an event may all exceed an equal share of the limit. Heavier ones end first.
-            let is_heavy = self.is_used_up() && self.has_share(origin, self.held.load(Relaxed));
-            if stall.check(account.progress.load(Relaxed)) && is_heavy {
+            stall.check(&account.progress);
+            account.check_streams();
+            let excess @ 1.. = self.excess(origin) else { continue };
+            if stall.has_lasted() && !account.can_spare_streams() {
                 return;
             }
+            if let resets @ 1.. = account.reset_stalled(excess, stall.has_lasted()) {
+                report(resets);
+            }
         }
-    }
-}
-
-/// The last progress of a connection, and the number of checks since then.
-#[derive(Default)]
-struct Stall {
-    progress: usize,
-    checks: u32,
-}
-
-impl Stall {
-    /// Number of checks within the patience.
-    const CHECKS: u32 = 8;
-
-    /// Takes the connection's total progress. Returns whether the patience has ended.
-    fn check(&mut self, progress: usize) -> bool {
-        self.checks = self.checks.saturating_add(1);
-        if progress.wrapping_sub(self.progress) >= COUNTED {
-            *self = Stall { progress, checks: 0 };
-        }
-        self.checks >= Stall::CHECKS
     }
 }
 
@@ -311,18 +261,9 @@ mod tests {
     fn only_heavy_connections_use_up_the_memory() {
         let (transfers, [heavy, light, idle]) = (Transfers::new(1 << 20), [(); 3].map(|()| connection()));
         let _first = response(&transfers, &heavy, &vec![0; 1000 << 10].into());
-        assert!(!transfers.is_used_up_by(&heavy), "the memory suffices");
+        assert_eq!(transfers.excess(&heavy), 0, "the memory suffices");
         assert_eq!(transfers.response_bytes(), COUNTED);
         let _second = response(&transfers, &light, &vec![0; 100 << 10].into());
-        assert_eq!([&heavy, &light, &idle].map(|one| transfers.is_used_up_by(one)), [true, false, false]);
-    }
-
-    #[test]
-    fn a_slow_reader_makes_progress_and_pings_do_not() {
-        let stalls = |bytes_per_check: usize| {
-            let mut stall = Stall::default();
-            (1..100).position(|check| stall.check(check * bytes_per_check))
-        };
-        assert_eq!([0, 100, COUNTED / 4].map(stalls), [Some(7), Some(7), None]);
+        assert_eq!([&heavy, &light, &idle].map(|one| transfers.excess(one) > 0), [true, false, false]);
     }
 }

@@ -215,23 +215,6 @@ impl Flows {
         }
     }
 
-    /// Takes a processor for the `work` of a large response, as soon as its connection does not use up the memory.
-    pub(crate) async fn take_to_respond(&self, of: Resource, requester: &Requester, work: usize) -> Permit {
-        let mut first_in_line = None;
-        loop {
-            if self.transfers.is_used_up_by(&requester.origin) {
-                if first_in_line.is_none() {
-                    first_in_line = Some(requester.origin.account().queue.lock().await);
-                }
-                self.transfers.await_own(&requester.origin).await;
-            }
-            let permit = self.take_processor(of, requester, work).await;
-            if !self.transfers.is_used_up_by(&requester.origin) {
-                return permit;
-            }
-        }
-    }
-
     /// Takes `bytes` from the overdraft of the budget, if it has them.
     pub(crate) fn overdraw(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.overdraft.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()

@@ -48,7 +48,7 @@ pub(crate) async fn unary(
     front: Arc<Front>,
     request: http::Request<impl Source>,
     head: Head,
-    client: Arc<ClientInfo>,
+    client: ClientInfo,
     route: Route,
     decode: Decode<Encoded<()>>,
 ) -> GrpcResponse {
@@ -85,7 +85,7 @@ pub(crate) async fn server_stream(
     front: Arc<Front>,
     request: http::Request<impl Source>,
     head: Head,
-    client: Arc<ClientInfo>,
+    client: ClientInfo,
     route: Route,
     decode: Decode<Outbound<()>>,
 ) -> GrpcResponse {
@@ -113,7 +113,7 @@ pub(crate) async fn both_stream<Req: Message + Default + 'static>(
     front: Arc<Front>,
     request: GrpcRequest,
     head: Head,
-    client: Arc<ClientInfo>,
+    client: ClientInfo,
     route: Route,
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> GrpcResponse {

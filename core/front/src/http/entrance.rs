@@ -196,7 +196,7 @@ impl Pass {
             if work < LARGE {
                 break None;
             }
-            let processor = front.flows.take_to_respond(Resource::Reads, &requester, work).await;
+            let processor = front.flows.take_processor(Resource::Reads, &requester, work).await;
             if !transfers.is_used_up() {
                 break Some(processor);
             }

@@ -165,7 +165,6 @@ async fn send_chunks(
             request.revision = header.revision;
         }
         let transfers = &front.flows.transfers;
-        transfers.await_own(&call.requester.origin).await;
         size = next_size(size, encoded, front.limits.max_request_bytes.min(transfers.response_bytes()));
     }
 }

@@ -22,7 +22,6 @@ use crate::calls::admission::{Call, Mobility};
 use crate::calls::library::Library;
 use crate::calls::spans::WatcherSpans;
 use crate::calls::tokens::lasting_caller;
-use crate::connection::transfers::COUNTED;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{LARGE, Prefix, Requester, Resource};
 use crate::services::confirmation::HeldConfirmation;
@@ -322,8 +321,7 @@ impl Session {
         let key = events.first().and_then(|event| key_of(event)).unwrap_or_default();
         Arc::make_mut(&mut self.requester).flow.prefix = Prefix::of(key);
         let (flows, bytes) = (&self.front.flows, parts.bytes());
-        let has_memory = || bytes < COUNTED || !flows.transfers.is_used_up_by(&self.requester.origin);
-        if parts.pace == Pace::Lagging && has_memory() {
+        if parts.pace == Pace::Lagging {
             let watched = self.ranges.get(&parts.id).cloned().unwrap_or_else(|| [key.into(), Box::default()]);
             let (busy, (sender, cut)) =
                 (self.front.fan_out.begin(self.requester.flow.prefix, watched), oneshot::channel());
@@ -338,7 +336,7 @@ impl Session {
             self.building = Some(cut);
             return None;
         }
-        if (bytes < LARGE || parts.pace == Pace::Immediate) && has_memory() {
+        if bytes < LARGE || parts.pace == Pace::Immediate {
             return Some(parts.cut_counted(flows, &self.requester));
         }
         let (flows, requester, (mut sender, cut)) =
@@ -349,7 +347,7 @@ impl Session {
         self.building = Some(cut);
         tokio::spawn(async move {
             let _processor = tokio::select! {
-                processor = flows.take_to_respond(Resource::Events, &queued, bytes * EVENT_WORK) => processor,
+                processor = flows.take_processor(Resource::Events, &queued, bytes * EVENT_WORK) => processor,
                 () = sender.closed() => return,
             };
             let cut = parts.cut_counted(&flows, &requester);

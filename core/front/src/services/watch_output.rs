@@ -19,6 +19,8 @@ use crate::flows::{Flows, LARGE, Requester};
 const EVENTS_FIELD: u32 = 11;
 /// Size from which an event is not copied, in bytes. The responses of all watchers share its memory.
 const SHARED_BYTES: usize = 4 * 1024;
+/// The same while the memory for transfers is used up. The handles of a smaller event would exceed its copy.
+const SHARED_BYTES_MIN: usize = 2 * size_of::<Bytes>();
 /// Lag in revisions from which consecutive responses of a watcher are joined. etcd joins them when its queue is full.
 const JOINING_LAG: i64 = WATCH_STREAM_CAPACITY as i64;
 /// Lag in revisions from which events pass those of other watchers to be joined. It exceeds a full window of writes.
@@ -126,7 +128,8 @@ impl Parts {
     /// Cuts off the next response, and counts its traffic and its memory.
     pub(super) fn cut_counted(self, flows: &Flows, requester: &Requester) -> Cut {
         let events = self.next.len() as u64;
-        let (response, rest) = self.cut();
+        let (response, rest) =
+            self.cut(if flows.transfers.is_used_up() { SHARED_BYTES_MIN } else { SHARED_BYTES });
         flows.count(
             &requester.flow,
             &Usage { events, sent_bytes: response.encoded_len() as u64, ..Usage::default() },
@@ -135,7 +138,7 @@ impl Parts {
     }
 
     /// Cuts off the next response.
-    fn cut(mut self) -> Cut {
+    fn cut(mut self, shared_bytes: usize) -> Cut {
         let following = self.later.pop_front();
         let head = pb::WatchResponse {
             header: Some(self.header),
@@ -143,7 +146,7 @@ impl Parts {
             fragment: following.is_some(),
             ..Default::default()
         };
-        let response = assemble(&head, &self.events[self.next.clone()]);
+        let response = assemble(&head, &self.events[self.next.clone()], shared_bytes);
         (response, following.map(|next| Parts { next, ..self }))
     }
 }
@@ -167,9 +170,9 @@ fn field_len(event: &Bytes) -> usize {
     key_len(EVENTS_FIELD) + encoded_len_varint(event.len() as u64) + event.len()
 }
 
-/// Encodes `head` with the given events, which are already encoded.
-fn assemble(head: &pb::WatchResponse, events: &[Bytes]) -> Encoded<pb::WatchResponse> {
-    let is_shared = |event: &Bytes| event.len() >= SHARED_BYTES;
+/// Encodes `head` with the given events, which are already encoded. It copies those below `shared_bytes`.
+fn assemble(head: &pb::WatchResponse, events: &[Bytes], shared_bytes: usize) -> Encoded<pb::WatchResponse> {
+    let is_shared = |event: &Bytes| event.len() >= shared_bytes;
     let copied = |event: &Bytes| field_len(event) - if is_shared(event) { event.len() } else { 0 };
     let mut out = BytesMut::with_capacity(head.encoded_len() + events.iter().map(copied).sum::<usize>());
     head.encode_raw(&mut out);
@@ -222,7 +225,7 @@ mod tests {
         };
         for sizes in [&[1, 2][..], &[SHARED_BYTES], &[1, SHARED_BYTES, 2, 3, 9000, 9000]] {
             let given = events(sizes);
-            let response = assemble(&head, &given);
+            let response = assemble(&head, &given, SHARED_BYTES);
             let shared = response.parts().filter(|part| given.contains(part)).count();
             assert_eq!(shared, sizes.iter().filter(|size| **size >= SHARED_BYTES).count());
             let read = response.decode().unwrap();
@@ -264,7 +267,7 @@ mod tests {
         let mut rest = Some(Parts::new(Default::default(), 7, given, vec![0..2, 2..3]));
         let mut sent = Vec::new();
         while let Some(parts) = rest {
-            let (response, following) = parts.cut();
+            let (response, following) = parts.cut(SHARED_BYTES);
             let response = response.decode().unwrap();
             sent.push((response.watch_id, response.events.len(), response.fragment));
             rest = following;

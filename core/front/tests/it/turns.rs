@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::wire::{self, ANY, DATA, END_STREAM, Frames, HEADERS, WINDOW_UPDATE};
+use super::wire::{self, ANY, DATA, END_STREAM, Frames, HEADERS, RST_STREAM, WINDOW_UPDATE};
 use super::{Running, put, start, start_with};
 
 const NEVER: Duration = Duration::from_secs(3600);
@@ -165,6 +165,38 @@ async fn a_connection_that_uses_up_the_memory_without_progress_is_closed() {
         let _ = silent.read_to_end(&mut Vec::new()).await;
         until(&server, CLOSED, |closed| closed > kind).await;
         until(&server, MESSAGE_BYTES, |bytes| bytes == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_uses_up_the_memory_without_progress_ends_alone() {
+    const INTERNAL_ERROR: [u8; 4] = [0, 0, 0, 2];
+    for patience in [NEVER, Duration::from_millis(500)] {
+        let server = small_server(patience).await;
+        let mut shared = wire::connect(&server.address, 0).await;
+        let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let mut frames = Frames::default();
+        frames.call(1, "/etcdserverpb.Watch/Watch");
+        frames.add(WINDOW_UPDATE, 0, 1, &ANY.to_be_bytes());
+        frames.message(0, 1, &pb::WatchRequest { request_union }.encode_to_vec());
+        frames.send(&mut shared).await;
+        while wire::receive(&mut shared).await.0 != DATA {}
+
+        let mut frames = Frames::default();
+        frames.call(3, "/etcdserverpb.KV/Range");
+        frames.message(END_STREAM, 3, &get("large").encode_to_vec());
+        frames.send(&mut shared).await;
+        while wire::receive(&mut shared).await.0 != HEADERS {}
+        if patience != NEVER {
+            assert_eq!(wire::receive(&mut shared).await, (RST_STREAM, 0, 3, INTERNAL_ERROR.into()));
+            until(&server, MESSAGE_BYTES, |bytes| bytes == 0).await;
+        }
+        server.kv().put(put("k", &"v".repeat(70_000))).await.unwrap();
+        let mut received = 0;
+        while received < 70_000 {
+            received += wire::receive(&mut shared).await.3.len();
+        }
     }
 }
 

@@ -17,7 +17,7 @@ families! {
         limited: counters("stanchion_client_limited_requests_total", &["limit"]);
         /// Requests that a queue or a limit has refused
         refused: counters("stanchion_client_refused_requests_total", &["reason"]);
-        /// Connections that were closed, because they used up the memory and made no progress
+        /// Connections and streams that were ended, because they used up the memory and made no progress
         stalled: counter("stanchion_client_stalled_connections_total");
         /// 1 if the present limits file is not in force, 0 otherwise
         limits_file_invalid: gauge("stanchion_client_limits_file_invalid");
