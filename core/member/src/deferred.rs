@@ -27,6 +27,10 @@ pub trait RowSource: Send + Sync {
     /// Moves to the current snapshot of the store, because an old one prevents the reuse of pages. Returns `false` if a
     /// compaction has removed unread rows, so that the old one must stay.
     fn refresh(&mut self) -> bool;
+    /// Whether an old snapshot does harm: a defragmentation waits for it, or it has doubled the disk space of the store.
+    fn is_obstacle(&self) -> bool {
+        false
+    }
 }
 
 /// A response with deferred ranges.

@@ -1,19 +1,18 @@
 //! Sending of a deferred response. A worker reads each piece of its rows when the connection has taken the previous one.
 //!
 //! If a compaction removes unread rows, the response has to keep its snapshot, which prevents the reuse of pages and blocks a
-//! defragmentation. It therefore reads all of them ahead, as soon as they fit into the overdraft of the budget. They are no
-//! transfers, so the other streams of the connection do not wait for them.
+//! defragmentation. It therefore reads all of them ahead, as soon as they fit into the overdraft of the budget. Otherwise it
+//! keeps the snapshot, and fails only if that does harm while its client pauses.
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use stanchion_member::RowSource;
 use stanchion_member::refusal::{COMPACTED, RpcError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::Front;
@@ -24,9 +23,6 @@ use crate::flows::{Permit, READ_BYTES_MAX, Requester, Resource};
 const PIECE_WORK: usize = 4;
 /// Maximum size of a piece in bytes. Its work fits into the reserve of the processors, so it does not wait for long reads.
 const PIECE_BYTES_MAX: usize = READ_BYTES_MAX / 4 / PIECE_WORK;
-/// Maximum time for which a range with compacted rows may take no piece while its connection delivers other streams. It blocks
-/// a defragmentation meanwhile.
-const UNREAD_MAX: Duration = Duration::from_secs(60);
 
 /// Converts the encoded pairs of a piece for the wire. The second argument tells whether they are the first of their range.
 pub(crate) type Convert = fn(Bytes, bool) -> Result<Bytes, RpcError>;
@@ -103,23 +99,21 @@ impl Response {
     /// Waits until the next piece is due. Returns its size in bytes, and a processor.
     ///
     /// # Errors
-    /// The compacted rows do not fit into memory, and the connection has made no progress within the request timeout, or this
-    /// stream within [`UNREAD_MAX`].
+    /// The compacted rows do not fit into memory, their snapshot is an obstacle, and the stream has taken no piece within the
+    /// request timeout.
     async fn next_turn(&mut self) -> Result<(usize, Permit), RpcError> {
         let Response { front, requester, rows, taken, ahead, .. } = self;
         if ahead.is_none() && refreshing(&mut **rows, taken.notified()).await.is_none() {
             let unread = rows.sizes().iter().sum();
             *ahead = front.flows.overdraw(unread);
-            if ahead.is_none() {
-                let paused = requester.origin.account().paused(front.limits.request_timeout);
-                tokio::select! {
-                    () = taken.notified() => {}
-                    _ = timeout(UNREAD_MAX, paused) => {
-                        let client = &*requester.flow.client;
-                        tracing::warn!(client, unread, "ended a paused range whose rows are compacted");
-                        return Err(COMPACTED);
-                    }
+            let patience = Instant::now() + front.limits.request_timeout;
+            while ahead.is_none() && timeout(RECHECK, taken.notified()).await.is_err() {
+                if Instant::now() > patience && rows.is_obstacle() {
+                    let client = &*requester.flow.client;
+                    tracing::warn!(client, unread, "ended a paused range whose rows are compacted");
+                    return Err(COMPACTED);
                 }
+                *ahead = front.flows.overdraw(unread);
             }
         }
         let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);

@@ -142,7 +142,7 @@ pub(crate) struct Shared {
     pub(crate) view: RwLock<View>,
     /// The database cannot be written, because the disk is full. Only reads are served.
     pub(crate) disk_is_full: AtomicBool,
-    is_defragmenting: AtomicBool,
+    pub(crate) is_defragmenting: Arc<AtomicBool>,
     pub(crate) supervision: Arc<Supervision>,
     /// End of the scrubber's last complete pass, or the time of the start.
     pub(crate) scrubbed: Mutex<Instant>,
@@ -238,7 +238,7 @@ impl Shared {
             vote: AtomicU64::new(0),
             view: RwLock::new(View::of(applier)),
             access,
-            is_defragmenting: AtomicBool::new(false),
+            is_defragmenting: Arc::default(),
             supervision,
             scrubbed: Mutex::new(Instant::now()),
             waiters: Waiters::new(),

@@ -1,5 +1,6 @@
 //! The rows of a deferred response in the store.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use stanchion_member::refusal::RpcError;
 use stanchion_member::{Deferred, Encoded, RowSource};
 use stanchion_mvcc::{DeferredRows, ReadTxn, Store};
 
-use crate::shared::damaged;
+use crate::shared::{Shared, damaged};
 
 /// Creates a response that reads `ranges` from `snapshot`, or from later snapshots of `store`.
 pub(crate) fn response<M>(
@@ -18,16 +19,21 @@ pub(crate) fn response<M>(
     ranges: Vec<DeferredRows>,
     snapshot: ReadTxn,
     store: &Arc<Store>,
+    shared: &Shared,
 ) -> Encoded<M> {
-    let rows = Box::new(StoredRows { ranges, snapshot, store: Arc::downgrade(store) });
+    let (store, is_defragmenting) = (Arc::downgrade(store), shared.is_defragmenting.clone());
+    let rows = Box::new(StoredRows { ranges, snapshot, store, kept_at: None, is_defragmenting });
     Encoded::from_deferred(&header, Deferred { response, rows })
 }
 
 struct StoredRows {
     ranges: Vec<DeferredRows>,
     snapshot: ReadTxn,
-    /// Empty if the snapshot must stay, or a leader's snapshot has replaced the store.
+    /// Empty if a leader's snapshot has replaced the store.
     store: Weak<Store>,
+    /// The size of the file in bytes at the time since which the snapshot must stay.
+    kept_at: Option<u64>,
+    is_defragmenting: Arc<AtomicBool>,
 }
 
 impl RowSource for StoredRows {
@@ -45,15 +51,19 @@ impl RowSource for StoredRows {
     }
 
     fn refresh(&mut self) -> bool {
-        let survive = |later: &ReadTxn| {
-            self.ranges.iter().all(|rows| matches!(rows.survive(&self.snapshot, later), Ok(true)))
-        };
-        let Some(later) = self.store.upgrade().map(|store| store.read()).filter(survive) else {
-            self.store = Weak::new();
-            return false;
-        };
-        self.snapshot = later;
-        true
+        let Some(store) = self.store.upgrade().filter(|_| self.kept_at.is_none()) else { return false };
+        let later = store.read();
+        if self.ranges.iter().all(|rows| matches!(rows.survive(&self.snapshot, &later), Ok(true))) {
+            self.snapshot = later;
+        } else {
+            self.kept_at = Some(store.size());
+        }
+        self.kept_at.is_none()
+    }
+
+    fn is_obstacle(&self) -> bool {
+        let has_doubled = |store: Arc<Store>| self.kept_at.is_some_and(|size| store.size() / 2 > size);
+        self.is_defragmenting.load(Ordering::Relaxed) || self.store.upgrade().is_none_or(has_doubled)
     }
 }
 
@@ -126,6 +136,10 @@ mod tests {
                 .await
                 .unwrap();
             assert!(unsent.iter_mut().flatten().all(|deferred| !deferred.rows.refresh()));
+            for is_running in [true, false] {
+                member.handle.shared.set_defragmenting(is_running);
+                assert!(unsent.iter().flatten().all(|deferred| deferred.rows.is_obstacle() == is_running));
+            }
             let deferred = |deferred: Box<_>| Encoded::from_deferred(&Default::default(), *deferred);
             responses.push(unsent.map(|one| one.map_or_else(|whole| whole, deferred).into_bytes().unwrap()));
             member.stop().unwrap();

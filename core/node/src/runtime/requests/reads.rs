@@ -69,6 +69,7 @@ pub(crate) fn range(
                     vec![deferred],
                     snapshot,
                     &store,
+                    &shared,
                 )
             }
         };

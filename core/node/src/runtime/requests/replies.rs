@@ -31,7 +31,14 @@ pub(crate) fn encode<M>(reply: Reply, shared: &Shared) -> Encoded<M> {
             let DeferredTxn { mut response, rows, snapshot } = *txn;
             let header = shared.header(snapshot.revision());
             response.header = Some(header);
-            return deferred::response(header, Response::ResponseTxn(response), rows, snapshot, &store);
+            return deferred::response(
+                header,
+                Response::ResponseTxn(response),
+                rows,
+                snapshot,
+                &store,
+                shared,
+            );
         }
         Reply::Put(m) => fill(m, current, |m| &mut m.header),
         Reply::DeleteRange(m) => fill(m, current, |m| &mut m.header),
