@@ -19,7 +19,7 @@ pub(crate) struct Headers {
 }
 
 impl Headers {
-    /// With `is_fixed`, the client cannot replace the token. A sick member then keeps its streams open.
+    /// With `is_fixed`, the client cannot replace the token. A sick member of an earlier release keeps its streams open only then.
     pub(crate) fn new(token: Option<&str>, is_fixed: bool) -> Result<Arc<Headers>, Error> {
         let mut plain = HeaderMap::new();
         plain.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

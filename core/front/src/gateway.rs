@@ -162,12 +162,12 @@ fn call_info<'a>(front: &Front, metadata: &'a HeaderMap, extensions: &Extensions
     front.call_of(metadata, token_caller(metadata), Origin::of(extensions), None)
 }
 
-/// Returns the gRPC metadata of a gateway request: the token, the user agent and the headers `Grpc-Metadata-*`.
+/// Returns the gRPC metadata of a gateway request: the token and the headers `Grpc-Metadata-*`.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
         let key = match name.as_str() {
-            "authorization" | "user-agent" => Some(name.clone()),
+            "authorization" => Some(name.clone()),
             other => other
                 .strip_prefix("grpc-metadata-")
                 .and_then(|key| HeaderName::from_bytes(key.as_bytes()).ok()),
@@ -402,7 +402,6 @@ pub(crate) fn http_status(code: Code) -> StatusCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::calls::library::Library;
 
     #[test]
     fn messages_are_read_from_a_body_as_it_arrives() {
@@ -414,18 +413,6 @@ mod tests {
         assert!(second[0].is_ok());
         let mut torn = BytesMut::from(&b"{"[..]);
         assert!(complete::<pb::WatchRequest>(&mut torn, true, 1000)[0].is_err());
-    }
-
-    #[test]
-    fn the_metadata_tells_patroni_from_other_clients() {
-        for (agent, expected) in [
-            ("Patroni/4.1.5 Python/3.13.5 Linux", Library::Patroni),
-            ("python-requests/2.32", Library::Other),
-        ] {
-            let mut headers = HeaderMap::new();
-            headers.insert("user-agent", HeaderValue::from_static(agent));
-            assert_eq!(Library::of(&metadata(&headers)), expected, "{agent}");
-        }
     }
 
     #[test]

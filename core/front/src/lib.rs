@@ -13,11 +13,10 @@
 //! | `serve`, `waiting` | listeners of a member, and of a process that is none yet |
 //! | `http` | plain HTTP: probes, metrics, websockets, services of other crates |
 //! | `methods` | table of all methods, dispatch by path |
-//! | `forward` | calls that a sick member sends to another one |
 //! | `gateway` | calls in JSON |
 //! | `grpc` | calls in gRPC |
 //! | `services` | handlers, one file for each service |
-//! | `calls` | admission, permissions, reserved keys, audit, metrics |
+//! | `calls` | admission, permissions, reserved keys, audit, metrics, forwarding |
 //! | `flows` | fair queues, the window of writes, the limits file |
 //! | `connection`, `memory_limit` | sockets, TLS handshakes, event loops, memory of transfers |
 //!
@@ -42,7 +41,6 @@
 mod calls;
 mod connection;
 mod flows;
-mod forward;
 mod gateway;
 mod grpc;
 mod http;
@@ -186,7 +184,6 @@ pub struct Front {
     /// Places of ended writes, which the window gets back when the member has caught up. A task waits for that unless it is empty.
     behind: Mutex<Vec<flows::Permit>>,
     fan_out: services::fan_out::FanOut,
-    opening_relays: services::relay::Openings,
     /// Control of this process's log, if it has one.
     log: Option<Control>,
     audit: Option<AuditLog>,
@@ -194,17 +191,9 @@ pub struct Front {
     services: Vec<Arc<dyn HttpService>>,
     reserved: calls::reserved::Reserved,
     request_counters: calls::admission::RequestCounters,
-    diverted: calls::diversion::Diverted,
-    link: crate::forward::lists::Link,
-    stream_ends: tokio::sync::watch::Sender<StreamEnds>,
-}
-
-/// The events that end streams without an end of their own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct StreamEnds {
-    is_stopping: bool,
-    /// Number of times that a sickness has blocked the member.
-    interruptions: u64,
+    forwarding: calls::forward::Forwarding,
+    /// The streams without an end of their own must end.
+    is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
 impl Front {
@@ -234,7 +223,6 @@ impl Front {
             flows,
             behind: Mutex::default(),
             fan_out: services::fan_out::FanOut::default(),
-            opening_relays: services::relay::Openings::new(),
             audit: backend.audit_log(),
             tracer: OnceLock::new(),
             backend,
@@ -251,9 +239,8 @@ impl Front {
             ),
             services,
             request_counters: calls::admission::RequestCounters::default(),
-            diverted: calls::diversion::Diverted::default(),
-            link: Default::default(),
-            stream_ends: tokio::sync::watch::Sender::default(),
+            forwarding: calls::forward::Forwarding::default(),
+            is_stopping: tokio::sync::watch::Sender::default(),
         })
     }
 
@@ -265,8 +252,14 @@ impl Front {
     /// Ends watches and all other streams without an end, so that their clients continue on another member. Other calls
     /// continue.
     pub fn end_streams(&self) {
-        self.stream_ends.send_modify(|ends| ends.is_stopping = true);
+        self.is_stopping.send_replace(true);
         self.services.iter().for_each(|service| service.end_streams());
+    }
+
+    /// Resolves at [`end_streams`](Self::end_streams).
+    fn stopping(&self) -> impl Future<Output = ()> + use<> {
+        let mut is_stopping = self.is_stopping.subscribe();
+        async move { drop(is_stopping.wait_for(|it| *it).await) }
     }
 
     fn service_for(&self, path: &str) -> Option<Arc<dyn HttpService>> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use http_body::Frame;
 use stanchion_api::etcdserverpb::*;
 use stanchion_api::grpc_methods;
 use stanchion_api::v3electionpb::*;
@@ -11,23 +12,19 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::calls::admission::token_caller;
-use crate::calls::diversion::is_probe;
+use crate::calls::codec::Source;
+use crate::calls::forward::call::{Encoding, divert, may_divert};
 use crate::calls::permissions::Need;
 use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
-use crate::calls::tokens::adopt_token;
-use crate::calls::tunnel::tunnel;
-use crate::calls::users::{self, IDENTIFY};
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
 use crate::connection::unread;
-use crate::forward::lists::{LocalRead, local_read};
-use crate::forward::{self, Encoding};
 use crate::gateway::{self, Json};
+use crate::grpc::GrpcRequest;
 use crate::grpc::head::Head;
 use crate::grpc::message::{Answer, refused};
-use crate::grpc::{GrpcRequest, GrpcResponse};
+use crate::grpc::messages::failed;
 use crate::services::grpc_health::{HealthListRequest, HealthListResponse};
 use crate::services::{auth, cluster, concurrency, downgrade, grpc_health, kv, lease, maintenance, watch};
 use crate::{Front, HttpRequest, HttpResponse, Inbound, Outbound, Raw, grpc};
@@ -59,7 +56,7 @@ pub(crate) struct OneRequest<Out: 'static> {
 /// Functions for a method with a stream of requests and a stream of responses.
 pub(crate) struct RequestStream {
     /// Serves a gRPC call.
-    pub(crate) serve: fn(Arc<Front>, GrpcRequest, Head, ClientInfo, Route) -> grpc::Serving,
+    pub(crate) serve: fn(Arc<Front>, HttpRequest, Head, ClientInfo, Route) -> grpc::Serving,
     /// Serves a call through the JSON gateway.
     pub(crate) serve_json: fn(Arc<Front>, HttpRequest, Route) -> gateway::Serving,
 }
@@ -150,118 +147,28 @@ pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: Client
     };
     let path = request.uri().path_and_query().map_or("", |path| path.as_str());
     let Some(method) = by_path(path) else {
-        if path == IDENTIFY && client.origin.is_tunnel() {
-            return Box::pin(async move {
-                let (caller, mut response) = (token_caller(request.headers()), refused(&Status::ok("")));
-                if front.permit(Need::Content, &caller).await.is_ok() {
-                    users::attest(&front, &caller, response.headers_mut());
-                }
-                response
-            });
-        }
         let unknown = head.respond(request.headers(), Err(unknown(path)));
         unread::discard(request.into_body());
         return Box::pin(async { unknown });
     };
-    adopt_token(&front, &client.origin, request.headers());
-    let Some(held) = front.hold(method.route, request.headers()) else {
-        return route_grpc(front, method, request, head, client);
-    };
-    Box::pin(async move {
-        if let Err(refusal) = held.await {
-            unread::discard(request.into_body());
-            return refused(&refusal.into());
-        }
-        route_grpc(front, method, request, head, client).await
-    })
-}
-
-/// Executes a gRPC call here or at the substitute.
-fn route_grpc(
-    front: Arc<Front>,
-    method: &'static Method,
-    request: GrpcRequest,
-    head: Head,
-    client: ClientInfo,
-) -> grpc::Serving {
-    let Some(substitute) = forward::substitute(&front, method.route, &client.origin, request.headers())
-    else {
+    if !may_divert(&front, method.route) {
         return execute_grpc(front, method, request, head, client);
-    };
-    if method.route.path.contains("/Range") {
-        return Box::pin(divert_range(front, method, request.map(Body::new), head, client, substitute));
     }
+    let mut request = request.map(|body| Body::new(unread::ReadToEnd::new(body)));
     Box::pin(async move {
-        let tunnel = forward::tunnel_for(&front, method.route, &client.origin, request.headers(), substitute);
-        let tunnel = match tunnel.await {
-            Ok(Some(tunnel)) => tunnel,
-            Ok(None) => return execute_grpc(front, method, request, head, client).await,
-            Err(refusal) => {
-                unread::discard(request.into_body());
-                return refused(&refusal.into());
-            }
-        };
-        relayed(forward::call(front, tunnel, request.map(Body::new), method.route, Encoding::Grpc).await)
+        let encoding = Encoding { is_json: false, failure: |status| Frame::trailers(failed(status)) };
+        match divert(&front, &client.origin, method.route, &mut request, encoding).await {
+            Ok(Some(response)) => response.map(Answer::Any),
+            Ok(None) => execute_grpc(front, method, request, head, client).await,
+            Err(status) => refused(&status),
+        }
     })
-}
-
-fn relayed(response: Result<HttpResponse, Status>) -> GrpcResponse {
-    response.map_or_else(|status| refused(&status), |response| response.map(Answer::Any))
-}
-
-/// Serves `Range` or `RangeStream` at a member with a substitute. It may answer sooner itself.
-async fn divert_range(
-    front: Arc<Front>,
-    method: &Method,
-    mut request: HttpRequest,
-    head: Head,
-    client: ClientInfo,
-    substitute: u64,
-) -> GrpcResponse {
-    let is_stream = matches!(method.handler, Handler::ServerStream(_));
-    let tunnel = tunnel(&front, &client.origin, substitute);
-    let call = |tunnel, request| forward::call(front.clone(), tunnel, request, method.route, Encoding::Grpc);
-    let limit = front.limits.election_timeout / 3;
-    let (policy, range) = (front.diverted.policy(), forward::peek_range(request.body_mut()).await);
-    let readable = range.as_ref().filter(|_| !policy.refuses_keys());
-    let local = match readable.and_then(|range| local_read(&request, range, policy.is_only_slow())) {
-        _ if policy.fails_probes() && range.as_ref().is_some_and(is_probe) => request,
-        // A stream does not announce its size.
-        Some(LocalRead::List(local)) if is_stream => local,
-        Some(read) => {
-            let forwarded = async { call(tunnel.await?, request).await.ok() };
-            let (response, local) = match read {
-                LocalRead::List(local) => (front.link.try_read(limit, forwarded).await, local),
-                LocalRead::Stale(local) => {
-                    (tokio::time::timeout(limit, forwarded).await.ok().flatten(), local)
-                }
-            };
-            match response {
-                Some(response) => return relayed(Ok(response)),
-                None => local,
-            }
-        }
-        None => match tunnel.await {
-            Some(tunnel) => return relayed(call(tunnel, request).await),
-            None => request,
-        },
-    };
-    let (front, client) = (front.clone(), client.clone());
-    match &method.handler {
-        Handler::Unary(handler) => {
-            grpc::unary(front, local, head, client, method.route, handler.decode).await
-        }
-        Handler::ServerStream(handler) => {
-            grpc::server_stream(front, local, head, client, method.route, handler.decode).await
-        }
-        Handler::BothStreams(_) => unreachable!("a range has one request"),
-    }
 }
 
 fn execute_grpc(
     front: Arc<Front>,
     method: &Method,
-    request: GrpcRequest,
+    request: http::Request<impl Source>,
     head: Head,
     client: ClientInfo,
 ) -> grpc::Serving {
@@ -272,7 +179,9 @@ fn execute_grpc(
         Handler::ServerStream(handler) => {
             Box::pin(grpc::server_stream(front, request, head, client, method.route, handler.decode))
         }
-        Handler::BothStreams(handler) => (handler.serve)(front, request, head, client, method.route),
+        Handler::BothStreams(handler) => {
+            (handler.serve)(front, request.map(Body::new), head, client, method.route)
+        }
     }
 }
 
@@ -289,7 +198,7 @@ fn unknown(path: &str) -> Status {
 }
 
 /// Serves a path under `/v3/` through the JSON gateway.
-pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpResponse {
+pub(crate) async fn serve_json(front: Arc<Front>, mut request: HttpRequest) -> HttpResponse {
     let posted = request.method() == http::Method::POST;
     let path = request.uri().path();
     let Some(Method { route, handler, .. }) = by_json_path(path) else {
@@ -298,25 +207,14 @@ pub(crate) async fn serve_json(front: Arc<Front>, request: HttpRequest) -> HttpR
     if !posted {
         return gateway::error(&Status::unimplemented("Method Not Allowed"));
     }
-    let origin = Origin::of(request.extensions());
-    adopt_token(&front, &origin, request.headers());
-    if let Some(held) = front.hold(*route, request.headers())
-        && let Err(refusal) = held.await
-    {
-        return gateway::error(&refusal.into());
-    }
-    if let Some(substitute) = forward::substitute(&front, *route, &origin, request.headers())
-        && let Some(tunnel) =
-            Box::pin(forward::tunnel_for(&front, *route, &origin, request.headers(), substitute))
-                .await
-                .transpose()
-    {
-        let tunnel = match tunnel {
-            Ok(tunnel) => tunnel,
-            Err(refusal) => return gateway::error(&refusal.into()),
-        };
-        let response = Box::pin(forward::call(front, tunnel, request, *route, Encoding::Json)).await;
-        return response.unwrap_or_else(|status| gateway::error(&status));
+    if may_divert(&front, *route) {
+        let encoding = Encoding { is_json: true, failure: |status| Frame::data(gateway::error_line(status)) };
+        let origin = Origin::of(request.extensions());
+        if let Some(response) =
+            Box::pin(divert(&front, &origin, *route, &mut request, encoding)).await.transpose()
+        {
+            return response.unwrap_or_else(|status| gateway::error(&status));
+        }
     }
     let serving: gateway::Serving = match handler {
         Handler::Unary(OneRequest { json: Some(json), .. }) => {

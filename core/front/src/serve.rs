@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::body::Body;
 
-use crate::calls::users;
+use crate::calls::forward::tunnel;
 use crate::connection::accept::{Client, ClientInfo, CommonName, Listener, Security, Socket, Stream, accept};
 use crate::connection::coalescing::CoalescingWriter;
 use crate::connection::executor::CallExecutor;
@@ -56,7 +56,7 @@ impl Servers {
 
     /// Serves the clients that other members forward, and prepares the own calls for a sickness.
     pub fn add_tunnels(&mut self) {
-        self.front.diverted.enable_interruptions();
+        self.front.forwarding.enable();
         // The permits limit the length of this queue.
         let (sender, tunnels) = mpsc::unbounded_channel();
         if let Ok(member) = self.front.backend.member() {
@@ -287,16 +287,20 @@ async fn connection(
     let pending_response = PendingResponse::default();
     let stream = HalfClosed::new(stream, pending_response.clone());
     let (serving, origin, calls) = (front.clone(), client_info.origin.clone(), executor.clone());
-    let service = service_fn(move |request: http::Request<Incoming>| {
+    let service = service_fn(move |mut request: http::Request<Incoming>| {
         let mut client_info = client_info.clone();
         if request.version() == http::Version::HTTP_2 {
             client_info.origin = calls.begin_stream(&client_info.origin);
         }
         let origin = client_info.origin.clone();
-        let unattested = users::unattested(&client_info.origin, request.headers());
+        let complete = origin.is_tunnel().then(|| tunnel::receive(serving.clone(), request.headers_mut()));
         let mut answer = answer(serving.clone(), request, client_info, offer, pending_response.clone());
-        if let Some(caller) = unattested {
-            answer = attested(serving.clone(), caller, answer);
+        if let Some(complete) = complete {
+            answer = Box::pin(async move {
+                let mut response = answer.await;
+                complete(response.headers_mut());
+                response
+            });
         }
         async move { Ok::<_, Infallible>(answer.await.map(|body| Progress(body, origin))) }
     });
@@ -304,15 +308,9 @@ async fn connection(
     let mut input = writer.clone();
     let until_stopped = async {
         tokio::pin!(connection);
-        let ending = async {
-            tokio::select! {
-                () = stopping(&mut stop) => {}
-                () = origin.goaway().notified() => {}
-            }
-        };
         tokio::select! {
             ended = connection.as_mut() => ended,
-            () = ending => {
+            () = stopping(&mut stop) => {
                 connection.as_mut().graceful_shutdown();
                 // Boxed, because the future of each connection would otherwise have room for the timers.
                 let mut finished = Box::pin(async {
@@ -342,15 +340,6 @@ async fn connection(
         }
         () = front.stalled(&origin) => {}
     }
-}
-
-/// Names the user of a token to the member that has forwarded the call.
-fn attested(front: Arc<Front>, caller: stanchion_member::Caller, answer: grpc::Serving) -> grpc::Serving {
-    Box::pin(async move {
-        let mut response = answer.await;
-        users::attest(&front, &caller, response.headers_mut());
-        response
-    })
 }
 
 /// Dispatches a request. Without TLS, HTTP/2 is always gRPC and HTTP/1.1 never is. With TLS, clients choose

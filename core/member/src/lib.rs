@@ -327,8 +327,11 @@ pub struct Space {
 /// Returns the number of bytes that the pairs of one response may take now. Larger ranges are [deferred](Deferred).
 pub type ResponseLimit = Arc<dyn Fn() -> usize + Send + Sync>;
 
+/// Watch id in responses that belong to no watcher.
+pub const NO_WATCHER: i64 = -1;
+
 /// Parameters of a new watcher.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewWatcher {
     /// Requested id. With 0, the stream chooses the smallest free id, starting at 0.
     pub id: i64,
@@ -436,11 +439,6 @@ pub trait WatchControl: Send {
         true
     }
 
-    /// Ends the deliveries with a [`WatchDelivery::Interrupted`], which needs no wait. Returns false if the stream cannot do that.
-    fn interrupt(&mut self) -> bool {
-        false
-    }
-
     /// Queues one [`WatchDelivery::Progress`] for a watcher as soon as it is up to date. Returns false if none will come.
     fn notify_when_synced(&mut self, _id: i64) -> bool {
         false
@@ -465,11 +463,6 @@ pub trait WatchControl: Send {
     /// Queues a [`WatchDelivery::Progress`] with id -1 after all watchers have been supplied up to `revision`. Returns false if one
     /// of them is beyond it, or if the queue is full.
     fn supply_progress(&mut self, _revision: i64) -> bool {
-        false
-    }
-
-    /// Whether the next delivery waits for a read from the disk. Supplied events wait behind it.
-    fn awaits_disk(&self) -> bool {
         false
     }
 }

@@ -75,10 +75,6 @@ pub trait State: Send + Sync + 'static {
     fn user(&self, caller: &Caller) -> Option<Arc<str>> {
         Some(self.identify(caller).ok()??.username)
     }
-    /// The index of the last applied entry.
-    fn applied_index(&self) -> u64 {
-        0
-    }
     /// Accepts a simple token that another member has accepted at this auth revision, unless the own revision differs.
     fn adopt_token(&self, _token: &str, _user: &str, _revision: u64) {}
     /// Waits until this member has applied the commits that a slow sync of its log holds back, at most for the request timeout.

@@ -68,8 +68,6 @@ pub struct WatchClient {
     pub caller: Caller,
     /// The highest revision that its connection has received.
     pub seen: Option<SeenRevision>,
-    /// It opens the stream again after its end, with a new token.
-    pub can_move: bool,
     /// It expects the end of the stream if the member loses its leader.
     pub needs_leader: bool,
 }

@@ -122,11 +122,10 @@ fn parts_use_only_lower_ones(folder: &str, rows: &[&[&str]]) {
 
 #[test]
 fn no_part_of_front_uses_a_higher_one() {
-    let rows: [&[&str]; 10] = [
+    let rows: [&[&str]; 9] = [
         &["serve", "waiting"],
         &["http"],
         &["methods"],
-        &["forward"],
         &["gateway"],
         &["grpc"],
         &["services"],

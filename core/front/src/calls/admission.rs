@@ -1,5 +1,6 @@
 //! Admission of calls: checks that do not need the request, and the caller's credentials.
 
+use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -10,17 +11,19 @@ use tokio::time::{MissedTickBehavior, interval};
 use stanchion_api::version::Version;
 
 use crate::Front;
-use crate::calls::library::{CLIENT_API_VERSION, FIXED_TOKEN, Library};
+use crate::calls::forward::table::Class;
+use crate::calls::forward::tokens::attested_user;
+use crate::calls::forward::tunnel::is_of_member;
 use crate::calls::route::{Route, ServedBy};
-use crate::calls::tokens::attested_user;
 use crate::connection::accept::{ClientInfo, CommonName};
 use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
-use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, NOT_SERVING_YET, RpcError};
+use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
 use stanchion_observe::metrics::{IntCounter, Metrics};
 
 // Constants, because every call looks these headers up.
+const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 pub(crate) const TOKEN: HeaderName = HeaderName::from_static("token");
 
@@ -55,52 +58,6 @@ impl CallInfo<'_> {
     }
 }
 
-/// Header of a forwarded watch stream that ends at a recovery or a stop. Its requests end then, and the substitute ends it with a
-/// progress notification.
-pub(crate) const RETURNS: &str = "stanchion-returns";
-
-/// Whether a blocked member ends a stream, so that its client continues elsewhere. It relays the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mobility {
-    Moves,
-    /// A move costs the client a login, or a progress notification that it may not expect.
-    MovesWithoutRelay,
-    /// The client may not open the stream again.
-    Stays,
-}
-
-impl Mobility {
-    /// Decides about a stream of watches or renewals.
-    pub(crate) fn of(route: Route, origin: &Origin, metadata: &HeaderMap) -> Mobility {
-        let has_token = token_caller(metadata) != Caller::Anonymous;
-        if is_go_stream(metadata) {
-            let is_free = route.renews_leases() && !has_token;
-            return if is_free || returns(origin, metadata) {
-                Mobility::Moves
-            } else {
-                Mobility::MovesWithoutRelay
-            };
-        }
-        match Library::of(metadata) {
-            Library::Patroni => Mobility::Moves,
-            Library::Node if !has_token && !route.renews_leases() => Mobility::Moves,
-            _ if origin.is_tunnel() => Mobility::Moves,
-            _ => Mobility::Stays,
-        }
-    }
-}
-
-/// Whether the call is a stream of watches or renewals that [stays](Mobility::Stays).
-pub(crate) fn stays(route: Route, origin: &Origin, metadata: &HeaderMap) -> bool {
-    route.is_endless
-        && (route.watches_keys() || route.renews_leases())
-        && Mobility::of(route, origin, metadata) == Mobility::Stays
-}
-
-fn returns(origin: &Origin, metadata: &HeaderMap) -> bool {
-    origin.is_tunnel() && metadata.contains_key(RETURNS)
-}
-
 /// An admitted call.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
@@ -108,25 +65,10 @@ pub(crate) struct Call {
     pub(crate) needs_leader: bool,
     /// Whether the member was a learner at the admission.
     pub(crate) is_at_learner: bool,
-    pub(crate) mobility: Mobility,
-    /// See [`RETURNS`].
-    pub(crate) returns: bool,
-    /// Known only for transactions, and for streams without an end.
-    pub(crate) library: Library,
+    /// Whether another member makes the call for its relay.
+    pub(crate) is_of_member: bool,
     pub(crate) requester: Requester,
     pub(crate) seen: Option<SeenRevision>,
-}
-
-impl Call {
-    /// Whether it is a stream that the client opens again after its end.
-    pub(crate) fn can_move(&self) -> bool {
-        self.mobility != Mobility::Stays
-    }
-
-    /// Whether it is a stream that a blocked member serves through its substitute.
-    pub(crate) fn can_be_relayed(&self) -> bool {
-        self.mobility != Mobility::Moves
-    }
 }
 
 /// The counters for the first kinds of calls and versions of clients. A lookup by labels needs a lock and two hashes.
@@ -149,20 +91,6 @@ impl RequestCounters {
             }
         }
         look_up().inc();
-    }
-}
-
-/// Whether a stream may come from etcd's Go client, and needs no old token to be opened again.
-pub(crate) fn is_go_stream(metadata: &HeaderMap) -> bool {
-    let is_anonymous = || matches!(token_caller(metadata), Caller::Anonymous);
-    // Up to 3.4.13, the client does not log in for a stream. Its header has no patch version.
-    let is_old = || {
-        metadata.get(CLIENT_API_VERSION).is_some_and(|it| matches!(it.as_bytes(), b"3.2" | b"3.3" | b"3.4"))
-    };
-    match Library::of(metadata) {
-        Library::GrpcGo => is_anonymous(),
-        Library::Go if is_old() => is_anonymous(),
-        library => library == Library::Go && !metadata.contains_key(FIXED_TOKEN),
     }
 }
 
@@ -215,12 +143,13 @@ impl Front {
         caller(&HeaderMap::new(), self.certified(extensions))
     }
 
-    /// Admits a call or returns an error. Checks in this order: learner, client version, leader, permission.
+    /// Admits a call or returns an error. Checks in this order: learner, client version, leader, condition, permission.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         call_info: CallInfo<'_>,
         route: Route,
         kind: &'static str,
+        request: &(dyn Any + Sync),
     ) -> Result<Call, RpcError> {
         let needs_leader = call_info.needs_leader();
         let CallInfo { metadata, caller, requester, seen, .. } = call_info;
@@ -235,33 +164,20 @@ impl Front {
             }
         };
         self.request_counters.count(&self.metrics, kind, version);
-        if needs_leader && standing.leader == 0 && !self.relays_new_stream(route, &requester.origin, metadata)
+        if needs_leader
+            && standing.leader == 0
+            && self.forwarding.policy().relays_from(Class::of(route)).is_none()
         {
             // The members of etcd would still name the former leader, because they begin their election later.
-            self.backend.await_election().ok_or(NO_LEADER)?.await?;
+            Box::pin(self.unless_relayed(route, self.backend.await_election().ok_or(NO_LEADER)?)).await?;
         }
-        let policy = self.diverted.policy();
-        // The Go client logs in before each stream. With two endpoints, its round robin would send each login to the sound one, and
-        // each stream here. A new connection restarts the round robin at a random place.
-        if policy.refuses_opening(route, &caller) && Library::of(metadata) == Library::Go {
-            requester.origin.goaway().notify_one();
-        }
-        if policy.refuses_write(route) && Library::of(metadata) == Library::Go {
-            return Err(NOT_SERVING_YET);
-        }
-        let permitted = self.permit_call(route, &requester.origin, metadata, &caller).await;
-        permitted.map_err(|refusal| policy.refusal(route, refusal))?;
+        self.await_ability(route, request).await?;
+        self.permit_call(route, &caller).await?;
         Ok(Call {
             caller,
             needs_leader,
             is_at_learner: standing.is_learner,
-            mobility: Mobility::Stays,
-            returns: returns(&requester.origin, metadata),
-            library: if route.is_endless || route.path.ends_with("/Txn") {
-                Library::of(metadata)
-            } else {
-                Library::Other
-            },
+            is_of_member: is_of_member(&requester.origin, metadata),
             requester,
             seen: seen.cloned(),
         })
@@ -279,8 +195,7 @@ impl Front {
         let mut leaderless = 0;
         while leaderless < LEADERLESS_CHECKS {
             checks.tick().await;
-            let is_relayed =
-                call.can_be_relayed() && self.diverted.policy().substitute_while_sick().is_some();
+            let is_relayed = self.forwarding.policy().relays_from(Class::Watch).is_some();
             leaderless = if self.backend.standing().leader == 0 && !is_relayed { leaderless + 1 } else { 0 };
         }
     }
@@ -307,16 +222,6 @@ mod tests {
             assert_eq!((total("unary", &version), total("stream", &version)), (2, 1));
         }
         assert_eq!(total("unary", "unknown"), 10);
-    }
-
-    #[test]
-    fn the_stream_of_an_old_go_client_moves_only_without_a_token() {
-        for (version, logs_in) in [("3.3", false), ("3.4", false), ("3.5", true), ("3.10", true)] {
-            let mut headers = HeaderMap::from_iter([(CLIENT_API_VERSION, HeaderValue::from_static(version))]);
-            assert!(is_go_stream(&headers), "{version}");
-            headers.insert(TOKEN, HeaderValue::from_static("a.1"));
-            assert_eq!(is_go_stream(&headers), logs_in, "{version}");
-        }
     }
 
     #[test]

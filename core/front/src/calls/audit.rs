@@ -30,14 +30,11 @@ impl Front {
         request: &(dyn Any + Sync),
         line: &mut Option<(AuditLog, Pending)>,
     ) -> Result<Call, RpcError> {
-        if !self.relays_new_stream(route, &call_info.requester.origin, call_info.metadata) {
-            self.diverted.policy().admit(route, request)?;
-        }
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {
-            return self.admit(call_info, route, kind).await;
+            return self.admit(call_info, route, kind, request).await;
         };
         let (caller, origin) = (call_info.caller.clone(), call_info.requester.origin.clone());
-        let admitted = self.admit(call_info, route, kind).await;
+        let admitted = self.admit(call_info, route, kind, request).await;
         // Boxed, so that the futures of calls without a record stay small.
         *line = Box::pin(self.begin_line(audit, facts(route.path, request), &caller, &origin)).await?;
         admitted

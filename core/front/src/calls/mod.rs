@@ -7,23 +7,16 @@ pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod check;
 pub(crate) mod codec;
-pub(crate) mod diversion;
-mod hold;
-pub(crate) mod library;
-mod missed_logins;
+pub(crate) mod forward;
 pub(crate) mod permissions;
 pub(crate) mod pieces;
-mod repeat;
 pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod route;
 pub(crate) mod spans;
 pub(crate) mod subject;
-pub(crate) mod tokens;
-pub(crate) mod tunnel;
 pub(crate) mod turns;
 pub(crate) mod upload;
-pub(crate) mod users;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -39,19 +32,20 @@ use tokio::task::coop::unconstrained;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use crate::calls::admission::{Call, CallInfo, Mobility};
-use crate::calls::repeat::Repeatable;
+use crate::calls::admission::{Call, CallInfo};
+use crate::calls::forward::steps::Step;
+use crate::calls::forward::table::{Class, is_probe};
+use crate::calls::forward::tokens::keep_token;
 use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
-use crate::calls::tokens::keep_token;
 use crate::flows::{Permit, Prefix, Requester, micros};
-use crate::{Front, Inbound, Outbound, Raw, StreamEnds};
+use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
-use stanchion_observe::audit::{AuditLog, Pending};
+use stanchion_observe::audit::{AuditLog, Effect, Pending};
 use stanchion_observe::metrics::Method;
 
 /// A call in progress. Dropping it updates the metrics and ends the audit record and the spans. A call that is dropped
@@ -66,8 +60,6 @@ struct Counted {
     /// Traffic that the table of flows lacks.
     usage: Usage,
     is_unary: bool,
-    /// A stream that ends when the member is blocked, because its client then continues elsewhere.
-    moves: bool,
     code: Code,
     /// Whether it lacked a permission. Locks and elections report this to the client with the code `Unknown`.
     is_denied: bool,
@@ -93,8 +85,6 @@ impl Counted {
             subject,
             usage: Usage { requests: 1, ..Usage::default() },
             is_unary: false,
-            // The client has not chosen this member, and the probes of its own do not show that the stream is silent.
-            moves: call_info.requester.origin.is_tunnel(),
             code: Code::Cancelled,
             is_denied: false,
             line: None,
@@ -219,12 +209,13 @@ pub(crate) async fn unary(
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.is_unary = true;
     counted.received(request.bytes().len());
-    let is_repeated = diversion::is_repeated_blindly(route, call_info.metadata);
-    let repeatable = match front.diverted.may_block() {
-        true => Repeatable::of(route, &call_info, request.message(), request.bytes()),
-        false => None,
-    };
-    let mut answer = {
+    let is_repeatable = audit::effect(route, request.message()) == Effect::Nothing
+        && front.forwarding.applies_to(&call_info.requester.origin)
+        && Class::of(route) == Class::Unary
+        && !is_probe(request.message());
+    let repetition = is_repeatable
+        .then(|| (call_info.requester.clone(), call_info.caller.clone(), request.bytes().clone()));
+    let answer = {
         // Pinned in place, because a function that takes a future by value makes the call larger by its size.
         let answer = pin!(async {
             if let Some(upstream) = front.upstream_of(route) {
@@ -238,18 +229,14 @@ pub(crate) async fn unary(
             }
             counted.serve(route, call, request).await
         });
-        tokio::select! {
-            biased;
-            answer = within(deadline, answer) => Some(answer),
-            () = front.diverted.interruption(route), if !is_repeated => None,
-        }
+        let answer = pin!(async {
+            let Some((requester, caller, request)) = repetition else { return answer.await };
+            let step =
+                Step { front: &front, origin: &requester.origin, caller: &caller, path: route.path, request };
+            step.at_both(answer).await
+        });
+        within(deadline, answer).await
     };
-    if let (None, Some(call)) = (&answer, repeatable) {
-        let left = deadline.map_or(Duration::MAX, |it| it.saturating_sub(counted.began.elapsed()));
-        let repeated = Box::pin(tokio::time::timeout(left, call.repeat(&front, route, &counted.requester)));
-        answer = repeated.await.unwrap_or(Some(Err(DEADLINE)));
-    }
-    let answer = answer.unwrap_or_else(|| Err(route.unanswered()));
     match &answer {
         Ok(answer) => {
             counted.code = Code::Ok;
@@ -314,7 +301,7 @@ pub(crate) async fn server_stream(
     }
     let opened = async {
         let admitted = front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line);
-        let call = front.diverted.unless_blocked(admitted).await?;
+        let call = admitted.await?;
         counted.await_rate(&mut None).await?;
         counted.serve(route, call, request).await
     };
@@ -331,26 +318,17 @@ pub(crate) async fn both_stream<Req: 'static>(
     serve: Serve<Inbound<Req>, Outbound<()>>,
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::default());
-    let mobility = Mobility::of(route, &call_info.requester.origin, call_info.metadata);
-    counted.moves = mobility == Mobility::Moves;
     let received = Received {
         method: counted.method.clone(),
-        api: if route.watches_keys() { "watch" } else { "lease-keepalive" },
+        api: if Class::of(route) == Class::Watch { "watch" } else { "lease-keepalive" },
         front: front.clone(),
         requester: counted.requester.clone(),
         requests,
         _token: keep_token(&front, route, &call_info),
     };
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
-    let admitted = match mobility {
-        Mobility::Stays => admitted.await,
-        _ => front.diverted.unless_blocked(admitted).await,
-    };
-    let opened = match admitted {
-        Ok(call) => {
-            let call = Call { mobility, ..call };
-            counted.traced(serve(front, call, Box::pin(received))).await
-        }
+    let opened = match admitted.await {
+        Ok(call) => counted.traced(serve(front, call, Box::pin(received))).await,
         Err(refusal) => Err(refusal),
     };
     // A watch counts its events under their prefixes.
@@ -366,25 +344,13 @@ fn answers(
     counted.count(Instant::now());
     match opened {
         Ok(answers) => {
-            let mut ends = counted.front.stream_ends.subscribe();
-            let running = StreamEnds { is_stopping: false, ..*ends.borrow() };
-            let moves = counted.moves;
-            let has_ended = move |now: &StreamEnds| {
-                route.is_endless && (now.is_stopping || now.interruptions != running.interruptions && moves)
-            };
             // Without this adapter, a poll may return before it has stored the waker.
-            let stopped = unconstrained(async move {
-                // The sender exists as long as the call.
-                let _ = ends.wait_for(has_ended).await.map(|_| ());
-            });
-            let stopped = Box::pin(stopped);
+            let stopped = route.is_endless.then(|| Box::pin(unconstrained(counted.front.stopping())) as _);
             Ok(Box::pin(Answers {
                 counted,
                 answers,
                 counts_responses,
-                running,
                 stopped,
-                is_ending: false,
                 waker: Waker::noop().clone(),
             }))
         }
@@ -427,17 +393,13 @@ impl<Req> Stream for Received<Req> {
     }
 }
 
-/// Stream of responses that updates the metrics. One without an end of its own ends when the member stops or is blocked.
+/// Stream of responses that updates the metrics. One without an end of its own ends when the member stops.
 struct Answers {
     counted: Counted,
     answers: Outbound<()>,
     /// Whether the table of flows gets each response.
     counts_responses: bool,
-    /// The value while nothing has happened that could end the stream.
-    running: StreamEnds,
-    stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// `stopped` has resolved.
-    is_ending: bool,
+    stopped: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The waker that `stopped` has.
     waker: Waker,
 }
@@ -445,11 +407,11 @@ struct Answers {
 impl Answers {
     fn is_stopped(&mut self, context: &mut Context<'_>) -> bool {
         // Polling the future for each response would take longer than these comparisons.
-        if self.waker.will_wake(context.waker()) && *self.counted.front.stream_ends.borrow() == self.running {
+        if self.waker.will_wake(context.waker()) && !*self.counted.front.is_stopping.borrow() {
             return false;
         }
         self.waker.clone_from(context.waker());
-        self.stopped.as_mut().poll(context).is_ready()
+        self.stopped.take_if(|stopped| stopped.as_mut().poll(context).is_ready()).is_some()
     }
 }
 
@@ -458,11 +420,7 @@ impl Stream for Answers {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut next = self.answers.as_mut().poll_next(context);
-        if next.is_pending() && !self.is_ending && self.is_stopped(context) {
-            // A watch has a last response for this event, which may have come after its poll.
-            (self.is_ending, next) = (true, self.answers.as_mut().poll_next(context));
-        }
-        if next.is_pending() && self.is_ending {
+        if next.is_pending() && self.is_stopped(context) {
             self.answers = Box::pin(tokio_stream::empty());
             next = Poll::Ready(Some(Err(STOPPED.into())));
         }

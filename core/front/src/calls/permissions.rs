@@ -1,16 +1,10 @@
 //! Permissions that the methods require while authentication is enabled.
 
-use std::sync::Arc;
-
-use http::HeaderMap;
-
 use crate::Front;
-use crate::calls::admission::stays;
+use crate::calls::forward::table::Class;
 use crate::calls::route::Route;
-use crate::calls::users;
-use crate::connection::origin::Origin;
 use stanchion_member::Caller;
-use stanchion_member::refusal::{RpcError, USER_EMPTY};
+use stanchion_member::refusal::{DAMAGED, NOT_SERVING_YET, RpcError, USER_EMPTY};
 
 /// Credentials or role that a method or another request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,28 +32,17 @@ impl Front {
         self.check(need, caller)
     }
 
-    /// Same as [`permit`](Self::permit) for a client's call. Its simple token can also come from a substitute.
-    pub(super) async fn permit_call(
-        self: &Arc<Self>,
-        route: Route,
-        origin: &Origin,
-        metadata: &HeaderMap,
-        caller: &Caller,
-    ) -> Result<(), RpcError> {
+    /// Same as [`permit`](Self::permit) for a client's call.
+    pub(super) async fn permit_call(&self, route: Route, caller: &Caller) -> Result<(), RpcError> {
         if route.need == Need::Nothing || !self.backend.auth_is_enabled() {
             return Ok(());
         }
-        match self.backend.await_token(caller) {
-            Some(applied) if stays(route, origin, metadata) => tokio::select! {
-                biased;
-                applied = applied => applied?,
-                () = Box::pin(users::await_adoption(self, route, origin, caller)) => return Ok(()),
-            },
-            Some(applied) => applied.await?,
-            None => {}
-        }
-        if users::may_lack_login(self, origin, caller) {
-            Box::pin(users::look_up(self, origin, caller)).await.map_err(RpcError::unknown)?;
+        if let Some(known) = self.backend.await_token(caller) {
+            // A stalled member never learns the token, and the client would repeat a call for this member without end.
+            let is_own = || Class::of(route) == Class::Own && !route.path.ends_with("/Alarm");
+            let known = Box::pin(self.unless_relayed(route, known)).await;
+            known
+                .map_err(|refusal| if refusal == NOT_SERVING_YET && is_own() { DAMAGED } else { refusal })?;
         }
         self.check(route.need, caller)
     }

@@ -7,7 +7,7 @@ use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
 use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::connection::account::{Account, StreamAccount};
 
@@ -34,7 +34,6 @@ struct Connection {
     /// The connection is the tunnel of a sick member.
     is_tunnel: bool,
     outlet: Arc<tokio::sync::Mutex<Outlet>>,
-    goaway: Notify,
 }
 
 /// The tunnel in which this member forwards the calls of a connection.
@@ -73,7 +72,6 @@ impl Origin {
             verified,
             is_tunnel,
             outlet: Arc::default(),
-            goaway: Notify::new(),
         });
         Origin { connection, stream: None }
     }
@@ -128,11 +126,6 @@ impl Origin {
 
     pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Outlet>> {
         &self.connection.outlet
-    }
-
-    /// The signal to send `GOAWAY`. Running calls continue, and later ones need a new connection.
-    pub(crate) fn goaway(&self) -> &Notify {
-        &self.connection.goaway
     }
 
     pub(crate) fn account(&self) -> &Account {

@@ -29,7 +29,7 @@ use crate::flows::{LARGE, Requester};
 use crate::grpc::head::Head;
 use crate::grpc::message::Answer;
 use crate::grpc::prefixed::Prefixed;
-use crate::{Front, Inbound, Outbound, Raw, calls};
+use crate::{Front, HttpRequest, Inbound, Outbound, Raw, calls};
 use stanchion_member::Encoded;
 use stanchion_member::refusal::{DEADLINE, TOO_MANY_OPS};
 
@@ -111,7 +111,7 @@ pub(crate) async fn server_stream(
 /// Serves a call with a stream of requests and a stream of responses.
 pub(crate) async fn both_stream<Req: Message + Default + 'static>(
     front: Arc<Front>,
-    request: GrpcRequest,
+    request: HttpRequest,
     head: Head,
     client: ClientInfo,
     route: Route,

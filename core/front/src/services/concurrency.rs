@@ -1,10 +1,17 @@
 //! The Lock and Election services. They use the member's transactions, leases and watches like a client. As
 //! in etcd, errors of these inner calls get the code `Unknown`.
+//!
+//! The removal of a waiter that has left may arrive at any time, also after its client has repeated the call. So each call writes
+//! its key, and its removal applies only while that write is the last one.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, TryFutureExt as _};
+use futures_util::TryFutureExt as _;
+use futures_util::task::AtomicWaker;
 use prost::Message;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -17,20 +24,18 @@ use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
-use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
 use crate::calls::check::name_prefix;
+use crate::calls::forward::tunnel::{RANGE, TXN};
+use crate::calls::forward::watches::Relay;
 use crate::calls::permissions::Need;
-use crate::calls::tokens::lasting_caller;
-use crate::calls::tunnel::{RANGE, read_key};
-use crate::services::{damaged_rows, lease};
+use crate::services::lease;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
-use stanchion_member::{Deliveries, Encoded, Member, NewWatcher, WatchDelivery};
+use stanchion_member::{Deliveries, Encoded, NewWatcher, WatchControl, WatchDelivery};
 
 /// TTL of the lease for callers without one, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -52,16 +57,9 @@ pub(crate) async fn lock(
 ) -> Result<Encoded<lk::LockResponse>, RpcError> {
     let steps = Steps { front: &front, call: &call };
     let lease = steps.lease_or_new(request.message.lease).await?;
-    let place = steps.queue_up(&request.message.name, lease, Bytes::new()).await?;
-    let own = match steps.wait_for_turn(&place).await? {
-        Some(own) => own,
-        // The own row could be damaged.
-        None => steps.range(pb::RangeRequest { keys_only: true, ..get(&place.key) }).await?,
-    };
-    if !has_key_of(&own, place.revision) {
-        return Err(SESSION_EXPIRED);
-    }
-    Ok(lk::LockResponse { header: own.header, key: place.key }.into())
+    let place = steps.queue_up(&request.message.name, lease, None).await?;
+    let header = steps.wait_for_turn(&place).await?.ok_or(SESSION_EXPIRED)?;
+    Ok(lk::LockResponse { header: Some(header), key: place.key }.into())
 }
 
 pub(crate) async fn unlock(
@@ -86,18 +84,10 @@ pub(crate) async fn campaign(
     let el::CampaignRequest { name, lease, value } = request.message;
     let steps = Steps { front: &front, call: &call };
     let lease = steps.lease_or_new(lease).await?;
-    let place = steps.queue_up(&name, lease, value.clone()).await?;
-    if place.value != value {
-        let won = steps.guarded(&place.key, place.revision, put(&place.key, value, lease)).await?;
-        if !won.succeeded {
-            return Err(ELECTION_NOT_LEADER);
-        }
-    }
-    if steps.wait_for_turn(&place).await?.is_some_and(|own| !has_key_of(&own, place.revision)) {
-        return Err(ELECTION_NOT_LEADER);
-    }
+    let place = steps.queue_up(&name, lease, Some(value)).await?;
+    steps.wait_for_turn(&place).await?.ok_or(ELECTION_NOT_LEADER)?;
     let leader = el::LeaderKey { name, key: place.key, rev: place.revision, lease };
-    Ok(el::CampaignResponse { header: place.header, leader: Some(leader) }.into())
+    Ok(el::CampaignResponse { header: Some(place.written), leader: Some(leader) }.into())
 }
 
 pub(crate) async fn proclaim(
@@ -166,9 +156,8 @@ struct Place {
     key: Bytes,
     prefix: Bytes,
     revision: i64,
-    /// Value of the key. It differs from the requested one if the key existed before.
-    value: Bytes,
-    header: Option<pb::ResponseHeader>,
+    /// The header of this call's write of the key.
+    written: pb::ResponseHeader,
 }
 
 impl Place {
@@ -187,12 +176,19 @@ impl Place {
     }
 }
 
-fn get(key: &Bytes) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.clone(), ..Default::default() }
+/// The read of a key without its row, which could be damaged.
+fn revisions_of(key: &Bytes) -> pb::RangeRequest {
+    pb::RangeRequest { key: key.clone(), keys_only: true, ..Default::default() }
 }
 
-fn has_key_of(found: &pb::RangeResponse, create_revision: i64) -> bool {
-    found.kvs.first().is_some_and(|kv| kv.create_revision == create_revision)
+/// The write that changes only the revision and the version of a key.
+fn touch(key: &Bytes) -> Request {
+    Request::RequestPut(pb::PutRequest {
+        key: key.clone(),
+        ignore_value: true,
+        ignore_lease: true,
+        ..Default::default()
+    })
 }
 
 fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
@@ -213,19 +209,27 @@ fn op(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// Deletes a queued key if its call ends while it waits.
+/// Removes a queued key if its call ends while it waits.
 struct LeaveOnDrop<'a> {
-    member: &'a dyn Member,
-    call: &'a Call,
-    key: Option<Bytes>,
+    steps: &'a Steps<'a>,
+    place: Option<&'a Place>,
 }
 
 impl LeaveOnDrop<'_> {
-    /// Proposes the deletion, once. A task awaits it, so it does not end with the call.
+    /// Proposes the removal, once. A task awaits it, so it does not end with the call.
     fn begin(&mut self) -> Option<JoinHandle<()>> {
-        let delete = pb::DeleteRangeRequest { key: self.key.take()?, ..Default::default() }.encode_to_vec();
-        let gone = self.member.propose(self.call.caller.clone(), RequestKind::DeleteRange, delete.into());
-        Some(tokio::spawn(gone.map(drop)))
+        let (Place { key, written, .. }, front, call) =
+            (self.place.take()?, self.steps.front.clone(), self.steps.call.clone());
+        let target_union = Some(TargetUnion::ModRevision(written.revision));
+        let compare =
+            vec![pb::Compare { target: CompareTarget::Mod.into(), target_union, ..created_at(key, 0) }];
+        let delete =
+            Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() });
+        let removal = Bytes::from(
+            pb::TxnRequest { compare, success: vec![op(delete)], failure: vec![] }.encode_to_vec(),
+        );
+        let here = front.backend.member().ok()?.write(call.caller.clone(), RequestKind::Txn, removal.clone());
+        Some(tokio::spawn(async move { drop(call.step(&front, TXN, removal).at_both(pin!(here)).await) }))
     }
 }
 
@@ -245,31 +249,26 @@ impl Steps<'_> {
         if lease != 0 {
             return Ok(lease);
         }
-        self.front.permit(Need::Identity, &self.call.caller).await.map_err(inner)?;
         let grant = pb::LeaseGrantRequest { ttl: SESSION_TTL, id: lease::choose_id(self.front) };
-        let bytes = grant.encode_to_vec().into();
-        let granted: Encoded<pb::LeaseGrantResponse> =
-            self.front.propose(self.call.clone(), RequestKind::LeaseGrant, bytes).await.map_err(inner)?;
-        Ok(granted.decode()?.id)
+        let step = self.call.step(self.front, "/etcdserverpb.Lease/LeaseGrant", grant.encode_to_vec().into());
+        let here = self.front.propose(self.call.clone(), RequestKind::LeaseGrant, step.request.clone());
+        let here = self.front.permit(Need::Identity, &self.call.caller).and_then(|()| here);
+        Ok(step.once::<pb::LeaseGrantResponse>(here).await.map_err(inner)?.decode()?.id)
     }
 
     async fn txn(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, RpcError> {
-        let bytes = txn.encode_to_vec().into();
-        let answer: Encoded<pb::TxnResponse> =
-            self.front.propose(self.call.clone(), RequestKind::Txn, bytes).await.map_err(inner)?;
-        answer.decode()
+        let step = self.call.step(self.front, TXN, txn.encode_to_vec().into());
+        let here = self.front.propose(self.call.clone(), RequestKind::Txn, step.request.clone());
+        step.once(here).await.map_err(inner)?.decode()
     }
 
     async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, RpcError> {
-        let repeat = |refusal| {
-            Box::pin(damaged_rows::repeat(
-                self.front,
-                self.call,
-                (RANGE, request.encode_to_vec().into()),
-                refusal,
-            ))
+        let step = self.call.step(self.front, RANGE, request.encode_to_vec().into());
+        let found = match step.at_both(pin!(self.front.read(self.call, request))).await {
+            Err(refusal) => Box::pin(step.after_damage(refusal)).await,
+            found => found,
         };
-        self.front.read(self.call, request.clone()).or_else(repeat).await.map_err(inner)?.decode()
+        found.map_err(inner)?.decode()
     }
 
     /// Returns the key with the lowest create revision under `prefix`, at `revision` (0 = current).
@@ -295,120 +294,65 @@ impl Steps<'_> {
         self.txn(pb::TxnRequest { compare, success: vec![op(write)], failure: vec![] }).await
     }
 
-    /// Creates the caller's key if it does not exist, and returns its position in the queue.
-    async fn queue_up(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Place, RpcError> {
+    /// Writes the caller's key, and returns its position in the queue. Without `value`, an existing key keeps its own.
+    async fn queue_up(&self, name: &[u8], lease: i64, value: Option<Bytes>) -> Result<Place, RpcError> {
         let prefix = name_prefix(name);
         let key: Bytes = [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat().into();
-        // The key can commit although a blocked member does not apply it. An older one does not count, because its deletion
-        // may still wait here.
-        let began = self.front.backend.standing().revision;
-        let committed = async {
-            loop {
-                let mut found = self.read_at_substitute(get(&key)).await?;
-                if let Some(KeyValue { key, create_revision: revision, value, .. }) = found.kvs.pop()
-                    && revision > began
-                {
-                    return Ok(Place { key, prefix: prefix.clone(), revision, value, header: found.header });
-                }
-                self.pause().await;
-            }
+        let again = value.clone().map_or_else(|| touch(&key), |value| put(&key, value, lease));
+        let txn = pb::TxnRequest {
+            compare: vec![created_at(&key, 0)],
+            success: vec![op(put(&key, value.unwrap_or_default(), lease))],
+            failure: vec![op(again), op(Request::RequestRange(revisions_of(&key)))],
         };
-        tokio::select! {
-            biased;
-            place = self.create_key(key.clone(), prefix.clone(), lease, value) => place,
-            place = committed => place,
-        }
-    }
-
-    async fn create_key(
-        &self,
-        key: Bytes,
-        prefix: Bytes,
-        lease: i64,
-        value: Bytes,
-    ) -> Result<Place, RpcError> {
-        let read = Request::RequestRange(get(&key));
-        let answer = self
-            .txn(pb::TxnRequest {
-                compare: vec![created_at(&key, 0)],
-                success: vec![op(put(&key, value.clone(), lease))],
-                failure: vec![op(read)],
-            })
-            .await?;
-        let revision = answer.header.unwrap_or_default().revision;
+        let answer = self.txn(txn).await?;
+        let written = answer.header.unwrap_or_default();
         let existing = answer.responses.into_iter().find_map(|r| match r.response {
             Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
             _ => None,
         });
-        let (revision, value) = existing.map_or((revision, value), |kv| (kv.create_revision, kv.value));
-        Ok(Place { key, prefix, revision, value, header: answer.header })
+        Ok(Place {
+            key,
+            prefix,
+            revision: existing.map_or(written.revision, |kv| kv.create_revision),
+            written,
+        })
     }
 
-    /// Waits until all older keys are gone. If the caller stops waiting, its key is deleted. If a substitute has decided, the
-    /// result is its read of the own key.
-    async fn wait_for_turn(&self, place: &Place) -> Result<Option<pb::RangeResponse>, RpcError> {
-        let mut leave = LeaveOnDrop {
-            member: self.front.backend.member()?,
-            call: self.call,
-            key: Some(place.key.clone()),
+    /// Waits until all older keys are gone. Returns `None` if the own one is gone too. If the caller stops waiting, its key is removed.
+    async fn wait_for_turn(&self, place: &Place) -> Result<Option<pb::ResponseHeader>, RpcError> {
+        // An existing key may own the lock for another call, unless an older one exists.
+        let is_new = place.revision == place.written.revision;
+        let mut leave = LeaveOnDrop { steps: self, place: is_new.then_some(place) };
+        let waiting = async {
+            loop {
+                let found = self.range(place.next_older()).await?;
+                let Some(older) = found.kvs.first() else { return self.take_turn(place).await };
+                leave.place = Some(place);
+                self.wait_for_delete(&older.key, found.header.unwrap_or_default().revision).await?;
+            }
         };
-        // The token has just been accepted. It may expire during the wait, and a blocked member would refuse a repeated call.
-        let caller = lasting_caller(self.front, &self.call.caller);
-        let as_user = Steps { front: self.front, call: &Call { caller, ..self.call.clone() } };
-        let own = tokio::select! {
-            biased;
-            waited = self.wait_here(place) => {
-                // After the error, the client may take the lock elsewhere with the same key. So the deletion comes first.
-                if waited.is_err() && let Some(deletion) = leave.begin() {
-                    drop(deletion.await);
-                }
-                waited.map(|()| None)?
-            }
-            own = as_user.wait_at_substitute(place) => Some(own),
-        };
-        // Refused credentials cannot delete the key.
-        leave.key = None;
-        own.transpose()
-    }
-
-    async fn wait_here(&self, place: &Place) -> Result<(), RpcError> {
-        loop {
-            let found = match self.range(place.next_older()).await {
-                Err(_) if self.front.diverted.substitute_while_blocked().now_or_never().is_some() => {
-                    self.pause().await;
-                    continue;
-                }
-                found => found?,
-            };
-            let Some(older) = found.kvs.first() else { return Ok(()) };
-            self.wait_for_delete(&older.key, found.header.unwrap_or_default().revision).await?;
+        let waited = waiting.await;
+        // A member that stops waits only for its calls.
+        if waited.is_err()
+            && let Some(removal) = leave.begin()
+        {
+            drop(removal.await);
         }
+        leave.place = None;
+        waited
     }
 
-    /// A blocked member sees no deletion, and its waiter would hold up all later ones. The substitute only reads, so it cannot
-    /// delete the waiter's key late.
-    async fn wait_at_substitute(&self, place: &Place) -> Result<pb::RangeResponse, RpcError> {
-        while let Some(older) = self.read_at_substitute(place.next_older()).await?.kvs.pop() {
-            while has_key_of(&self.read_at_substitute(get(&older.key)).await?, older.create_revision) {
-                self.pause().await;
-            }
+    /// Checks that the first key of a queue still exists. If another call has written it since, a write voids that call's removal.
+    async fn take_turn(&self, place: &Place) -> Result<Option<pb::ResponseHeader>, RpcError> {
+        let own = self.range(revisions_of(&place.key)).await?;
+        match own.kvs.first().filter(|kv| kv.create_revision == place.revision) {
+            None => Ok(None),
+            Some(kv) if kv.mod_revision == place.written.revision => Ok(own.header),
+            Some(_) => self
+                .guarded(&place.key, place.revision, touch(&place.key))
+                .await
+                .map(|it| it.header.filter(|_| it.succeeded)),
         }
-        self.read_at_substitute(get(&place.key)).await
-    }
-
-    async fn read_at_substitute(&self, range: pb::RangeRequest) -> Result<pb::RangeResponse, RpcError> {
-        loop {
-            let substitute = self.front.diverted.substitute_while_blocked().await;
-            let Call { requester, caller, .. } = self.call;
-            match Box::pin(read_key(self.front, &requester.origin, caller, substitute, &range)).await {
-                Some(found) => return found.map_err(inner),
-                None => self.pause().await,
-            }
-        }
-    }
-
-    async fn pause(&self) {
-        sleep(self.front.limits.election_timeout / 2).await;
     }
 
     async fn wait_for_delete(&self, key: &Bytes, seen_at: i64) -> Result<(), RpcError> {
@@ -461,8 +405,10 @@ async fn tell(news: &News, header: pb::ResponseHeader, kv: KeyValue) -> bool {
 
 /// A watch stream with one watcher.
 struct Changes {
-    // Dropping the control handle removes the watcher.
-    _control: Box<dyn stanchion_member::WatchControl>,
+    control: Box<dyn WatchControl>,
+    relay: Option<Relay>,
+    /// The task that waits for the relay.
+    task: Arc<AtomicWaker>,
     deliveries: Deliveries,
 }
 
@@ -470,25 +416,27 @@ impl Changes {
     fn of(steps: &Steps<'_>, key: Bytes, range_end: Bytes, start_revision: i64) -> Result<Self, RpcError> {
         steps.front.permit_watch(&steps.call.caller, &key, &range_end).map_err(inner)?;
         let (mut control, deliveries) = steps.front.backend.reader()?.watch_stream(usize::MAX);
-        let watcher = NewWatcher {
-            id: 0,
-            key,
-            range_end,
-            start_revision,
-            no_put: false,
-            no_delete: false,
-            prev_kv: false,
-            progress_notify: false,
-            fragment: false,
-        };
+        let watcher = NewWatcher { key, range_end, start_revision, ..NewWatcher::default() };
         control.create(watcher).map_err(RpcError::unknown)?;
-        Ok(Changes { _control: control, deliveries })
+        let task = Arc::default();
+        Ok(Changes { control, relay: Relay::new(steps.front, steps.call, &task), task, deliveries })
+    }
+
+    fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<Option<WatchDelivery>> {
+        self.task.register(context.waker());
+        loop {
+            let delivery = self.deliveries.as_mut().poll_next(context);
+            let (Poll::Pending, Some(relay)) = (&delivery, &mut self.relay) else { return delivery };
+            if let Some((id, compact_revision)) = ready!(relay.poll(&mut *self.control)) {
+                return Poll::Ready(Some(WatchDelivery::Compacted { id, compact_revision }));
+            }
+        }
     }
 
     /// Returns the next events, or `None` if the start revision is compacted.
     async fn next(&mut self) -> Result<Option<Vec<Event>>, RpcError> {
         loop {
-            match self.deliveries.next().await {
+            match poll_fn(|context| self.poll_delivery(context)).await {
                 None => return Err(inner(STOPPED)),
                 Some(WatchDelivery::Compacted { .. }) => return Ok(None),
                 Some(

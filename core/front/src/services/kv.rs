@@ -10,14 +10,14 @@ use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::check;
-use crate::calls::tunnel::{RANGE, TXN};
+use crate::calls::forward::tunnel::{RANGE, TXN};
 use crate::flows::LARGE;
-use crate::services::{damaged_rows, repeated_campaign};
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Encoded, Reader};
@@ -39,7 +39,7 @@ pub(crate) async fn range(
     }
     check::range(&request.message)?;
     match front.read(&call, request.message).await {
-        Err(refusal) => Box::pin(damaged_rows::repeat(&front, &call, (RANGE, request.bytes), refusal)).await,
+        Err(refusal) => Box::pin(call.step(&front, RANGE, request.bytes).after_damage(refusal)).await,
         response => response,
     }
 }
@@ -70,31 +70,20 @@ pub(crate) async fn txn(
 ) -> Result<Encoded<pb::TxnResponse>, RpcError> {
     front.check_quota(quota::txn_cost(&request.message)).await?;
     check::txn(&request.message, front.limits.max_txn_ops)?;
-    let repeat =
-        |refusal| Box::pin(damaged_rows::repeat(&front, &call, (TXN, request.bytes.clone()), refusal));
+    let repeat = |refusal| Box::pin(call.step(&front, TXN, request.bytes.clone()).after_damage(refusal));
     if check::is_read_only(&request.message) {
         return Box::pin(front.read_txn(&call, request.message)).or_else(repeat).await;
     }
     // A transaction with a failed compare may need no proposal, but gets the same error.
     front.reserved.check_txn(&request.message)?;
-    let is_campaign = front.diverted.may_block() && repeated_campaign::is_campaign(&request.message);
-    let mut failed = front.backend.member()?.failed_txn(&call.caller, &request.message).await;
-    let store = front.backend.reader()?;
-    if matches!(failed, Ok(None))
-        && let Some(read) = damaged_rows::first_read(&request.message, |read| store.reads_briefly(read))
-        && !front.diverted.policy().refuses_keys()
-    {
-        failed = Box::pin(damaged_rows::check(&front, &call, read)).await.map(|()| None);
-    }
-    let answer = match failed {
-        Err(refusal) => repeat(refusal).await?,
-        Ok(Some(answer)) => front.until_sent(&call.requester, answer),
+    match front.backend.member()?.failed_txn(&call.caller, &request.message).await {
+        Err(refusal) => repeat(refusal).await,
+        Ok(Some(answer)) => Ok(front.until_sent(&call.requester, answer)),
         Ok(None) => {
-            let work = work(store, &request.message);
-            front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await?
+            let work = work(front.backend.reader()?, &request.message);
+            front.write_in_turn(&call.requester, call.caller, (RequestKind::Txn, request.bytes), work).await
         }
-    };
-    Ok(if is_campaign { repeated_campaign::with_first_revision(answer.decode()?).into() } else { answer })
+    }
 }
 
 pub(crate) async fn compact(
@@ -112,14 +101,16 @@ pub(crate) async fn range_stream(
     request: Raw<pb::RangeRequest>,
 ) -> Result<Outbound<pb::RangeStreamResponse>, RpcError> {
     check::range_stream(&request.message)?;
-    let (chunks, out) = mpsc::channel(CHUNKS_AHEAD);
+    let (chunks, mut out) = mpsc::channel(CHUNKS_AHEAD);
     front.event_loops.readers().clone().spawn(async move {
         if let Err(refusal) = send_chunks(&front, &call, request.message, &chunks).await {
             // Fails if the client no longer listens.
             let _ = chunks.send(Err(refusal.into())).await;
         }
     });
-    Ok(Box::pin(ReceiverStream::new(out)))
+    // As in etcd, the headers follow the first read. Those in a tunnel must not name an earlier revision.
+    let first = out.recv().await;
+    Ok(Box::pin(tokio_stream::iter(first).chain(ReceiverStream::new(out))))
 }
 
 type Chunks = mpsc::Sender<Result<Encoded<pb::RangeStreamResponse>, Status>>;
@@ -133,7 +124,7 @@ async fn send_chunks(
     use pb::range_request::{SortOrder, SortTarget};
     if request.sort_target() != SortTarget::Key {
         // Sorting needs the complete result, which is then sent as one message.
-        let answer = front.diverted.unless_blocked(front.read(call, request)).await?.decode()?;
+        let answer = front.read(call, request).await?.decode()?;
         let message = stream_response(front, call, answer);
         // Fails if the client has disconnected.
         let _ = chunks.send(Ok(message)).await;
@@ -145,7 +136,7 @@ async fn send_chunks(
     let mut pinned: Option<(pb::ResponseHeader, i64)> = None;
     loop {
         request.limit = if request.count_only { 0 } else { left.map_or(size, |left| left.min(size)) };
-        let mut chunk = front.diverted.unless_blocked(front.read(call, request.clone())).await?.decode()?;
+        let mut chunk = front.read(call, request.clone()).await?.decode()?;
         let (header, count) = *pinned.get_or_insert((chunk.header.unwrap_or_default(), chunk.count));
         left = left.map(|left| left - chunk.kvs.len() as i64);
         let last = !chunk.more || left == Some(0);

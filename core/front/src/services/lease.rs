@@ -9,14 +9,13 @@ use prost::encoding::int64;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
 use stanchion_observe::trace::{self, Value};
-use tokio::time::sleep;
 use tonic::Status;
 
 use crate::calls::admission::Call;
-use crate::services::renewal_relay::{RENEWALS_MAX, RenewalRelay};
+use crate::calls::forward::renewals::{RENEWALS_MAX, RenewalRelay};
 use crate::{Front, Inbound, Outbound, Raw};
+use stanchion_member::Encoded;
 use stanchion_member::refusal::{NO_LEADER, RpcError};
-use stanchion_member::{Answer, Encoded, refused};
 
 const ID_FIELD: u32 = 2;
 
@@ -65,7 +64,7 @@ pub(crate) async fn time_to_live(
     request: Raw<pb::LeaseTimeToLiveRequest>,
 ) -> Result<Encoded<pb::LeaseTimeToLiveResponse>, RpcError> {
     let mut found = front.backend.member()?.lease_time_to_live(call.caller, request.message).await?;
-    found.header = Some(front.header());
+    found.header = Some(front.shown_header());
     Ok(found.into())
 }
 
@@ -76,7 +75,7 @@ pub(crate) async fn leases(
 ) -> Result<Encoded<pb::LeaseLeasesResponse>, RpcError> {
     let ids = front.backend.member()?.lease_ids(call.caller).await?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    Ok(pb::LeaseLeasesResponse { header: Some(front.header()), leases }.into())
+    Ok(pb::LeaseLeasesResponse { header: Some(front.shown_header()), leases }.into())
 }
 
 /// Renews leases, with one response per request, in order. The response header is created before the renewal.
@@ -88,12 +87,15 @@ pub(crate) async fn keep_alive(
     let (looking, asked) = (front.clone(), call.clone());
     let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
     let call_span = trace::current();
-    let relay =
-        (call.can_be_relayed() && front.diverted.may_block()).then(|| Arc::new(RenewalRelay::new(&front)));
+    let relay = Arc::new(RenewalRelay::default());
     let renewals = requests.map(move |request| {
         let begun = request.map(|Raw { message: pb::LeaseKeepAliveRequest { id }, .. }| {
             let span = call_span.as_ref().map(|call| call.child("lease_renew", vec![("id", Value::Int(id))]));
-            (Some(front.header()), id, span, renew(&front, &call, relay.clone(), id))
+            let renewal = match front.backend.upstream() {
+                Some(upstream) => upstream.lease_renew(call.caller.clone(), id),
+                None => Box::pin(relay.clone().renew(front.clone(), call.clone(), id)),
+            };
+            (Some(front.shown_header()), id, span, renewal)
         });
         async move {
             let (header, id, _span, renewal) = begun?;
@@ -110,42 +112,6 @@ pub(crate) async fn keep_alive(
         let state = response.is_ok().then_some((responses, leader_lost));
         Some((response, state))
     })))
-}
-
-fn renew(front: &Arc<Front>, call: &Call, relay: Option<Arc<RenewalRelay>>, id: i64) -> Answer<i64> {
-    if let Some(upstream) = front.backend.upstream() {
-        return upstream.lease_renew(call.caller.clone(), id);
-    }
-    let Some(relay) = relay else { return renew_here(front, call, id) };
-    let (front, call) = (front.clone(), call.clone());
-    Box::pin(async move {
-        let here = async {
-            // Otherwise the renewals would fill the queue of an applier that hangs.
-            if front.diverted.policy().relays() {
-                sleep(front.limits.election_timeout / 3).await;
-            }
-            relay.review(&front, &call, id, renew_here(&front, &call, id).await).await
-        };
-        tokio::select! {
-            biased;
-            renewed = here => renewed,
-            renewed = relay.renew(&front, &call, id) => renewed,
-        }
-    })
-}
-
-fn renew_here(front: &Arc<Front>, call: &Call, id: i64) -> Answer<i64> {
-    if !front.diverted.policy().suspends_renewals() {
-        return front
-            .backend
-            .member()
-            .map_or_else(refused, |member| member.lease_renew(call.caller.clone(), id));
-    }
-    let (front, call) = (front.clone(), call.clone());
-    Box::pin(async move {
-        front.diverted.permit_renewal(call.can_move()).await?;
-        front.backend.member()?.lease_renew(call.caller, id).await
-    })
 }
 
 impl Front {

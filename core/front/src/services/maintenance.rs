@@ -73,7 +73,7 @@ pub(crate) async fn status(
 
 /// Lets a slow member apply the writes and compactions that its substitute has acknowledged.
 async fn catch_up(front: &Front) -> Result<(), RpcError> {
-    if front.diverted.policy().is_only_slow() && may_lag(front) {
+    if front.forwarding.policy().is_only_slow() && may_lag(front) {
         front.backend.reader()?.read_barrier().await?;
     }
     Ok(())

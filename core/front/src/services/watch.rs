@@ -14,24 +14,22 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
+use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
-use crate::calls::admission::{Call, Mobility};
-use crate::calls::library::Library;
+use crate::calls::admission::Call;
+use crate::calls::forward::watches::Relay;
 use crate::calls::spans::WatcherSpans;
-use crate::calls::tokens::lasting_caller;
 use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{LARGE, Prefix, Requester, Resource};
 use crate::services::confirmation::HeldConfirmation;
 use crate::services::fan_out::Keys;
-use crate::services::relay::{NO_WATCHER, Relay, Relayed, current_revision};
 use crate::services::watch_output::{Cut, Item, Pace, Parts, joined, key_of, revision_of};
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
 use stanchion_member::{
-    Answer, Caller, Deliveries, Encoded, NewWatcher, WatchClient, WatchControl, WatchDelivery,
+    Answer, Caller, Deliveries, Encoded, NO_WATCHER, NewWatcher, WatchClient, WatchControl, WatchDelivery,
 };
 
 const NO_PUT: i32 = pb::watch_create_request::FilterType::Noput as i32;
@@ -68,7 +66,7 @@ struct Session {
     building: Option<oneshot::Receiver<Cut>>,
     control: Box<dyn WatchControl>,
     deliveries: Deliveries,
-    /// New watcher that needs an answer of the cluster: a proxy's permission, or a blocked member's revision. Later requests
+    /// New watcher that needs an answer of the cluster: a proxy's permission, or a sick member's revision. Later requests
     /// wait for it.
     permitting: Option<(Answer<Option<i64>>, pb::WatchCreateRequest)>,
     /// `None` after the client has closed its sending side. The stream continues.
@@ -94,32 +92,9 @@ struct Session {
     /// Wake-ups by the requests and the timers. Most polls are for deliveries only.
     for_others: WakeFlag,
     ended: bool,
-    mobility: Mobility,
-    /// A move needs no login, and all watchers have asked for progress notifications. Unlike a relay, it spares the peer link.
-    is_move_free: bool,
-    /// The number of interruptions at the last poll.
-    interruptions: u64,
-    departure: Departure,
-    library: Library,
-    /// See [`Call::returns`].
-    returns: bool,
-    /// The user for a relay, if the stream stays at a blocked member.
-    relay_user: Option<Caller>,
-    relay: Option<Box<Relay>>,
-    /// The stream needs a relay until the member has recovered, also if that is not blocked.
-    is_relayed: bool,
+    relay: Option<Relay>,
     /// `None` unless the call is sampled.
     spans: Option<Box<WatcherSpans>>,
-}
-
-/// The steps by which a member ends a stream, so that its client opens it elsewhere.
-enum Departure {
-    Unplanned,
-    /// The relay delivers nothing, and has time until then.
-    Planned(Pin<Box<Sleep>>),
-    /// The watchers need their last progress notifications.
-    Notifying,
-    Notified,
 }
 
 /// Returns the configured interval plus up to 10%, so that streams do not send notifications at the same
@@ -147,12 +122,7 @@ impl Stream for Session {
                 return Poll::Ready(Some(Ok(self.next_of(cut))));
             }
             let Some(item) = self.output.pop_front() else {
-                if self.advance(context)
-                    || self.prepare_end()
-                    || self.notify_relay()
-                    || self.take_relayed(context)
-                    || self.plan_departure(context)
-                {
+                if self.advance(context) || self.notify_relay() || self.take_relayed(context) {
                     continue;
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
@@ -180,21 +150,18 @@ impl Session {
         let response_bytes = front.limits.max_message_bytes();
         let (control, deliveries) = match front.backend.upstream() {
             Some(upstream) => {
-                let (can_move, Call { caller, seen, needs_leader, .. }) = (call.can_move(), call.clone());
-                upstream.watch_stream(WatchClient { caller, seen, can_move, needs_leader }, response_bytes)
+                let Call { caller, seen, needs_leader, .. } = call.clone();
+                upstream.watch_stream(WatchClient { caller, seen, needs_leader }, response_bytes)
             }
             None => front.backend.reader()?.watch_stream(response_bytes),
         };
-        let serves_relay = call.library == Library::Relay;
+        let serves_relay = call.is_of_member;
         let every = if serves_relay { front.limits.election_timeout } else { progress_interval(&front) };
         let mut ticks = interval_at(tokio::time::Instant::now() + every, every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let checking = front.clone();
         let task = Arc::default();
-        let interruptions = front.stream_ends.borrow().interruptions;
-        let is_relayed = call.can_move() && front.diverted.policy().substitute_while_sick().is_some();
-        let stays = call.can_be_relayed() && front.diverted.may_block();
-        let relay_user = stays.then(|| lasting_caller(&front, &call.caller));
+        let relay = Relay::new(&front, &call, &task);
         Ok(Session {
             front,
             caller: call.caller.clone(),
@@ -206,10 +173,6 @@ impl Session {
             requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
-            library: call.library,
-            returns: call.returns,
-            mobility: call.mobility,
-            is_move_free: !matches!(call.caller, Caller::Token(_)),
             replayed_until: 0,
             confirmation: HeldConfirmation::new(),
             replaying: BTreeSet::new(),
@@ -221,69 +184,9 @@ impl Session {
             for_others: WakeFlag::new(&task),
             task,
             ended: false,
-            interruptions,
-            relay_user,
-            relay: None,
-            is_relayed,
-            departure: Departure::Unplanned,
+            relay,
             spans: WatcherSpans::of_call(),
         })
-    }
-
-    /// Prepares progress notifications before a sick, recovered or stopping member ends the stream. A watcher of a quiet key would otherwise
-    /// resume at its last event, which may be compacted. Returns whether it has done so.
-    fn prepare_end(&mut self) -> bool {
-        let notifies = matches!(self.departure, Departure::Notifying);
-        if matches!(self.departure, Departure::Notified) {
-            self.end(STOPPED);
-        } else if !notifies {
-            return false;
-        } else if self.library.takes_notifications() && self.control.interrupt()
-            || self.control.request_progress_each()
-        {
-            self.departure = Departure::Notified;
-        }
-        true
-    }
-
-    /// Decides whether the client must open the stream elsewhere. Returns `true` if it must do so now.
-    fn plan_departure(&mut self, context: &mut Context<'_>) -> bool {
-        let count = self.front.stream_ends.borrow().interruptions;
-        let is_interrupted = std::mem::replace(&mut self.interruptions, count) != count;
-        let departs = match self.mobility {
-            Mobility::Moves => is_interrupted || self.returns && self.requests.is_none(),
-            Mobility::MovesWithoutRelay => {
-                is_interrupted && self.is_move_free || self.has_failed_relay(is_interrupted, context)
-            }
-            Mobility::Stays => false,
-        };
-        if departs {
-            self.departure = Departure::Notifying;
-        }
-        departs
-    }
-
-    /// Whether no relay can serve the stream at the start of a block, or for a request timeout during it.
-    fn has_failed_relay(&mut self, is_interrupted: bool, context: &mut Context<'_>) -> bool {
-        let policy = self.front.diverted.policy();
-        let is_impossible = policy.is_blocked() && (!policy.relays() || self.control.awaits_disk());
-        let is_connecting = policy.is_blocked() && self.relay.as_ref().is_some_and(|it| it.is_connecting());
-        if !is_impossible && !is_connecting {
-            self.departure = Departure::Unplanned;
-        } else if matches!(self.departure, Departure::Unplanned) {
-            self.departure = Departure::Planned(Box::pin(sleep(self.front.limits.request_timeout)));
-        }
-        let Departure::Planned(deadline) = &mut self.departure else { return false };
-        // The wait for a turn does not count while the relays before this one open.
-        if let Some(advanced) = self.front.opening_relays.advanced().filter(|_| !is_impossible) {
-            let later = deadline.deadline().max(advanced + self.front.limits.request_timeout);
-            deadline.as_mut().reset(later);
-        }
-        let has_failed = is_interrupted && is_impossible || deadline.as_mut().poll(context).is_ready();
-        if has_failed {
-            self.front.diverted.note_failed_relay();
-        }
-        has_failed
     }
 
     /// Prepares the next progress notifications for a relay. Returns whether any were due.
@@ -293,20 +196,13 @@ impl Session {
         was_due
     }
 
-    /// Gives the watchers a response of the substitute. Returns `false` if there was none. Each interruption polls the stream.
+    /// Gives the watchers a response of the substitute. Returns `false` if there was none.
     fn take_relayed(&mut self, context: &mut Context<'_>) -> bool {
-        let policy = self.front.diverted.policy();
-        self.is_relayed = policy.is_blocked() || self.is_relayed && policy.substitute_while_sick().is_some();
-        if let (None, Some(user), true) = (&self.relay, &self.relay_user, self.is_relayed) {
-            let (front, origin) = (self.front.clone(), self.requester.origin.clone());
-            self.relay = Some(Box::new(Relay::open(front, origin, user.clone(), &*self.control)));
-        }
-        let Some(relay) = &mut self.relay else { return false };
-        let Poll::Ready(relayed) = relay.poll(&mut *self.control, context) else { return false };
-        match relayed {
-            Relayed::Supplied => {}
-            Relayed::Compacted { id, compact_revision } => self.cancel(id, compact_revision, context),
-            Relayed::Ended => self.relay = None,
+        let Some(Poll::Ready(compacted)) = self.relay.as_mut().map(|it| it.poll(&mut *self.control)) else {
+            return false;
+        };
+        if let Some((id, compact_revision)) = compacted {
+            self.cancel(id, compact_revision, context);
         }
         true
     }
@@ -381,7 +277,7 @@ impl Session {
         }
         let has_request = self.take_request(context);
         let has_tick = self.ticks.poll_tick(&mut self.for_others.context()).is_ready();
-        if has_tick {
+        if has_tick && !self.front.is_below_floor() {
             self.control.progress_tick();
             self.owes_progress = self.serves_relay;
         }
@@ -443,26 +339,22 @@ impl Session {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
-            Some(RequestUnion::ProgressRequest(_)) => match &mut self.relay {
-                Some(relay) => relay.request_progress(&mut *self.control),
-                None => {
-                    // Kubernetes waits for the revision of a forwarded read, which a member with slow syncs has much later.
-                    self.is_relayed |= self.front.diverted.policy().substitute_while_sick().is_some();
-                    self.control.request_progress_all();
-                }
-            },
+            // As with etcd, a client must repeat a request that gets no answer.
+            Some(RequestUnion::ProgressRequest(_)) if self.front.is_below_floor() => {
+                self.relay.iter_mut().for_each(Relay::request_progress)
+            }
+            Some(RequestUnion::ProgressRequest(_)) => self.control.request_progress_all(),
             None => {}
         }
     }
 
     /// Creates a watcher. The audit log records it like a call.
     fn create(&mut self, mut create: pb::WatchCreateRequest) {
-        if self.front.diverted.policy().refuses_keys() {
+        if self.front.forwarding.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
             // The stream ends after the last deliveries of its watchers.
             return;
         }
-        self.is_move_free &= create.progress_notify;
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
         }
@@ -482,7 +374,14 @@ impl Session {
             return self.refuse(COMPACTED.code, COMPACTED.message.into_owned());
         }
         // Permissions and tokens may have changed since the start of the stream.
-        if let Err(refusal) = self.front.permit_watch(&self.caller, &create.key, &create.range_end) {
+        let permitted = self.front.permit_watch(&self.caller, &create.key, &create.range_end);
+        if let Some(answer) =
+            self.relay.as_ref().and_then(|it| it.permit(&self.caller, &create, permitted.is_ok()))
+        {
+            self.permitting = Some((answer, create));
+            return permitted.map_or_else(|refusal| refusal.code, |()| Code::Ok);
+        }
+        if let Err(refusal) = permitted {
             return self.refuse(refusal.code, refusal.go_text());
         }
         if let Some(upstream) = self.front.backend.upstream() {
@@ -490,18 +389,9 @@ impl Session {
             self.permitting = Some((Box::pin(async { permitted.await.map(|()| None) }), create));
             return Code::Ok;
         }
-        // This member may lack the forwarded writes of the same client.
-        if let (Some(substitute), 0) =
-            (self.front.diverted.policy().substitute_while_sick(), create.start_revision)
-            && (self.relay_user.is_some() || !self.requester.origin.is_tunnel())
-        {
-            let user = self.relay_user.as_ref().unwrap_or(&self.caller);
-            let (front, origin) = (self.front.clone(), self.requester.origin.clone());
-            let revision = current_revision(front, origin, user.clone(), substitute, create.key.clone());
-            self.permitting = Some((Box::pin(async { Ok(revision.await) }), create));
-            return Code::Ok;
-        }
-        self.create_permitted(create, None)
+        let shown = (create.start_revision == 0 && self.front.is_below_floor())
+            .then(|| self.front.shown_header().revision);
+        self.create_permitted(create, shown)
     }
 
     /// Creates a watcher after the cluster has answered.
@@ -545,10 +435,14 @@ impl Session {
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
-                // Some clients resume at this header. The revision of a blocked member would set them back before their start.
-                let floor = if self.front.diverted.policy().relays() { start_revision - 1 } else { 0 };
                 // Only this task reads deliveries, so none of this watcher can precede this response.
-                let header = Some(self.front.backend.header(current.unwrap_or(created.revision.max(floor))));
+                let header = Some(match current {
+                    Some(current) => self.front.backend.header(current),
+                    None if create.start_revision > 0 && self.front.is_below_floor() => {
+                        self.front.shown_header()
+                    }
+                    None => self.front.backend.header(created.revision),
+                });
                 let confirmation =
                     pb::WatchResponse { header, watch_id: created.id, created: true, ..Default::default() };
                 if (1..=created.revision).contains(&create.start_revision) {
@@ -584,7 +478,7 @@ impl Session {
 
     fn refuse(&mut self, code: Code, cancel_reason: String) -> Code {
         let response = pb::WatchResponse {
-            header: Some(self.front.header()),
+            header: Some(self.front.shown_header()),
             watch_id: NO_WATCHER,
             created: true,
             canceled: true,
@@ -620,7 +514,7 @@ impl Session {
             }
         }
         self.replaying.remove(&id);
-        let header = Some(self.front.header());
+        let header = Some(self.front.shown_header());
         self.send(pb::WatchResponse {
             header,
             watch_id: id,
@@ -656,7 +550,7 @@ impl Session {
             WatchDelivery::Interrupted(reached) => {
                 for (id, revision) in reached {
                     let is_known = !self.cancelled.contains(&id) && self.confirmation.watch_id() != Some(id);
-                    if self.library.takes_notifications() && is_known {
+                    if is_known && self.control.continuation(id).is_some_and(|it| it.progress_notify) {
                         self.send_progress(id, revision);
                     }
                 }

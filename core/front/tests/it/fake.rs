@@ -48,13 +48,15 @@ pub(crate) struct State {
     /// The number of waits for a held token or barrier.
     pub(crate) held_calls: usize,
     pub(crate) renewal_refusal: Option<RpcError>,
-    /// The time that a tunnel needs to open.
-    pub(crate) tunnel_delay: Option<std::time::Duration>,
     pub(crate) notifies_when_synced: bool,
+    /// If set, no range returns.
+    pub(crate) hold_ranges: bool,
     /// If set, ranges of several keys never return, and each needs a whole processor.
     pub(crate) hold_lists: bool,
     /// If set, proposals return only after it has become true.
     pub(crate) hold_proposals: Option<tokio::sync::watch::Receiver<bool>>,
+    /// If set, it takes the removals of waiters, which have no effect until the test applies them.
+    pub(crate) delayed_removals: Option<Vec<pb::TxnRequest>>,
     /// If set, the member lags behind its results until it has become true.
     pub(crate) backlog: Option<tokio::sync::watch::Receiver<bool>>,
     /// If set, it limits the ranges of several keys.
@@ -167,13 +169,14 @@ impl State {
         pb::RangeResponse { header: self.header(), kvs, more, count }
     }
 
-    /// Supports only comparisons of create revisions, which locks and elections use.
-    fn txn(&mut self, txn: pb::TxnRequest) -> pb::TxnResponse {
-        use pb::compare::TargetUnion::CreateRevision;
+    /// Supports only comparisons of revisions, which locks and elections use.
+    pub(crate) fn txn(&mut self, txn: pb::TxnRequest) -> pb::TxnResponse {
+        use pb::compare::TargetUnion::{CreateRevision, ModRevision};
         use pb::{request_op::Request, response_op::Response};
         let succeeded = txn.compare.iter().all(|c| {
-            let created = self.keys.get(&c.key).map_or(0, |kv| kv.create_revision);
-            c.target_union == Some(CreateRevision(created))
+            let kv = self.keys.get(&c.key).cloned().unwrap_or_default();
+            [Some(CreateRevision(kv.create_revision)), Some(ModRevision(kv.mod_revision))]
+                .contains(&c.target_union)
         });
         let ops = if succeeded { txn.success } else { txn.failure };
         let responses = ops.into_iter().filter_map(|op| op.request).map(|request| {
@@ -416,7 +419,7 @@ impl Reads for Fake {
         if let Some(refusal) = state.range_refusal.clone() {
             return done(Err(refusal));
         }
-        if state.hold_lists && !request.range_end.is_empty() {
+        if state.hold_ranges || state.hold_lists && !request.range_end.is_empty() {
             return Box::pin(std::future::pending());
         }
         let mut response = state.range(&request);
@@ -502,7 +505,19 @@ impl Writes for Fake {
             RequestKind::DeleteRange => {
                 state.delete(&pb::DeleteRangeRequest::decode(request).unwrap().key).encode_to_vec()
             }
-            RequestKind::Txn => state.txn(pb::TxnRequest::decode(request).unwrap()).encode_to_vec(),
+            RequestKind::Txn => match (pb::TxnRequest::decode(request).unwrap(), &mut state.delayed_removals)
+            {
+                (txn, Some(delayed))
+                    if matches!(
+                        txn.success[0].request,
+                        Some(pb::request_op::Request::RequestDeleteRange(_))
+                    ) =>
+                {
+                    delayed.push(txn);
+                    return Box::pin(std::future::pending());
+                }
+                (txn, _) => state.txn(txn).encode_to_vec(),
+            },
             RequestKind::LeaseGrant => {
                 let grant = pb::LeaseGrantRequest::decode(request).unwrap();
                 let header = state.header();
@@ -565,13 +580,7 @@ impl Administration for Fake {
         let admit = self.0.lock().unwrap().tunnels.as_ref().and_then(|admission| admission());
         let Some(admit) = admit else { return done(Err(RpcError::unknown("no tunnel"))) };
         admit(Tunnel { client, stream: Box::new(far) });
-        let delay = self.0.lock().unwrap().tunnel_delay;
-        Box::pin(async move {
-            if let Some(delay) = delay {
-                tokio::time::sleep(delay).await;
-            }
-            Ok(Box::new(near) as _)
-        })
+        done(Ok(Box::new(near) as _))
     }
     fn member_add(&self, _: Vec<String>, _: bool) -> Answer<(pb::Member, Vec<pb::Member>)> {
         not_faked()

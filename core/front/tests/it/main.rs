@@ -5,6 +5,7 @@ mod bodies;
 mod fake;
 mod http;
 mod limits;
+mod locks;
 mod service;
 mod tunnel;
 mod turns;

@@ -3,17 +3,25 @@
 use std::time::Duration;
 
 use stanchion_front::Servers;
-use stanchion_member::refusal::{
-    AUTH_NOT_ENABLED, INVALID_TOKEN, NOT_SERVING_YET, PERMISSION_DENIED, TIMEOUT,
-};
+use stanchion_member::refusal::{AUTH_NOT_ENABLED, INVALID_TOKEN, PERMISSION_DENIED};
 use stanchion_member::{Backend, Caller, Tunnel, TunnelClient, WatchDelivery};
 
 use super::*;
 
-fn member() -> (Fake, Arc<Front>, Servers) {
+/// Short, because some tests wait for several.
+const ELECTION: Duration = Duration::from_millis(100);
+
+fn member(election_timeout: Duration) -> (Fake, Arc<Front>, Servers) {
     let (fake, metrics) = (Fake::new(), Arc::new(Metrics::new(false).unwrap()));
     let backend = Backend::Member(Arc::new(fake.clone()));
-    let front = Front::new(backend, Limits::default(), metrics, EventLoops::here(), None, Vec::new());
+    let front = Front::new(
+        backend,
+        Limits { election_timeout, ..Limits::default() },
+        metrics,
+        EventLoops::here(),
+        None,
+        Vec::new(),
+    );
     let mut servers = Servers::new(front.clone());
     servers.add_tunnels();
     (fake, front, servers)
@@ -30,7 +38,11 @@ struct Pair {
 
 impl Pair {
     async fn new() -> Pair {
-        let ((fake, front, servers), (substitute, _, its_servers)) = (member(), member());
+        Pair::with(Limits::default().election_timeout).await
+    }
+
+    async fn with(election: Duration) -> Pair {
+        let ((fake, front, servers), (substitute, _, its_servers)) = (member(election), member(election));
         fake.0.lock().unwrap().tunnels = substitute.0.lock().unwrap().tunnels.take();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -66,7 +78,7 @@ impl Pair {
 
     async fn block(&self, substitute: Option<u64>, is_frozen: bool) {
         self.fake.0.lock().unwrap().diversion =
-            Some(Diversion { substitute, is_blocked: true, holds_events: false });
+            Some(Diversion { substitute, is_blocked: true, ..Default::default() });
         self.fake.0.lock().unwrap().is_frozen = is_frozen;
         self.front.clone().follow_condition().await;
     }
@@ -92,7 +104,7 @@ impl Pair {
         }
     }
 
-    /// Queues the key `l/2` behind `l/1`, and waits until the blocked member polls its substitute.
+    /// Queues the key `l/2` behind `l/1`, and waits until the blocked member watches that key at its substitute.
     async fn waiter(&self) -> tokio::task::JoinHandle<Result<(), tonic::Status>> {
         let mut client = lk::lock_client::LockClient::new(self.connect("grpc-java"));
         let request = |lease| {
@@ -102,15 +114,13 @@ impl Pair {
         };
         client.lock(request(1)).await.unwrap();
         let second = tokio::spawn(async move { client.lock(request(2)).await.map(drop) });
-        while self.fake.0.lock().unwrap().keys.len() < 2 {
+        while self.fake.0.lock().unwrap().watchers.is_empty() {
             tokio::task::yield_now().await;
         }
         self.substitute.0.lock().unwrap().keys = self.fake.0.lock().unwrap().keys.clone();
+        self.fake.0.lock().unwrap().hold_ranges = true;
         self.block(Some(2), false).await;
-        while self.substitute.0.lock().unwrap().readers.len() < 3 {
-            assert!(!second.is_finished());
-            tokio::task::yield_now().await;
-        }
+        self.until_watched(&["l/1"]).await;
         second
     }
 }
@@ -153,21 +163,11 @@ async fn a_waiter_at_a_blocked_member_gets_the_lock_only_if_it_owns_it_at_the_su
     for has_expired in [false, true] {
         let pair = Pair::new().await;
         let waiter = pair.waiter().await;
-        pair.substitute.0.lock().unwrap().keys.retain(|key, _| key == "l/2" && !has_expired);
+        pair.substitute.0.lock().unwrap().keys.retain(|key, _| key == "l/1" || !has_expired);
+        pair.substitute.0.lock().unwrap().delete(&"l/1".into());
         assert_eq!(waiter.await.unwrap().is_err(), has_expired);
         assert_eq!(pair.substitute.0.lock().unwrap().proposed, []);
     }
-}
-
-#[tokio::test]
-async fn a_waiter_fails_and_keeps_its_key_if_the_substitute_refuses_its_user() {
-    let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().auth = super::admission::users();
-    let waiter = pair.waiter().await;
-    assert_eq!(pair.substitute.0.lock().unwrap().readers[0], Caller::CommonName("root".into()));
-    pair.substitute.0.lock().unwrap().range_refusal = Some(PERMISSION_DENIED);
-    assert_eq!(waiter.await.unwrap().unwrap_err().message(), PERMISSION_DENIED.message);
-    assert_eq!(pair.fake.0.lock().unwrap().keys.len(), 2);
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn a_frozen_member_suspends_renewals_only_without_a_substitute() {
     pair.block(None, true).await;
     let suspended = tokio::spawn(renew(pair.connect("grpc-java")));
     for _ in 0..2 {
-        assert_eq!(renew(pair.connect("grpc-go/1")).await.unwrap_err().code(), Code::Unavailable);
+        drop(watch(pair.connect("app")).await);
     }
     assert!(!suspended.is_finished());
     pair.block(None, false).await;
@@ -186,7 +186,7 @@ async fn a_frozen_member_suspends_renewals_only_without_a_substitute() {
 }
 
 #[tokio::test]
-async fn renewals_that_begin_in_a_block_outlast_it_unless_their_client_is_go() {
+async fn renewals_that_begin_in_a_block_outlast_it() {
     for (agent, has_token) in [("grpc-c++/1", false), ("grpc-node-js/1", true), ("grpc-go/1", false)] {
         let pair = Pair::new().await;
         pair.fake.0.lock().unwrap().hold_renewals = true;
@@ -208,27 +208,7 @@ async fn renewals_that_begin_in_a_block_outlast_it_unless_their_client_is_go() {
         pair.fake.0.lock().unwrap().hold_renewals = false;
         pair.fake.0.lock().unwrap().diversion = None;
         pair.front.clone().follow_condition().await;
-        tokio::time::sleep(Limits::default().election_timeout).await;
-        assert_eq!(renew().await, if agent == "grpc-go/1" { Err(Code::Unavailable) } else { Ok(30) });
-    }
-}
-
-#[tokio::test]
-async fn the_former_substitute_decides_about_a_token_that_the_member_has_missed() {
-    let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().renewal_refusal = Some(INVALID_TOKEN);
-    pair.block(Some(2), false).await;
-    let (renewals, queued) = tokio::sync::mpsc::unbounded_channel();
-    let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(queued));
-    request.metadata_mut().insert("token", "new".parse().unwrap());
-    let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-c++/1"));
-    let mut responses = client.lease_keep_alive(request).await.unwrap().into_inner();
-    pair.fake.0.lock().unwrap().diversion = None;
-    pair.front.clone().follow_condition().await;
-    for (refusal, expected) in [(None, Ok(30)), (Some(INVALID_TOKEN), Err(Code::Unauthenticated))] {
-        pair.substitute.0.lock().unwrap().renewal_refusal = refusal;
-        renewals.send(pb::LeaseKeepAliveRequest { id: 7 }).unwrap();
-        assert_eq!(responses.message().await.map(|it| it.unwrap().ttl).map_err(|it| it.code()), expected);
+        assert_eq!(renew().await, Ok(30));
     }
 }
 
@@ -253,18 +233,20 @@ async fn watches_with_new_tokens_outlast_a_block_and_its_substitute() {
     let pair = Pair::without_tokens().await;
     let open = |token| watch_as(pair.connect("grpc-c++/1"), Some(token));
     let mut streams = [pair.block_during(Some(2), open("root.8")).await.1, open("root.9").await.1];
+    pair.substitute.0.lock().unwrap().range_refusal = Some(PERMISSION_DENIED);
+    pair.fake.0.lock().unwrap().hold_tokens = false;
     assert!(open("ann.10").await.0.cancel_reason.ends_with(&*PERMISSION_DENIED.message));
     pair.expect_events_through_recovery(&mut streams).await;
 }
 
 #[tokio::test]
-async fn a_new_watch_is_forwarded_if_the_member_lacks_a_permission() {
+async fn a_new_watch_is_relayed_if_the_member_lacks_a_permission() {
     let pair = Pair::without_tokens().await;
     Arc::make_mut(&mut pair.substitute.0.lock().unwrap().auth).grant_role("ann", "root").unwrap();
     pair.block(Some(2), false).await;
     let (first, _responses) = watch_as(pair.connect("grpc-c++/1"), Some("ann.9")).await;
     assert!(first.created && !first.canceled);
-    assert_eq!([&pair.fake, &pair.substitute].map(|it| it.0.lock().unwrap().watchers.len()), [0, 1]);
+    pair.until_watched(&["k"]).await;
 }
 
 #[tokio::test]
@@ -279,80 +261,30 @@ async fn tokens_from_a_block_stay_valid_after_a_snapshot() {
     pair.fake.0.lock().unwrap().lacks_tokens = true;
     pair.fake.0.lock().unwrap().diversion = None;
     pair.front.clone().follow_condition().await;
-    pair.fake.0.lock().unwrap().tunnel_delay = Some(Limits::default().election_timeout / 2);
     let is_valid = async |token| !watch_as(pair.connect("grpc-c++/1"), Some(token)).await.0.canceled;
-    assert!(is_valid("root.9").await);
-    pair.substitute.0.lock().unwrap().lacks_tokens = true;
-    assert!(is_valid("root.8").await && is_valid("root.9").await && !is_valid("root.10").await);
+    assert!(is_valid("root.8").await && !is_valid("root.9").await);
 }
 
 #[tokio::test]
-async fn a_silent_former_substitute_does_not_hide_an_invalid_token() {
-    let pair = Pair::without_tokens().await;
-    pair.block(Some(2), false).await;
-    pair.fake.0.lock().unwrap().hold_tokens = false;
-    pair.fake.0.lock().unwrap().lacks_tokens = true;
-    pair.fake.0.lock().unwrap().diversion = None;
-    pair.fake.0.lock().unwrap().tunnel_delay = Some(Duration::from_secs(600));
-    pair.front.clone().follow_condition().await;
-    let refused = async {
-        loop {
-            let attempt = watch_as(pair.connect("grpc-go/1"), Some("root.9"));
-            if let Ok((first, _)) = tokio::time::timeout(Limits::default().election_timeout, attempt).await {
-                return first.cancel_reason;
-            }
-        }
-    };
-    assert!(
-        tokio::time::timeout(Duration::from_secs(60), refused)
-            .await
-            .unwrap()
-            .ends_with(&*INVALID_TOKEN.message)
-    );
-}
-
-#[tokio::test]
-async fn a_new_watch_fails_at_a_blocked_member_without_a_tunnel() {
+async fn the_confirmation_of_a_future_watcher_has_the_current_revision() {
     let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().tunnels = None;
-    pair.block(Some(2), false).await;
-    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
-    assert_eq!(client.watch(tokio_stream::pending()).await.unwrap_err().code(), Code::Unavailable);
-}
-
-#[tokio::test]
-async fn the_confirmation_does_not_set_nodes_watcher_back_before_its_start() {
-    let pair = Pair::new().await;
-    for (agent, expected) in [("grpc-node-js/1", 1), ("grpc-go/1", 1)] {
+    for agent in ["grpc-node-js/1", "grpc-go/1"] {
         let create = pb::WatchCreateRequest { key: "k".into(), start_revision: 50, ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let mut client = pb::watch_client::WatchClient::new(pair.connect(agent));
         let mut responses =
             client.watch(tokio_stream::once(pb::WatchRequest { request_union })).await.unwrap();
-        assert_eq!(responses.get_mut().message().await.unwrap().unwrap().header.unwrap().revision, expected);
+        assert_eq!(responses.get_mut().message().await.unwrap().unwrap().header.unwrap().revision, 1);
     }
-}
-
-#[tokio::test]
-async fn a_client_cannot_ask_for_the_user_of_a_token() {
-    let pair = Pair::new().await;
-    let mut channel = pair.connect("app");
-    let request =
-        ::http::Request::post("/stanchion.Tunnel/Identify").body(tonic::body::Body::empty()).unwrap();
-    std::future::poll_fn(|it| tonic::client::GrpcService::poll_ready(&mut channel, it)).await.unwrap();
-    let response = tonic::client::GrpcService::call(&mut channel, request).await.unwrap();
-    assert_eq!(tonic::Status::from_header_map(response.headers()).unwrap().code(), Code::Unimplemented);
 }
 
 #[tokio::test]
 async fn a_waiting_login_gets_the_response_of_the_substitute() {
-    for (substitute, expected) in [(Some(2), AUTH_NOT_ENABLED), (None, NOT_SERVING_YET)] {
-        let pair = Pair::new().await;
-        pair.fake.0.lock().unwrap().hold_barriers = true;
-        let mut client = pb::auth_client::AuthClient::new(pair.connect("grpc-c++/1"));
-        let login = client.authenticate(pb::AuthenticateRequest::default());
-        assert_eq!(pair.block_during(substitute, login).await.unwrap_err().message(), expected.message);
-    }
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().hold_barriers = true;
+    let mut client = pb::auth_client::AuthClient::new(pair.connect("grpc-c++/1"));
+    let login = client.authenticate(pb::AuthenticateRequest::default());
+    assert_eq!(pair.block_during(Some(2), login).await.unwrap_err().message(), AUTH_NOT_ENABLED.message);
 }
 
 #[tokio::test]
@@ -368,38 +300,16 @@ async fn a_repeated_call_keeps_its_deadline() {
     tokio::spawn(connection);
     let login = ::http::Request::post(format!("{}/etcdserverpb.Auth/Authenticate", pair.url))
         .header("content-type", "application/grpc")
-        .header("grpc-timeout", "2S")
+        .header("grpc-timeout", "900m")
         .body(http_body_util::Full::new(&[0u8; 5][..]));
     let response = pair.block_during(Some(2), sender.send_request(login.unwrap())).await.unwrap();
     assert_eq!(tonic::Status::from_header_map(response.headers()).unwrap().code(), Code::DeadlineExceeded);
 }
 
 #[tokio::test]
-async fn a_small_waiting_read_is_repeated_but_no_probe_or_write() {
-    for (key, expected) in
-        [("k", Ok(())), ("large", Err(Code::Unavailable)), ("health", Err(Code::Unavailable))]
-    {
-        let pair = Pair::without_tokens().await;
-        pair.substitute.0.lock().unwrap().put(put("large", &"v".repeat(64 << 10)));
-        let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-c++/1"));
-        let range = with_token(pb::RangeRequest { key: key.into(), ..Default::default() }, Some("root.9"));
-        assert_eq!(
-            pair.block_during(Some(2), client.range(range)).await.map(drop).map_err(|it| it.code()),
-            expected
-        );
-    }
-    let pair = Pair::without_tokens().await;
-    let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-c++/1"));
-    let write = client.put(with_token(put("k", "v"), Some("root.9")));
-    assert_eq!(pair.block_during(Some(2), write).await.unwrap_err().message(), TIMEOUT.message);
-    assert_eq!(pair.substitute.0.lock().unwrap().proposed, []);
-}
-
-#[tokio::test]
-async fn a_blocked_member_ends_nodes_watch_and_relays_javas() {
+async fn a_watch_outlasts_the_loss_of_its_substitute() {
     let pair = Pair::new().await;
     let mut java = watch(pair.connect("grpc-java")).await;
-    let mut node = watch(pair.connect("grpc-node-js/1")).await;
     for is_frozen in [false, true] {
         pair.block(Some(2), is_frozen).await;
         pair.until_watched(&["k"]).await;
@@ -410,7 +320,6 @@ async fn a_blocked_member_ends_nodes_watch_and_relays_javas() {
         pair.block(None, is_frozen).await;
         pair.until_watched(&[]).await;
     }
-    while let Ok(Some(_)) = node.message().await {}
 }
 
 #[tokio::test]
@@ -447,17 +356,7 @@ async fn a_relay_follows_the_watchers_of_its_stream() {
     assert_eq!((response.watch_id, response.canceled, response.compact_revision), (7, true, 60));
 
     send(CreateRequest(pb::WatchCreateRequest { start_revision: 61, ..create("b") }));
-    assert_eq!(next().await.header.unwrap().revision, 60);
-}
-
-#[tokio::test]
-async fn a_relay_gets_the_progress_of_its_quiet_watchers() {
-    let pair = Pair::new().await;
-    let mut responses = watch(pair.connect("stanchion-relay")).await;
-    pair.fake.0.lock().unwrap().standing.revision = 50;
-    let progress =
-        async { while responses.message().await.unwrap().unwrap().header.unwrap().revision != 50 {} };
-    tokio::time::timeout(std::time::Duration::from_secs(60), progress).await.unwrap();
+    assert_eq!(next().await.header.unwrap().revision, 51);
 }
 
 #[tokio::test]
@@ -475,8 +374,8 @@ async fn a_client_cannot_attest_its_own_user() {
 }
 
 #[tokio::test]
-async fn a_blocked_substitute_ends_the_watch_streams_of_all_clients() {
-    let (fake, front, _servers) = member();
+async fn a_relay_gets_the_progress_of_its_quiet_watchers() {
+    let (fake, _, _servers) = member(ELECTION);
     let admit = fake.0.lock().unwrap().tunnels.take().unwrap()().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -485,20 +384,12 @@ async fn a_blocked_substitute_ends_the_watch_streams_of_all_clients() {
         admit(Tunnel { client: TunnelClient::default(), stream });
     });
 
-    let mut responses = watch(Channel::from_shared(url).unwrap().connect_lazy()).await;
-
-    fake.0.lock().unwrap().diversion =
-        Some(Diversion { substitute: None, is_blocked: true, holds_events: false });
-    front.follow_condition().await;
-    let end = async {
-        loop {
-            match responses.message().await {
-                Ok(progress) => assert!(progress.unwrap().events.is_empty()),
-                Err(status) => break status.code(),
-            }
-        }
-    };
-    assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(60), end).await, Ok(Code::Unavailable));
+    let mut responses =
+        watch(Channel::from_shared(url).unwrap().user_agent("stanchion-relay").unwrap().connect_lazy()).await;
+    fake.0.lock().unwrap().standing.revision = 50;
+    let progress =
+        async { while responses.message().await.unwrap().unwrap().header.unwrap().revision != 50 {} };
+    tokio::time::timeout(Duration::from_secs(60), progress).await.unwrap();
 }
 
 #[tokio::test]
@@ -534,28 +425,6 @@ async fn a_learner_refuses_a_write_although_its_log_hangs() {
 }
 
 #[tokio::test]
-async fn only_nodes_repeated_campaign_gets_the_revision_of_its_key() {
-    use pb::request_op::Request::{RequestPut, RequestRange};
-    let pair = Pair::new().await;
-    pair.block(Some(2), false).await;
-    for (key, later) in [("app/election/a/26", 0), ("election/a/1a", 1), ("service/26", 1)] {
-        let target_union = Some(pb::compare::TargetUnion::CreateRevision(0));
-        let only = |request| vec![pb::RequestOp { request: Some(request) }];
-        let campaign = pb::TxnRequest {
-            compare: vec![pb::Compare { key: key.into(), target_union, ..Default::default() }],
-            success: only(RequestPut(pb::PutRequest { key: key.into(), lease: 26, ..Default::default() })),
-            failure: only(RequestRange(pb::RangeRequest { key: key.into(), ..Default::default() })),
-        };
-        let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-go/1"));
-        let first = client.txn(campaign.clone()).await.unwrap().into_inner();
-        client.put(pb::PutRequest { key: "other".into(), ..Default::default() }).await.unwrap();
-        let second = client.txn(campaign).await.unwrap().into_inner();
-        assert!(first.succeeded && !second.succeeded);
-        assert_eq!(second.header.unwrap().revision, first.header.unwrap().revision + later, "{key}");
-    }
-}
-
-#[tokio::test]
 async fn held_writes_keep_their_order() {
     let pair = Pair::new().await;
     pair.fake.0.lock().unwrap().sync_waiters = Some(Vec::new());
@@ -564,12 +433,14 @@ async fn held_writes_keep_their_order() {
     for _ in 0..3 {
         let (mut client, put) = (client.clone(), pb::PutRequest { key: "k".into(), ..Default::default() });
         puts.push(tokio::spawn(async move { client.put(put).await.unwrap().into_inner() }));
-        while pair.fake.0.lock().unwrap().sync_waiters.as_ref().unwrap().len() < puts.len() {
+        while pair.fake.0.lock().unwrap().sync_waiters.iter().flatten().filter(|it| !it.is_closed()).count()
+            < puts.len()
+        {
             tokio::task::yield_now().await;
         }
     }
     let waiters = pair.fake.0.lock().unwrap().sync_waiters.take().unwrap();
-    waiters.into_iter().rev().for_each(|waiter| waiter.send(()).unwrap());
+    waiters.into_iter().rev().filter(|it| !it.is_closed()).for_each(|waiter| waiter.send(()).unwrap());
     for (put, revision) in puts.into_iter().zip(2..) {
         assert_eq!(put.await.unwrap().header.unwrap().revision, revision);
     }
@@ -577,14 +448,14 @@ async fn held_writes_keep_their_order() {
 
 #[tokio::test]
 async fn a_watch_that_requires_a_leader_lasts_as_long_as_its_relay() {
-    let pair = Pair::new().await;
+    let pair = Pair::with(ELECTION).await;
     let mut request = tonic::Request::new(tokio_stream::pending::<pb::WatchRequest>());
     request.metadata_mut().insert("hasleader", "true".parse().unwrap());
     let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
     let mut responses = client.watch(request).await.unwrap().into_inner();
     pair.block(Some(2), false).await;
     pair.fake.0.lock().unwrap().standing.leader = 0;
-    assert!(tokio::time::timeout(4 * Limits::default().election_timeout, responses.message()).await.is_err());
+    assert!(tokio::time::timeout(5 * ELECTION, responses.message()).await.is_err());
     pair.block(None, false).await;
     assert_eq!(responses.message().await.unwrap_err().message(), "etcdserver: no leader");
 }
@@ -596,63 +467,6 @@ async fn the_watches_of_go_get_only_events_through_a_block_and_the_recovery() {
     pair.block(Some(2), false).await;
     let mut streams = [earlier, watch(pair.connect("grpc-go/1")).await];
     pair.expect_events_through_recovery(&mut streams).await;
-}
-
-#[tokio::test]
-async fn a_watch_of_kubernetes_is_relayed_during_slow_syncs_and_moves_at_a_block() {
-    use pb::watch_request::RequestUnion::{CreateRequest, ProgressRequest};
-    let pair = Pair::new().await;
-    let (requests, queued) = tokio::sync::mpsc::unbounded_channel();
-    let send = |request| requests.send(pb::WatchRequest { request_union: Some(request) }).unwrap();
-    send(CreateRequest(pb::WatchCreateRequest {
-        key: "k".into(),
-        progress_notify: true,
-        ..Default::default()
-    }));
-    let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-go/1"));
-    let queued = tokio_stream::wrappers::UnboundedReceiverStream::new(queued);
-    let mut responses = client.watch(queued).await.unwrap().into_inner();
-    assert!(responses.message().await.unwrap().unwrap().created);
-
-    pair.fake.0.lock().unwrap().diversion = Some(Diversion { substitute: Some(2), ..Default::default() });
-    pair.fake.0.lock().unwrap().sickness = Some(stanchion_member::condition::Sickness::SlowLog);
-    pair.front.clone().follow_condition().await;
-    send(ProgressRequest(Default::default()));
-    pair.until_watched(&["k"]).await;
-
-    pair.block(Some(2), false).await;
-    for _ in 0..2 {
-        assert_eq!(responses.message().await.unwrap().unwrap().events, []);
-    }
-    assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
-}
-
-#[tokio::test]
-async fn a_watch_of_go_moves_if_the_substitute_takes_no_tunnel() {
-    let pair = Pair::new().await;
-    let mut go = watch(pair.connect("grpc-go/1")).await;
-    pair.fake.0.lock().unwrap().tunnels = None;
-    pair.block(Some(2), false).await;
-    assert_eq!(go.message().await.unwrap().unwrap().events, []);
-    assert_eq!(go.message().await.unwrap_err().code(), Code::Unavailable);
-}
-
-#[tokio::test]
-async fn watches_of_go_stay_while_their_relays_wait_for_a_turn() {
-    // Six rounds of 32 relays take longer than a request timeout.
-    let (pair, keys, mut streams) = (Pair::new().await, ["k"; 5 * 32 + 1], Vec::new());
-    for _ in keys {
-        streams.push(watch(pair.connect("grpc-go/1")).await);
-    }
-    pair.fake.0.lock().unwrap().tunnel_delay = Some(Limits::default().request_timeout / 5);
-    let began = std::time::Instant::now();
-    pair.block(Some(2), false).await;
-    tokio::time::timeout(Duration::from_secs(60), pair.until_watched(&keys)).await.unwrap();
-    assert!(began.elapsed() > Limits::default().request_timeout);
-    pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
-    for stream in &mut streams {
-        assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
-    }
 }
 
 #[tokio::test]
@@ -676,7 +490,7 @@ async fn the_substitute_answers_the_progress_request_of_a_relayed_stream() {
 }
 
 #[tokio::test]
-async fn renewals_of_go_with_a_token_move_only_if_neither_member_answers() {
+async fn a_renewal_gets_the_answer_of_either_member() {
     let pair = Pair::new().await;
     let (renewals, queued) = tokio::sync::mpsc::unbounded_channel();
     let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(queued));
@@ -685,9 +499,7 @@ async fn renewals_of_go_with_a_token_move_only_if_neither_member_answers() {
     }
     let mut client = pb::lease_client::LeaseClient::new(pair.connect("grpc-go/1"));
     let mut responses = client.lease_keep_alive(request).await.unwrap().into_inner();
-    for (substitute, hangs, expected) in
-        [(Some(2), true, Ok(30)), (None, false, Ok(30)), (None, true, Err(Code::Unavailable))]
-    {
+    for (substitute, hangs, expected) in [(Some(2), true, Ok(30)), (None, false, Ok(30))] {
         pair.fake.0.lock().unwrap().hold_renewals = hangs;
         pair.block(substitute, false).await;
         renewals.send(pb::LeaseKeepAliveRequest { id: 7 }).unwrap();
@@ -716,36 +528,10 @@ async fn each_relayed_renewal_gets_the_ttl_of_its_own_lease() {
 }
 
 #[tokio::test]
-async fn after_a_failed_relay_a_watch_of_go_is_forwarded_until_the_recovery() {
-    let pair = Pair::new().await;
-    let mut moved = watch(pair.connect("grpc-go/1")).await;
-    pair.block(None, false).await;
-    assert_eq!(moved.message().await.unwrap().unwrap().events, []);
-    assert_eq!(moved.message().await.unwrap_err().code(), Code::Unavailable);
-    pair.block(Some(2), false).await;
-    let (mut go, mut node) =
-        (watch(pair.connect("grpc-go/1")).await, watch(pair.connect("grpc-node-js/1")).await);
-    let put =
-        || pair.substitute.0.lock().unwrap().put(pb::PutRequest { key: "k".into(), ..Default::default() });
-    let revision = put().header.unwrap().revision;
-    assert_eq!(go.message().await.unwrap().unwrap().events.len(), 1);
-
-    pair.fake.0.lock().unwrap().diversion = None;
-    pair.front.clone().follow_condition().await;
-    let progress = go.message().await.unwrap().unwrap();
-    assert_eq!((progress.events.len(), progress.header.unwrap().revision), (0, revision));
-    assert_eq!(go.message().await.unwrap_err().code(), Code::Unavailable);
-    put();
-    for _ in 0..2 {
-        assert_eq!(node.message().await.unwrap().unwrap().events.len(), 1);
-    }
-}
-
-#[tokio::test]
 async fn a_new_watcher_at_a_member_that_catches_up_starts_after_the_forwarded_writes() {
     let pair = Pair::new().await;
     pair.fake.0.lock().unwrap().diversion =
-        Some(Diversion { substitute: Some(2), is_blocked: false, holds_events: false });
+        Some(Diversion { substitute: Some(2), is_blocked: false, ..Default::default() });
     pair.fake.0.lock().unwrap().sickness = Some(stanchion_member::condition::Sickness::HungLog);
     pair.front.clone().follow_condition().await;
     pair.substitute.0.lock().unwrap().standing.revision = 50;
@@ -755,46 +541,7 @@ async fn a_new_watcher_at_a_member_that_catches_up_starts_after_the_forwarded_wr
     let mut client = pb::watch_client::WatchClient::new(pair.connect("grpc-java"));
     let mut responses = client.watch(tokio_stream::iter([create])).await.unwrap().into_inner();
     assert_eq!(responses.message().await.unwrap().unwrap().header.unwrap().revision, 50);
-    assert!(pair.substitute.0.lock().unwrap().watchers.is_empty());
-}
-
-#[tokio::test]
-async fn only_busy_watch_streams_wait_while_the_log_needs_the_link() {
-    let pair = Pair::new().await;
-    let relayed = watch(pair.connect("grpc-java")).await;
-    pair.block(Some(2), false).await;
-    let mut streams = [relayed, watch(pair.connect("grpc-node-js/1")).await];
-    pair.until_watched(&["k", "k"]).await;
-    let hold = async |holds_events| {
-        pair.fake.0.lock().unwrap().diversion.as_mut().unwrap().holds_events = holds_events;
-        pair.front.clone().follow_condition().await;
-    };
-    hold(true).await;
-    let sizes = [1, 1, 200 << 10, 1];
-    for (n, size) in sizes.into_iter().enumerate() {
-        let put = pb::PutRequest { key: "k".into(), value: vec![0; size].into(), ..Default::default() };
-        pair.substitute.0.lock().unwrap().put(put);
-        // Otherwise the substitute joins the events.
-        while n < 3 && pair.substitute.waiting_deliveries() != [0, 0] {
-            tokio::task::yield_now().await;
-        }
-    }
-    let mut seen = [Vec::new(), Vec::new()];
-    let mut read = async |n: usize, count: usize| {
-        while seen[n].len() < count {
-            let events = streams[n].message().await.unwrap().unwrap().events;
-            seen[n].extend(events.into_iter().map(|event| event.kv.unwrap().value.len()));
-        }
-    };
-    for n in 0..2 {
-        read(n, 2).await;
-        assert!(tokio::time::timeout(Duration::from_millis(200), read(n, 4)).await.is_err(), "{n}");
-    }
-    hold(false).await;
-    for n in 0..2 {
-        read(n, 4).await;
-    }
-    assert_eq!(seen, [sizes; 2]);
+    pair.until_watched(&["k"]).await;
 }
 
 #[tokio::test]
@@ -815,4 +562,86 @@ async fn a_failed_waiter_gets_its_error_after_the_deletion_of_its_key() {
     release.send_replace(true);
     waiter.await.unwrap().unwrap_err();
     assert!(pair.fake.0.lock().unwrap().keys.is_empty());
+}
+
+#[tokio::test]
+async fn the_removal_of_a_waiter_reaches_the_substitute() {
+    let pair = Pair::new().await;
+    let waiter = pair.waiter().await;
+    pair.fake.0.lock().unwrap().delayed_removals = Some(Vec::new());
+    waiter.abort();
+    while !pair.substitute.0.lock().unwrap().keys.keys().eq(["l/1"]) {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_fails_if_the_substitute_refuses_its_user() {
+    let pair = Pair::new().await;
+    let waiter = pair.waiter().await;
+    pair.substitute.0.lock().unwrap().range_refusal = Some(PERMISSION_DENIED);
+    pair.substitute.0.lock().unwrap().delete(&"l/1".into());
+    assert_eq!(waiter.await.unwrap().unwrap_err().message(), PERMISSION_DENIED.message);
+}
+
+#[tokio::test]
+async fn the_substitute_decides_about_a_renewal_with_an_unknown_token() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().renewal_refusal = Some(INVALID_TOKEN);
+    pair.block(Some(2), false).await;
+    for (refusal, expected) in [(None, Ok(30)), (Some(INVALID_TOKEN), Err(Code::Unauthenticated))] {
+        pair.substitute.0.lock().unwrap().renewal_refusal = refusal;
+        assert_eq!(renew(pair.connect("app")).await.map_err(|it| it.code()), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_block_repeats_a_waiting_read_and_ends_no_call() {
+    let pair = Pair::without_tokens().await;
+    let (finish, finished) = tokio::sync::watch::channel(false);
+    pair.fake.0.lock().unwrap().hold_proposals = Some(finished);
+    pair.fake.0.lock().unwrap().hold_tokens = false;
+    let mut client = pb::kv_client::KvClient::new(pair.connect("grpc-go/1"));
+    let mut writer = client.clone();
+    let write = tokio::spawn(async move { writer.put(with_token(put("k", "v"), Some("root"))).await });
+    while pair.fake.0.lock().unwrap().proposed.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    pair.fake.0.lock().unwrap().hold_tokens = true;
+    let range = with_token(pb::RangeRequest { key: "k".into(), ..Default::default() }, Some("root.9"));
+    pair.block_during(Some(2), client.range(range)).await.unwrap();
+    finish.send(true).unwrap();
+    write.await.unwrap().unwrap();
+    assert_eq!(pair.substitute.0.lock().unwrap().proposed, []);
+}
+
+#[tokio::test]
+async fn a_blocked_member_without_a_tunnel_serves_its_calls_itself() {
+    for substitute in [None, Some(2)] {
+        let pair = Pair::new().await;
+        let earlier = watch(pair.connect("grpc-go/1")).await;
+        pair.fake.0.lock().unwrap().tunnels = None;
+        pair.block(substitute, false).await;
+        let later = watch(pair.connect("grpc-node-js/1")).await;
+        pb::kv_client::KvClient::new(pair.connect("app")).put(put("k", "v")).await.unwrap();
+        for mut stream in [earlier, later] {
+            assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_revision_does_not_go_back_after_the_loss_of_the_substitute() {
+    let pair = Pair::new().await;
+    pair.substitute.0.lock().unwrap().standing.revision = 50;
+    pair.block(Some(2), false).await;
+    let mut client = pb::kv_client::KvClient::new(pair.connect("app"));
+    let read = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    let mut revision = async || Some(client.range(read.clone()).await.ok()?.into_inner().header?.revision);
+    assert_eq!(revision().await, Some(50));
+    pair.block(None, false).await;
+    assert_eq!(revision().await, None);
+    assert_eq!(watch_as(pair.connect("app"), None).await.0.header.unwrap().revision, 50);
+    pair.fake.0.lock().unwrap().standing.revision = 50;
+    assert_eq!(revision().await, Some(50));
 }

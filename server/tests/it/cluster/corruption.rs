@@ -186,7 +186,7 @@ async fn creates_a_late_watcher(member: &Member, version: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_writes() {
+async fn a_changed_member_without_a_substitute_lets_all_clients_repeat_their_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (mut members, victim) = written(dir.path(), &[("avoid-sick-members", "false")]).await;
     let member = &mut members[victim];
@@ -202,7 +202,7 @@ async fn a_changed_member_without_a_substitute_lets_the_go_client_repeat_its_wri
     let confirmation = async { watches.watch(requests).await?.into_inner().message().await };
     assert_eq!(confirmation.await.unwrap_err().code(), Code::Unavailable);
     let other_write = member.kv().put(pb::PutRequest { key: "k".into(), ..Default::default() }).await;
-    assert_eq!(other_write.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(other_write.unwrap_err().message(), "there is no connection available");
     let mut leases = pb::lease_client::LeaseClient::new(member.channel());
     let refused = leases.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap_err();
     assert!(refused.message().contains("is damaged"), "{refused}");

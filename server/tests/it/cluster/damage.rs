@@ -781,32 +781,24 @@ async fn a_member_reads_its_log_before_it_leaves_for_its_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_damaged_row_of_a_holder_leaves_no_key_without_a_waiter() {
-    use pb::request_op::Request::{RequestPut, RequestRange};
+async fn all_clients_may_repeat_a_transaction_that_has_met_a_damaged_row() {
+    use pb::request_op::Request::RequestRange;
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three_with(dir.path(), &[("avoid-sick-members", "false")])).await;
     members[1].stop().await;
-    let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
-    let lease =
-        answered(async || pb::lease_client::LeaseClient::new(members[0].channel()).lease_grant(grant).await)
-            .await
-            .unwrap()
-            .id;
     flip(&file(&members[0], "member/snap/db"), BALANCE).await;
     let holder = pb::RangeRequest { key: "a".into(), range_end: "b".into(), limit: 1, ..Default::default() };
     eventually("the damage", async || {
         members[0].kv().range(holder.clone()).await.err().filter(|it| it.message().contains("damaged"))
     })
     .await;
-    let waiter = pb::PutRequest { key: "after".into(), lease, ..Default::default() };
-    let success = [RequestPut(waiter), RequestRange(holder)].map(|it| pb::RequestOp { request: Some(it) });
-    for (header, text) in [("other", "damaged"), ("client-api-version", "there is no connection available")] {
+    let success = [RequestRange(holder)].map(|it| pb::RequestOp { request: Some(it) });
+    for header in ["other", "client-api-version"] {
         let mut txn = tonic::Request::new(pb::TxnRequest { success: success.to_vec(), ..Default::default() });
         txn.metadata_mut().insert(header, "3.7".parse().unwrap());
         let refusal = members[0].kv().txn(txn).await.unwrap_err();
-        assert!(refusal.message().contains(text), "{refusal}");
+        assert_eq!(refusal.message(), "there is no connection available");
     }
-    assert_eq!(get(&members[2], "after").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

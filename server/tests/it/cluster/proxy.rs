@@ -305,10 +305,10 @@ async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_toke
         watches
     };
     let write = async |key: &str| root.put(key, "").await.unwrap().header.unwrap().revision;
-    let of_go = ("client-api-version", "3.7");
-    let (mut other, mut go) = (watch(("user-agent", "other")).await, watch(of_go).await);
+    let with_leader = ("hasleader", "true");
+    let (mut other, mut led) = (watch(("user-agent", "other")).await, watch(with_leader).await);
     let first = write("k").await;
-    assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[first]; 2]);
+    assert_eq!([revisions(&other.next().await), revisions(&led.next().await)], [[first]; 2]);
     // The change voids all tokens.
     let change =
         pb::AuthUserChangePasswordRequest { name: name(), password: password(), ..Default::default() };
@@ -324,14 +324,14 @@ async fn a_watch_with_an_old_token_outlasts_the_leader_and_moves_with_a_new_toke
     spare.set("force-new-cluster", "true");
     spare.set("listen-peer-urls", &format!("http://127.0.0.1:{}", ports(1)[0]));
     spare.start();
-    let progress = go.next().await;
+    let progress = led.next().await;
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (0, quiet));
-    assert!(go.0.next::<pb::WatchResponse>().await.is_err());
+    assert!(led.0.next::<pb::WatchResponse>().await.is_err());
     let second = write("k").await;
-    let mut go = watch(of_go).await;
+    let mut led = watch(with_leader).await;
     assert_eq!(revisions(&other.next().await), [second]);
     let third = write("k").await;
-    assert_eq!([revisions(&other.next().await), revisions(&go.next().await)], [[third]; 2]);
+    assert_eq!([revisions(&other.next().await), revisions(&led.next().await)], [[third]; 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -158,6 +158,7 @@ func (r *round) step(ctx context.Context) {
 		// them.
 		r.settle(ctx)
 	}
+	r.rewriteAtEtcd(ctx, q)
 	answers := r.ask(ctx, q)
 	if c, ok := q.message.(*pb.CompactionRequest); ok && !c.Physical && answers[theirs].status.Code() == codes.OK {
 		// The hash depends on the progress of the compaction. A second request with `physical` is refused, but only
@@ -165,6 +166,22 @@ func (r *round) step(ctx context.Context) {
 		r.ask(ctx, request{path: q.path, message: &pb.CompactionRequest{Revision: c.Revision, Physical: true}})
 	}
 	r.renewUsed(ctx, q)
+}
+
+// rewriteAtEtcd gives etcd the revision that a Lock or a Campaign adds at our server if its key exists.
+func (r *round) rewriteAtEtcd(ctx context.Context, q request) {
+	var put *pb.PutRequest
+	switch m := q.message.(type) {
+	case *v3lockpb.LockRequest:
+		put = &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", m.Name, m.Lease), IgnoreValue: true, IgnoreLease: true}
+	case *v3electionpb.CampaignRequest:
+		put = &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", m.Name, m.Lease), Value: m.Value, Lease: m.Lease}
+	default:
+		return
+	}
+	isNew := &pb.Compare{Key: put.Key, Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}
+	txn := &pb.TxnRequest{Compare: []*pb.Compare{isNew}, Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}
+	r.pair.send(ctx, theirs, request{path: "/etcdserverpb.KV/Txn", message: txn, as: q.as})
 }
 
 // renewUsed renews the lease of a lock or election request. etcd creates a session for it, and whether that

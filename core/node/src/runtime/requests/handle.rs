@@ -209,10 +209,6 @@ impl State for Handle {
         Some(Box::pin(async { applied.await.map_err(|_| refusal::TIMEOUT) }))
     }
 
-    fn applied_index(&self) -> u64 {
-        self.shared.applied()
-    }
-
     fn await_election(&self) -> Option<Answer<()>> {
         let election = Duration::from_millis(self.config.election_ms());
         let left = election.checked_sub(self.shared.leader_lost.lock().elapsed())?;

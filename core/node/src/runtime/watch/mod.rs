@@ -62,10 +62,6 @@ struct State {
     ended: bool,
     /// They have ended by [`WatchHub::interrupt_streams`].
     is_interrupted: bool,
-    /// The streams that have ended by [`WatchControl::interrupt`].
-    interrupted: BTreeSet<StreamId>,
-    /// The streams that [wait for the disk](WatchControl::awaits_disk).
-    loading: BTreeSet<StreamId>,
     /// The highest revision from another member.
     supplied: i64,
     /// The compact revision for [`WatchHub::cancel_streams`].
@@ -74,8 +70,8 @@ struct State {
 }
 
 impl State {
-    fn interrupts(&self, stream: StreamId) -> bool {
-        (self.is_interrupted || self.interrupted.contains(&stream)) && self.cancelled_at.is_none()
+    fn interrupts(&self) -> bool {
+        self.is_interrupted && self.cancelled_at.is_none()
     }
 
     fn notify_synced(&mut self, watchers: impl RangeBounds<(StreamId, i64)>) {
@@ -122,8 +118,6 @@ impl WatchHub {
             reader_sleeps: false,
             ended: false,
             is_interrupted: false,
-            interrupted: BTreeSet::new(),
-            loading: BTreeSet::new(),
             supplied: 0,
             cancelled_at: None,
             stopped: false,
@@ -225,7 +219,7 @@ impl WatchHub {
     /// stream has ended.
     fn take(&self, stream: StreamId, taken: &mut VecDeque<Response>, waker: &Waker) -> bool {
         self.with(|state| {
-            if state.ended || state.interrupts(stream) {
+            if state.ended {
                 return true;
             }
             let mut bytes = 0;
@@ -336,15 +330,11 @@ impl Stream {
         if loading.is_none() && events.len() < WORKER_EVENTS_MIN {
             return Err(response);
         }
-        let (hub, stream, response_bytes) = (self.hub.clone(), self.stream, self.response_bytes);
-        if loading.is_some() {
-            hub.state.lock().loading.insert(stream);
-        }
+        let (hub, response_bytes) = (self.hub.clone(), self.response_bytes);
         let (workers, undelivered) = (hub.workers.clone(), Undelivered::of(&response));
         let task = workers.spawn(async move {
             if let Some(loading) = loading {
                 loading.await;
-                hub.state.lock().loading.remove(&stream);
             }
             let mut rest = None;
             (hub.delivery(response, response_bytes, &mut rest), rest)
@@ -356,7 +346,7 @@ impl Stream {
     /// The next delivery of a stream that has ended.
     fn next_after_end(&mut self) -> Option<WatchDelivery> {
         let state = self.hub.state.lock();
-        if state.interrupts(self.stream) {
+        if state.interrupts() {
             drop(state);
             return Some(self.interrupt(None));
         }
@@ -395,7 +385,7 @@ impl tokio_stream::Stream for Stream {
             if let Some((task, undelivered)) = &mut self.preparing {
                 let (prepared, undelivered) = (Pin::new(task).poll(context), *undelivered);
                 // The task may wait for a hung disk.
-                if prepared.is_pending() && self.hub.state.lock().interrupts(self.stream) {
+                if prepared.is_pending() && self.hub.state.lock().interrupts() {
                     return Poll::Ready(Some(self.interrupt(Some(undelivered))));
                 }
                 let (delivery, rest) = match ready!(prepared) {
@@ -520,11 +510,6 @@ impl WatchControl for Control {
         unnotified.is_empty()
     }
 
-    fn interrupt(&mut self) -> bool {
-        self.hub.state.lock().interrupted.insert(self.stream);
-        true
-    }
-
     fn notify_when_synced(&mut self, id: i64) -> bool {
         self.hub.with(|state| {
             if !state.hub.notify_progress(self.stream, id) {
@@ -585,10 +570,6 @@ impl WatchControl for Control {
             state.hub.supply_progress(self.stream, revision)
         })
     }
-
-    fn awaits_disk(&self) -> bool {
-        self.hub.state.lock().loading.contains(&self.stream)
-    }
 }
 
 impl Drop for Control {
@@ -596,7 +577,6 @@ impl Drop for Control {
         let mut state = self.hub.state.lock();
         state.hub.close(self.stream);
         state.readers.remove(&self.stream);
-        state.interrupted.remove(&self.stream);
         state.replaying.extract_if(watchers_of(self.stream), |_| true).for_each(drop);
     }
 }
@@ -728,7 +708,8 @@ mod tests {
             Event { revision: 7, kind: EventKind::Put, created: true, key: "k".into(), encoded: "e".into() };
         hub.publish([(7, vec![event; WORKER_EVENTS_MIN].into())]);
         let mut next = || futures_util::FutureExt::now_or_never(deliveries.next());
-        assert!(next().is_none() && control.interrupt());
+        assert!(next().is_none());
+        hub.interrupt_streams();
         assert_eq!(
             [next(), next()],
             [Some(Some(WatchDelivery::Interrupted(vec![(0, 6), (1, 7)]))), Some(None)]

@@ -281,8 +281,9 @@ impl Feed {
                 continue;
             }
             if refused.as_ref() == Some(&caller) {
-                let is_leaderless = cause.reason() == Some(Reason::NoLeader);
-                self.with(|state| state.readers.values().for_each(|it| it.inbox.strand(is_leaderless)));
+                if cause.reason() == Some(Reason::NoLeader) {
+                    self.with(|state| state.readers.values().for_each(|it| it.inbox.strand()));
+                }
                 continue;
             }
             self.reach(self.current()).await;

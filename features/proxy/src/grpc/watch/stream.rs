@@ -57,8 +57,8 @@ struct News {
     ready: VecDeque<i64>,
     waker: Option<Waker>,
     is_ended: bool,
-    /// A feed needs a new token to leave its member. The value tells whether that member lacks a leader.
-    stranded: Option<bool>,
+    /// A feed needs a new token to leave a member without a leader.
+    is_stranded: bool,
     /// The compact revision with which all watchers are cancelled before the end.
     cancelled_at: Option<i64>,
 }
@@ -76,9 +76,9 @@ impl Inbox {
         self.wake();
     }
 
-    /// Ends the stream if its client returns with a new token, or requires the missing leader.
-    pub(super) fn strand(&self, is_leaderless: bool) {
-        *self.0.lock().stranded.get_or_insert(false) |= is_leaderless;
+    /// Ends the stream if its client requires the missing leader.
+    pub(super) fn strand(&self) {
+        self.0.lock().is_stranded = true;
         self.wake();
     }
 
@@ -257,8 +257,7 @@ impl Session {
                 let live = std::iter::from_fn(|| self.watchers.pop_first()).find(|(_, it)| it.is_some());
                 return Poll::Ready(live.map(|(id, _)| WatchDelivery::Compacted { id, compact_revision }));
             }
-            let WatchClient { can_move, needs_leader, .. } = self.client;
-            if news.stranded.take().is_some_and(|is_leaderless| can_move || needs_leader && is_leaderless) {
+            if std::mem::take(&mut news.is_stranded) && self.client.needs_leader {
                 news.is_ended = true;
                 drop(news);
                 self.report_each();

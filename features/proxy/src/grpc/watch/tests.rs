@@ -18,12 +18,7 @@ async fn watch(watchers: &[(&'static str, i64)]) -> (Arc<Feeds>, WatchStream, Tc
     let cluster = Arc::new(Cluster::new(client, Prefix::default()));
     cluster.saw(&ResponseHeader { cluster_id: 1, revision: 10, ..Default::default() });
     let feeds = Feeds::new(cluster, Arc::new(Metrics::new(false).unwrap()));
-    let client = stanchion_member::WatchClient {
-        caller: Caller::Anonymous,
-        seen: None,
-        can_move: true,
-        needs_leader: false,
-    };
+    let client = stanchion_member::WatchClient { caller: Caller::Anonymous, seen: None, needs_leader: false };
     let mut stream = open(&feeds, client, usize::MAX);
     for &(key, start_revision) in watchers {
         let (id, key, range_end) = (0, key.into(), Bytes::new());

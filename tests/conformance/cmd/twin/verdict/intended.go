@@ -68,12 +68,6 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"A call that waits for a hung or cut-off member fails after about 4 s.",
-		"Its client must be free for another member within 5 s. etcd waits for 7 s, and answers if the fault ends by then.",
-		// Such a timeout is not a finding if etcd needs even longer.
-		func(Twins, Finding) bool { return false },
-	},
-	{
 		"Without `--auto-join`, a member ends if the leader notices its lost entries.",
 		"Its vote could undo writes. etcd ends too, unless its leader has changed.",
 		func(t Twins, f Finding) bool {

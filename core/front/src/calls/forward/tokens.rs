@@ -8,9 +8,9 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use stanchion_member::Caller;
 use tokio::task::JoinSet;
 
+use super::table::Class;
 use crate::Front;
-use crate::calls::admission::{CallInfo, token_caller};
-use crate::calls::library::{FIXED_TOKEN, Library};
+use crate::calls::admission::CallInfo;
 use crate::calls::route::Route;
 use crate::connection::origin::Origin;
 
@@ -18,14 +18,13 @@ use crate::connection::origin::Origin;
 /// Without a token, it names the user of the member's own read, and the revision is 0.
 pub(super) const TOKEN_USER: HeaderName = HeaderName::from_static("stanchion-token-user");
 
-/// Names the user of a valid simple token to the substitute. The lookup extends the token's life here, where its client returns.
-pub(crate) fn attest_token(front: &Front, headers: &mut HeaderMap) {
+/// Names the user of a valid simple token to the other member. The lookup extends the token's life here, where its client returns.
+pub(super) fn attest_token(front: &Front, caller: &Caller, headers: &mut HeaderMap) {
     headers.remove(TOKEN_USER);
-    let caller = token_caller(headers);
     // Unlike `user`, `identify` would log a token that only the substitute knows.
     if caller.has_simple_token()
-        && front.backend.user(&caller).is_some()
-        && let Ok(Some(identity)) = front.backend.identify(&caller)
+        && front.backend.user(caller).is_some()
+        && let Ok(Some(identity)) = front.backend.identify(caller)
     {
         attest_user(headers, identity.revision, &identity.username);
     }
@@ -51,26 +50,27 @@ pub(crate) fn attested_user<'a>(origin: &Origin, headers: &'a HeaderMap) -> Opti
 }
 
 /// Reads [`attest_user`] from headers that another member has written.
-pub(super) fn attestation(headers: &HeaderMap) -> Option<(u64, Cow<'_, str>)> {
+fn attestation(headers: &HeaderMap) -> Option<(u64, Cow<'_, str>)> {
     let (revision, user) = headers.get(TOKEN_USER)?.to_str().ok()?.split_once(' ')?;
     Some((revision.parse().ok()?, percent_decode_str(user).decode_utf8().ok()?))
 }
 
-/// Accepts a token after [`attest_token`].
-pub(crate) fn adopt_token(front: &Front, origin: &Origin, headers: &HeaderMap) {
-    if let Some((revision, user)) = attested_user(origin, headers)
-        && let Caller::Token(token) = token_caller(headers)
+/// Accepts a token after [`attest_token`], if both members have the same auth revision, and thus the same users.
+pub(super) fn adopt_token(front: &Front, caller: &Caller, headers: &HeaderMap) {
+    // A stalled member refuses an unknown token at once, but would wait for the login of a known one.
+    if let (Caller::Token(token), Some((revision, user))) = (caller, attestation(headers))
+        && !user.is_empty()
+        && !front.forwarding.policy().refuses_keys()
     {
-        front.backend.adopt_token(&token, &user, revision);
+        front.backend.adopt_token(token, &user, revision);
     }
 }
 
-/// Extends the life of the simple token of a stream, until the result is dropped. Each new watcher needs that token.
-/// The other calls of a tunnel's client may use it only at other members. The Go client takes another one when any of its streams moves.
+/// Extends the life of the simple token of a stream, until the result is dropped. Each new watcher needs that token, and
+/// the other calls of a tunnel's client may use it only at other members.
 pub(crate) fn keep_token(front: &Arc<Front>, route: Route, call: &CallInfo<'_>) -> Option<JoinSet<()>> {
-    let is_go = || Library::of(call.metadata) == Library::Go && !call.metadata.contains_key(FIXED_TOKEN);
-    let is_needed = || call.requester.origin.is_tunnel() || !route.renews_leases() && is_go();
-    (call.caller.has_simple_token() && is_needed()).then(|| {
+    let is_needed = call.requester.origin.is_tunnel() || Class::of(route) == Class::Watch;
+    (call.caller.has_simple_token() && is_needed).then(|| {
         let (front, caller) = (front.clone(), call.caller.clone());
         JoinSet::from_iter([async move {
             loop {

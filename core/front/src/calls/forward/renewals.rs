@@ -1,36 +1,36 @@
-//! Renews the leases of a keep-alive stream at the substitute of a blocked member.
+//! Renews the leases of a keep-alive stream at the substitute of a member that cannot.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, TryFutureExt as _};
 use prost::Message as _;
 use stanchion_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use stanchion_member::Caller;
-use stanchion_member::refusal::{INVALID_TOKEN, RpcError, STOPPED};
+use stanchion_member::refusal::RpcError;
 use stanchion_sync::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::table::{Class, Policy};
+use super::tokens::lasting_caller;
+use super::tunnel::{framed, streaming};
 use crate::Front;
 use crate::calls::admission::Call;
-use crate::calls::tokens::lasting_caller;
-use crate::calls::tunnel::{framed, streaming};
 use crate::connection::origin::Origin;
 
 /// Maximum number of concurrent renewals of one stream. It bounds the stream's memory, and allows 20,000 renewals per
 /// second at a round trip of 200 ms to the leader.
-pub(super) const RENEWALS_MAX: usize = 4096;
+pub(crate) const RENEWALS_MAX: usize = 4096;
 /// Maximum number of renewals in one HTTP/2 frame.
 const FRAME_RENEWALS: usize = 128;
 
 /// The relay of one client stream. Its renewals share a stream at the substitute, because single calls need far more CPU time.
-pub(super) struct RenewalRelay {
+#[derive(Default)]
+pub(crate) struct RenewalRelay {
     remote: Mutex<Option<Remote>>,
-    /// The substitute at the start of the stream. It may have a login that this member lacks.
-    first_substitute: Option<u64>,
 }
 
 /// The sending side of the stream at a substitute. Its responses have the order of its requests.
@@ -42,58 +42,50 @@ struct Remote {
 }
 
 impl RenewalRelay {
-    pub(super) fn new(front: &Front) -> RenewalRelay {
-        let first_substitute = front.diverted.policy().substitute_while_sick();
-        RenewalRelay { remote: Mutex::default(), first_substitute }
-    }
-
-    /// Takes this member's `own` result of a renewal. A substitute overrules a refusal that may come from outdated users or tokens.
-    pub(super) async fn review(
-        &self,
-        front: &Arc<Front>,
-        call: &Call,
+    /// Renews a lease here, and also at the substitute while this member is blocked. Returns its TTL.
+    pub(crate) async fn renew(
+        self: Arc<Self>,
+        front: Arc<Front>,
+        call: Call,
         id: i64,
-        own: Result<i64, RpcError>,
     ) -> Result<i64, RpcError> {
-        if call.can_move() {
-            return own;
-        }
-        let Err(refusal) = &own else {
-            self.remote.lock().take_if(|it| matches!(it.user, Caller::Token(_)));
-            return own;
-        };
-        let deadline = Instant::now() + front.limits.request_timeout;
-        loop {
-            // A snapshot has no simple tokens, so the member can lack one after its recovery, too.
-            let last = self.remote.lock().as_ref().map(|it| it.substitute).or(self.first_substitute);
-            let former = last.filter(|_| *refusal == INVALID_TOKEN);
-            let Some(substitute) = front.diverted.policy().substitute_while_sick().or(former) else {
-                return own;
-            };
-            if let Ok(ttl) = self.send(front, call, substitute, id).await {
-                return Ok(ttl);
+        let (forwarding, election) = (&front.forwarding, front.limits.election_timeout);
+        let applies = forwarding.applies_to(&call.requester.origin);
+        let substitute = |policy: Policy| policy.relays_from(Class::Renewal).filter(|_| applies);
+        let while_blocked = |policy: Policy| substitute(policy).filter(|_| policy.is_blocked);
+        let here = async {
+            // Otherwise the renewals would fill the queue of an applier that hangs.
+            if while_blocked(forwarding.policy()).is_some() {
+                sleep(election / 3).await;
             }
-            let lacks_login = *refusal == INVALID_TOKEN && front.backend.await_token(&call.caller).is_some();
-            if !lacks_login || Instant::now() >= deadline {
-                return own;
-            }
-            sleep(front.limits.election_timeout / 2).await;
-        }
-    }
-
-    /// Renews a lease as soon as this member is blocked. It fails only for a client that can move.
-    pub(super) async fn renew(&self, front: &Arc<Front>, call: &Call, id: i64) -> Result<i64, RpcError> {
-        let (began, election) = (Instant::now(), front.limits.election_timeout);
-        loop {
-            if let Some(substitute) = front.diverted.until_blocked().await
-                && let Ok(ttl) = self.send(front, call, substitute, id).await
+            forwarding.until(|policy| !policy.suspends_renewals()).await;
+            let member = front.backend.member()?;
+            let renew = || member.lease_renew(call.caller.clone(), id);
+            let own = renew().await;
+            // A refusal may come from outdated users or tokens.
+            if let Some(substitute) = substitute(forwarding.policy()).filter(|_| own.is_err())
+                && let Ok(ttl) = self.send(&front, &call, substitute, id).await
             {
                 return Ok(ttl);
             }
-            if call.can_move() && began.elapsed() >= election {
-                return Err(STOPPED);
+            // A stream that has begun with a substitute has not waited for its login.
+            match own.is_err().then(|| front.backend.await_token(&call.caller)).flatten() {
+                Some(login) => login.and_then(|()| renew()).await,
+                None => own,
             }
-            sleep(election / 2).await;
+        };
+        let there = async {
+            loop {
+                match self.send(&front, &call, forwarding.find(while_blocked).await, id).await {
+                    Ok(ttl) => return Ok(ttl),
+                    Err(_) => sleep(election / 2).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            renewed = here => renewed,
+            renewed = there, if applies => renewed,
         }
     }
 
@@ -132,14 +124,13 @@ async fn exchange(
     let (path, silence) = ("/etcdserverpb.Lease/LeaseKeepAlive", 2 * front.limits.election_timeout);
     let opening = streaming::<LeaseKeepAliveResponse>(&front, &origin, &user, substitute, path, requests);
     let (mut responses, _tunnel) = timeout(silence, opening).await.ok()??;
-    let knows_user = !matches!(user, Caller::Token(_));
     loop {
         let reply = tokio::select! {
             biased;
             // An exhausted budget of the task must not hide a reply that waits for the next response.
             reply = tokio::task::unconstrained(replies.recv()) => reply?,
             _ = responses.next() => return None,
-            () = front.diverted.until(|now| now != Some(substitute)), if knows_user => return None,
+            () = front.forwarding.replaced(substitute) => return None,
         };
         let response = timeout(silence, responses.next()).await.ok()??.ok()?;
         let _ = reply.send(response.message.ttl);

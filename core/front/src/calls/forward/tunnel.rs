@@ -1,4 +1,4 @@
-//! Opens the tunnel of a client connection to a substitute, and reads through it for a call that stays at this member.
+//! Opens the tunnel of a client connection to a substitute, which serves it like a connection of that client.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -7,35 +7,35 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::header::{CONTENT_TYPE, HeaderMap, USER_AGENT};
 use http_body::Frame;
-use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
+use http_body_util::StreamBody;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message;
-use stanchion_api::etcdserverpb::{RangeRequest, RangeResponse};
 use stanchion_member::Caller;
-use stanchion_member::refusal::{RpcError, TIMEOUT};
+use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, TIMEOUT};
 use tokio::time::{Instant, timeout};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 
-use crate::calls::admission::TOKEN;
-use crate::calls::codec::{Decoder, Kind, PREFIX_LEN};
-use crate::calls::library::RELAY_AGENT;
-use crate::calls::tokens::{attest_token, attest_user};
+use super::tokens::{TOKEN_USER, adopt_token, attest_token, attest_user};
+use crate::calls::admission::{TOKEN, token_caller};
+use crate::calls::codec::{Decoder, Kind};
 use crate::connection::origin::{OpenTunnel, Origin, Outlet};
-use crate::{Front, Inbound};
+use crate::{Front, HttpRequest, Inbound};
 
 /// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
-pub(crate) const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
+const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
 /// Number of unread responses that a tunnel holds before they delay the others.
 const UNREAD_STREAMS: usize = 1024;
 /// Rate for which the window grows on a long link, in bytes per second.
 const RATE: f64 = 50e6;
 /// Largest factor of that growth.
 const GROWTH: usize = 16;
+/// Marks the calls that a member makes itself in a tunnel.
+const RELAY_AGENT: &str = "stanchion-relay";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
@@ -51,7 +51,7 @@ pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64)
     }
     let election = front.limits.election_timeout;
     // Calls wait for each attempt, although a member that is only slow could answer them.
-    let is_optional = front.diverted.policy().is_only_slow();
+    let is_optional = front.forwarding.policy().is_only_slow();
     let (limit, pause) = if is_optional { (election / 3, 5 * election) } else { (2 * election, election) };
     let opened = timeout(limit, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
     *outlet = match &opened {
@@ -80,7 +80,7 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
         .max_local_error_reset_streams(None)
         // The client's own pings end here, so they do not notice a substitute that is gone.
         .keep_alive_interval(front.limits.election_timeout)
-        .keep_alive_timeout(front.limits.request_timeout / 2)
+        .keep_alive_timeout(front.limits.request_timeout)
         .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
         .await
@@ -91,7 +91,7 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
         let mut connection = pin!(connection);
         tokio::select! {
             _ = &mut connection => return,
-            () = front.diverted.end() => {}
+            () = front.forwarding.until(|policy| policy.substitute.is_none()) => {}
         }
         if let Some(outlet) = outlet.upgrade() {
             *outlet.lock().await = Outlet::Unused;
@@ -116,19 +116,59 @@ pub(super) async fn send(
     path: &str,
     body: Body,
 ) -> Option<(http::Response<Incoming>, OpenTunnel)> {
-    let mut request = http::Request::post(format!("http://member{path}"))
-        .header(CONTENT_TYPE, "application/grpc")
-        .header(USER_AGENT, RELAY_AGENT);
+    let mut request =
+        http::Request::post(path).header(CONTENT_TYPE, "application/grpc").header(USER_AGENT, RELAY_AGENT);
     if let Caller::Token(token) = caller {
         request = request.header(TOKEN, &**token);
     }
     let mut request = request.body(body).ok()?;
-    attest_token(front, request.headers_mut());
-    if let Caller::CommonName(user) = caller {
-        attest_user(request.headers_mut(), 0, user);
-    }
+    request.extensions_mut().insert(caller.clone());
     let mut tunnel = tunnel(front, origin, substitute).await?;
-    Some((tunnel.sender.send_request(request).await.ok()?, tunnel))
+    Some((exchange(front, &mut tunnel, request).await.ok()?, tunnel))
+}
+
+/// Sends a request through a tunnel. Both members learn the other one's revision, and the user of a simple token.
+pub(super) async fn exchange(
+    front: &Front,
+    tunnel: &mut OpenTunnel,
+    mut request: HttpRequest,
+) -> Result<http::Response<Incoming>, RpcError> {
+    *request.uri_mut() =
+        format!("http://member{}", request.uri().path()).parse().map_err(RpcError::unknown)?;
+    *request.version_mut() = http::Version::HTTP_2;
+    let caller = token_caller(request.headers());
+    attest_token(front, &caller, request.headers_mut());
+    if let Some(Caller::CommonName(user)) = request.extensions_mut().remove() {
+        attest_user(request.headers_mut(), 0, &user);
+    }
+    front.tell_floor(request.headers_mut());
+    let response = tunnel.sender.try_send_request(request).await;
+    let mut response =
+        response.map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { TIMEOUT })?;
+    *response.version_mut() = http::Version::default();
+    front.take_floor(response.headers_mut());
+    adopt_token(front, &caller, response.headers());
+    response.headers_mut().remove(TOKEN_USER);
+    Ok(response)
+}
+
+/// The substitute's part of an [`exchange`]. Takes the headers of the request, and returns a function for those of the response.
+pub(crate) fn receive(front: Arc<Front>, request: &mut HeaderMap) -> impl FnOnce(&mut HeaderMap) + use<> {
+    let (caller, knows_user) = (token_caller(request), request.contains_key(TOKEN_USER));
+    adopt_token(&front, &caller, request);
+    front.take_floor(request);
+    move |response| {
+        front.tell_floor(response);
+        if !knows_user {
+            attest_token(&front, &caller, response);
+        }
+    }
+}
+
+/// Whether a call comes from another member itself, and not from its client.
+pub(crate) fn is_of_member(origin: &Origin, headers: &HeaderMap) -> bool {
+    origin.is_tunnel()
+        && headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(RELAY_AGENT.as_bytes()))
 }
 
 /// Opens a stream of [`framed`] requests at `substitute`. Keep the tunnel until the responses have ended.
@@ -146,64 +186,7 @@ pub(crate) async fn streaming<M: Message + Default + 'static>(
     Some((Decoder::new(response.into_body(), Kind::Stream, front.limits.client_memory).into_stream(), tunnel))
 }
 
-/// Reads at most one key at `substitute`, with the credentials of `caller`. The error is a refusal of the credentials.
-/// Returns `None` after each other failure.
-pub(crate) async fn read_key(
-    front: &Arc<Front>,
-    origin: &Origin,
-    caller: &Caller,
-    substitute: u64,
-    range: &RangeRequest,
-) -> Option<Result<RangeResponse, RpcError>> {
-    let limit = front.limits.max_message_bytes();
-    match unary(front, origin, caller, substitute, (RANGE, range.encode_to_vec().into()), limit).await? {
-        Ok(response) => RangeResponse::decode(response).ok().map(Ok),
-        Err(refusal) => {
-            matches!(refusal.code, Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument)
-                .then_some(Err(refusal))
-        }
-    }
-}
-
-/// Makes a unary call at `substitute`. Returns `None` without a response, or if that has over `limit` bytes.
-pub(crate) async fn unary(
-    front: &Arc<Front>,
-    origin: &Origin,
-    caller: &Caller,
-    substitute: u64,
-    (path, request): (&str, Bytes),
-    limit: usize,
-) -> Option<Result<Bytes, RpcError>> {
-    let body = Body::new(Full::new(framed(&request)?));
-    let (response, _tunnel) = send(front, origin, caller, substitute, path, body).await?;
-    let (head, body) = response.into_parts();
-    let body = Limited::new(body, limit).collect().await.ok()?;
-    let status = status_of(body.trailers().cloned().unwrap_or(head.headers))?;
-    match (status.code(), body.to_bytes()) {
-        (Code::Ok, body) => (body.len() >= PREFIX_LEN).then(|| Ok(body.slice(PREFIX_LEN..))),
-        (code, _) => Some(Err(RpcError { code, message: status.message().to_owned().into() })),
-    }
-}
-
-/// The bytes that a watch stream has read from its tunnel while this member holds events back.
-#[derive(Debug, Default)]
-pub(crate) struct EventShare(usize);
-
-impl EventShare {
-    pub(crate) fn count(&mut self, front: &Front, bytes: usize) {
-        front.metrics.server.forwarded_event_bytes.inc_by(bytes as u64);
-        self.0 = if front.diverted.policy().holds_events() { self.0 + bytes } else { 0 };
-    }
-
-    /// Waits until the stream may read more. Quiet ones do not reach the limit.
-    pub(crate) async fn ready(&self, front: &Front) {
-        if self.0 >= STREAM_WINDOW.0 {
-            front.diverted.find(|policy| (!policy.holds_events()).then_some(())).await;
-        }
-    }
-}
-
-fn status_of(mut headers: http::HeaderMap) -> Option<Status> {
+pub(super) fn status_of(mut headers: HeaderMap) -> Option<Status> {
     // tonic panics if this value is not base64.
     headers.remove("grpc-status-details-bin");
     Status::from_header_map(&headers)
@@ -224,7 +207,7 @@ mod tests {
         let headers = [("grpc-status", "7"), ("grpc-status-details-bin", "?")];
         let headers =
             headers.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-        assert_eq!(status_of(headers.collect()).unwrap().code(), Code::PermissionDenied);
+        assert_eq!(status_of(headers.collect()).unwrap().code(), tonic::Code::PermissionDenied);
     }
 
     #[test]
