@@ -30,7 +30,7 @@ var (
 	duration = flag.Duration("for", 20*time.Minute, "time after which no further day begins; 0 plays one day")
 	lanes    = flag.Int("lanes", 2, "number of days at the same time")
 	times    = flag.Bool("times", true, "compare the times of calls that succeed")
-	repeats  = flag.Int("repeats", 3, "number of repetitions that confirm a finding")
+	repeats  = flag.Int("repeats", 3, "number of repetitions in which a finding can appear a second time")
 	shrinks  = flag.Bool("shrink", true, "shrink a day that fails")
 	sick     = flag.Bool("sick", true, "draw bad disks, cut links and pauses too; without them, one reaction to a sickness fails the day")
 	keeps    = flag.Bool("keep", false, "keep the logs and records of all plays in the current directory")

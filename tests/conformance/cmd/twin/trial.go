@@ -39,7 +39,7 @@ func newTrial(j *harness.Judge) *trial {
 // try plays a day. It fails if a finding is certain or repeats.
 func (t *trial) try(d day.Day) {
 	result, dir := t.play(d, true)
-	// Repetitions look only for the findings of the first play, so the day would pass unjudged.
+	// A play that has failed judges nothing, so it does not count as the first one.
 	for n := 0; n <= *repeats && isUnplayed(result); n++ {
 		t.judge.Say("seed %d is played again:%s", d.Seed, list("", result.New))
 		discard(dir)
@@ -112,19 +112,23 @@ func (t *trial) play(d day.Day, withEtcd bool) (verdict.Result, string) {
 // repeat returns a repetition. One without the open findings gets a second attempt if it was busy or could not be played.
 func repeat(open []verdict.Finding, play func() verdict.Result) verdict.Result {
 	result := play()
-	counts := func(f verdict.Finding) bool { return isCertain(f) || slices.ContainsFunc(open, f.IsLike) }
-	if (result.Busy > 0 || isUnplayed(result)) && !slices.ContainsFunc(result.New, counts) {
+	if (result.Busy > 0 || isUnplayed(result)) && !confirms(result, open) {
 		return play()
 	}
 	return result
 }
 
+// confirms returns whether a play has a certain finding, or repeats an open one.
+func confirms(r verdict.Result, open []verdict.Finding) bool {
+	return slices.ContainsFunc(r.New, func(f verdict.Finding) bool { return isCertain(f) || slices.ContainsFunc(open, f.IsLike) })
+}
+
 // replay plays a day in search of some findings. It omits etcd if they need no comparison.
-// It returns the directory with the logs only after a certain finding.
+// It returns the directory with the logs only if the play confirms a finding.
 func (t *trial) replay(d day.Day, wanted []verdict.Finding) (verdict.Result, string) {
 	needsEtcd := func(f verdict.Finding) bool { return f.Rule.Verdict == verdict.NeverWorse || f.Rule == playable }
 	result, dir := t.play(d, slices.ContainsFunc(wanted, needsEtcd))
-	if !slices.ContainsFunc(result.New, isCertain) {
+	if !confirms(result, wanted) {
 		discard(dir)
 		return result, ""
 	}
@@ -139,7 +143,10 @@ func (t *trial) shrink(d day.Day, f verdict.Finding) day.Day {
 		for i, smaller := range days {
 			t.judge.Say("shrinking seed %d: trying %q", d.Seed, smaller)
 			shows := func() bool {
-				result, _ := t.replay(smaller, []verdict.Finding{f})
+				result, dir := t.replay(smaller, []verdict.Finding{f})
+				if !slices.ContainsFunc(result.New, isCertain) {
+					discard(dir)
+				}
 				return slices.ContainsFunc(result.New, f.IsLike)
 			}
 			all.Go(func() { failed[i] = shows() && (f.Rule.IsCertain || shows()) })

@@ -14,8 +14,8 @@ var (
 	noPanic      = Rule{Safe, string(record.NoPanics), true}
 	keepsFiles   = Rule{Safe, "no member has damage without a cause", true}
 	syncsFirst   = Rule{Safe, "a write is acknowledged only after a sync", true}
-	staysUp      = Rule{Safe, "no member ends without a reason", false}
-	withinMemory = Rule{Safe, "a member stays within its memory", false}
+	staysUp      = Rule{Safe, "no member ends without a reason", true}
+	withinMemory = Rule{Safe, "a member stays within its memory", true}
 	healsItself  = Rule{Safe, "the cluster becomes whole without an operator", false}
 )
 
@@ -24,9 +24,10 @@ var aboutHistory = []record.Promise{
 	record.Linearizable, record.KeptWrites, record.CompleteWatches, record.LeasesLast, record.ExclusiveLocks, record.TimedRestores,
 }
 
-// certain are the other promises that a busy machine cannot break.
+// certain are the other promises whose breach counts at once.
 var certain = []record.Promise{
 	record.RightValues, record.RightAnswers, record.KeptHistory, record.EqualData, record.ExactRestores, record.StandbyFollows, record.NoPanics,
+	record.Whole,
 }
 
 // keeps returns the rule of a promise.

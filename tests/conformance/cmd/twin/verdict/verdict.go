@@ -24,7 +24,7 @@ const (
 type Rule struct {
 	Verdict Verdict
 	Text    string
-	// IsCertain: neither a busy machine nor the luck of an election can break the rule.
+	// IsCertain: one finding fails the day. Neither a busy machine nor the luck of an election excuses it.
 	IsCertain bool
 }
 
@@ -107,16 +107,17 @@ func (t Twins) Judge(comparesTimes bool) Result {
 
 // Confirm returns the findings that count. `again` plays the day once more for the given findings, and returns all new ones.
 //
-// The findings of certain rules count at once, in any play. Others must appear in each of the repetitions, because the twins differ by chance too.
+// The findings of certain rules count at once, in any play. Others must appear in two plays, because the twins differ by chance too.
 func Confirm(findings []Finding, repetitions int, again func([]Finding) []Finding) []Finding {
-	open := slices.Clone(findings)
+	var open []Finding
 	for ; ; repetitions-- {
 		if proven := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !f.Rule.IsCertain }); len(proven) > 0 {
 			return proven
 		}
-		open = slices.DeleteFunc(open, func(f Finding) bool { return !slices.ContainsFunc(findings, f.IsLike) })
-		if repetitions <= 0 || len(open) == 0 {
-			return open
+		repeated := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return !slices.ContainsFunc(open, f.IsLike) })
+		open = append(open, findings...)
+		if len(repeated) > 0 || repetitions <= 0 || len(open) == 0 {
+			return repeated
 		}
 		findings = again(open)
 	}

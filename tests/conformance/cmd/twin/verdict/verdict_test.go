@@ -350,12 +350,17 @@ func TestAFindingMustRepeatUnlessItsRuleIsCertain(t *testing.T) {
 		plays     [][]Finding
 		confirmed bool
 	}{
-		"always":            {slow, [][]Finding{{slow}, {otherSlow, slow}, {slow}}, true},
-		"not the last time": {slow, [][]Finding{{slow}, {slow}, nil}, false},
-		"another call":      {slow, [][]Finding{{otherSlow}}, false},
-		"a panic":           {panics, nil, true},
-		"a later panic":     {slow, [][]Finding{{panics}}, true},
-		"unequal data":      {Finding{Rule: keeps(record.EqualData)}, nil, true},
+		"twice in a row":     {slow, [][]Finding{{otherSlow, slow}}, true},
+		"first and last":     {slow, [][]Finding{nil, nil, {slow}}, true},
+		"once":               {slow, [][]Finding{nil, nil, nil}, false},
+		"another call once":  {slow, [][]Finding{{otherSlow}, nil, nil}, false},
+		"another call twice": {slow, [][]Finding{{otherSlow}, nil, {otherSlow}}, true},
+		"an exit":            {Finding{Rule: staysUp}, nil, true},
+		"no memory":          {Finding{Rule: withinMemory}, nil, true},
+		"a lost member":      {Finding{Rule: keeps(record.Whole)}, nil, true},
+		"a panic":            {panics, nil, true},
+		"a later panic":      {slow, [][]Finding{{panics}}, true},
+		"unequal data":       {Finding{Rule: keeps(record.EqualData)}, nil, true},
 	} {
 		confirmed := Confirm([]Finding{c.first}, 3, func([]Finding) (found []Finding) {
 			found, c.plays = c.plays[0], c.plays[1:]
