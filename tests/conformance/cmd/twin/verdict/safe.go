@@ -59,10 +59,10 @@ func (t Twins) safe() (findings []Finding) {
 			f.Rule, f.Detail = withinMemory, exit.Member+" needs more than "+string(day.SmallMemory)
 		case strings.Contains(exit.Log, "panicked at"):
 			f.Rule = noPanic
-		case t.mayEnd(exit):
-			continue
 		case exit.Crashed:
 			f.Rule, f.Detail = noPanic, exit.Member+" has crashed with a signal after: "+exit.Log
+		case t.mayEnd(exit):
+			continue
 		default:
 			f.Rule = staysUp
 		}

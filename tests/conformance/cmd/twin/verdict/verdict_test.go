@@ -150,6 +150,8 @@ func TestAMemberMayEndOnlyForACauseThatFitsItsEvents(t *testing.T) {
 		{"wipe@a:4s", record.Exit{Log: "thread panicked at log.rs"}, []Rule{noPanic}},
 		{"full-disk@a:4s-14s", record.Exit{Log: "No space left on device"}, nil},
 		{"full-disk@a:4s-14s", record.Exit{Log: "fatal"}, []Rule{staysUp}},
+		{"full-disk@a:4s-9s", record.Exit{Crashed: true, Log: "the disk has space again"}, []Rule{noPanic}},
+		{"late-mount@a:1s-9s", record.Exit{Crashed: true}, []Rule{noPanic}},
 		{"256MiB", record.Exit{OutOfMemory: true}, []Rule{withinMemory}},
 		{"256MiB etcd=a", record.Exit{OutOfMemory: true}, nil},
 	} {
