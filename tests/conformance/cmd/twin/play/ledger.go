@@ -37,7 +37,7 @@ type entry struct {
 // lost returns the breach of a write that an answer contradicts.
 func (e entry) lost(evidence string) record.Breach {
 	detail := fmt.Sprintf("the write of %s was acknowledged, but %s", e.write, evidence)
-	return record.Breach{Promise: record.KeptWrites, Key: e.key, Written: e.From, Detail: detail}
+	return record.Breach{Promise: record.KeptWrites, Key: e.key, Written: e.From, WriteTime: e.Length(), Detail: detail}
 }
 
 // ledger has all that clients have sent, and what was acknowledged of it.

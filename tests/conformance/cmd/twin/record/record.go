@@ -261,6 +261,8 @@ type Breach struct {
 	// Key has a wrong value, or has lost a write. That write was sent at the time Written, which is 0 before the day.
 	Key     string
 	Written time.Duration
+	// WriteTime is the time from then until its acknowledgement.
+	WriteTime time.Duration
 }
 
 // CanaryKey is the only key whose values the events `rot` and `old-rot` damage.

@@ -35,6 +35,34 @@ func TestWritesMayBeLostOnlyIfAVoterForgetsWhileAnotherIsAway(t *testing.T) {
 	}
 }
 
+func TestAWriteMayBeLostOnlyIfAMajorityLacksIt(t *testing.T) {
+	late := loss(1, 24)
+	late.WriteTime = 7 * time.Second
+	for _, c := range []struct {
+		items   string
+		loss    record.Breach
+		mayLose bool
+	}{
+		{"slow-disk@b:8s-14s wipe@a:10s", loss(1, 24), false},
+		{"slow-disk@b:8s-14s wipe@a:10s", loss(7, 24), true},
+		{"slow-disk@b:8s-14s wipe@a:10s", late, true},
+		{"kill@b:1s-3s wipe@a:10s", loss(2, 24), false},
+		{"kill@b:1s-3s pause@b:4s-14s wipe@a:10s", loss(2, 24), true},
+		{"members=5 kill@b:4s-14s wipe@a:10s", loss(5, 24), false},
+		{"members=5 kill@b:4s-14s kill@c:4s-14s wipe@a:10s", loss(5, 24), true},
+		{"late-mount@a:4s-16s kill@b:12s-18s", loss(6, 24), false},
+		{"late-mount@a:4s-16s kill@b:12s-18s", loss(13, 24), true},
+	} {
+		both := twins(t, c.items)
+		both.Ours.Breaches = []record.Breach{c.loss, {Promise: record.ExclusiveLocks, Time: 23 * time.Second}}
+		if c.mayLose {
+			require.Empty(t, both.broken(false), c)
+		} else {
+			require.Contains(t, both.broken(false), keeps(record.KeptWrites), c)
+		}
+	}
+}
+
 func TestAnAmnesiaExcusesOnlyWhatFollowsFromAForgottenWrite(t *testing.T) {
 	later := func(promise record.Promise) record.Breach {
 		return record.Breach{Promise: promise, Time: 20 * time.Second}
@@ -64,7 +92,7 @@ func TestOnlyAMemberThatWasAwayWithForgottenWritesMayStayLost(t *testing.T) {
 		both.Ours.Calls = []record.Call{call(record.Recovery, member, 24, 49, record.TimedOut)}
 		both.Ours.Breaches = []record.Breach{{Promise: record.Whole, Member: member}}
 		require.Equal(t, []Rule{keeps(record.Whole), healsItself}, both.broken(false))
-		both.Ours.Breaches = append(both.Ours.Breaches, loss(4, 20))
+		both.Ours.Breaches = append(both.Ours.Breaches, loss(7, 20))
 		require.Equal(t, mayStay, both.broken(false) == nil, member)
 		require.Equal(t, mayStay, len(both.Judge(false).Omitted) == 2, member)
 	}
