@@ -67,9 +67,12 @@ func (p *play) noteReactions() {
 	for _, m := range p.machines {
 		if lines := damageLine.FindAllString(m.log(), -1); lines != nil {
 			p.note(func(r *record.Record) { r.FoundDamage += m.Name })
-			var last struct {
+			var first, last struct {
 				TS  time.Time
 				Msg string
+			}
+			if json.Unmarshal([]byte(lines[0]), &first) == nil {
+				p.note(func(r *record.Record) { r.FoundAt[m.Name] = p.timeOf(first.TS) })
 			}
 			if json.Unmarshal([]byte(lines[len(lines)-1]), &last) == nil && last.Msg == "repaired damage" {
 				p.note(func(r *record.Record) { r.Repaired[m.Name] = p.timeOf(last.TS) })

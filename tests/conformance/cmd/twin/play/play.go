@@ -69,7 +69,7 @@ type play struct {
 func run(d day.Day, release, dir string) record.Record {
 	working, dusk := context.WithCancel(context.Background())
 	p := &play{day: d, release: release, dir: dir, dawn: make(chan struct{}), working: working, registers: registers.NewRecorder()}
-	p.ledger, p.record.Repaired = newLedger(), map[string]time.Duration{}
+	p.ledger, p.record.FoundAt, p.record.Repaired = newLedger(), map[string]time.Duration{}, map[string]time.Duration{}
 	overtime, night := context.WithCancel(context.Background())
 	p.overtime = overtime
 	p.confirmed = confirmations{until: map[int64]time.Time{}, breach: func(err error) {

@@ -21,6 +21,8 @@ type Record struct {
 	Breaches    []Breach
 	// FoundDamage are the members that have logged damage or its repair.
 	FoundDamage string
+	// FoundAt has the time of the first such line of each member.
+	FoundAt map[string]time.Duration
 	// Repaired has the end of the last repair of each member that has found no damage since.
 	Repaired map[string]time.Duration
 	// WrongExitCodes are the commands whose exit code has contradicted their report.

@@ -92,8 +92,8 @@ var Intended = []Difference{
 		func(t Twins, f Finding) bool {
 			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
 				// Another member may fail after the repair has begun.
-				isNeeded := f.Member == member || f.Member == "" || !t.hasMajority(f.Span, member)
-				return isNeeded && t.mayRepair(member, f.Widen(notice, 0))
+				isNeeded := f.Member == member || !t.hasMajority(f.Span, member)
+				return isNeeded && t.mayRepair(member, f.Span)
 			})
 		},
 	},
@@ -102,7 +102,7 @@ var Intended = []Difference{
 		"The repair does not know of it yet, and is not interrupted for it.",
 		func(t Twins, f Finding) bool {
 			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
-				return t.mayRepair(member, f.Widen(notice, 0)) && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
+				return t.mayRepair(member, f.Span) && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
 			})
 		},
 	},
@@ -172,9 +172,12 @@ func (t Twins) dependsOnLateStop(at record.Span) bool {
 	return slices.ContainsFunc(members, stillRuns) && len(slices.DeleteFunc(members, isDisturbed)) < t.Day.Majority()
 }
 
+// resolution is the distance between the moments at which a period is examined.
+const resolution = time.Second / 2
+
 // anyMoment returns whether something holds at a moment of a period.
 func anyMoment(period record.Span, holds func(at record.Span) bool) bool {
-	for at := period.To; at >= period.From; at -= time.Second / 2 {
+	for at := period.To; at >= period.From; at -= resolution {
 		if holds(moment(at)) {
 			return true
 		}
@@ -185,11 +188,23 @@ func anyMoment(period record.Span, holds func(at record.Span) bool) bool {
 // damages are the events that change the files of a running member.
 var damages = []day.EventKind{day.Rot, day.OldRot, day.Spoil, day.DeleteDB, day.DeleteLog}
 
-// mayRepair returns whether a period has a moment at which a member has been damaged, and a majority can serve without it.
-// A member that never finds its damage has no repair.
-func (t Twins) mayRepair(member string, period record.Span) bool {
-	return isIn(member, t.Ours.FoundDamage) && anyMoment(period, func(at record.Span) bool {
-		return isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member) && !t.isRepaired(member, at.To)
+// repairTime is the time in which a member must serve again after it has found damage. It runs while the others have a majority.
+const repairTime = 15 * time.Second
+
+// mayRepair returns whether the repair of a member can affect a call. A member that never finds its damage has no repair.
+func (t Twins) mayRepair(member string, call record.Span) bool {
+	mayLeave := func(at record.Span) bool {
+		hasFound := isIn(member, t.Ours.FoundDamage) && t.Ours.FoundAt[member] <= at.To+grace
+		return hasFound && isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member)
+	}
+	var spent time.Duration
+	for at := call.From; at > 0; at -= resolution {
+		if mayLeave(moment(at)) {
+			spent += resolution
+		}
+	}
+	return spent <= repairTime && anyMoment(call.Widen(notice, 0), func(at record.Span) bool {
+		return mayLeave(at) && !t.isRepaired(member, at.To)
 	})
 }
 

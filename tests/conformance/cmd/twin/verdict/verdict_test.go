@@ -282,6 +282,7 @@ func TestDamageExcusesOnlyItsRowsAndARepairThatTheQuorumAllows(t *testing.T) {
 		{"rot@a:8s", "b", row, false},
 		{"rot@a:8s", "a", "EOF", true},
 		{"rot@a:8s", "c", "EOF", false},
+		{"rot@a:8s", "", "EOF", false},
 		{"rot@a:8s stop@b:4s-14s", "a", "EOF", false},
 		{"rot@a:8s stop@b:4s-14s", "c", "EOF", false},
 		{"rot@a:8s stop@b:9s-14s", "c", "EOF", true},
@@ -307,10 +308,30 @@ func TestDamageThatIsNeverFoundExcusesNothing(t *testing.T) {
 func TestARepairExcusesNothingLongAfterItsEnd(t *testing.T) {
 	both := twins(t, "rot@a:4s")
 	both.Etcd.Calls = calls(record.Read, "a", record.Succeeded)
-	both.Ours.Calls = []record.Call{call(record.Read, "a", 7, 7, record.Succeeded), call(record.Read, "a", 20, 20, record.Refused)}
+	both.Ours.Calls = []record.Call{call(record.Read, "a", 7, 7, record.Succeeded), call(record.Read, "a", 16, 16, record.Refused)}
 	require.Empty(t, both.broken(true))
 	both.Ours.Repaired = map[string]time.Duration{"a": 6 * time.Second}
 	require.Equal(t, []Rule{succeeds}, both.broken(true))
+}
+
+func TestARepairExcusesCallsForALimitedTimeAfterTheDamageIsFound(t *testing.T) {
+	for _, c := range []struct {
+		items         string
+		found, second float64
+		isIntended    bool
+	}{
+		{"rot@a:4s", 4, 18, true},
+		{"rot@a:4s", 4, 20, false},
+		{"old-rot@a:4s", 12, 10, false},
+		{"old-rot@a:4s", 12, 20, true},
+		{"rot@a:4s stop@b:3s-12s", 4, 20, true},
+	} {
+		both := twins(t, c.items)
+		both.Ours.FoundAt = map[string]time.Duration{"a": span(0, c.found).To}
+		both.Etcd.Calls = calls(record.Read, "a", record.Succeeded)
+		both.Ours.Calls = []record.Call{call(record.Read, "a", c.second, c.second, record.Refused)}
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
 }
 
 func TestDeletedFilesMustBeReportedWithoutTheScrubber(t *testing.T) {
