@@ -86,14 +86,31 @@ func (t Twins) unsyncedWrites() (findings []Finding) {
 	return findings
 }
 
+// exposed returns the members whose data an event can have damaged, or can have made differ from that of another member.
+func (t Twins) exposed() string {
+	if len(t.amnesias()) > 0 {
+		return t.Day.Members()
+	}
+	members := t.Day.Destroyed()
+	for _, f := range t.Ours.Faults {
+		// No member copies a deleted file, or a file of the standby.
+		if !slices.Contains([]day.EventKind{day.Rot, day.OldRot, day.Spoil}, f.Kind) || f.At == day.StandbyName {
+			continue
+		}
+		// etcd does not notice its damage, so each member differs from it. With a short log, each member can need a database.
+		if isIn(f.At, t.Day.Etcd) || t.Day.Has(day.ShortLog) {
+			return t.Day.Members()
+		}
+		// A member that has missed entries can get the damage with a database.
+		members += t.Ours.Hit(f.Widen(notice, day.Length), day.EventKind.Silences)
+	}
+	return members
+}
+
 // ownDamage returns the members that have logged damage which no event explains. Their repair hides it from the audit.
 func (t Twins) ownDamage() (findings []Finding) {
-	// A member can get the damage of another one with its database, or differ from it.
-	if t.Day.Hit(damages...) != "" || len(t.amnesias()) > 0 {
-		return nil
-	}
 	for _, member := range day.Each(t.Ours.FoundDamage) {
-		if !isIn(member, t.Day.Destroyed()) {
+		if !isIn(member, t.exposed()) {
 			findings = append(findings, Finding{Rule: keepsFiles, Member: member, Span: moment(day.Length), Detail: member + " has logged damage"})
 		}
 	}
@@ -103,11 +120,11 @@ func (t Twins) ownDamage() (findings []Finding) {
 // divergences returns the differences of data that doctor reports after the day, if no event explains them. The audit misses
 // them, because an outvoted member serves nothing.
 func (t Twins) divergences() (findings []Finding) {
-	if t.Day.Hit(damages...) != "" || len(t.amnesias()) > 0 {
-		return nil
-	}
+	hasCause := strings.ContainsAny(t.Day.Hit(damages...), t.Day.Members()) || len(t.amnesias()) > 0
 	for _, treatment := range t.Ours.Treatments {
-		if a := treatment.Advice; a.Check == "data" && strings.Contains(a.Fact, "differ") {
+		a := treatment.Advice
+		isOutOfReach := isIn(a.Subject, t.Day.Members()) && !isIn(a.Subject, t.exposed())
+		if a.Check == "data" && strings.Contains(a.Fact, "differ") && (!hasCause || isOutOfReach) {
 			findings = append(findings, Finding{Rule: keeps(record.EqualData), Span: moment(treatment.Time), Detail: a.Fact})
 		}
 	}

@@ -475,6 +475,28 @@ func TestDamageWithoutACauseFailsAtOnce(t *testing.T) {
 	}
 }
 
+func TestDamageExplainsOnlyThatOfMembersThatItCanReach(t *testing.T) {
+	for items, isReached := range map[string]bool{
+		"rot@a:8s":                          false,
+		"rot@a:8s kill@c:4s-14s":            false,
+		"rot@a:8s kill@b:4s-14s":            true,
+		"rot@a:12s kill@b:1s-3s":            false,
+		"short-log rot@a:8s":                true,
+		"etcd=a rot@a:8s":                   true,
+		"delete-log@a:8s kill@b:4s-14s":     false,
+		"backup standby short-log rot@s:8s": false,
+	} {
+		both := twins(t, items)
+		both.Ours.FoundDamage = "b"
+		both.Ours.Treatments = []record.Treatment{{Advice: record.Advice{Check: "data", Subject: "b", Fact: "its data differs"}, Helped: true}}
+		if isReached {
+			require.Empty(t, both.broken(true), items)
+		} else {
+			require.Equal(t, []Rule{keeps(record.EqualData), keepsFiles}, both.broken(true), items)
+		}
+	}
+}
+
 func TestAWriteWaitsForASync(t *testing.T) {
 	both := twins(t, "sync=50ms")
 	both.Ours.Calls = []record.Call{call(record.Write, "a", 1, 1.06, record.Succeeded), call(record.Write, "a", 2, 2, record.Refused)}
