@@ -60,13 +60,15 @@ func main() {
 		if flag.NArg() == 0 {
 			// Runs with neighbouring values of CONFORMANCE_SEED have no day in common.
 			explore(t, cmp.Or(*seed, harness.Seed()*10_000, 1+rand.Uint64N(1e9)))
-			return nil
-		}
-		d, err := day.Parse(*seed, flag.Args())
-		if err == nil {
+		} else {
+			d, err := day.Parse(*seed, flag.Args())
+			if err != nil {
+				return err
+			}
 			t.try(d)
 		}
-		return err
+		fmt.Println("twin:", &t.coverage)
+		return t.coverage.check(*times)
 	})
 }
 

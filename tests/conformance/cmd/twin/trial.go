@@ -28,8 +28,9 @@ const shown = 6
 type trial struct {
 	judge *harness.Judge
 	// lanes has an element for each day that is being played.
-	lanes chan struct{}
-	plays atomic.Int64
+	lanes    chan struct{}
+	plays    atomic.Int64
+	coverage coverage
 }
 
 func newTrial(j *harness.Judge) *trial {
@@ -47,23 +48,30 @@ func (t *trial) try(d day.Day) {
 	}
 	// A run without sick members looks for rare reactions, which would not repeat.
 	confirmed := slices.DeleteFunc(slices.Clone(result.New), func(f verdict.Finding) bool { return *sick || f.Rule != verdict.OnlySickReact })
-	var last verdict.Result
+	// isUndecided: a repetition was too busy to refute the findings, or could not be played.
+	isUndecided := false
 	if isUnplayed(result) {
 		confirmed = result.New
 	} else if len(confirmed) == 0 {
 		confirmed = verdict.Confirm(result.New, *repeats, func(open []verdict.Finding) []verdict.Finding {
-			last = repeat(open, func() verdict.Result {
+			last := repeat(open, func() verdict.Result {
 				again, kept := t.replay(d, open)
 				dir = cmp.Or(kept, dir)
 				return again
 			})
+			isUndecided = isUndecided || last.Busy > 0 || isUnplayed(last)
 			return last.New
 		})
 	}
+	if isUnplayed(result) || isUndecided && len(confirmed) == 0 {
+		t.coverage.add(day.Length)
+	} else {
+		t.coverage.add(result.Busy)
+	}
 	if len(confirmed) == 0 {
 		remarks := list("did not repeat: ", result.New)
-		if last.Busy > 0 {
-			remarks = list("not judged, because the machine was too busy for the repetitions: ", result.New)
+		if isUndecided {
+			remarks = list("not judged, because a repetition was too busy or has failed: ", result.New)
 		}
 		if result.Busy > 0 {
 			remarks += fmt.Sprintf("\n         for %s of %s, the machine was too busy to judge times and reports", result.Busy, day.Length)
