@@ -70,7 +70,7 @@ func (p *play) startWitness() {
 		c.watch(registerPrefix)
 		for _, e := range p.day.Events {
 			if e.Kind == day.Isolate && e.At == m.Name {
-				p.at(e.From, func() { c.doWithin(day.Length, "learn that the leader is lost", c.awaitEndOfWatch) })
+				p.at(e.From, func() { c.doWithin(day.Length, record.LearnLoss, c.awaitEndOfWatch) })
 			}
 		}
 		p.every(300*time.Millisecond, func() { c.do(record.Write, register(c, registers.Input{Kind: registers.Write})) })

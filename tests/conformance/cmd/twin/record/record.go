@@ -94,6 +94,8 @@ const (
 	Witness           = "witness"
 	Write, Read       = "write", "read"
 	Renew, ReadCanary = "renew", "read the canary"
+	// LearnLoss waits at an isolated member for the end of a watch that needs a leader.
+	LearnLoss = "learn that the leader is lost"
 	// KeepLeases is a lasting call of the client `leases`.
 	KeepLeases = "keep all leases"
 	// Operator follows the runbooks. Its call Recovery waits until a member serves at the end of the day.

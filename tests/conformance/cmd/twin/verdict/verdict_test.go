@@ -366,6 +366,17 @@ func TestALateStopOfEtcdExcusesOnlyTheLossOfAMajority(t *testing.T) {
 	}
 }
 
+func TestAMemberMustReportTheLossOfItsLeaderOnlyUntilItStops(t *testing.T) {
+	for event, rules := range map[string][]Rule{
+		"rolling-restart@abc:10s": nil, "stop@a:10s-14s": nil, "stop@b:10s-14s": {inTime}, "stop@a:1s-3s": {inTime}, "stop@a:16s-18s": {inTime},
+	} {
+		both := twins(t, "isolate@a:7s-16s "+event)
+		both.Ours.Calls = []record.Call{call(record.LearnLoss, "a", 7, 24, record.Unfinished)}
+		both.Etcd.Calls = []record.Call{call(record.LearnLoss, "a", 7, 11, record.Succeeded)}
+		require.Equal(t, rules, both.broken(true), event)
+	}
+}
+
 func TestAFindingMustRepeatUnlessItsRuleIsCertain(t *testing.T) {
 	slow, otherSlow, panics := Finding{Rule: inTime, Subject: "put"}, Finding{Rule: inTime, Subject: "get"}, Finding{Rule: noPanic}
 	for name, c := range map[string]struct {

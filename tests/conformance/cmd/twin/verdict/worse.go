@@ -35,9 +35,10 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		if !isServed {
 			continue
 		}
-		if call.Name == "learn that the leader is lost" {
+		if call.Name == record.LearnLoss {
 			// etcd needs this time, unless another event has taken its leader earlier.
 			slowest = max(slowest, 4*time.Second)
+			call.Span = t.untilStop(call)
 		}
 		slowest = max(slowest, t.pendingRestart(call), t.pendingLock(call))
 		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call}
@@ -63,6 +64,17 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		findings = append(findings, f)
 	}
 	return findings
+}
+
+// untilStop returns the part of a call before its member is told to stop. etcd keeps its watches for up to 7 s after that.
+func (t Twins) untilStop(call record.Call) record.Span {
+	span := call.Span
+	for _, f := range t.Ours.Faults {
+		if slices.Contains([]day.EventKind{day.Stop, day.Replace, day.RollingRestart}, f.Kind) && isIn(call.At, f.At) && f.Overlaps(span) {
+			span.To = max(span.From, f.From)
+		}
+	}
+	return span
 }
 
 // pendingRestart returns the time of a stop of etcd for a call during a rolling restart, if etcd's own outlasts the day.
