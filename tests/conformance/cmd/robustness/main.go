@@ -29,6 +29,7 @@ func main() {
 		if err != nil {
 			return err
 		}
+		total := len(names)
 		if chosen := os.Args[1:]; len(chosen) > 0 {
 			names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(chosen, name) })
 		}
@@ -39,6 +40,7 @@ func main() {
 		if err != nil {
 			return err
 		}
+		unnamed := total - len(names)
 		j.Say("seed %d", harness.Seed())
 		random := rand.New(rand.NewPCG(harness.Seed(), 0))
 		random.Shuffle(len(names), func(a, b int) { names[a], names[b] = names[b], names[a] })
@@ -47,6 +49,7 @@ func main() {
 			history, err := run(j, runner, program, names[0])
 			j.Check(err, "%s, %.0f s: %s", names[0], time.Since(started).Seconds(), history)
 		}
+		j.Say("left out %d of %d tests: %d not named, %d after ROBUSTNESS_SECONDS", unnamed+len(names), total, unnamed, len(names))
 		return nil
 	})
 }
