@@ -196,10 +196,16 @@ async fn a_member_can_be_removed_just_after_it_has_connected() {
     let leader = agreed_leader(&members).await;
     members.swap(leader, 0);
     let id = id_of(&members[2]).await;
+    // A member looks at the URL of an addition only if all its connections are steady.
+    let taken = vec![flag(&members[1], "initial-advertise-peer-urls")];
+    eventually("steady connections", async || {
+        let request = pb::MemberAddRequest { peer_ur_ls: taken.clone(), is_learner: true };
+        let refusal = ClusterClient::new(members[0].channel()).member_add(request).await.unwrap_err();
+        (refusal.message() == "etcdserver: Peer URLs already exists").then_some(())
+    })
+    .await;
     members[2].kill();
     put(&members[1], "k", "1").await;
-    // The connection of the other two becomes steady.
-    tokio::time::sleep(Duration::from_secs(6)).await;
     members[2].start();
     agreed_leader(&members).await;
     ClusterClient::new(members[0].channel()).member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
