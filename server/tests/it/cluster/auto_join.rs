@@ -602,7 +602,15 @@ async fn a_volume_that_comes_after_the_founding_replaces_the_empty_cluster() {
     if cfg!(target_os = "linux") {
         fs::rename(dir.path().join("volume"), dir.path().join("detached")).unwrap();
         mount("mount-point");
-        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        // The member counts these files each time that it looks for a volume.
+        for look in 1..=3_u8 {
+            fs::write(data.join(format!("member/snap/db.disputed.{look}")), "").unwrap();
+            eventually("a look at the files", async || {
+                let counted = super::backup::metric(&members[0], "stanchion_disputed_databases")?;
+                (counted >= f64::from(look)).then_some(())
+            })
+            .await;
+        }
         assert_eq!(id_of(&members[0]).await, ids[0]);
     }
 }
