@@ -161,27 +161,34 @@ async fn the_token_of_a_forwarded_or_direct_watch_stream_stays_valid() {
     corrupt(member);
     member.start();
     member.until_said("this damaged member forwards calls").await;
+    let sound = &members[(victim + 1) % 3];
     tokio::join!(
-        creates_a_late_watcher(&members[victim], "3.7"),
-        creates_a_late_watcher(&members[(victim + 1) % 3], "3.7"),
-        creates_a_late_watcher(&members[(victim + 2) % 3], "3.4")
+        creates_a_late_watcher(&members[victim], sound, "3.7"),
+        creates_a_late_watcher(sound, sound, "3.7"),
+        creates_a_late_watcher(&members[(victim + 2) % 3], sound, "3.4")
     );
 }
 
-/// Adds a watcher to a Go client's stream after 11 s without a use of its token.
-async fn creates_a_late_watcher(member: &Member, version: &str) {
+/// Adds a watcher to a Go client's stream after a newer token without a stream has expired at the member `sound`.
+async fn creates_a_late_watcher(member: &Member, sound: &Member, version: &str) {
     let mut auth = pb::auth_client::AuthClient::new(member.channel());
     let login = pb::AuthenticateRequest { name: "root".into(), password: "secret".into() };
     let token = answered(async || auth.authenticate(login.clone()).await).await.unwrap().token;
-    let mut watch = tonic::Request::new(futures_util::stream::once(async {
-        tokio::time::sleep(Duration::from_secs(11)).await;
+    let (expired, has_expired) = tokio::sync::oneshot::channel::<()>();
+    let mut watch = tonic::Request::new(futures_util::stream::once(async move {
+        has_expired.await.unwrap();
         let create = pb::WatchCreateRequest { key: "k3".into(), ..Default::default() };
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
     }));
     watch.metadata_mut().insert("client-api-version", version.parse().unwrap());
     watch.metadata_mut().insert("token", token.parse().unwrap());
-    let responses = pb::watch_client::WatchClient::new(member.channel()).watch(watch).await.unwrap();
-    let first = responses.into_inner().message().await.unwrap().unwrap();
+    let expiry = async {
+        logins::until_idle_tokens_expire(sound, 8).await;
+        expired.send(()).unwrap();
+    };
+    let mut client = pb::watch_client::WatchClient::new(member.channel());
+    let (responses, ()) = tokio::join!(client.watch(watch), expiry);
+    let first = responses.unwrap().into_inner().message().await.unwrap().unwrap();
     assert!(first.created && !first.canceled, "{first:?}");
 }
 

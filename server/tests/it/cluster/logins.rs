@@ -18,6 +18,29 @@ async fn log_in(member: &Member) -> String {
     answered(async || auth.authenticate(login.clone()).await).await.unwrap().token
 }
 
+/// Waits until a token of root that is issued now has expired at a member. `ttl` is its `--auth-token-ttl`.
+pub(super) async fn until_idle_tokens_expire(member: &Member, ttl: u64) {
+    const CHECKS_PER_SECOND: u64 = 2;
+    // A check extends the life of its token, so each one needs another token.
+    let mut tokens = Vec::new();
+    for _ in 0..(ttl + 3) * CHECKS_PER_SECOND {
+        tokens.push(log_in(member).await);
+    }
+    for token in tokens {
+        tokio::time::sleep(Duration::from_millis(1000 / CHECKS_PER_SECOND)).await;
+        let read = answered(async || {
+            let mut read = tonic::Request::new(pb::RangeRequest { key: "k".into(), ..Default::default() });
+            read.metadata_mut().insert("token", token.parse().unwrap());
+            member.kv().range(read).await
+        });
+        if let Err(refusal) = read.await {
+            assert_eq!(refusal.code(), Code::Unauthenticated, "{refusal}");
+            return;
+        }
+    }
+    panic!("no token has expired at {}", member.name);
+}
+
 /// Whether the member serves the balance. Otherwise it refuses the token.
 async fn accepts(member: &Member, metadata: &[(&'static str, &str)]) -> bool {
     eventually("an answer", async || {

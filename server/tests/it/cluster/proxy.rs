@@ -343,9 +343,16 @@ async fn a_token_in_use_stays_valid_at_all_members() {
     let login = async || client(&proxy.address, Some("root")).token().await.unwrap().unwrap();
     let (used, idle) = (login().await, login().await);
     let read = async |address, token| client(address, None).with_token(token).unwrap().get("k").await;
-    for _ in 0..25 {
-        read(&proxy.address, &used).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(1)).await;
+    let uses = async {
+        loop {
+            read(&proxy.address, &used).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    let expiries = members.iter().map(|member| logins::until_idle_tokens_expire(member, 20));
+    tokio::select! {
+        _ = futures_util::future::join_all(expiries) => {}
+        () = uses => unreachable!(),
     }
     for member in &members {
         read(address(member), &used).await.unwrap();
