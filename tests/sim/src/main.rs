@@ -112,12 +112,14 @@ fn soak(options: &Options) -> Result<bool, String> {
             .try_for_each(|worker| worker.join().map_err(|_| "the simulator panicked".to_owned())?)
     })?;
     let took = soak.began.elapsed().as_secs_f64();
-    let Tally { ran, failed, simulated } = soak.tally.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let Tally { ran, failed, without_quorum, simulated } =
+        soak.tally.into_inner().unwrap_or_else(PoisonError::into_inner);
     println!(
         "{:.0} simulated seconds in {took:.1} s, {:.0} per second, from seed {first} on",
         simulated.as_secs_f64(),
         simulated.as_secs_f64() / took
     );
+    println!("no quorum: {without_quorum} of {ran} seeds");
     println!("seeds: {ran} run, {failed} failed");
     Ok(failed == 0)
 }
@@ -139,6 +141,8 @@ struct Soak<'a> {
 struct Tally {
     ran: u64,
     failed: u64,
+    /// Runs that have passed, but could not check that the cluster serves again.
+    without_quorum: u64,
     simulated: Duration,
 }
 
@@ -155,6 +159,7 @@ impl Soak<'_> {
             // The lock is held while a failure is printed, so that reports do not interleave.
             let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
             tally.ran += 1;
+            tally.without_quorum += u64::from(run.outcome == Outcome::NoQuorum);
             tally.simulated += Duration::from_micros(run.figures.simulated_us);
             if !passed(&run) {
                 tally.failed += 1;

@@ -218,6 +218,7 @@ fn the_program_runs_seeds_replay_files_and_pictures_and_says_what_is_wrong() {
     assert!(std::fs::read_to_string(picture).unwrap().contains("<svg"));
     let (code, out, _) = program(&["soak", "--seed", "7", "--seeds", "2", "--steps", "500"]);
     assert_eq!((code, out.lines().last()), (Some(0), Some("seeds: 2 run, 0 failed")));
+    assert!(out.contains("\nno quorum: 0 of 2 seeds\n"), "{out}");
     std::fs::write(&file, "{").unwrap();
     for (arguments, reason) in [
         (&["run", "--replay", file.as_str()][..], "line 1"),
