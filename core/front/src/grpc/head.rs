@@ -20,6 +20,7 @@ pub(crate) struct Head {
     pub(super) deadline: Option<Instant>,
     /// The call has named gzip as its encoding.
     pub(super) has_gzip: bool,
+    accepts_gzip: bool,
     has_unknown_encoding: bool,
     has_subtype: bool,
 }
@@ -47,6 +48,10 @@ impl Head {
                 "grpc-encoding" => {
                     self.has_gzip = value == "gzip";
                     self.has_unknown_encoding = !matches!(value.as_bytes(), b"" | b"identity" | b"gzip");
+                }
+                "grpc-accept-encoding" => {
+                    self.accepts_gzip |=
+                        value.as_bytes().split(|it| *it == b',').any(|it| it.trim_ascii() == b"gzip")
                 }
                 "grpc-timeout" => match timeout_of(value) {
                     Ok(time) => timeout = Some(time),
@@ -83,6 +88,11 @@ impl Head {
         Ok(())
     }
 
+    /// Whether the responses use gzip. etcd also sends it to a client that does not accept it, which fails the calls of tonic.
+    pub(super) fn compresses(self) -> bool {
+        self.has_gzip && self.accepts_gzip
+    }
+
     /// Refuses an unknown encoding. This check follows that of the method's name.
     pub(super) fn check_encoding(self, headers: &HeaderMap) -> Result<(), Status> {
         if !self.has_unknown_encoding {
@@ -101,7 +111,7 @@ impl Head {
     /// Completes the response to a request with these `headers`. It repeats their subtype and their encoding.
     pub(crate) fn respond(self, headers: &HeaderMap, result: Result<GrpcResponse, Status>) -> GrpcResponse {
         let mut response = result.unwrap_or_else(|status| refused(&status));
-        if self.has_gzip && !matches!(response.body(), Answer::Ended) {
+        if self.compresses() && !matches!(response.body(), Answer::Ended) {
             response.headers_mut().insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
         }
         if self.has_subtype

@@ -71,7 +71,7 @@ pub(crate) async fn unary(
         Ok(match answer.into_deferred() {
             // The prefix needs the length, so a message in pieces cannot be compressed.
             Ok(deferred) => message::answer_in_pieces(&front, requester(), *deferred),
-            Err(whole) if head.has_gzip => {
+            Err(whole) if head.compresses() => {
                 message::answer(Box::pin(gzip::compress(front.clone(), requester(), whole)).await?)
             }
             Err(whole) => message::answer(Prefixed::message(whole)),
@@ -146,7 +146,7 @@ async fn until<T>(
 
 /// Creates a response with a stream of messages, which ends at the deadline.
 fn streamed(front: Arc<Front>, requester: Requester, head: Head, answers: Outbound<()>) -> GrpcResponse {
-    let mut messages = match head.has_gzip {
+    let mut messages = match head.compresses() {
         true => answers.and_then(move |it| gzip::compress(front.clone(), requester.clone(), it)).boxed(),
         false => answers.map_ok(Prefixed::message).boxed(),
     };
