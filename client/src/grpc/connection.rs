@@ -282,6 +282,8 @@ impl Connection {
         *request.method_mut() = http::Method::POST;
         *request.uri_mut() = self.shared.uris[method as usize].clone();
         *request.headers_mut() = headers.clone();
+        let grpc = http::HeaderValue::from_static("application/grpc");
+        request.headers_mut().entry(http::header::CONTENT_TYPE).or_insert(grpc);
         let (response, send) = sender.send_request(request, false).map_err(unsent)?;
         Ok(Stream::new(method, self.shared.clone(), send, response))
     }
