@@ -93,8 +93,6 @@ pub struct Diversion {
     pub substitute: Option<u64>,
     /// The member makes no progress. It ends the calls that wait, and refuses those that it cannot forward.
     pub is_blocked: bool,
-    /// The member needs its link to catch up, so busy watch streams from the substitute wait.
-    pub holds_events: bool,
 }
 
 /// Damage to the files of a running member, from the mildest to the worst. The member votes and stores the log with each.

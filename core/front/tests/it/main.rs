@@ -266,8 +266,7 @@ async fn a_snapshot_needs_a_read_barrier_only_while_writes_are_forwarded() {
     let server = start().await;
     let mut client = pb::maintenance_client::MaintenanceClient::new(server.channel.clone());
     for (substitute, expected) in [(Some(3), Some(Code::Unavailable)), (None, None)] {
-        server.fake.0.lock().unwrap().diversion =
-            Some(Diversion { substitute, is_blocked: false, holds_events: false });
+        server.fake.0.lock().unwrap().diversion = Some(Diversion { substitute, is_blocked: false });
         let first = match client.snapshot(pb::SnapshotRequest {}).await {
             Ok(chunks) => chunks.into_inner().message().await,
             Err(refusal) => Err(refusal),

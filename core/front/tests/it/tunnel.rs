@@ -77,8 +77,7 @@ impl Pair {
     }
 
     async fn block(&self, substitute: Option<u64>, is_frozen: bool) {
-        self.fake.0.lock().unwrap().diversion =
-            Some(Diversion { substitute, is_blocked: true, ..Default::default() });
+        self.fake.0.lock().unwrap().diversion = Some(Diversion { substitute, is_blocked: true });
         self.fake.0.lock().unwrap().is_frozen = is_frozen;
         self.front.clone().follow_condition().await;
     }
@@ -530,8 +529,7 @@ async fn each_relayed_renewal_gets_the_ttl_of_its_own_lease() {
 #[tokio::test]
 async fn a_new_watcher_at_a_member_that_catches_up_starts_after_the_forwarded_writes() {
     let pair = Pair::new().await;
-    pair.fake.0.lock().unwrap().diversion =
-        Some(Diversion { substitute: Some(2), is_blocked: false, ..Default::default() });
+    pair.fake.0.lock().unwrap().diversion = Some(Diversion { substitute: Some(2), is_blocked: false });
     pair.fake.0.lock().unwrap().sickness = Some(stanchion_member::condition::Sickness::HungLog);
     pair.front.clone().follow_condition().await;
     pair.substitute.0.lock().unwrap().standing.revision = 50;

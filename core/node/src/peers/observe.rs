@@ -78,7 +78,6 @@ impl Observer for Counts {
 
     fn received(&self, peer_id: u64, bytes: usize) {
         self.received.add(peer_id, bytes);
-        self.shared.timers.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     fn send_failed(&self, peer_id: u64) {

@@ -20,8 +20,6 @@ pub(crate) struct Timers {
     pub(crate) commits: Mutex<CommitTimes>,
     /// Traffic to all peers since the start.
     pub(crate) sent_bytes: AtomicU64,
-    /// Traffic from them.
-    pub(crate) received_bytes: AtomicU64,
     /// Longest TTL of a lease at the last round of the leases, in seconds. 0 if none can expire here.
     pub(crate) longest_lease: AtomicU64,
 }

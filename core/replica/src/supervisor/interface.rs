@@ -47,8 +47,6 @@ pub struct Local {
     pub is_throttled: bool,
     /// Bytes that the member has sent to its peers since its start.
     pub sent_bytes: u64,
-    /// The traffic in the other direction.
-    pub received: super::Received,
     /// Longest TTL of a lease, if the member leads.
     pub longest_lease: Duration,
     /// The applied cluster version.

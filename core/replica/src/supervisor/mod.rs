@@ -30,7 +30,7 @@ pub use stanchion_condition::{Condition, Damage, Disk, Diversion, Phase, Sicknes
 pub use config::{Config, Memory};
 pub use damage::Finding;
 pub use donor::{DonorSearch, FetchFailure, Plan};
-pub use health::{DiskLatency, DiskTimer, Latencies, LinkTimers, Received};
+pub use health::{DiskLatency, DiskTimer, Latencies, LinkTimers};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
 pub use laggards::SnapshotPlan;
 pub use peers::{PeerReport, PeerStatus};

@@ -16,7 +16,7 @@ use stanchion_member::condition::{self, Condition, Disk};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::membership::Cluster;
 use stanchion_replica::space::disk::has_room_to_donate;
-use stanchion_replica::supervisor::{Database, Latencies, Local, Received};
+use stanchion_replica::supervisor::{Database, Latencies, Local};
 use stanchion_replica::version::Version;
 
 use crate::peers::Peers;
@@ -62,10 +62,6 @@ impl Reports {
             has_full_buffer: self.shared.write_buffer.is_full(),
             is_throttled: self.shared.write_buffer.is_throttled(),
             longest_lease: Duration::from_secs(self.shared.timers.longest_lease.load(Ordering::Relaxed)),
-            received: Received {
-                raft: self.shared.timers.received_bytes.load(Ordering::Relaxed),
-                events: self.shared.metrics.server.forwarded_event_bytes.get(),
-            },
             sent_bytes: self.shared.timers.sent_bytes.load(Ordering::Relaxed),
             cluster_version: view.cluster_version.as_deref().and_then(Version::parse),
             downgrade: Version::parse(&view.downgrade.target_version).filter(|_| view.downgrade.enabled),

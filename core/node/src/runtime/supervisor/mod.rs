@@ -138,12 +138,6 @@ impl Driver {
                 !has_left || condition.phase == Phase::Leaving,
                 "a member that leaves returns: {condition:?}"
             );
-            let holds_events = |condition: &Condition| condition.diversion.is_some_and(|it| it.holds_events);
-            if holds_events(&condition) && !holds_events(&supervision.conditions.borrow()) {
-                tracing::warn!(
-                    "busy forwarded watch streams pause, because they keep the log from catching up"
-                );
-            }
             self.end_waits(&condition);
             supervision.conditions.send_replace(condition);
         }

@@ -29,8 +29,6 @@ pub(super) struct Best {
     pub(super) has_applied: bool,
     /// It has applied nothing, although a majority had committed further entries.
     pub(super) is_stuck: bool,
-    /// It has not applied all entries that it had at the start, so it does not wait for its link.
-    pub(super) has_backlog: bool,
     /// Its traffic to the peers, in bytes per second.
     pub(super) send_rate: f64,
 }
@@ -72,7 +70,6 @@ impl History {
             had_leader: all().any(|sample| sample.has_leader),
             has_applied: last.applied > first.applied,
             is_stuck: first.applied == last.applied && first.committed > first.applied,
-            has_backlog: last.applied < first.committed,
             send_rate: sent / (last.time - first.time).as_secs_f64().max(f64::MIN_POSITIVE),
         })
     }

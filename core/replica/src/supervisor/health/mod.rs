@@ -4,7 +4,6 @@
 //! clients, and [`handover`] moves the leadership. Silence is no evidence, so nothing happens without a quorum. All times
 //! are multiples of the election timeout, which operators already adapt to their disks and networks.
 
-mod catch_up;
 mod comeback;
 mod crash_loop;
 mod damaged;
@@ -23,8 +22,6 @@ use super::duty::{Context, Next, Task};
 use super::peers::PeerReport;
 use super::{Config, Job, Local, Outcome};
 use crate::membership::auto::round_limit;
-pub use catch_up::Received;
-use catch_up::{CatchUp, Progress};
 use crash_loop::CrashLoop;
 use handover::Handover;
 use history::{Best, History};
@@ -144,7 +141,6 @@ pub(super) struct Health {
     progressed: Duration,
     /// Last time at which the substitute was new, or a witness.
     chosen: Duration,
-    catch_up: CatchUp,
     handover: Handover,
     crash_loop: CrashLoop,
 }
@@ -170,14 +166,6 @@ impl Task for Health {
         cx.state.health.needs_peers |= damaged::needs_substitute(cx);
         let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
         let (symptoms, mut witnesses) = (symptoms(cx, &own), self.witnesses(cx));
-        if cx.state.health.sick.is_none() || !symptoms.is_empty() {
-            self.catch_up = CatchUp::default();
-        } else if let Some(committed) = witnesses.iter().filter_map(|it| it.committed).max()
-            && !own.has_backlog
-        {
-            let lag = committed.saturating_sub(cx.local.committed);
-            self.catch_up.observe(Progress { time: cx.now, received: cx.local.received, lag }, election);
-        }
         self.judge(cx, &own, &symptoms, &mut witnesses);
         let earlier = self.history.best(cx.now, cx.config.request_timeout);
         let usual = &earlier.as_ref().unwrap_or(&own).latencies;
@@ -304,7 +292,7 @@ impl Health {
         if !is_silent || substitute != present {
             self.chosen = now;
         }
-        let diversion = Diversion { substitute, is_blocked, holds_events: self.catch_up.holds_events(now) };
+        let diversion = Diversion { substitute, is_blocked };
         // A slow log counts as hung during each long sync, so a new cause alone gets no line.
         if before.is_none_or(|(_, former)| (former.substitute, former.is_blocked) != (substitute, is_blocked))
         {
