@@ -91,7 +91,7 @@ impl Sickness {
 pub struct Diversion {
     /// The member that executes new calls, if one can.
     pub substitute: Option<u64>,
-    /// The member makes no progress. It ends the calls that wait, and refuses those that it cannot forward.
+    /// The member makes no progress. Its own answers would wait for its recovery.
     pub is_blocked: bool,
 }
 

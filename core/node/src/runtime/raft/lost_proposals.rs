@@ -4,18 +4,15 @@
 //! the next leader. So a member knows the lost proposals when it has applied that entry, long before their timeout.
 //!
 //! A former leader that still runs forwards late proposals to the next leader. If its process has ended, there are
-//! none. If it has handed over, they get some election timeouts to arrive. Otherwise it may be paused or cut off, and they get
+//! none. Otherwise it may be paused or cut off, and they get
 //! their whole timeout: after an earlier error, a late write could undo the next one of its client.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use stanchion_raft::{Message, MessageType};
 use stanchion_replica::consensus::Leadership;
 
 /// Ticks that a forwarded proposal may take. A tick is longer than the way to another member and back.
 const FORWARDING_TICKS: u32 = 3;
-/// Election timeouts for which a proposal waits after a handover. With the defaults, its client is free within 5 s.
-const PATIENCE: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct LostProposals {
@@ -31,8 +28,6 @@ pub(crate) struct LostProposals {
     last_index: u64,
     /// Newest term whose leader's process has ended.
     ended_term: u64,
-    /// Newest term that has ended with a handover.
-    handed_term: u64,
 }
 
 impl LostProposals {
@@ -50,33 +45,15 @@ impl LostProposals {
         self.ended_term = self.ended_term.max(term);
     }
 
-    /// Looks for a handover in a peer's message.
-    pub(crate) fn handle_message(&mut self, message: &Message) {
-        let term = match message.msg_type {
-            MessageType::TimeoutNow => message.term,
-            // Only the campaign of a successor has a context.
-            MessageType::Vote if !message.context.is_empty() => message.term.saturating_sub(1),
-            _ => return,
-        };
-        self.handed_term = self.handed_term.max(term);
-    }
-
     /// Whether the next ticks end proposals whose leader's process has ended. They should then follow soon.
     pub(crate) fn are_known(&self) -> bool {
         self.leader_lost.is_some() && !self.has_predecessor && self.ended_term >= self.term
     }
 
     /// Returns whether a tick must wait, because the former leader may return. `oldest` is the time of the first open proposal.
-    pub(crate) fn awaits_leader(
-        &self,
-        now: Instant,
-        election_timeout: Duration,
-        oldest: impl FnOnce() -> Option<Instant>,
-    ) -> bool {
+    pub(crate) fn awaits_leader(&self, oldest: impl FnOnce() -> Option<Instant>) -> bool {
         let silent_since = self.leader_lost.filter(|_| !self.are_known());
-        let is_handed = !self.has_predecessor && self.handed_term >= self.term;
-        let is_patient = |began| !is_handed || now < began + election_timeout * PATIENCE;
-        silent_since.is_some_and(|lost| oldest().is_some_and(|began| began < lost && is_patient(began)))
+        silent_since.is_some_and(|lost| oldest().is_some_and(|began| began < lost))
     }
 
     /// Takes the indexes of the log before a tick. Returns whether the tick must wait, because forwarded proposals may be among
@@ -107,6 +84,8 @@ impl LostProposals {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn leadership(leader: u64, term: u64) -> Leadership {
@@ -137,29 +116,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_handover_or_an_end_shortens_the_wait_for_a_leader() {
+    fn only_an_end_shortens_the_wait_for_a_leader() {
         let (mut lost, began, second) = (LostProposals::default(), Instant::now(), Duration::from_secs(1));
         lost.handle_leadership(began + second, leadership(1, 5), leadership(2, 6));
-        let waits = |lost: &LostProposals, seconds| {
-            lost.awaits_leader(began + second * seconds, second, || Some(began))
-        };
-        let vote = Message { term: 6, ..Message::new(MessageType::Vote, 3) };
-        lost.handle_message(&vote);
-        assert!(waits(&lost, 6));
-        lost.handle_message(&Message { context: "CampaignTransfer".into(), ..vote });
-        assert!(waits(&lost, 3) && !waits(&lost, 4));
+        assert!(lost.awaits_leader(|| Some(began)));
         lost.handle_leader_ended(5);
-        assert!(!waits(&lost, 3));
+        assert!(!lost.awaits_leader(|| Some(began)));
     }
 
     #[test]
     fn a_successor_does_not_shorten_the_wait_for_a_silent_leader() {
         let (mut lost, began, second) = (LostProposals::default(), Instant::now(), Duration::from_secs(1));
         lost.handle_leadership(began + second, leadership(1, 5), leadership(2, 6));
-        lost.handle_message(&Message { term: 6, ..Message::new(MessageType::TimeoutNow, 3) });
         lost.handle_leadership(began + second * 2, leadership(2, 6), leadership(3, 7));
         lost.handle_leader_ended(6);
-        assert!(lost.awaits_leader(began + second * 6, second, || Some(began)));
+        assert!(lost.awaits_leader(|| Some(began)));
     }
 
     #[test]

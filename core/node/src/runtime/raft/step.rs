@@ -143,8 +143,7 @@ impl RaftLoop {
             self.shared.waiters.remove_before(time);
         }
         let applied_term = self.shared.applied_term.load(Ordering::Relaxed);
-        let election_timeout = self.election_timeout();
-        if !self.lost_proposals.awaits_leader(now, election_timeout, || self.shared.waiters.oldest())
+        if !self.lost_proposals.awaits_leader(|| self.shared.waiters.oldest())
             && !self.lost_proposals.awaits_log(self.consensus.applied(), self.consensus.status().last_index)
             && let Some(time) = self.lost_proposals.handle_tick(*self.shared.leadership.read(), applied_term)
         {
@@ -189,7 +188,6 @@ impl RaftLoop {
                     return Ok(());
                 }
                 self.throttle.handle_appended(&message.entries);
-                self.lost_proposals.handle_message(&message);
                 if message.msg_type == MessageType::Prop {
                     self.notice_pause(Instant::now());
                 }

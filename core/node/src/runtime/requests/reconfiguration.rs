@@ -186,7 +186,7 @@ impl Reconfiguration {
             return Ok(());
         }
         let quorum_after = (view.voters().count().saturating_sub(1)) / 2 + 1;
-        // etcd also needs a steady connection to the member that leaves. A sick member resets its own.
+        // etcd also needs a steady connection to the member that leaves. That of a sick member may be new.
         if self.shared.steady_voters(STEADY).iter().filter(|voter| **voter != id).count() < quorum_after {
             return Err(refusal::UNHEALTHY);
         }

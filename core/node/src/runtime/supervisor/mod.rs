@@ -180,11 +180,6 @@ impl Driver {
                 None => self.member.watch.interrupt_streams(),
             }
         }
-        let is_blocked = |condition: &Condition| condition.diversion.is_some_and(|it| it.is_blocked);
-        if is_blocked(condition) && !is_blocked(&self.member.shared.supervision.conditions.borrow()) {
-            // The front ends the calls when it gets this condition.
-            self.member.peers.discard_proposals(0);
-        }
         if self.member.shared.supervision.is_stalled() {
             self.member.shared.waiters.fail_before(Instant::now(), &refusal::TIMEOUT);
         }

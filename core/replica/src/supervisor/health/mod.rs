@@ -33,7 +33,7 @@ const MUCH: u32 = 4;
 const CHECKS: u32 = 4;
 /// Heartbeats per election timeout, by default. A sync that is shorter than their interval is never slow.
 const HEARTBEATS: u32 = 10;
-/// Election timeouts for which a verdict outlasts its evidence, and for which calls wait at a sick member that makes no progress.
+/// Election timeouts for which a verdict outlasts its evidence, and after which a sick member without progress is blocked.
 const PATIENCE: u32 = 2;
 /// Election timeouts after which a member is frozen. That costs some clients their watches or leases, so most stalls must end before.
 const FROZEN: u32 = 30;
@@ -279,7 +279,7 @@ impl Health {
         }
         let present = before.and_then(|(_, diversion)| diversion.substitute);
         let is_blocked = now >= self.progressed + election * PATIENCE;
-        // A block resets the connection to the leader, which then counts as silent. Each change reopens all tunnels.
+        // Each change reopens all tunnels, so a blocked member waits for a silent substitute.
         let is_near =
             present.and_then(|id| local.latencies.links.get(&id)).is_some_and(|trip| *trip < election);
         let is_silent = present.is_some_and(|id| !is_near || witnesses.iter().all(|it| it.id != id));
@@ -297,8 +297,8 @@ impl Health {
         if before.is_none_or(|(_, former)| (former.substitute, former.is_blocked) != (substitute, is_blocked))
         {
             let to = substitute.map(|id| format!("{id:x}"));
-            let (cause, ends_calls) = (sickness.name(), diversion.is_blocked);
-            tracing::warn!(cause, forwards_to = to, ends_calls, "this member is sick, and the others serve");
+            let cause = sickness.name();
+            tracing::warn!(cause, forwards_to = to, is_blocked, "this member is sick, and the others serve");
         }
         (cx.state.health.sick, cx.state.health.pauses_appends) =
             (Some((sickness, diversion)), pauses_appends);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_follower_whose_log_hangs_forwards_then_ends_its_calls_and_returns() {
+fn a_follower_whose_log_hangs_forwards_then_is_blocked_and_returns() {
     let mut model = Model::new(3);
     model.machine(2).log.takes = NEVER;
     model.run(2_200);
@@ -194,7 +194,7 @@ fn a_member_that_the_majority_needs_is_not_sick() {
 }
 
 #[test]
-fn next_to_etcd_only_a_hang_counts_and_calls_are_refused() {
+fn next_to_etcd_only_a_hang_counts_and_no_substitute_exists() {
     let mut model = Model::new(3);
     (model.machine(1).runs_etcd, model.machine(3).runs_etcd) = (true, true);
     model.machine(2).log.takes = ms(300);
