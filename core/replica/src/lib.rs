@@ -13,6 +13,7 @@
 //! | `apply/` | effects of committed entries on store, leases, alarms, users and members |
 //! | `boot/`, `force`, `older` | start, `--force-new-cluster`, directories of etcd 3.4 and 3.5 |
 //! | [`supervisor`] | all decisions that no client causes, with their timers; the condition of the member |
+//! | `disk_clock` | the measurement of a disk, and the thresholds for a slow or hung one |
 //! | `repair/` | journal of damage, repairs at the start |
 //! | `space/` | full disks and their alarm, retention of history, steps of `--auto-free-space` |
 //! | `membership/`, `version` | members and their replacement, cluster version, storage version |
@@ -49,6 +50,7 @@ pub mod apply;
 pub mod boot;
 pub mod consensus;
 pub mod corruption;
+mod disk_clock;
 pub mod force;
 pub mod member;
 pub mod membership;

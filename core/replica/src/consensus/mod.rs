@@ -8,13 +8,15 @@
 //! |---|---|
 //! | `requests` | proposals and linearizable reads that wait |
 //! | `confirmation` | the time in which a leader renews leases without a read barrier |
-//! | `work` | data that other threads get and return; a disk that hangs |
+//! | `work` | data that other threads get and return |
+//! | `stall` | a log that hangs |
 //! | `truncation` | truncation of the log |
 //! | `rollback` | a log that has gone back in time |
 
 mod confirmation;
 mod requests;
 mod rollback;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod truncation;
@@ -35,9 +37,10 @@ use confirmation::Confirmations;
 use requests::{Proposals, Reads};
 pub use rollback::LogState;
 use rollback::{Loss, Rollback};
+use stall::Stall;
 use truncation::CatchingUp;
 pub use truncation::TruncationPolicy;
-use work::{Acknowledged, Stall};
+use work::Acknowledged;
 pub use work::{AppendWork, ApplyWork, Leadership, Outputs, Report, Truncation, is_acknowledgement};
 
 /// Timing and limits of [`Consensus`].
@@ -171,7 +174,7 @@ impl<R> Consensus<R> {
             proposals: Proposals::new(config.request_timeout),
             reads: Reads::new(member_id, config.start_id, config.read_retry_ticks),
             confirmations: Confirmations::new(config.election_timeout),
-            stall: Stall::default(),
+            stall: Stall::new(config.election_ticks),
             leader_silence: 0,
             deferred: Vec::new(),
             acknowledged: Acknowledged::default(),

@@ -27,10 +27,11 @@ use std::time::Duration;
 
 pub use stanchion_condition::{Condition, Damage, Disk, Diversion, Phase, Sickness};
 
+pub use crate::disk_clock::{DiskLatency, DiskTimer};
 pub use config::{Config, Memory};
 pub use damage::Finding;
 pub use donor::{DonorSearch, FetchFailure, Plan};
-pub use health::{DiskLatency, DiskTimer, Latencies, LinkTimers};
+pub use health::{Latencies, LinkTimers};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
 pub use laggards::SnapshotPlan;
 pub use peers::{PeerReport, PeerStatus};

@@ -244,7 +244,7 @@ impl Peers {
 
     /// Whether the log of a peer hangs. It may still pass read barriers.
     fn has_hung_log(&self, report: &PeerReport) -> bool {
-        report.latencies().is_some_and(|it| it.log.pending >= self.election_timeout)
+        report.latencies().is_some_and(|it| it.log.hangs(self.election_timeout))
             || report.says(|it| it.sickness == Some(Sickness::HungLog))
     }
 

@@ -1,20 +1,12 @@
 //! Latencies of a member's disks and links. An operation that has not ended counts with its age.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk_clock::DiskLatency;
 use crate::membership::Cluster;
-
-/// Time after which finished writes no longer show that an idle disk is slow.
-const MEMORY: Duration = Duration::from_secs(15);
-/// Period in which long syncs add up, although short ones lie between them. A throttled volume behaves so.
-const PERIOD: Duration = Duration::from_secs(5);
-/// Shorter syncs do not add up, and a longer one counts only with the upper limit.
-const LONG: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(1);
-/// A shorter sync is never overdue, because a wait for it would cost more than the sync.
-const OVERDUE_MIN: Duration = Duration::from_millis(10);
 
 /// Latencies of a member at one moment, with other facts that only its peers need. Other releases read them, so fields may only
 /// be added.
@@ -64,102 +56,6 @@ impl Latencies {
             self.links.entry(*id).and_modify(|own| *own = *trip.min(own)).or_insert(*trip);
         }
         Latencies { log: self.log.lower(other.log), database: self.database.lower(other.database), ..self }
-    }
-}
-
-/// Latency of a disk. A member compares its own lower bound with the upper bound of a peer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DiskLatency {
-    /// Age of the write that has not ended.
-    pub pending: Duration,
-    /// The shorter of the last two writes, or `pending` if that is longer. Long syncs also count while they recur.
-    pub at_least: Duration,
-    /// The longest of them.
-    pub at_most: Duration,
-}
-
-impl DiskLatency {
-    /// Includes a pending read or write of another thread.
-    #[must_use]
-    pub fn with_pending(self, age: Duration) -> DiskLatency {
-        DiskLatency {
-            pending: self.pending.max(age),
-            at_least: self.at_least.max(age),
-            at_most: self.at_most.max(age),
-        }
-    }
-
-    /// Whether this disk is slow, and much slower than `other`.
-    pub(crate) fn is_much_slower(&self, other: &DiskLatency, election_timeout: Duration) -> bool {
-        self.at_least >= election_timeout / super::HEARTBEATS && other.at_most < self.at_least / super::MUCH
-    }
-
-    fn lower(self, other: DiskLatency) -> DiskLatency {
-        DiskLatency {
-            pending: self.pending.min(other.pending),
-            at_least: self.at_least.min(other.at_least),
-            at_most: self.at_most.min(other.at_most),
-        }
-    }
-}
-
-/// Measures the writes of one thread.
-#[derive(Debug, Default)]
-pub struct DiskTimer {
-    began: Option<Duration>,
-    /// Durations of the last two writes with a sync, and the end of the last one.
-    last: [Duration; 2],
-    synced: Duration,
-    /// The end and the duration of the recent [`LONG`] syncs.
-    long: VecDeque<(Duration, Duration)>,
-}
-
-impl DiskTimer {
-    /// Notes the start of a write.
-    pub fn begin(&mut self, now: Duration) {
-        self.began = Some(now);
-    }
-
-    /// Whether it has taken much longer than the last ones. This may be the beginning of a hang.
-    #[must_use]
-    pub fn is_overdue(&self, now: Duration) -> bool {
-        let usual = self.last[0].max(self.last[1]);
-        self.began.is_some_and(|began| now >= began + OVERDUE_MIN.max(usual * super::MUCH))
-    }
-
-    /// Notes its end without a sync. Such a write does not show how fast the disk is.
-    pub fn cancel(&mut self) {
-        self.began = None;
-    }
-
-    /// Notes the end of its sync.
-    pub fn synced(&mut self, now: Duration) {
-        if let Some(began) = self.began.take() {
-            (self.last, self.synced) = ([now.saturating_sub(began), self.last[0]], now);
-            if self.last[0] >= LONG.start {
-                self.long.retain(|(end, _)| now < *end + PERIOD);
-                self.long.push_back((now, self.last[0]));
-            }
-        }
-    }
-
-    /// The latency at `now`.
-    #[must_use]
-    pub fn latency(&self, now: Duration) -> DiskLatency {
-        let pending = self.began.map_or(Duration::ZERO, |began| now.saturating_sub(began));
-        let [last, before] = self.last;
-        let shorter = if now < self.synced + MEMORY { last.min(before) } else { Duration::ZERO };
-        let long = || self.long.iter().filter(|(end, _)| now < *end + PERIOD).map(|(_, took)| *took);
-        let waited: Duration = long().map(|took| took.min(LONG.end)).sum();
-        // The upper bound reacts much sooner, so that similar disks never look different.
-        let least = long().min().filter(|_| waited >= LONG.end * 2).unwrap_or_default();
-        let most = long().max().filter(|_| waited >= LONG.end * 2 / super::MUCH).unwrap_or_default();
-        DiskLatency {
-            pending,
-            at_least: pending.max(shorter).max(least),
-            at_most: pending.max(last).max(before).max(most),
-        }
     }
 }
 

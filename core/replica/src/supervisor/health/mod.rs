@@ -21,22 +21,19 @@ use stanchion_raft::Role;
 use super::duty::{Context, Next, Task};
 use super::peers::PeerReport;
 use super::{Config, Job, Local, Outcome};
+use crate::disk_clock::{Delay, DiskLatency, MUCH};
 use crate::membership::auto::round_limit;
 use crash_loop::CrashLoop;
 use handover::Handover;
 use history::{Best, History};
-pub use latency::{DiskLatency, DiskTimer, Latencies, LinkTimers};
+pub use latency::{Latencies, LinkTimers};
 
-/// A latency is much worse than another one from this ratio on.
-const MUCH: u32 = 4;
 /// Checks per election timeout. Two in sequence must agree.
 const CHECKS: u32 = 4;
-/// Heartbeats per election timeout, by default. A sync that is shorter than their interval is never slow.
-const HEARTBEATS: u32 = 10;
+/// Round trips that a large forwarded response may need.
+const ROUND_TRIPS: u32 = 10;
 /// Election timeouts for which a verdict outlasts its evidence, and after which a sick member without progress is blocked.
 const PATIENCE: u32 = 2;
-/// Election timeouts after which a member is frozen. That costs some clients their watches or leases, so most stalls must end before.
-const FROZEN: u32 = 30;
 
 /// The decisions that other duties use.
 #[derive(Debug, Default)]
@@ -84,7 +81,7 @@ pub(super) fn hung_disk(local: &Local, config: &Config) -> Option<Sickness> {
 
 /// See [`Condition::is_frozen`]. etcd renews no lease during such a commit.
 pub(super) fn is_frozen(local: &Local, config: &Config, is_sick: bool) -> bool {
-    let hangs = |disk: DiskLatency| disk.pending >= config.election_timeout * FROZEN;
+    let hangs = |disk: DiskLatency| disk.delay(config.election_timeout) == Delay::Frozen;
     (is_sick || !config.avoids_sick_members)
         && local.leadership.role != Role::Leader
         && hangs(local.latencies.database)
@@ -116,14 +113,14 @@ impl Witness {
         let Latencies { log, database, .. } = self.own.latencies;
         match (sickness, &self.latencies) {
             (Sickness::CutOff, _) => self.is_alone,
-            (Sickness::HungDatabase, its) if database.pending < election => {
+            (Sickness::HungDatabase, its) if !database.hangs(election) => {
                 self.is_throttled
                     && its.as_ref().is_some_and(|its| database.is_much_slower(&its.database, election))
             }
             (Sickness::SlowLog | Sickness::HungLog, Some(its)) => log.is_much_slower(&its.log, election),
             (Sickness::HungDatabase, Some(its)) => its.database.at_most < database.pending / MUCH,
             (Sickness::SlowLog, None) => false,
-            (Sickness::HungLog, None) => self.own.is_stuck && log.at_least >= election / HEARTBEATS,
+            (Sickness::HungLog, None) => self.own.is_stuck && log.is_slow(election),
             // etcd passes no barrier while it commits.
             (Sickness::HungDatabase, None) => true,
         }
@@ -155,8 +152,7 @@ impl Task for Health {
             }
             // No commit needs a learner, so it needs no evidence.
             cx.state.health.pauses_appends = cx.local.has_full_buffer
-                && (cx.local.is_throttled
-                    || cx.local.latencies.database.pending >= cx.config.election_timeout);
+                && (cx.local.is_throttled || cx.local.latencies.database.hangs(cx.config.election_timeout));
             return pause(cx);
         }
         let election = cx.config.election_timeout;
@@ -241,7 +237,7 @@ impl Health {
         // After this time a follower ignores the heartbeats of a sound leader, so the leader's barrier has passed without it.
         let is_spared = witnesses.iter().any(|it| {
             it.leads
-                && it.own.latencies.log.pending >= cx.config.request_timeout / 2
+                && it.own.latencies.log.delay(election) >= Delay::Lasting
                 && it.confirms(Sickness::HungLog, election)
         });
         let confirmed = symptoms
@@ -273,7 +269,8 @@ impl Health {
         let is_left_behind = symptoms.contains(&Sickness::HungDatabase)
             && !own.has_applied
             && witnesses.iter().any(|it| it.committed > Some(local.committed));
-        let has_hung_read = symptoms.contains(&Sickness::HungDatabase) && local.pending_read >= election;
+        let has_hung_read = symptoms.contains(&Sickness::HungDatabase)
+            && Delay::of(local.pending_read, election) >= Delay::Hung;
         if !(waits || has_hung_read || pauses_appends || is_left_behind || own.is_stuck) {
             self.progressed = now;
         }
@@ -308,10 +305,10 @@ impl Health {
 /// The possible sicknesses, the worst first.
 fn symptoms(cx: &Context<'_>, own: &Best) -> Vec<Sickness> {
     let election = cx.config.election_timeout;
-    let is_slow = own.latencies.log.at_least >= election / HEARTBEATS;
+    let is_slow = own.latencies.log.is_slow(election);
     let all = [
-        (is_slow && cx.local.latencies.log.pending >= election, Sickness::HungLog),
-        (own.latencies.database.pending >= election || cx.local.is_throttled, Sickness::HungDatabase),
+        (is_slow && cx.local.latencies.log.hangs(election), Sickness::HungLog),
+        (own.latencies.database.hangs(election) || cx.local.is_throttled, Sickness::HungDatabase),
         (cx.local.leadership.leader == 0, Sickness::CutOff),
         (is_slow, Sickness::SlowLog),
     ];
@@ -327,8 +324,8 @@ fn substitute(
 ) -> Option<u64> {
     let own = &cx.local.latencies;
     let limit = match (sickness, present) {
-        // A large response needs several round trips, which must cost less than the own disk.
-        (Sickness::SlowLog, None) => own.log.at_most / HEARTBEATS,
+        // A forwarded call must cost less than the own disk.
+        (Sickness::SlowLog, None) => own.log.at_most / ROUND_TRIPS,
         _ => cx.config.election_timeout,
     };
     let is_near = |id: &u64| own.links.get(id).is_some_and(|trip| *trip < limit);

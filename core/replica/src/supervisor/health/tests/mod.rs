@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::boot::Identity;
 use crate::consensus::Leadership;
+use crate::disk_clock::DiskTimer;
 use crate::membership::{Cluster, Member};
 use crate::supervisor::{Action, Damage, Database, Finding, Memory, PeerStatus, Phase, Supervisor};
 use crate::version::Version;
