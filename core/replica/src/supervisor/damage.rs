@@ -10,9 +10,10 @@ use stanchion_condition::{Condition, Damage, Disk};
 
 use super::donor::{WaitLog, check_donors, choose_donor};
 use super::duty::{Context, Next, Task};
+use super::leadership::{self, Reason};
 use super::peers::{Absence, PeerReport};
 use super::returns::Returns;
-use super::{Exit, Job, Latencies, Outcome, Plan, laggards};
+use super::{Exit, Job, Outcome, Plan, laggards};
 use crate::is_mutant;
 use crate::repair::{Part, check_space, peers_can_repair};
 
@@ -20,8 +21,6 @@ use crate::repair::{Part, check_space, peers_can_repair};
 const SCRUB_RETRY: Duration = Duration::from_secs(60);
 /// Time for which a member serves its clients after it has given up a repair.
 const REPAIR_RETRY: Duration = Duration::from_secs(3600);
-/// Minimum time between two transfers of the leadership. A failed one delays writes for an election timeout.
-pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 /// The reason why a dispute holds back the repair of a database.
 const MAY_BE_RIGHT: &str = "members had different data before the damage, so this database may be the last right one; if the \
                             others have the right data, stop this member, move member/snap/db away, and start it";
@@ -153,13 +152,6 @@ pub(super) fn wants_successor(cx: &Context<'_>) -> bool {
     cx.leads() && cx.state.findings.has_damaged_database()
 }
 
-/// Whether the voter `id` reports working links to fewer voters than this member has.
-fn reaches_fewer(cx: &Context<'_>, id: u64) -> bool {
-    let reach = |it: &Latencies| it.reach(&cx.local.cluster, cx.config.election_timeout);
-    let its = cx.local.cluster.member(id).and_then(|voter| cx.state.peers.report(voter)?.latencies());
-    its.is_some_and(|its| reach(its) < reach(&cx.local.latencies))
-}
-
 /// Runs the passes of the scrubber, which reports its findings like any other reader.
 #[derive(Debug)]
 pub(super) struct Scrub;
@@ -188,8 +180,6 @@ pub(super) struct Repair {
     was_stalled: bool,
     /// The journal makes the next start repair the database.
     is_pending: bool,
-    /// Time and target of the last transfer of the leadership.
-    transferred: Option<(Duration, u64)>,
     /// The last finding that has gone to the journal. Its record also saves the earlier ones.
     last_record: Option<Finding>,
     /// Time of the next attempt, if that record has failed.
@@ -233,7 +223,7 @@ impl Task for Repair {
             } else if cx.state.findings.has_both() {
                 self.waits.note(cx.now, Part::Database, MAY_NOT_START);
             }
-            self.pass_leadership(cx);
+            pass_leadership(cx);
             return Next::Idle;
         }
         let delay = cx.state.peers.time_to_be_known(cx.config.request_timeout);
@@ -259,7 +249,7 @@ impl Task for Repair {
                 (self.is_pending, self.last_record) = (true, Some(finding.clone()));
                 Next::Run(Job::Record { finding, is_pending: true })
             }
-            (Ok(()), _) if self.hands_over(cx) => Next::Idle,
+            (Ok(()), _) if hands_over(cx) => Next::Idle,
             (Ok(()), _) => self.leave(cx, if has_damaged_log { Part::Log } else { Part::Database }),
             (Err(reason), database) => {
                 self.wait(cx, &reason, if database.is_some() { Part::Database } else { Part::Log });
@@ -363,53 +353,47 @@ impl Repair {
             self.waits.note(cx.now, part, reason);
         }
         // The probe of a member that needs the database ends only at its time limit.
-        self.pass_leadership(cx);
+        pass_leadership(cx);
     }
+}
 
-    /// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would also
-    /// accept a successor that is not current.
-    fn hands_over(&mut self, cx: &mut Context<'_>) -> bool {
-        self.pass_leadership(cx);
-        let is_recent = self.transferred.is_some_and(|(last, _)| cx.now < last + cx.config.election_timeout);
-        wants_successor(cx) && is_recent
-    }
+/// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would also
+/// accept a successor that is not current.
+fn hands_over(cx: &mut Context<'_>) -> bool {
+    pass_leadership(cx);
+    leadership::is_under_way(cx)
+}
 
-    /// Gives the leadership to a sound voter, if the member [wants a successor](wants_successor).
-    fn pass_leadership(&mut self, cx: &mut Context<'_>) {
-        if !wants_successor(cx) || self.transferred.is_some_and(|(last, _)| cx.now < last + TRANSFER_PAUSE) {
-            return;
-        }
-        // A member with damaged rows still leads well. A successor without a link to a voter would cut that one off.
-        let is_stalled = cx.is_stalled();
-        if let Some(successor) = self.successor(cx).filter(|id| is_stalled || !reaches_fewer(cx, *id)) {
-            self.transferred = Some((cx.now, successor));
-            cx.transfer_leader(successor, "the database of the leader is damaged");
-        }
+/// Asks for a leader with a sound database, if the member [wants a successor](wants_successor).
+fn pass_leadership(cx: &mut Context<'_>) {
+    if !wants_successor(cx) {
+        return;
     }
+    let mut voters = candidates(cx, |it| !it.says(Condition::has_damaged_database));
+    if voters.is_empty() && cx.is_stalled() && has_probed_all(cx) {
+        // These still apply entries.
+        voters = candidates(cx, |it| it.says(|condition| condition.damage == Some(Damage::Rows)));
+    }
+    let reason = if cx.is_stalled() { Reason::Stalled } else { Reason::Damage };
+    leadership::request(cx, reason, voters);
+}
 
-    /// A voter with a sound database. A stalled leader also accepts one with damaged rows, which still applies entries.
-    fn successor(&self, cx: &Context<'_>) -> Option<u64> {
-        let peers = &cx.state.peers;
-        let has_all_answers = peers.others(&cx.local.cluster).all(|member| peers.has_probed(member));
-        let is_stalled = cx.is_stalled();
-        let sound = self.choose(cx, has_all_answers, |it| !it.says(Condition::has_damaged_database));
-        if sound.is_some() || !is_stalled || !has_all_answers {
-            return sound;
-        }
-        self.choose(cx, has_all_answers, |it| it.says(|condition| condition.damage == Some(Damage::Rows)))
+/// The current voters whose reports fit. If no peer is current, commits may wait for a voter that needs the leader's
+/// database. The other voters then count, because one of them may have all entries.
+fn candidates(cx: &Context<'_>, fits: fn(&PeerReport) -> bool) -> Vec<u64> {
+    let peers = &cx.state.peers;
+    if peers.members().is_some() || !has_probed_all(cx) {
+        return peers
+            .current_voters(cx.now)
+            .filter(|(.., it)| fits(it))
+            .map(|(voter, ..)| voter.id)
+            .collect();
     }
+    let voters =
+        peers.others(&cx.local.cluster).filter(|it| !it.is_learner && !cx.state.laggards.contains(it.id));
+    voters.filter(|voter| peers.report(voter).is_some_and(fits)).map(|voter| voter.id).collect()
+}
 
-    /// A current voter whose report `fits`. If no peer is current, commits may wait for a voter that needs the leader's
-    /// database. The other voters are then tried in turn, because one of them may have all entries.
-    fn choose(&self, cx: &Context<'_>, has_all_answers: bool, fits: fn(&PeerReport) -> bool) -> Option<u64> {
-        let peers = &cx.state.peers;
-        if peers.members().is_some() || !has_all_answers {
-            return peers.current_voters(cx.now).find(|(.., it)| fits(it)).map(|(voter, ..)| voter.id);
-        }
-        let voters =
-            peers.others(&cx.local.cluster).filter(|it| !it.is_learner && !cx.state.laggards.contains(it.id));
-        let last = self.transferred.map_or(0, |(_, id)| id);
-        let fitting = voters.filter(|voter| peers.report(voter).is_some_and(fits));
-        fitting.map(|voter| voter.id).min_by_key(|id| (*id <= last, *id))
-    }
+fn has_probed_all(cx: &Context<'_>) -> bool {
+    cx.state.peers.others(&cx.local.cluster).all(|member| cx.state.peers.has_probed(member))
 }

@@ -8,6 +8,8 @@ use stanchion_raft::Role;
 use super::damage::Findings;
 use super::health;
 use super::laggards::Laggards;
+use super::leadership::ranking::Ranking;
+use super::leadership::{Attempt, Pause};
 use super::peers::Peers;
 use super::{Action, Config, Exit, Finding, Job, Local, Outcome};
 use crate::boot::Identity;
@@ -67,6 +69,8 @@ pub(super) struct State {
     /// See [`Reconciler::asks_for_leadership`](crate::membership::auto::Reconciler::asks_for_leadership).
     pub(super) asks_for_leadership: bool,
     pub(super) health: health::Verdict,
+    pub(super) transfer: Option<Attempt>,
+    pub(super) pause: Pause,
     pub(super) findings: Findings,
     pub(super) laggards: Laggards,
     pub(super) disk_alarm: DiskAlarm,
@@ -101,6 +105,8 @@ impl State {
             peers,
             asks_for_leadership: false,
             health: health::Verdict::default(),
+            transfer: None,
+            pause: Pause::default(),
             findings,
             laggards: Laggards::default(),
             disk_alarm: DiskAlarm::default(),
@@ -162,9 +168,8 @@ impl Context<'_> {
         Next::Run(Job::Barrier(self.config.request_timeout))
     }
 
-    pub(super) fn transfer_leader(&mut self, to: u64, reason: &str) {
-        tracing::info!(transferee = %format_args!("{to:x}"), reason, "leadership transfer starting");
-        self.act(Action::TransferLeader(to));
+    pub(super) fn ranking(&self) -> Ranking<'_> {
+        Ranking::new(self.state, self.local, self.config)
     }
 
     /// Ends all duties, and stops the member.

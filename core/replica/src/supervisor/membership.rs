@@ -7,6 +7,7 @@ use std::time::Duration;
 use stanchion_condition::Disk;
 
 use super::duty::{Context, Next, Task};
+use super::leadership::{self, Reason};
 use super::short_log::{ShortLog, has_short_log};
 use super::{Action, Exit, Job, Local, Outcome};
 use crate::apply::{CORRUPT, NO_SPACE};
@@ -23,7 +24,6 @@ const STEP_PAUSE: Duration = Duration::from_millis(100);
 
 const SHORT_LOG: &str =
     "its disk has gone back in time; it catches up under the next leader, for example after 'move-leader'";
-const UNSTEADY: &str = "it has lost the leadership twice, and leads again a minute after its start";
 
 #[derive(Debug)]
 pub(super) struct Rounds {
@@ -139,7 +139,7 @@ impl Rounds {
                 Next::Sleep(PAUSE)
             }
             Some(Step::Transfer { to, reason }) => {
-                cx.transfer_leader(to, reason);
+                leadership::request(cx, Reason::Membership(reason), vec![to]);
                 Next::Sleep(STEP_PAUSE)
             }
             Some(Step::Change { change, name, reason }) => {
@@ -153,10 +153,7 @@ impl Rounds {
     fn show(&mut self, cx: &mut Context<'_>, view: &View, list: &Listing) {
         let unknown = list.as_ref().err().map(|cause| Wait::new(&self.name, cause));
         let short = has_short_log(cx).then(|| Wait::new(&self.name, SHORT_LOG));
-        let is_unsteady = !cx.leads() && cx.now < cx.state.health.unsteady_until;
-        let unsteady = is_unsteady.then(|| Wait::new(&self.name, UNSTEADY));
-        let waits =
-            [self.reconciler.waits(), unknown.as_slice(), short.as_slice(), unsteady.as_slice()].concat();
+        let waits = [self.reconciler.waits(), unknown.as_slice(), short.as_slice()].concat();
         let descriptor = self.reconciler.descriptor(view, known(list));
         self.founding =
             (view.leadership.log == LogState::Founding).then(|| (descriptor.clone(), waits.clone()));
@@ -190,7 +187,7 @@ fn view(cx: &Context<'_>, has_passed_barrier: bool) -> View {
         is_disputed: cx.state.is_disputed,
         // The handover chooses the successor of a leader, and its time.
         is_unfit_to_lead: !cx.leads() && cx.state.health.is_unfit(cx.now),
-        suspends_priorities: cx.state.health.suspends_priorities,
+        suspends_priorities: leadership::is_paused(cx),
         connected: local.connected.clone(),
         silent: local.latencies.links.iter().filter(|(_, trip)| is_cut(**trip)).map(|(id, _)| *id).collect(),
         lost_by_leader: cx.state.peers.lost_by(cx.now, local.leadership.leader),

@@ -9,6 +9,7 @@ mod health;
 mod interface;
 mod laggards;
 mod leader_checks;
+mod leadership;
 mod membership;
 mod peers;
 mod quorum;
@@ -34,12 +35,14 @@ pub use donor::{DonorSearch, FetchFailure, Plan};
 pub use health::{Latencies, LinkTimers};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
 pub use laggards::SnapshotPlan;
+pub use leadership::ranking::is_unfit_to_lead;
 pub use peers::{PeerReport, PeerStatus};
 pub use timers::Duty;
 pub use verdict::PeerState;
 
 use crate::boot::Identity;
 use duty::{Context, Next, Stage, State, Task};
+use leadership::ranking::Ranking;
 use peers::Peers;
 use timers::Timers;
 
@@ -243,7 +246,7 @@ impl Supervisor {
     }
 
     /// Chooses the voter that takes over from the leader `leaving`, which stops or is removed. `connected` has the other
-    /// members with a connection, the best first.
+    /// members with a connection. Their order decides among equal ranks.
     ///
     /// This member comes before them. Voters with known damage, a sickness, a full disk or an alarm come last.
     #[must_use]
@@ -251,15 +254,8 @@ impl Supervisor {
         let own = self.state.identity.member_id;
         let members = std::iter::once(&own).chain(connected).filter_map(|id| local.cluster.member(*id));
         let voters = members.filter(|member| !member.is_learner && member.id != leaving);
-        // Among equals, `min_by_key` takes the first.
-        let successor = voters.min_by_key(|voter| {
-            let says_so = match voter.id == own {
-                true => is_unfit_to_lead(&self.condition(local)),
-                false => self.state.peers.report(voter).is_some_and(|report| report.says(is_unfit_to_lead)),
-            };
-            says_so || local.alarms.iter().any(|alarm| alarm.member_id == voter.id)
-        });
-        successor.map(|voter| voter.id)
+        let ranking = Ranking::new(&self.state, local, &self.config).with_own(&self.condition(local));
+        ranking.best(voters.map(|voter| voter.id).collect(), &[])
     }
 
     /// Notes that the member installs a [disputed](crate::snapshot::is_disputed) database. Only a comparison ends that dispute.
@@ -302,9 +298,11 @@ impl Supervisor {
     /// The latencies for the probe of a peer. `None` if the member takes no part in their comparison.
     #[must_use]
     pub fn latencies(&self, now: Duration, local: &Local) -> Option<Latencies> {
-        self.config
-            .avoids_sick_members
-            .then(|| self.tasks.health.report(now, &local.latencies, self.config.election_timeout))
+        self.config.avoids_sick_members.then(|| Latencies {
+            has_handed_over: self.state.pause.lasts(now),
+            has_extended_leases: self.state.pause.has_extended_leases(now),
+            ..self.tasks.health.report(now, &local.latencies, self.config.election_timeout)
+        })
     }
 
     /// Returns the next action for the driver.
@@ -359,6 +357,7 @@ impl Supervisor {
     fn step(&mut self, now: Duration, local: &Local, duty: Duty, outcome: Option<Outcome>) {
         let Supervisor { config, state, actions, .. } = self;
         let context = &mut Context { now, local, config, state, actions };
+        leadership::watch_leader(context);
         self.tasks.comparison.renew_outvote(context);
         let next = match outcome {
             None => self.tasks.of(duty).begin(context),
@@ -389,10 +388,4 @@ impl Supervisor {
             self.timers.start(now, self.state.stage, &self.config);
         }
     }
-}
-
-/// Whether a member in this condition should lead only if no other one can.
-#[must_use]
-pub fn is_unfit_to_lead(condition: &Condition) -> bool {
-    condition.damage.is_some() || condition.has_full_disk() || condition.sickness.is_some()
 }

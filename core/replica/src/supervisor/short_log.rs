@@ -3,17 +3,13 @@
 //! Its leader never sends them again, so a voter asks for another leader. It keeps its id and its vote. A learner has no vote to
 //! lose, and its cluster may have only one voter, so it takes a new id.
 
-use std::time::Duration;
-
-use super::damage::TRANSFER_PAUSE;
 use super::duty::Context;
+use super::leadership::{self, Reason};
 use crate::consensus::LogState;
 
 #[derive(Debug, Default)]
 pub(super) struct ShortLog {
     is_logged: bool,
-    /// Time and target of the last request for a transfer.
-    asked: Option<(Duration, u64)>,
 }
 
 impl ShortLog {
@@ -30,9 +26,7 @@ impl ShortLog {
             );
         }
         // The member follows only a later leader, which sends the entries.
-        if cx.local.leadership.leader != 0
-            || self.asked.is_some_and(|(time, _)| cx.now < time + TRANSFER_PAUSE)
-        {
+        if cx.local.leadership.leader != 0 {
             return false;
         }
         // The own membership has gone back too.
@@ -40,14 +34,9 @@ impl ShortLog {
         if peers.members().and_then(|cluster| cluster.member(cx.id())).is_some_and(|own| own.is_learner) {
             return true;
         }
-        let last = self.asked.map_or(0, |(_, id)| id);
-        let followers = peers.current_voters(cx.now).filter(|(voter, ..)| voter.id != leader);
-        let ranked =
-            followers.map(|(voter, _, it)| (voter.id <= last, it.says(super::is_unfit_to_lead), voter.id));
-        if let Some((.., successor)) = ranked.min() {
-            self.asked = Some((cx.now, successor));
-            cx.transfer_leader(successor, "only another leader sends the lost entries again");
-        }
+        let followers =
+            peers.current_voters(cx.now).map(|(voter, ..)| voter.id).filter(|id| *id != leader).collect();
+        leadership::request(cx, Reason::ShortLog, followers);
         false
     }
 }

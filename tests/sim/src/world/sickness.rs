@@ -125,11 +125,13 @@ impl World {
             && (slot == failure.slot || kind == Kind::CutLink && slot == self.after(failure.slot));
         let is_due = is_hit && self.now >= since + REACTION_US;
         let has_bad_disk = matches!(kind, Kind::SlowLog | Kind::HungLog | Kind::HungDatabase);
+        let hands_over = has_bad_disk || kind == Kind::Distant;
+        let cannot_serve = has_bad_disk || kind == Kind::CutLink && leadership.leader == 0;
         let wrong = match () {
             () if diversion.is_some() && (!is_hit || kind == Kind::Distant) => "diverts its clients",
-            () if leadership.term > term + u64::from(kind != Kind::AllSlow) => "has seen too many elections",
-            () if is_due && leadership.leader == node.id => "still leads",
-            () if is_due && has_bad_disk && diversion.is_none_or(|it| it.substitute.is_none()) => {
+            () if leadership.term > term + u64::from(hands_over) => "has seen too many elections",
+            () if is_due && hands_over && leadership.leader == node.id => "still leads",
+            () if is_due && cannot_serve && diversion.is_none_or(|it| it.substitute.is_none()) => {
                 "keeps its clients"
             }
             () => return Ok(()),

@@ -41,7 +41,6 @@ pub use agreements::{bootstrap_of_log, delete_agreements, set_aside};
 pub use descriptor::{Answer, Answers, Descriptor, Membership};
 pub use list::List;
 pub use newcomer::{Newcomer, Next};
-pub(crate) use placement::LOSS_MEMORY;
 pub use reconciler::{Reconciler, Step, View};
 
 /// Pause between two rounds of a process without a log.

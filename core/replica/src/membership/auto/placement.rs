@@ -1,4 +1,4 @@
-//! Moves the leadership to the voter with the highest priority.
+//! Finds the voter that should lead for its priority.
 //!
 //! The leader asks for the transfer. If it has no descriptor, the voter with the highest priority asks for itself. A second
 //! transfer to the same member means that the first one has failed or has not lasted, so each further one waits longer.
@@ -16,20 +16,12 @@ const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Upper limit of this time.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Time after the last transfer at which failures are forgotten.
-pub(crate) const LOSS_MEMORY: Duration = Duration::from_secs(900);
-/// Time for which a member must be current after its second loss of the leadership. It doubles with each further one, because
-/// each new leader restarts all leases.
-const REST: Duration = Duration::from_secs(60);
+const MEMORY: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Default)]
 pub(super) struct Placement {
     /// Recent transfers for which this member has asked, by target.
     attempts: BTreeMap<u64, Attempts>,
-    /// The leader of the last round, and its priority.
-    leader: (u64, u32),
-    /// The last time at which each priority has lost the leadership to a lower one, and its rest after that. The members of a site
-    /// share their priority and their outages. Followers note it too, because any of them may be the successor.
-    losses: BTreeMap<u32, (Duration, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,9 +40,8 @@ impl Placement {
         waits: &mut Vec<Wait>,
     ) -> Option<Step> {
         let (now, view) = (round.now, round.view);
-        self.attempts.retain(|_, attempts| now < attempts.last + LOSS_MEMORY);
+        self.attempts.retain(|_, attempts| now < attempts.last + MEMORY);
         let (own, leader) = (view.identity.member_id, view.cluster.member(view.leadership.leader)?);
-        self.note_leader(now, (leader.id, round.priority(leader.id)));
         let is_better =
             |voter: &&Member| round.priority(voter.id) > round.priority(leader.id) && stays(voter);
         let better = view.cluster.voters().filter(is_better);
@@ -63,23 +54,15 @@ impl Placement {
         }
         let suspends =
             |it: &&Member| round.descriptor(it.id).is_some_and(|(_, running)| running.suspends_priorities);
-        if let Some(former) = view.cluster.voters().find(suspends) {
+        if let Some(witness) = view.cluster.voters().find(suspends) {
             let reason = format!(
-                "its priority rests, because {} has handed over for a bad disk or link",
-                called(former)
+                "its priority rests, because {} knows of a recent fault of a leader",
+                called(witness)
             );
             waits.push(Wait::new(called(better.first()?.0), reason));
             return None;
         }
         for (voter, since) in better {
-            if let Some((_, rest)) = self
-                .losses
-                .get(&round.priority(voter.id))
-                .filter(|(time, rest)| now < since.max(*time) + *rest)
-            {
-                waits.push(resting(voter, *rest));
-                continue;
-            }
             let pause = match self.attempts.get(&voter.id) {
                 Some(Attempts { last, pause }) if now < since.max(*last) + *pause => {
                     waits.push(resting(voter, *pause));
@@ -97,17 +80,6 @@ impl Placement {
             return Some(Step::Transfer { to: voter.id, reason: "it has a higher priority" });
         }
         None
-    }
-
-    fn note_leader(&mut self, now: Duration, (id, priority): (u64, u32)) {
-        self.losses.retain(|_, (time, rest)| now < *time + *rest + LOSS_MEMORY);
-        let (former, its_priority) = self.leader;
-        if former != id && its_priority > priority {
-            let rest = self.losses.get(&its_priority).map_or(Duration::ZERO, |(_, rest)| REST.max(*rest * 2));
-            self.losses.insert(its_priority, (now, rest.min(LOSS_MEMORY)));
-        }
-        // A leader that has just ended has no descriptor.
-        self.leader = (id, if former == id { priority.max(its_priority) } else { priority });
     }
 }
 

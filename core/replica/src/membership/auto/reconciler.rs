@@ -34,9 +34,9 @@ pub struct View {
     pub is_damaged: bool,
     /// Whether it knows that members have different data.
     pub is_disputed: bool,
-    /// Whether its disk or its links were bad in the last minute. It then has no priority.
+    /// Whether its disk was bad in the last minute, or it is far from a majority. It then has no priority.
     pub is_unfit_to_lead: bool,
-    /// Whether it has handed over in the last minute, or for a link that is still bad. No priority moves the leadership meanwhile.
+    /// Whether it knows of a pause after a fault of a leader. No priority moves the leadership meanwhile.
     pub suspends_priorities: bool,
     /// Members to which raft has a connection.
     pub connected: Vec<u64>,

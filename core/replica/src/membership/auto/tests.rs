@@ -463,36 +463,6 @@ fn leadership_moves_to_the_highest_priority_and_each_failure_doubles_the_pause()
 }
 
 #[test]
-fn a_member_that_loses_the_leadership_twice_waits_for_a_minute() {
-    let mut cluster = Running::new(&[1, 2, 3]);
-    cluster.priorities = vec![(3, 10)];
-    for leader in [3, 2, 3] {
-        cluster.leadership.leader = leader;
-        assert_eq!(cluster.run(5), None);
-    }
-    cluster.leadership.leader = 1;
-    assert!(matches!(cluster.run(100), Some((Step::Transfer { to: 3, .. }, 60))));
-    cluster.leadership.leader = 3;
-    assert_eq!(cluster.run(5), None);
-    (cluster.leadership.leader, cluster.lagging) = (1, vec![3]);
-    assert_eq!(cluster.run(100), None);
-    cluster.lagging.clear();
-    assert!(matches!(cluster.run(200), Some((Step::Transfer { to: 3, .. }, 120))));
-}
-
-#[test]
-fn members_with_one_priority_share_their_losses() {
-    let mut cluster = Running::new(&[1, 2, 3, 4, 5]);
-    cluster.priorities = vec![(3, 10), (4, 10)];
-    for leader in [3, 2, 4] {
-        cluster.leadership.leader = leader;
-        assert_eq!(cluster.run(5), None);
-    }
-    cluster.leadership.leader = 1;
-    assert!(matches!(cluster.run(100), Some((Step::Transfer { .. }, 60))));
-}
-
-#[test]
 fn no_priority_undoes_a_handover() {
     let mut cluster = Running::new(&[1, 2, 3]);
     (cluster.priorities, cluster.handed_over) = (vec![(3, 5)], Some(2));

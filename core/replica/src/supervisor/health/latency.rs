@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::disk_clock::DiskLatency;
 use crate::membership::Cluster;
 
-/// Latencies of a member at one moment, with other facts that only its peers need. Other releases read them, so fields may only
-/// be added.
+/// Latencies of a member at one moment, with other facts that only its peers need. Other releases read them, so no field may
+/// change its meaning.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Latencies {
@@ -19,12 +19,10 @@ pub struct Latencies {
     pub database: DiskLatency,
     /// Round trip to each member that has ever answered.
     pub links: BTreeMap<u64, Duration>,
-    /// It has given up the leadership for its latencies, and the pause after that has not ended. Only the supervisor sets this.
+    /// It has begun a pause of the transfers of leadership, which has not ended. Only the supervisor sets this.
     pub has_handed_over: bool,
-    /// Leases from the time of that handover may still exist.
+    /// Leases from before that pause may still exist.
     pub has_extended_leases: bool,
-    /// The members that it has recently seen losing the leadership twice.
-    pub unsteady_leaders: BTreeSet<u64>,
     /// It sends its database to a damaged member.
     pub is_donating: bool,
     /// See [`has_room_to_donate`](crate::space::disk::has_room_to_donate).
@@ -40,7 +38,7 @@ impl Latencies {
     }
 
     /// Time in which a majority answers this voter.
-    pub(super) fn to_majority(&self, cluster: &Cluster) -> Duration {
+    pub(crate) fn to_majority(&self, cluster: &Cluster) -> Duration {
         let trips = std::iter::once(Duration::ZERO).chain(self.to_voters(cluster));
         trips.zip(1..).find(|(_, count)| cluster.is_majority(*count)).map_or(Duration::MAX, |(trip, _)| trip)
     }

@@ -1,11 +1,9 @@
 //! Detects a gray failure of this member: it runs, but its disk or a link is much worse than those of its peers.
 //!
 //! A member probes its peers only while it has a symptom. If they serve well without it, it is sick. It then forwards its
-//! clients, and [`handover`] moves the leadership. Silence is no evidence, so nothing happens without a quorum. All times
+//! clients, and [`handover`] asks for a successor. Silence is no evidence, so nothing happens without a quorum. All times
 //! are multiples of the election timeout, which operators already adapt to their disks and networks.
 
-mod comeback;
-mod crash_loop;
 mod damaged;
 mod handover;
 mod history;
@@ -23,7 +21,6 @@ use super::peers::PeerReport;
 use super::{Config, Job, Local, Outcome};
 use crate::disk_clock::{Delay, DiskLatency, MUCH};
 use crate::membership::auto::round_limit;
-use crash_loop::CrashLoop;
 use handover::Handover;
 use history::{Best, History};
 pub use latency::{Latencies, LinkTimers};
@@ -47,18 +44,16 @@ pub(super) struct Verdict {
     pub(super) pauses_appends: bool,
     /// The member has no priority before this time.
     unfit_until: Duration,
-    /// The same for a follower with worse links than a peer.
-    outranked_until: Duration,
-    /// The same for a member in a [`crash_loop`].
-    pub(super) unsteady_until: Duration,
-    /// See [`View::suspends_priorities`](crate::membership::auto::View::suspends_priorities).
-    pub(super) suspends_priorities: bool,
 }
 
 impl Verdict {
     /// Whether the member's priority rests.
     pub(super) fn is_unfit(&self, now: Duration) -> bool {
-        now < self.unfit_until.max(self.outranked_until).max(self.unsteady_until)
+        now < self.unfit_until
+    }
+
+    fn suspend_priority(&mut self, until: Duration) {
+        self.unfit_until = self.unfit_until.max(until);
     }
 
     pub(super) fn diversion(&self) -> Option<Diversion> {
@@ -139,7 +134,6 @@ pub(super) struct Health {
     /// Last time at which the substitute was new, or a witness.
     chosen: Duration,
     handover: Handover,
-    crash_loop: CrashLoop,
 }
 
 impl Task for Health {
@@ -157,18 +151,17 @@ impl Task for Health {
         }
         let election = cx.config.election_timeout;
         self.history.add(cx.now, cx.local, cx.config.request_timeout + election);
-        self.crash_loop.check(cx);
         damaged::update_substitute(cx);
         cx.state.health.needs_peers |= damaged::needs_substitute(cx);
         let Some(own) = self.history.best(cx.now, election) else { return pause(cx) };
         let (symptoms, mut witnesses) = (symptoms(cx, &own), self.witnesses(cx));
         self.judge(cx, &own, &symptoms, &mut witnesses);
-        let earlier = self.history.best(cx.now, cx.config.request_timeout);
-        let usual = &earlier.as_ref().unwrap_or(&own).latencies;
-        let has_bad_links = self.handover.check(cx, &own, usual, &witnesses, self.was_confirmed);
+        self.handover.check(cx, &own, &witnesses, self.was_confirmed);
         let is_sick = cx.state.health.sick.is_some();
-        cx.state.health.needs_peers =
-            is_sick || has_bad_links || !symptoms.is_empty() || damaged::needs_substitute(cx);
+        cx.state.health.needs_peers = is_sick
+            || handover::compares_distance(cx, &own)
+            || !symptoms.is_empty()
+            || damaged::needs_substitute(cx);
         if is_sick && symptoms.is_empty() {
             // Clients return when the member has caught up.
             return Next::Run(Job::Barrier(round_limit(election)));
@@ -185,7 +178,7 @@ impl Task for Health {
 }
 
 impl Health {
-    /// The latencies for a peer, with the last handover.
+    /// The latencies for a peer.
     pub(super) fn report(&self, now: Duration, own: &Latencies, election: Duration) -> Latencies {
         let (mut own, since) = (own.clone(), now.saturating_sub(election * PATIENCE));
         // A peer that crashes or pauses again and again answers single pings. These must not attract the leadership.
@@ -194,10 +187,7 @@ impl Health {
                 *trip = (*trip).max(election / MUCH);
             }
         }
-        let (has_handed_over, has_extended_leases) =
-            (self.handover.is_recent(now), self.handover.has_extended_leases(now));
-        let unsteady_leaders = self.crash_loop.unsteady_leaders();
-        Latencies { has_handed_over, has_extended_leases, unsteady_leaders, ..own }
+        own
     }
 
     fn witnesses(&self, cx: &Context<'_>) -> Vec<Witness> {

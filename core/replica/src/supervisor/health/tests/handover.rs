@@ -1,4 +1,4 @@
-//! Tests when the leadership moves, and when it returns.
+//! Tests when the leadership moves, and when it pauses.
 
 use super::*;
 
@@ -16,15 +16,19 @@ fn a_leader_with_a_slow_log_hands_over_and_stays_ready() {
 }
 
 #[test]
-fn a_cut_link_moves_the_leadership_to_the_member_that_reaches_all() {
+fn a_cut_off_follower_forwards_and_the_leader_stays() {
     let mut model = Model::new(3);
     model.set_links(&[[1, 2]], NEVER);
     model.run(1_000);
     assert_eq!(model.verdict(2), Some((Sickness::CutOff, Some(3), false)));
-    model.run(3_500);
-    assert_eq!(model.leader, 3);
-    model.run(70_000);
-    assert_eq!((model.transfers.len(), model.verdict(2)), (1, None));
+    model.run(2_000);
+    for _ in 0..140 {
+        model.run(500);
+        assert_eq!(model.verdict(2), Some((Sickness::CutOff, Some(3), true)));
+    }
+    model.set_links(&[[1, 2]], Duration::ZERO);
+    model.run(2_000);
+    assert_eq!((model.transfers.len(), model.verdict(2)), (0, None));
 }
 
 /// A cluster with a lease of an hour, a minute after its second handover. Member 2 leads.
@@ -38,16 +42,6 @@ fn in_long_pause() -> Model {
     }
     assert_eq!(model.leader, 2);
     model
-}
-
-#[test]
-fn an_election_that_cuts_off_a_voter_does_not_wait_for_a_lease() {
-    let mut model = in_long_pause();
-    model.set_links(&[[1, 3]], NEVER);
-    model.leader = 3;
-    model.transfers.push(model.now);
-    model.run(5_000);
-    assert_eq!(model.leader, 2);
 }
 
 #[test]
@@ -112,59 +106,28 @@ fn slow_spells_leave_a_long_lease_the_time_to_expire() {
 }
 
 #[test]
-fn a_disk_that_hangs_for_a_minute_does_not_wait_for_a_lease() {
+fn a_frozen_disk_does_not_wait_for_a_lease() {
     let mut model = in_long_pause();
     let leader = model.leader;
     model.machine(leader).database.takes = ms(3_600_000);
-    model.run(55_000);
+    model.run(25_000);
     assert_eq!(model.transfers.len(), 2);
     model.run(10_000);
     assert_eq!(model.transfers.len(), 3);
 }
 
 #[test]
-fn one_slow_link_moves_the_leadership_but_a_distant_follower_does_not() {
-    for (links, leader) in [(&[[1, 3]][..], 2), (&[[1, 3], [2, 3]], 1)] {
+fn neither_a_slow_link_nor_a_distant_follower_moves_the_leadership() {
+    for links in [&[[1, 3]][..], &[[1, 3], [2, 3]]] {
         let mut model = Model::new(3);
         model.set_links(links, ms(600));
-        model.run(5_000);
-        assert_eq!(model.leader, leader);
-        model.run(70_000);
-        assert_eq!((model.leader, model.has_diverted), (leader, false));
+        model.run(75_000);
+        model.assert_no_action();
     }
 }
 
 fn has_priority(model: &Model, id: u64) -> bool {
     !model.machines[&id].supervisor.state.health.is_unfit(model.now)
-}
-
-#[test]
-fn a_priority_returns_only_after_the_link_that_has_moved_the_leadership() {
-    let mut model = Model::new(3);
-    model.set_links(&[[1, 2]], NEVER);
-    model.run(130_000);
-    assert_eq!((model.leader, has_priority(&model, 1)), (3, false));
-    model.set_links(&[[1, 2]], Duration::ZERO);
-    for is_suspended in [true, false] {
-        model.run(35_000);
-        assert_eq!(model.machine(1).supervisor.state.health.suspends_priorities, is_suspended);
-    }
-    assert!(has_priority(&model, 1));
-}
-
-#[test]
-fn the_leadership_returns_from_a_distant_successor_after_a_cut() {
-    for (distance, leader, transfers) in [(0, 3, 1), (100, 1, 2)] {
-        let mut model = Model::new(3);
-        model.set_links(&[[1, 3], [2, 3]], ms(distance));
-        model.set_links(&[[1, 2]], NEVER);
-        model.run(8_000);
-        model.set_links(&[[1, 2]], Duration::ZERO);
-        model.run(55_000);
-        assert_eq!(model.leader, 3);
-        model.run(100_000);
-        assert_eq!((model.leader, model.transfers.len()), (leader, transfers), "{distance}");
-    }
 }
 
 /// Three members, of which the last one is distant.
@@ -176,38 +139,6 @@ fn two_sites() -> Model {
 }
 
 #[test]
-fn a_flapping_link_moves_the_leadership_between_sites_at_most_once_a_minute() {
-    for (cut, moves) in [(4_000, false), (12_000, true)] {
-        let mut model = two_sites();
-        for _ in 0..4 {
-            model.set_links(&[[1, 2]], NEVER);
-            model.run(cut);
-            model.set_links(&[[1, 2]], Duration::ZERO);
-            model.run(65_000);
-        }
-        assert_eq!((model.leader, !model.transfers.is_empty()), (1, moves));
-        assert!(model.transfers.is_sorted_by(|a, b| *b >= *a + ms(60_000)), "{:?}", model.transfers);
-    }
-}
-
-#[test]
-fn the_leadership_returns_after_a_stall_unless_leases_would_never_expire() {
-    let mut model = Model { longest_lease: ms(200_000), ..two_sites() };
-    for leader in [1, 1, 3] {
-        [1, 2].into_iter().for_each(|id| model.machine(id).log.takes = NEVER);
-        model.run(3_000);
-        model.leader = 3;
-        [1, 2].into_iter().for_each(|id| model.machine(id).log.takes = STEP);
-        model.run(55_000);
-        assert_eq!(model.leader, 3);
-        model.run(10_000);
-        assert_eq!(model.leader, leader);
-    }
-    model.run(360_000);
-    assert_eq!(model.leader, 1);
-}
-
-#[test]
 fn a_distant_leader_stays_if_an_operator_has_chosen_it() {
     let mut model = Model { leader: 3, ..two_sites() };
     model.run(70_000);
@@ -215,22 +146,10 @@ fn a_distant_leader_stays_if_an_operator_has_chosen_it() {
 }
 
 #[test]
-fn a_voter_that_is_far_from_all_does_not_suspend_the_priorities() {
-    let mut model = Model::new(5);
-    model.set_links(&[[1, 5], [2, 5], [3, 5], [4, 5]], ms(300));
-    model.set_links(&[[1, 2]], NEVER);
-    model.run(8_000);
-    assert_ne!(model.leader, 1);
-    model.set_links(&[[1, 2]], Duration::ZERO);
-    model.run(70_000);
-    assert!(has_priority(&model, 1) && !model.machine(1).supervisor.state.health.suspends_priorities);
-}
-
-#[test]
 fn a_follower_that_would_hand_over_has_no_priority() {
     let site: &[[u64; 2]] = &[[1, 3], [1, 4], [1, 5], [2, 3], [2, 4], [2, 5]];
     for (voters, slow, expected) in
-        [(5, site, false), (3, &[[1, 2]], false), (3, &[[1, 2], [1, 3], [2, 3]], true)]
+        [(5, site, false), (3, &[[1, 2]], true), (3, &[[1, 2], [1, 3], [2, 3]], true)]
     {
         let mut model = Model::new(voters);
         let (name, peer_urls) = Default::default();
@@ -251,22 +170,6 @@ fn a_follower_that_would_hand_over_has_no_priority() {
         model.set_links(slow, Duration::ZERO);
         model.run(8_000);
         assert!(has_priority(&model, 2), "{slow:?}");
-    }
-}
-
-#[test]
-fn a_long_pause_begins_with_the_near_leader_and_lets_leases_expire() {
-    let mut model = Model::new(3);
-    model.longest_lease = ms(3_600_000);
-    model.set_links(&[[1, 3], [2, 3]], ms(100));
-    for transfers in [2, 4, 4] {
-        model.set_links(&[[1, 2]], NEVER);
-        model.run(12_000);
-        model.set_links(&[[1, 2]], Duration::ZERO);
-        model.run(70_000);
-        assert_eq!((model.leader, model.transfers.len()), (1, transfers));
-        model.run(60_000);
-        assert!(has_priority(&model, 1) && !model.machine(1).supervisor.state.health.suspends_priorities);
     }
 }
 
@@ -305,23 +208,51 @@ fn a_member_that_answers_late_gets_no_leadership_for_its_own_quick_pings() {
 }
 
 #[test]
-fn a_priority_rests_for_a_minute_after_the_second_crash_of_its_leader() {
-    let mut model = Model::new(3);
-    for (leads_for, returns_at_once) in [(1_000, true), (1_000, false), (900_000, true)] {
-        model.leader = 1;
-        model.run(leads_for);
-        model.leader = 2;
-        let (identity, version) = (Identity { member_id: 1, cluster_id: 9 }, Version { major: 3, minor: 7 });
-        let config = Config { avoids_sick_members: true, ..Config::new(version) };
-        let mut restarted = Supervisor::new(model.now, identity, config, Memory::default());
-        restarted.handle_published();
-        restarted.state.asks_for_leadership = true;
-        model.machine(1).supervisor = restarted;
-        for time in [2_000, 55_000] {
-            model.run(time);
-            assert_eq!(has_priority(&model, 1), returns_at_once);
-        }
-        model.run(5_000);
-        assert!(has_priority(&model, 1));
+fn the_successor_is_the_voter_nearest_to_a_majority() {
+    let mut model = two_sites();
+    model.machine(1).log.takes = ms(300);
+    model.run(5_000);
+    assert_eq!(model.leader, 2);
+}
+
+/// Lets member 1 lead, and replaces it while its links have this round trip. Returns the seconds of the pause that a peer reports.
+fn pause_after_election(model: &mut Model, trip: Duration) -> u64 {
+    for (leader, trip) in [(1, Duration::ZERO), (2, trip)] {
+        model.set_links(&[[1, 2], [1, 3]], trip);
+        model.run(1_000);
+        model.leader = leader;
+        model.transfers.push(model.now);
+        model.run(100);
     }
+    model.set_links(&[[1, 2], [1, 3]], Duration::ZERO);
+    let began = model.now;
+    while model.machines[&2].supervisor.latencies(model.now, &model.local(2)).unwrap().has_handed_over {
+        model.run(1_000);
+    }
+    (model.now - began).as_secs()
+}
+
+#[test]
+fn only_repeated_failures_of_a_leader_begin_a_pause_in_which_leases_expire() {
+    for (trip, pauses) in [(Duration::ZERO, [0, 0, 0]), (NEVER, [0, 60, 200])] {
+        let mut model = Model { longest_lease: ms(90_000), ..Model::new(3) };
+        assert_eq!([0; 3].map(|_| pause_after_election(&mut model, trip)), pauses);
+    }
+}
+
+#[test]
+fn a_follower_that_loses_its_link_repeatedly_begins_no_pause() {
+    let mut model = Model::new(3);
+    for trip in [NEVER, STEP, NEVER, STEP] {
+        model.set_links(&[[1, 2]], trip);
+        model.run(5_000);
+    }
+    assert!(!model.machines[&2].supervisor.state.pause.lasts(model.now));
+}
+
+#[test]
+fn a_report_may_have_unknown_and_missing_fields() {
+    let report: Latencies =
+        serde_json::from_str(r#"{"has_handed_over":true,"unsteady_leaders":[1]}"#).unwrap();
+    assert_eq!(report, Latencies { has_handed_over: true, ..Latencies::default() });
 }
