@@ -168,7 +168,7 @@ impl LeaseRequests {
     /// before the entries of its term.
     async fn leads(&self) -> Result<bool, RpcError> {
         while self.shared.is_leader() {
-            match self.proposer.barrier().await {
+            match self.proposer.barrier_while(Shared::is_leader).await {
                 Err(error) if error == refusal::LEADER_CHANGED => {}
                 confirmed => return confirmed.map(|()| self.shared.is_leader()),
             }

@@ -57,23 +57,46 @@ impl Proposer {
         self.raft.inbox().push(input);
     }
 
-    /// Waits until this member has applied all entries that were committed before the call.
+    /// Waits until this member has applied all entries that were committed before the call. After a change of
+    /// the leader, it asks the next one, so that a handover or a short cut fails no read.
     pub(crate) fn barrier(&self) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {
+        self.barrier_while(|_| true)
+    }
+
+    /// The same, but a change of the leader fails it unless it `is_needed` still.
+    pub(crate) fn barrier_while(
+        &self,
+        is_needed: fn(&Shared) -> bool,
+    ) -> impl Future<Output = Result<(), RpcError>> + Send + use<> {
         let waits =
             !self.shared.reads_are_free.load(Ordering::SeqCst) && !self.shared.supervision.is_stalled();
-        let confirmed = waits.then(|| {
-            let (sender, receiver) = oneshot::channel();
-            self.raft.inbox().push_with_others(ToRaft::Read(sender));
-            receiver
+        let asking = waits.then(|| {
+            let raft = self.raft.clone();
+            let ask = move || {
+                let (sender, receiver) = oneshot::channel();
+                raft.inbox().push_with_others(ToRaft::Read(sender));
+                receiver
+            };
+            (ask(), ask)
         });
         let (wait, shared) = (self.config.request_timeout, self.shared.clone());
         async move {
-            if let Some(confirmed) = confirmed {
+            if let Some((mut answer, ask)) = asking {
+                let confirmed = async {
+                    loop {
+                        match answer.await.unwrap_or(Err(refusal::STOPPED)) {
+                            Err(error) if error == refusal::LEADER_CHANGED && is_needed(&shared) => {
+                                answer = ask()
+                            }
+                            outcome => return outcome,
+                        }
+                    }
+                };
                 let Ok(outcome) = timeout(wait, confirmed).await else {
                     shared.metrics.server.read_indexes_failed.inc();
                     return Err(refusal::TIMEOUT);
                 };
-                outcome.unwrap_or(Err(refusal::STOPPED))?;
+                outcome?;
             }
             // Raft counts a snapshot as applied although a stalled member does not install it.
             if shared.supervision.is_stalled() { Err(UNTRUSTED) } else { Ok(()) }

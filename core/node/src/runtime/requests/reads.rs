@@ -147,11 +147,8 @@ pub(crate) fn failed_txn(
     request: pb::TxnRequest,
 ) -> Answer<Option<Encoded<pb::TxnResponse>>> {
     Box::pin(async move {
-        match run_txn(&shared, Some(barrier), &caller, &request).await {
-            // A proposal waits for the next leader, and clients do not repeat a write.
-            Err(error) if error == refusal::LEADER_CHANGED => Ok(None),
-            result => result.map(|(answer, succeeded)| (!succeeded).then_some(answer)),
-        }
+        let (answer, succeeded) = run_txn(&shared, Some(barrier), &caller, &request).await?;
+        Ok((!succeeded).then_some(answer))
     })
 }
 
