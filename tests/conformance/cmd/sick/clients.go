@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// timeout is the default time limit of etcdctl.
-	timeout = 5 * time.Second
+	// requestTimeout is that of the members. The clients' timeout is longer, so that the members decide.
+	requestTimeout, timeout = 7 * time.Second, 10 * time.Second
 	// leaseSeconds outlasts a pause of the machine of 20 s. The client renews after a third of it.
 	leaseSeconds = 30
 )
@@ -97,9 +97,8 @@ func (s *session) watches() func(context.Context) error {
 	}
 }
 
-// watchesQuietKey returns a step that watches a key without events. It calls `fail` if that watch ends with an error.
-// Only a watch that `moves` may get a progress notification.
-func (s *session) watchesQuietKey(moves bool, fail func(error)) func(context.Context) error {
+// watchesQuietKey returns a step that watches a key without events. It calls `fail` if that watch gets any response.
+func (s *session) watchesQuietKey(fail func(error)) func(context.Context) error {
 	return func(context.Context) error {
 		responses := s.Watch(s.Ctx(), prefix+"quiet", clientv3.WithCreatedNotify())
 		created := <-responses
@@ -107,7 +106,7 @@ func (s *session) watchesQuietKey(moves bool, fail func(error)) func(context.Con
 			for response := range responses {
 				if err := response.Err(); err != nil {
 					fail(fmt.Errorf("the watch of a quiet key: %w", err))
-				} else if !moves {
+				} else {
 					fail(errors.New("the watch of a quiet key has got a progress notification"))
 				}
 			}

@@ -11,6 +11,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,8 @@ const (
 type cluster struct {
 	members.Cluster
 	disks [3]disk
+	// runsEarlier says which members start with the earlier build.
+	runsEarlier [3]bool
 	// links has the link between two members at the position of the third one.
 	links [3]relay.Link
 	// tls has the settings of each user, and ctlFlags those of root. Both are empty without users.
@@ -64,10 +67,12 @@ func (d *disk) sync(path string) {
 	}
 }
 
-func hangFollower(c *cluster) func() {
-	c.disks[follower].whole.Lock()
-	return c.disks[follower].whole.Unlock
+func (c *cluster) hang(place int) func() {
+	c.disks[place].whole.Lock()
+	return c.disks[place].whole.Unlock
 }
+
+func hangFollower(c *cluster) func() { return c.hang(follower) }
 
 func hangDatabase(c *cluster) func() {
 	c.disks[leader].database.Lock()
@@ -151,8 +156,15 @@ func (c *cluster) add(s scenario, place int) error {
 		Address: fmt.Sprint("127.0.0.1:", number), Target: strings.TrimPrefix(m.Listen, "http://"),
 		Route: func(accepted net.Conn) *relay.Link { return c.route(accepted, place) },
 	}
-	m.Peer, m.Launch, m.Flags = "http://"+port.Address, filter.Start, []string{"--bcrypt-cost=4"}
-	if place == s.sick && s.flag != "" {
+	m.Peer, m.Flags = "http://"+port.Address, []string{"--bcrypt-cost=4"}
+	c.runsEarlier[place] = s.beginsEarlier
+	m.Launch = func(cmd *exec.Cmd) error {
+		if c.runsEarlier[place] {
+			cmd.Path = *earlier
+		}
+		return filter.Start(cmd)
+	}
+	if place == leader && s.flag != "" {
 		m.Flags = append(m.Flags, s.flag)
 	}
 	c.Append(m)

@@ -1,4 +1,4 @@
-// Gives one member of three a bad disk or link, and checks that its clients continue. With -table, it measures their rate.
+// Gives one member of three a bad disk or link, and checks that its clients continue. With -rates or -table, it measures their rate.
 package main
 
 import (
@@ -26,7 +26,7 @@ type scenario struct {
 	etcds int
 	// hasUsers: TLS, with users from certificates.
 	hasUsers bool
-	// flag is a further flag of the sick member.
+	// flag is a further flag of the leader.
 	flag  string
 	sick  int
 	fault func(*cluster) (repair func())
@@ -36,31 +36,42 @@ type scenario struct {
 	// advice is the finding of doctor about the sick member. Without one, no member may act.
 	advice    advice
 	handsOver bool
+	// keepsLeader forbids an election.
+	keepsLeader bool
+	// share is the part of the rate that must return, if the case promises one.
+	share float64
+	// verdict replaces the checks of a lasting fault.
+	verdict func(*trial) error
+	// beginsEarlier: the members first run the earlier build.
+	beginsEarlier bool
 }
 
 var (
 	hungLog = advice{Check: "sick", Fact: "the disk of its log"}
-	cutLink = advice{Check: "cut-link", Fact: "no answer from m2"}
+	cutOff  = advice{Check: "sick", Fact: "does not reach the leader"}
 )
 
 var scenarios = []scenario{
-	{name: "hung-disk", text: "a follower's disk hangs", sick: follower, fault: hangFollower, cause: "hung-log", advice: hungLog},
-	{name: "cut", text: "the leader's link to a follower is cut", sick: leader, fault: cut, advice: cutLink, handsOver: true},
+	{name: "hung-disk", text: "a follower's disk hangs", sick: follower, fault: hangFollower, cause: "hung-log", advice: hungLog, share: withBadDisk},
+	{
+		name: "cut", text: "the leader's link to a follower is cut", sick: follower, fault: cut,
+		cause: "cut-off", advice: cutOff, keepsLeader: true, share: withCutLink,
+	},
 	{
 		name: "hung-db", text: "the leader's database hangs", sick: leader, fault: hangDatabase,
-		cause: "hung-database", advice: advice{Check: "sick", Fact: "the disk of its database"}, handsOver: true,
+		cause: "hung-database", advice: advice{Check: "sick", Fact: "the disk of its database"}, handsOver: true, share: withBadDisk,
 	},
 	{
 		name: "slow-disk", text: "the leader's syncs take 300 ms", sick: leader, fault: slowDisks(leader),
-		cause: "slow-log", advice: advice{Check: "sick", Fact: "more slowly"}, handsOver: true,
+		cause: "slow-log", advice: advice{Check: "sick", Fact: "more slowly"}, handsOver: true, share: withBadDisk,
 	},
 	{
 		name: "distant", text: "the leader is 600 ms away", sick: leader, fault: moveLeaderAway,
 		advice: advice{Check: "slow-peer", Fact: "away from the others"}, handsOver: true,
 	},
 	{
-		name: "priority", text: "the member with the highest priority loses a link", flag: "--leader-priority=10", sick: leader, fault: cut,
-		advice: cutLink, handsOver: true,
+		name: "priority", text: "the member with the highest priority loses a link", flag: "--leader-priority=10", sick: follower, fault: cut,
+		cause: "cut-off", advice: cutOff, keepsLeader: true, share: withCutLink,
 	},
 	{
 		name: "users", text: "a follower's disk hangs, with TLS and users", hasUsers: true, sick: follower, fault: hangFollower,
@@ -68,7 +79,7 @@ var scenarios = []scenario{
 	},
 	{
 		name: "etcd-leads", text: "a follower loses its link to a leader that runs etcd", etcds: 1, sick: follower, fault: cut,
-		cause: "cut-off", advice: advice{Check: "sick", Fact: "does not reach the leader"},
+		cause: "cut-off", advice: cutOff,
 	},
 	{
 		name: "only-etcd", text: "a follower's disk hangs next to two members of etcd", etcds: 2, sick: follower, fault: hangFollower,
@@ -76,22 +87,37 @@ var scenarios = []scenario{
 	},
 	{name: "off", text: "the leader's syncs take 300 ms, with the flag off", flag: "--avoid-sick-members=false", sick: leader, fault: slowDisks(leader)},
 	{name: "all-slow", text: "all syncs take 300 ms", sick: leader, fault: slowDisks(leader, bystander, follower)},
+	{name: "stall", text: "a follower's disk stalls for 5 s", sick: follower, fault: hangFollower, verdict: (*trial).judgeStall},
+	{name: "stall-db", text: "the leader's database stalls for 5 s", sick: leader, fault: hangDatabase, verdict: (*trial).judgeStall},
+	{name: "stall-etcd", text: "a follower's disk stalls for 5 s next to etcd", etcds: 2, sick: follower, fault: hangFollower, verdict: (*trial).judgeStall},
 }
 
+// upgrade needs the flag -earlier.
+var upgrade = scenario{name: "upgrade", text: "disks hang during a rolling upgrade", sick: follower, beginsEarlier: true, verdict: (*trial).judgeUpgrade}
+
 var (
-	measures = flag.Bool("table", false, "print the rates of Stanchion and etcd, without a verdict")
-	patience = flag.Duration("patience", harness.Patience, "longest wait for a state")
+	measures    = flag.Bool("table", false, "print the rates of Stanchion and etcd, without a verdict")
+	judgesRates = flag.Bool("rates", false, "check the rates during the faults; this needs an idle machine")
+	earlier     = flag.String("earlier", "", "path of an earlier build of the server, for the case upgrade")
+	patience    = flag.Duration("patience", harness.Patience, "longest wait for a state")
 )
 
 func main() {
 	flag.Parse()
 	harness.Run("sick", func(j *harness.Judge) error {
+		if *earlier != "" {
+			scenarios = append(scenarios, upgrade)
+		}
 		selected, err := choose(flag.Args())
 		if err != nil {
 			return err
 		}
 		if *measures {
 			return table(j, selected)
+		}
+		if *judgesRates {
+			judgeRates(j, selected)
+			return nil
 		}
 		var all sync.WaitGroup
 		busy := make(chan struct{}, lanes)
@@ -109,11 +135,14 @@ func main() {
 	})
 }
 
-// choose returns the named scenarios. Without names, each lane gets this run's share.
+// choose returns the named scenarios. Without names, a partial run gets one for each lane.
 func choose(names []string) (selected []scenario, err error) {
 	if len(names) == 0 {
 		selected = harness.Some(slices.Repeat(scenarios, lanes))
-		return selected[:min(len(selected), len(scenarios))], nil
+		if len(selected) < len(scenarios) {
+			return selected[:min(len(selected), lanes)], nil
+		}
+		return selected[:len(scenarios)], nil
 	}
 	for _, name := range names {
 		i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
@@ -123,28 +152,4 @@ func choose(names []string) (selected []scenario, err error) {
 		selected = append(selected, scenarios[i])
 	}
 	return selected, nil
-}
-
-// table prints the puts per second of the client with all endpoints, and its failed puts in the first 10 s of the fault.
-func table(j *harness.Judge, selected []scenario) error {
-	fmt.Println("| case | puts/s before | from 5 to 10 s | failed | etcd: before | from 5 to 10 s | failed |\n|---|--:|--:|--:|--:|--:|--:|")
-	for _, ours := range selected {
-		theirs, row := ours, "| "+ours.text+" |"
-		theirs.name, theirs.etcds, theirs.flag = ours.name+"-etcd", 3, ""
-		for _, s := range []scenario{ours, theirs} {
-			if err := play(j.Temp(s.name), s, 0, func(t *trial) error {
-				time.Sleep(2 * time.Second)
-				before, failed := t.load.rate(3*time.Second), t.load.failed.Load()
-				defer s.fault(t.cluster)()
-				time.Sleep(5 * time.Second)
-				during := t.load.rate(5 * time.Second)
-				row += fmt.Sprintf(" %.0f | %.0f | %d |", before, during, t.load.failed.Load()-failed)
-				return nil
-			}); err != nil {
-				return fmt.Errorf("%s: %w", s.name, err)
-			}
-		}
-		fmt.Println(row)
-	}
-	return nil
 }

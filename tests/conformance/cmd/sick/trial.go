@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -60,34 +61,55 @@ func play(dir string, s scenario, pause time.Duration, body func(*trial) error) 
 
 func (t *trial) judge() error {
 	t.await("the clients begin", t.load.succeeds(), t.all.watches(), t.lone.watches())
-	if !t.hasUsers {
-		t.await("a watched key has no history", t.lone.watchesQuietKey(t.etcds == 2, t.fail), t.lone.watches(), t.lone.watches(), t.all.watches(), t.compacts)
+	if !t.hasUsers && !t.beginsEarlier {
+		t.await("a watched key has no history", t.lone.watchesQuietKey(t.fail), t.lone.watches(), t.lone.watches(), t.all.watches(), t.compacts)
 	}
-	t.await("the JSON watch begins", t.opensPlainWatch, t.plain.watches())
-	repair := t.fault(t.cluster)
-	if t.advice == (advice{}) {
-		t.judgeInaction()
-	} else {
-		t.judgeReaction()
+	// A restart of its member would end this watch.
+	if !t.beginsEarlier {
+		t.await("the JSON watch begins", t.opensPlainWatch, t.plain.watches())
 	}
-	repair()
+	verdict := t.verdict
+	if verdict == nil {
+		verdict = (*trial).judgeLastingFault
+	}
+	if err := verdict(t); err != nil {
+		t.fail(err)
+	}
 	t.await("the member returns", t.shows(""), t.probes(true), t.puts(app, prefix, ""))
 	t.await("the clients continue after the repair", t.load.succeeds(), t.all.watches(), t.lone.watches(), t.plain.watches())
 	t.await("the members have equal data", func(context.Context) error { return t.SameHistory() })
 	return context.Cause(t.sound)
 }
 
+func (t *trial) judgeLastingFault() error {
+	before, err := t.Members()[bystander].Status()
+	if err != nil {
+		return err
+	}
+	defer t.fault(t.cluster)()
+	if t.advice == (advice{}) {
+		t.judgeInaction()
+	} else {
+		t.judgeReaction()
+	}
+	after, err := t.Members()[bystander].Status()
+	if err != nil {
+		return err
+	}
+	return expect(!t.keepsLeader || after.RaftTerm == before.RaftTerm, "the fault has caused an election")
+}
+
 func (t *trial) judgeReaction() {
 	if t.handsOver {
 		t.await("the leader hands over", t.hasOtherLeader)
 	}
-	t.await("the member shows its condition", t.shows(t.cause), t.probes(t.cause == "" || t.cause == "slow-log"))
+	isReady := t.cause == "" || t.cause == "slow-log"
+	t.await("the member shows its condition", t.shows(t.cause), t.probes(isReady))
 	allRenews, loneRenews := t.all.renews(), t.lone.renews()
-	t.await("the client of all members continues", t.load.succeeds(), t.all.watches())
 	if t.etcds == 2 {
-		// The Go client repeats a write only after this text.
-		t.await("the member refuses its clients", t.puts(app, prefix, "there is no connection available"))
+		t.await("calls wait, as with etcd", t.letsPutWait)
 	} else {
+		t.await("the client of all members continues", t.load.succeeds(), t.all.watches())
 		t.await("the clients of the sick member continue", t.puts(app, prefix, ""), t.lone.watches(), t.plain.watches())
 		if t.cause != "" {
 			t.await("the member counts forwarded calls", t.hasForwarded)
@@ -95,6 +117,9 @@ func (t *trial) judgeReaction() {
 	}
 	if t.hasUsers {
 		t.await("forwarded calls keep their user", t.puts(app, "/other", "permission denied"), t.puts(nameless, prefix, "user name is empty"))
+	}
+	if !isReady {
+		t.await("etcdctl shows the member", t.isUnhealthy)
 	}
 	t.await("the log tells the reaction", t.hasLogged)
 	t.await("doctor names the member and the cause", t.isDiagnosed)
@@ -107,7 +132,7 @@ func (t *trial) judgeReaction() {
 func (t *trial) judgeInaction() {
 	began := time.Now()
 	// No state shows that nothing will happen. A reaction is due within half of this time.
-	time.Sleep(2 * timeout)
+	time.Sleep(timeout)
 	t.await("the clients continue", t.load.succeeds(), t.puts(app, prefix, ""), t.probes(true))
 	for _, m := range t.Members() {
 		reactions, err := m.Reactions()
@@ -125,7 +150,7 @@ func (t *trial) await(state string, checks ...func(context.Context) error) {
 			if t.sound.Err() != nil {
 				return nil
 			}
-			ctx, cancel := context.WithTimeout(t.sound, 4*timeout)
+			ctx, cancel := context.WithTimeout(t.sound, 2*timeout)
 			defer cancel()
 			err := check(ctx)
 			if err != nil {
@@ -188,6 +213,12 @@ func (t *trial) probes(pass bool) func(context.Context) error {
 		}
 		return expectError(err, "503 Service Unavailable")
 	}
+}
+
+func (t *trial) isUnhealthy(context.Context) error {
+	args := append([]string{"endpoint", "health", "--command-timeout=1s", "--endpoints=" + t.member.Client}, t.ctlFlags...)
+	output, _ := exec.Command(harness.Tool(etcd, "etcdctl"), args...).CombinedOutput()
+	return expect(strings.Contains(string(output), "is unhealthy"), "it prints %s", output)
 }
 
 // puts checks that a put at the sick member succeeds with gRPC and JSON, or else gets the refusal.

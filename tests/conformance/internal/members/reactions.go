@@ -20,7 +20,7 @@ type Reaction struct {
 }
 
 // handovers has these reasons for a handover, and whether they are about links.
-var handovers = map[string]bool{"its disk is much faster": false, "it is much nearer to a majority": true, "it reaches more voters": true}
+var handovers = map[string]bool{"its disk is much faster": false, "it is much nearer to a majority": true}
 
 // Reactions returns those of all processes of the member.
 func (m *Member) Reactions() (all []Reaction, err error) {
