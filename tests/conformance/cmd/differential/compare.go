@@ -40,11 +40,21 @@ func (r *round) differs(q request, answers [2]answer) error {
 	return differs(q, answers, r.pair.apart())
 }
 
+// withoutDecoderText cuts the text of the protobuf library from the status message of a unary call or a stream.
+func withoutDecoderText(message string) string {
+	for _, prefix := range []string{"grpc: error unmarshalling request:", "grpc: failed to unmarshal the received message:"} {
+		if strings.HasPrefix(message, prefix) {
+			return prefix
+		}
+	}
+	return message
+}
+
 // statusText omits the texts of the decoding library, and which side detected a timeout first.
 func statusText(a answer) string {
 	message := a.status.Message()
-	if a.status.Code() == codes.Internal && strings.HasPrefix(message, "grpc: error unmarshalling request:") {
-		return "grpc: error unmarshalling request:"
+	if a.status.Code() == codes.Internal {
+		return withoutDecoderText(message)
 	}
 	if a.status.Code() == codes.DeadlineExceeded && strings.Contains(message, "RST_STREAM") {
 		return context.DeadlineExceeded.Error()

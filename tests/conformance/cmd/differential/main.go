@@ -26,6 +26,7 @@ var (
 	maxFound = flag.Int("differences", 3, "differences after which a round ends")
 	only     = flag.String("scenario", "", "the one scenario to play, or none")
 	parallel = flag.Int("parallel", 8, "rounds at the same time")
+	verbose  = flag.Bool("v", false, "print the answer of etcd to each odd call")
 )
 
 func main() {

@@ -27,6 +27,8 @@ const (
 	ours   = 1
 )
 
+var sideNames = [2]string{"etcd", "ours"}
+
 // pair is an etcd and a Stanchion member with equal settings, which get the same requests in the same order.
 type pair struct {
 	members [2]*harness.Etcd
@@ -109,7 +111,7 @@ func (p *pair) stop() {
 
 // alive returns an error if a member has ended. No request may cause that.
 func (p *pair) alive() error {
-	for side, name := range []string{"etcd", "ours"} {
+	for side, name := range sideNames {
 		if p.members[side].Exited() {
 			return fmt.Errorf("the process of %s has ended", name)
 		}

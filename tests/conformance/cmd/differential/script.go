@@ -86,6 +86,7 @@ var scenarios = []scenario{
 	{"watch history", []string{"--watch-progress-notify-interval=200ms"}, watchHistory},
 	{"watch fragments", nil, watchFragments},
 	{"metadata", nil, metadata},
+	{"odd calls", nil, oddCalls},
 	{"first compactions", nil, firstCompactions},
 	{"defragment and snapshot", nil, defragmentAndSnapshot},
 	{"gateway", nil, gatewayRandom},
