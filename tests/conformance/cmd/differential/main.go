@@ -27,6 +27,8 @@ var (
 	only     = flag.String("scenario", "", "the one scenario to play, or none")
 	parallel = flag.Int("parallel", 8, "rounds at the same time")
 	verbose  = flag.Bool("v", false, "print the answer of etcd to each odd call")
+	// The first round has the seed CONFORMANCE_SEED.
+	streamRounds = flag.Int("stream-rounds", 5, "rounds of concurrent streams")
 )
 
 func main() {
@@ -37,6 +39,9 @@ func main() {
 		}
 		if *only != "none" {
 			scripted(j, *only)
+		}
+		if *only == "" || *only == concurrentScenario {
+			concurrentStreams(j)
 		}
 		if *only == "" {
 			return checkDefects(j)

@@ -27,7 +27,10 @@ const (
 	ours   = 1
 )
 
-var sideNames = [2]string{"etcd", "ours"}
+var (
+	sideNames = [2]string{"etcd", "ours"}
+	releases  = [2]string{"3.7", harness.Ours}
+)
 
 // pair is an etcd and a Stanchion member with equal settings, which get the same requests in the same order.
 type pair struct {
@@ -45,7 +48,7 @@ type pair struct {
 // compared.
 func startPair(dir string, flags ...string) (*pair, error) {
 	p := &pair{}
-	for side, release := range []string{"3.7", harness.Ours} {
+	for side, release := range releases {
 		member, err := harness.Start(release, dir+"/"+release, append([]string{"--unsafe-no-fsync", "--bcrypt-cost=4"}, flags...)...)
 		if err != nil {
 			p.stop()
