@@ -249,6 +249,21 @@ fn a_power_cut_while_the_file_shrinks_loses_nothing() {
     });
 }
 
+/// A defragmentation that replaced the file without a sync of the directory would lose this commit.
+#[test]
+fn a_commit_after_the_last_shrink_step_survives_a_power_cut() {
+    each_seed(if cfg!(miri) { 1 } else { 4 }, |seed| {
+        let (disk, before) = fragmented(seed);
+        let db = open(&disk, seed.is_multiple_of(2)).unwrap();
+        while !db.shrink_step(8).unwrap().done {}
+        let (after, result) = transaction(&db, &mut Xoshiro256PlusPlus::seed_from_u64(seed), &before);
+        result.unwrap();
+        assert!(after != before, "seed {seed}: the transaction changes nothing");
+        disk.cut_power();
+        survivors(&disk, seed, disk.changes(), |found| *found == after);
+    });
+}
+
 #[test]
 fn a_shrunken_file_is_whole_by_its_older_meta_page_too() {
     for seed in 0..if cfg!(miri) { 1 } else { 8 } {
