@@ -125,6 +125,18 @@ fn a_removed_member_and_one_without_data_are_refused_unchanged() {
 }
 
 #[test]
+fn a_commit_index_beyond_the_log_is_refused_unchanged() {
+    let disk = member_with(&[voter(1), voter(OWN)], &[]);
+    let last = EntryRef::new(3, 2, 0, b"x");
+    start(&disk).wal.save(&HardState { term: 2, vote: 0, commit: 4 }, &[last]).unwrap();
+    let before = start(&disk).start;
+    let error = force(&disk).unwrap_err();
+    assert!(matches!(error, BootError::DatabaseAhead { applied: 4, last: 3 }), "{error}");
+    check_not_interrupted(&disk, &layout()).unwrap();
+    assert_eq!(start(&disk).start, before);
+}
+
+#[test]
 fn after_a_power_cut_the_member_is_as_before_or_alone_or_needs_the_flag_again() {
     let mut interrupted = 0;
     for (change, seed) in (0..12).flat_map(|change| (0..4).map(move |seed| (change, seed))) {
