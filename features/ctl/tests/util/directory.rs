@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use stanchion_disk::RealDisk;
 use stanchion_mvcc::{CompactionStep, Put, Store, StoreOptions};
+use stanchion_wal::{EntryRef, HardState, Options, Wal};
 
 use crate::{Place, recovered};
 
@@ -51,6 +52,22 @@ fn a_storage_version_goes_up_and_down() {
     // The storage version is now 3.8, whose file format this release does not know.
     place.fail("migrate --data-dir data --target-version 3.7", 1, "storage version \"3.8.0\"");
     place.fail(&format!("hashkv {DB}"), 1, "use the tools of the release that wrote it");
+}
+
+#[test]
+fn a_v2_entry_of_etcd_3_5_does_not_prevent_a_downgrade() {
+    let place = Place::with_directory();
+    let log = Wal::open(Arc::new(RealDisk), place.path("data/member/wal"), 0, 0, Options::default());
+    let (mut wal, recovery, _) = log.unwrap().read_all().unwrap();
+    let state = HardState { commit: recovery.last_index + 1, ..recovery.hard_state };
+    // The fields are id, method, path and value.
+    let request = b"\x08\x01\x12\x03PUT\x1a\x0a/0/version\x22\x053.5.0";
+    wal.save(&state, &[EntryRef::new(state.commit, state.term, 0, request)]).unwrap();
+    wal.close().unwrap();
+    for target in ["3.7", "3.6"] {
+        place.succeed(&format!("migrate --data-dir data --target-version {target}"));
+    }
+    assert_eq!(place.succeed(&format!("bbolt get {DB} meta storageVersion")), "3.6.0\n");
 }
 
 #[test]
