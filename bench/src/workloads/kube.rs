@@ -1,24 +1,26 @@
-//! Workload of kube-apiserver: guarded updates, reads of single objects, paged lists at a fixed revision,
-//! watches with previous values and progress notifications, and events that share leases.
+//! Workload of kube-apiserver 1.38: guarded updates, reads that wait for a watch cache, paged lists at a fixed
+//! revision, and events that share leases.
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
 use stanchion_api::etcdserverpb::{
-    PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchProgressRequest,
-    WatchRequest, WatchResponse, request_op,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse, request_op,
 };
 
 use super::lease::grant;
 use super::maintenance::{compact, revision};
 use super::range::Summary;
 use super::txn::{compare_and_swap, get, unchanged_since};
+use super::watch_cache::WatchCache;
 use super::{Common, Data, DataArgs, list, wrong_answer};
 use crate::cluster::Cluster;
-use crate::connection::{Connection, Method, Stream};
+use crate::connection::{Connection, Method};
 use crate::engine::{Thread, Workload};
 use crate::error::Failure;
 use crate::keys::below;
@@ -29,8 +31,6 @@ const PAGE: i64 = 500;
 const LEASE_OBJECTS_MAX: u64 = 1000;
 /// Lifetime of an event in seconds.
 const EVENT_TTL: i64 = 3600;
-/// Interval of progress requests of a watch cache.
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// Positions of the kinds, and their shares of the operations besides lists.
 const UPDATE: usize = 0;
@@ -45,7 +45,7 @@ const GETS_IN_99: u64 = 35;
 pub(crate) struct KubeArgs {
     #[command(flatten)]
     data: DataArgs,
-    /// Number of watches over all objects, with previous values and progress notifications
+    /// Number of watch caches over all objects. With 0, reads get their objects from the server
     #[arg(long, default_value_t = 4)]
     watches: usize,
     /// One in this many operations is a complete list
@@ -59,7 +59,7 @@ pub(crate) struct KubeArgs {
 /// Out of 99 operations besides lists, 50 are guarded updates, 35 reads, and 14 events with a lease.
 pub(crate) struct Kube {
     data: Data,
-    watches: usize,
+    caches: Vec<Arc<WatchCache>>,
     list_one_in: u64,
     compact_every: Option<Duration>,
     events: String,
@@ -69,7 +69,7 @@ impl KubeArgs {
     pub(crate) fn workload(&self, common: &Common) -> Kube {
         Kube {
             data: self.data.data(common),
-            watches: self.watches,
+            caches: (0..self.watches).map(|_| Arc::default()).collect(),
             list_one_in: self.list_one_in,
             compact_every: self.compact_every.map(Duration::from_secs),
             events: format!("{}events/", common.prefix),
@@ -101,7 +101,17 @@ impl Kube {
         }
     }
 
+    /// Reads only the revision, and waits until the client's cache has reached it.
     async fn get(&self, thread: &Thread, client: &ApiServer) -> Result<(), Failure> {
+        if self.caches.is_empty() {
+            return self.get_uncached(thread, client).await;
+        }
+        let cache = &self.caches[client.number as usize % self.caches.len()];
+        cache.reach(revision(&client.connection).await?).await;
+        Ok(())
+    }
+
+    async fn get_uncached(&self, thread: &Thread, client: &ApiServer) -> Result<(), Failure> {
         let (key, _) = self.data.draw(thread);
         let question = RangeRequest { key, ..Default::default() };
         let answer: Summary = client.connection.unary(Method::Range, &question).await?;
@@ -128,34 +138,6 @@ impl Kube {
         };
         // The event may exist from an earlier run. The request costs the same.
         client.connection.unary::<TxnResponse>(Method::Txn, &txn).await.map(|_| ())
-    }
-}
-
-/// Receives events until the end of the run, without measuring their delay.
-async fn watch_cache(thread: Rc<Thread>, mut stream: Stream) {
-    let mut progress_asked = Instant::now();
-    loop {
-        match stream.next::<WatchResponse>().await {
-            Ok(Some(response)) if !response.canceled => {
-                thread.recorder.borrow_mut().add("events", Instant::now(), response.events.len() as u64);
-                let updates =
-                    response.events.iter().filter_map(|event| event.kv.as_ref()).filter(|kv| kv.version > 1);
-                if updates.count() != response.events.iter().filter(|event| event.prev_kv.is_some()).count() {
-                    return thread
-                        .stop(wrong_answer(&thread, "an update without its previous value".to_owned()));
-                }
-            }
-            Ok(_) => return thread.stop(wrong_answer(&thread, "a watch ended".to_owned())),
-            Err(failure) => return thread.stop(failure),
-        }
-        if progress_asked.elapsed() >= PROGRESS_EVERY {
-            progress_asked = Instant::now();
-            let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            if let Err(failure) = stream.send(&WatchRequest { request_union: Some(ask) }, false) {
-                return thread.stop(failure);
-            }
-            thread.recorder.borrow_mut().add("progress requests", progress_asked, 1);
-        }
     }
 }
 
@@ -187,19 +169,22 @@ impl Workload for Kube {
                 keep_compacting(&connection, period).await.unwrap_or_else(|failure| thread.stop(failure));
             });
         }
-        for number in (thread.number..self.watches).step_by(thread.threads) {
-            let connection = &thread.connections[number % thread.connections.len()];
+        for number in (thread.number..self.caches.len()).step_by(thread.threads) {
+            let connection = &thread.connections[number / thread.threads % thread.connections.len()];
             let mut stream = connection.stream(Method::Watch).await?;
             let create = WatchCreateRequest {
                 key: self.data.keys.at(0),
                 range_end: self.data.keys.end(),
-                prev_kv: true,
                 progress_notify: true,
                 ..Default::default()
             };
             stream.send(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, false)?;
             stream.next::<WatchResponse>().await?;
-            tokio::task::spawn_local(watch_cache(thread.clone(), stream));
+            let (thread, cache) = (thread.clone(), self.caches[number].clone());
+            tokio::task::spawn_local(async move {
+                let Err(failure) = cache.follow(&thread, stream).await;
+                thread.stop(failure);
+            });
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ pub(crate) mod put;
 pub(crate) mod range;
 pub(crate) mod txn;
 pub(crate) mod watch;
+mod watch_cache;
 
 use std::sync::Arc;
 

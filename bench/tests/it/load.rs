@@ -56,6 +56,16 @@ fn puts_reads_and_transactions_of_every_shape() {
 }
 
 #[test]
+fn a_kube_read_after_an_unwatched_write_needs_a_progress_request() {
+    let member = Member::start();
+    let (flags, kinds) = ("--operations=100 --clients=1 kube --keys=10", ["update", "get", "create event"]);
+    let cached = runs(&member, &format!("{flags} --watches=1"), &kinds);
+    assert!(cached.figures["progress requests"] > 0.0);
+    let uncached = runs(&member, &format!("{flags} --watches=0"), &kinds);
+    assert!(!uncached.figures.contains_key("progress requests"));
+}
+
+#[test]
 fn leases_watches_kube_and_maintenance() {
     let member = Member::start();
     let few = "--operations=40 --clients=4 --connections=2";
