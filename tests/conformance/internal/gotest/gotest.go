@@ -84,21 +84,25 @@ type Suite struct {
 	Args []string
 	// Excluded has the names of the tests that do not apply, with the reasons.
 	Excluded map[string]string
+	// Always has the names of the tests that also start after the time limit.
+	Always []string
 }
 
 // RunAll runs the tests of all suites in an order that the seed selects, or only those with the given names. No further test
-// starts after the number of seconds in the environment variable `limit`.
+// starts after the number of seconds in the environment variable `limit`. It prints how many tests it has left out.
 func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) error {
 	type test struct {
 		suite Suite
 		name  string
 	}
 	var tests []test
+	var total, skipped, late int
 	for _, suite := range suites {
 		names, err := List(suite.Program)
 		if err != nil {
 			return err
 		}
+		total += len(names)
 		for _, name := range names {
 			_, isExcluded := suite.Excluded[name]
 			if slices.Contains(only, name) || len(only) == 0 && !isExcluded {
@@ -117,15 +121,23 @@ func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) erro
 	runner.inMemory = slices.Contains(runner.namespaces, "--mount-proc")
 	random := rand.New(rand.NewPCG(harness.Seed(), 0))
 	random.Shuffle(len(tests), func(a, b int) { tests[a], tests[b] = tests[b], tests[a] })
-	for longest, began := harness.Seconds(limit), time.Now(); len(tests) > 0 && time.Since(began) < longest; tests = tests[1:] {
-		next := tests[0]
+	longest, began := harness.Seconds(limit), time.Now()
+	for _, next := range tests {
+		if time.Since(began) >= longest && !slices.Contains(next.suite.Always, next.name) {
+			late++
+			continue
+		}
 		name := filepath.Base(filepath.Dir(next.suite.Program)) + " " + next.name
 		if _, err := runner.Run(next.suite.Program, next.name, next.suite.Args...); errors.Is(err, ErrSkipped) {
+			skipped++
 			j.Say("skip %s", name)
 		} else {
 			j.Check(err, "%s", name)
 		}
 	}
+	excluded := total - len(tests)
+	j.Say("left out %d of %d tests: %d excluded, %d skipped by themselves, %d after %s",
+		excluded+skipped+late, total, excluded, skipped, late, limit)
 	return nil
 }
 
@@ -159,7 +171,7 @@ func (r *Runner) Run(program, test string, args ...string) (string, error) {
 	case err == nil:
 		err = errors.New("no result")
 	}
-	log := r.judge.Temp(test + ".log")
+	log := r.judge.Temp(filepath.Base(cmd.Dir) + "-" + test + ".log")
 	if writing := os.WriteFile(log, out, 0o644); writing != nil {
 		return string(out), writing
 	}
