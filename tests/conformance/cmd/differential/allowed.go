@@ -19,6 +19,8 @@ type difference struct {
 var allowedDifferences = []difference{
 	{progressBesideCompacted, "ours answers a progress request although a watcher of the stream was told that it is compacted; " +
 		"etcd is silent until the client has cancelled that watcher, too", func(request, answer, answer) bool { return false }},
+	{invalidPath, "HTTP/2 forbids a path without a leading slash; our library resets its stream, and etcd answers Unimplemented",
+		func(request, answer, answer) bool { return false }},
 	{"form first", "etcd looks at the URLs of a new member before it looks at the caller, ours at the caller first",
 		func(r request, etcd, ours answer) bool {
 			return r.as != "" && r.path == "/etcdserverpb.Cluster/MemberAdd" &&
@@ -44,6 +46,9 @@ func isTaken(a answer) bool {
 
 // progressBesideCompacted is detected by comparing streams, not by a single response.
 const progressBesideCompacted = "progress"
+
+// invalidPath is detected by the scenario "odd calls".
+const invalidPath = "invalid path"
 
 var (
 	allowedCount = map[string]int{}

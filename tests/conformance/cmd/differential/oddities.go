@@ -16,6 +16,8 @@ type oddity struct {
 	notForWatch bool
 	// expires is set if the call ends by its timeout.
 	expires bool
+	// hasInvalidPath is set if HTTP/2 forbids the path.
+	hasInvalidPath bool
 }
 
 // receiveLimit is the default of --max-request-bytes plus etcd's allowance for gRPC.
@@ -42,6 +44,12 @@ func withEach(name string, values ...string) (all []oddity) {
 		all = append(all, withHeader(name, value))
 	}
 	return all
+}
+
+func withInvalidPath(path string) oddity {
+	odd := withHeader(":path", path)
+	odd.hasInvalidPath = true
+	return odd
 }
 
 func withBody(name string, body func(message []byte) []byte) oddity {
@@ -144,7 +152,9 @@ func oddPaths(path string) []oddity {
 	service := path[:strings.LastIndex(path, "/")]
 	return append(
 		withEach(":path", path+"x", path+"/", path+"?a=b", "/"+path, "/v3"+path, strings.ToLower(path),
-			strings.Replace(path, ".", "%2E", 1), service, service+"/", "/", "/health", "/v3/kv/put", path[1:], ""),
+			strings.Replace(path, ".", "%2E", 1), service, service+"/", "/", "/health", "/v3/kv/put"),
+		withInvalidPath(path[1:]),
+		withInvalidPath(""),
 		withHeader(":path", path+"x").and(withHeader("grpc-encoding", "snappy")),
 		withHeader(":path", path+"x").and(noMessage).and(openEnded),
 	)

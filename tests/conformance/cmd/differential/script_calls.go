@@ -61,7 +61,9 @@ func (r *round) compareOddCall(ctx context.Context, valid request, odd oddity) {
 	if *verbose {
 		fmt.Printf("  %s: %s\n", name, results[theirs])
 	}
-	if results[theirs] != results[ours] {
+	if odd.hasInvalidPath && results[ours] == "RST_STREAM PROTOCOL_ERROR" {
+		count(invalidPath)
+	} else if results[theirs] != results[ours] {
 		r.found = append(r.found, fmt.Errorf("%s:\n      etcd %s\n      ours %s", name, results[theirs], results[ours]))
 	}
 }
@@ -82,8 +84,10 @@ func (p *pair) oddCall(ctx context.Context, side int, valid request, odd oddity)
 	if err != nil {
 		return "", err
 	}
-	// In etcd, the timer that resets the stream races with the handler that sends the status.
-	if odd.expires && (response.end == "RST_STREAM CANCEL" || response.fields["grpc-status"] == "4") {
+	// In etcd, the timer that resets the stream races with the handler that sends the status. That handler may see the
+	// deadline (4) or the timer's cancellation (1).
+	code := response.fields["grpc-status"]
+	if odd.expires && (response.end == "RST_STREAM CANCEL" || code == "4" || side == theirs && code == "1") {
 		result = fmt.Sprintf("expired after %d messages", len(response.messages))
 	}
 	deleted, err := pb.NewKVClient(p.conns[side]).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: writtenKey, PrevKv: true})
