@@ -122,6 +122,7 @@ func creation(watcher *pb.WatchCreateRequest) *pb.WatchRequest {
 func (c *client) begin(stream pb.Watch_WatchClient) *session {
 	s := &session{stream: stream, record: &record{
 		name: fmt.Sprintf("%s at m%d", c.name, c.member), identity: c.load.cluster.identities[c.member], live: c.live,
+		mayOmitPrevious: c.load.cluster.isEtcd() && !c.live,
 	}}
 	c.load.keep(s.record)
 	for _, watcher := range c.watchers {

@@ -109,6 +109,8 @@ func dial(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) 
 		}))...)
 }
 
+func (c *cluster) isEtcd() bool { return c.release != harness.Ours }
+
 func (c *cluster) kv(member int) pb.KVClient { return pb.NewKVClient(c.conns[member%memberCount]) }
 
 var unwatchedKey = []byte("unwatched")

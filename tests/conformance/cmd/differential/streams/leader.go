@@ -13,8 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"stanchion.invalid/conformance/internal/harness"
 )
 
 type changeKind int
@@ -44,10 +42,10 @@ type leaderChange struct {
 	mayRefuse bool
 }
 
-func (c *leaderChange) begin(kind changeKind, leader int, release string) {
+func (c *leaderChange) begin(kind changeKind, leader int, isEtcd bool) {
 	c.lock.Lock()
 	defer c.lock.Unlock()
-	c.began, c.kind, c.leader, c.mayRefuse = time.Now(), kind, leader, kind != kill && release != harness.Ours
+	c.began, c.kind, c.leader, c.mayRefuse = time.Now(), kind, leader, kind != kill && isEtcd
 }
 
 func (c *leaderChange) hasBegun() bool {
@@ -91,7 +89,7 @@ func changeLeader(l *load, kind changeKind) error {
 		during.Go(func() { l.openStreams(route, (leader+1+number)%memberCount) })
 	}
 	time.Sleep(time.Duration(100+l.random.IntN(200)) * time.Millisecond)
-	l.change.begin(kind, leader, l.cluster.release)
+	l.change.begin(kind, leader, l.cluster.isEtcd())
 	switch kind {
 	case handover:
 		err = l.cluster.Lead(l.cluster.Members()[(leader+1+l.random.IntN(memberCount-1))%memberCount])

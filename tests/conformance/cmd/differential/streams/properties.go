@@ -40,6 +40,8 @@ type record struct {
 	// refusal is the error of a stream that the member should have accepted.
 	refusal error
 	live    bool
+	// mayOmitPrevious is set for etcd, which can omit previous pairs while it creates or cancels a watcher.
+	mayOmitPrevious bool
 	// watchers have their start revision, also if the request has omitted it.
 	watchers []*pb.WatchCreateRequest
 	// canceled is the id of the watcher that the client has canceled, or 0.
@@ -112,11 +114,26 @@ func eventsFor(watcher *pb.WatchCreateRequest, events []*mvccpb.Event) (selected
 			continue
 		}
 		if !watcher.PrevKv {
-			event = &mvccpb.Event{Type: event.Type, Kv: event.Kv}
+			event = withoutPrevious(event)
 		}
 		selected = append(selected, event)
 	}
 	return selected
+}
+
+func describe(event *mvccpb.Event) string {
+	if event == nil {
+		return "no event"
+	}
+	pair := func(kv *mvccpb.KeyValue) string {
+		return fmt.Sprintf("{%q = %.8q, %d bytes, revision %d, created at %d, version %d}",
+			kv.GetKey(), kv.GetValue(), len(kv.GetValue()), kv.GetModRevision(), kv.GetCreateRevision(), kv.GetVersion())
+	}
+	return fmt.Sprint(event.Type, " ", pair(event.Kv), " after ", pair(event.PrevKv))
+}
+
+func withoutPrevious(event *mvccpb.Event) *mvccpb.Event {
+	return &mvccpb.Event{Type: event.Type, Kv: event.Kv}
 }
 
 func (s *streamCheck) require(holds bool, p property, format string, args ...any) bool {
@@ -181,8 +198,11 @@ func (s *streamCheck) checkEvents(w *watcherState, response *pb.WatchResponse) {
 		var due *mvccpb.Event
 		if len(w.due) > 0 {
 			due, w.due = w.due[0], w.due[1:]
+			if s.mayOmitPrevious && event.PrevKv == nil {
+				due = withoutPrevious(due)
+			}
 		}
-		s.require(proto.Equal(event, due), complete, "watcher %d gets {%.120v} instead of {%.120v}", w.WatchId, event, due)
+		s.require(proto.Equal(event, due), complete, "watcher %d gets %s instead of %s", w.WatchId, describe(event), describe(due))
 		s.require(!s.live || revision >= s.newest, liveOrder, "revision %d after %d", revision, s.newest)
 		s.newest = max(s.newest, revision)
 	}
