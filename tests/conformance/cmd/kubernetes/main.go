@@ -1,5 +1,6 @@
 // Runs Kubernetes' tests of its storage layer and its watch cache against Stanchion, in an order that the seed selects.
-// Arguments are the names of tests to run instead. No further test starts after KUBERNETES_SECONDS.
+// Arguments are the names of tests to run instead. No further test starts after KUBERNETES_SECONDS, except those of the
+// suite storage/testing/correctness.
 package main
 
 import (
@@ -20,10 +21,10 @@ var excluded = map[string]string{
 func main() {
 	harness.Run("kubernetes", func(j *harness.Judge) error {
 		var suites []gotest.Suite
-		for _, name := range []string{"etcd3", "cacher"} {
+		for _, name := range []string{"etcd3", "cacher", "cacher/delegator"} {
 			suites = append(suites, gotest.Suite{
-				Program: filepath.Join(harness.Root(), ".work", "kubernetes", "pkg", "storage", name, name+".test"),
-				Args:    []string{"-test.short"}, Excluded: excluded,
+				Program: filepath.Join(harness.Root(), ".work", "kubernetes", "pkg", "storage", name, filepath.Base(name)+".test"),
+				Args:    []string{"-test.short"}, Excluded: excluded, Always: []string{"TestCorrectness"},
 			})
 		}
 		return gotest.RunAll(j, "KUBERNETES_SECONDS", os.Args[1:], suites...)

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
-	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -23,8 +22,16 @@ import (
 
 var programs = flag.String("bin-dir", "", "folder with the server program `etcd`")
 
-// NewTestConfig returns a configuration with free ports and a temporary directory.
-func NewTestConfig(t testing.TB) *embed.Config {
+// T has the common methods of Go's and Kubernetes' tests that this package needs.
+type T interface {
+	Cleanup(func())
+	Fatal(args ...any)
+	Helper()
+	TempDir() string
+}
+
+// newConfig returns a configuration with free ports and a temporary directory.
+func newConfig(t T) *embed.Config {
 	config := embed.NewConfig()
 	config.UnsafeNoFsync = true
 	config.Dir = t.TempDir()
@@ -62,10 +69,11 @@ func settings(config *embed.Config) []string {
 }
 
 // RunEtcd starts a member for the duration of the test, and returns a client for it.
-func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
+func RunEtcd(t T, changes ...func(*embed.Config)) *kubernetes.Client {
 	t.Helper()
-	if config == nil {
-		config = NewTestConfig(t)
+	config := newConfig(t)
+	for _, change := range changes {
+		change(config)
 	}
 	member := exec.Command(filepath.Join(*programs, "etcd"), settings(config)...)
 	log, err := os.Create(config.Dir + ".log")
@@ -92,6 +100,7 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = client.Close() })
 	// The port opens before the member has a leader.
 	for began := time.Now(); ; {
 		short, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -102,7 +111,7 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 		}
 		if time.Since(began) > time.Minute {
 			text, _ := os.ReadFile(log.Name())
-			t.Fatalf("the member does not serve: %v\n%s", err, text)
+			t.Fatal("the member does not serve:", err, "\n"+string(text))
 		}
 	}
 	recorder := storagetesting.NewKubernetesRecorder(client.Kubernetes)
