@@ -88,6 +88,7 @@ pub struct CaughtUp {
     pub(crate) token: Arc<()>,
     pub(crate) batch: Arc<[Event]>,
     pub(crate) readers: Vec<(Reader, Found)>,
+    pub(crate) to: i64,
     /// The error, if history could not be read. The hub retries the watchers; the caller should log the error.
     pub error: Option<HistoryError>,
 }
@@ -132,6 +133,7 @@ impl CatchUp {
             token: self.token,
             batch: scan.batch.into(),
             readers: self.readers.into_iter().zip(found).collect(),
+            to: self.to,
             error: result.err(),
         }
     }

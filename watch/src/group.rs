@@ -156,7 +156,7 @@ impl Hub {
     /// Queues the events that a scan found. Watchers that need no more history become synced. Results for watchers
     /// that were removed or restored meanwhile are dropped. So is the result of another hub's job.
     pub fn finish_catch_up(&mut self, caught_up: CaughtUp) {
-        let CaughtUp { token, batch, readers, .. } = caught_up;
+        let CaughtUp { token, batch, readers, to, .. } = caught_up;
         let Some(job) = self.slow.jobs.iter().position(|job| Arc::ptr_eq(&job.token, &token)) else { return };
         self.slow.jobs.remove(job);
         for (reader, found) in readers {
@@ -172,7 +172,8 @@ impl Hub {
                 Found::Compacted { compact_revision } => self.enter_gone(slot, compact_revision),
                 Found::Nothing => self.enter_unsynced(slot),
                 Found::Events { picks, seen } => {
-                    self.watcher_mut(slot).seen = seen;
+                    let watcher = self.watcher_mut(slot);
+                    (watcher.seen, watcher.has_partial_scan) = (seen, seen < to);
                     let events = Events::new(batch.clone(), picks);
                     let response = (!events.is_empty()).then(|| self.watcher(slot).events(events));
                     match response.map_or(Ok(()), |response| self.enqueue(slot, response)) {
@@ -266,6 +267,9 @@ impl Hub {
         let seen = self.watcher(slot).seen;
         if seen >= self.current {
             return self.enter_synced(slot);
+        }
+        if self.watcher(slot).has_partial_scan {
+            return self.enter_unsynced(slot);
         }
         let waiting = self.streams.get(&self.watcher(slot).stream).map_or(0, |open| open.waiting.len());
         let batches_max = Recent::USUAL.0.max(Recent::SEARCHED_MAX / (waiting + 1));

@@ -119,6 +119,8 @@ pub(crate) struct Watcher {
     pub(crate) flags: Flags,
     /// Whether no event was sent since the last progress tick.
     pub(crate) quiet: bool,
+    /// Its last scan has ended early. Another one reads the rest, so that the last response of a replay has the store's revision.
+    pub(crate) has_partial_scan: bool,
 }
 
 impl Watcher {
@@ -296,6 +298,7 @@ impl Hub {
             group: Group::Scanned,
             flags: Flags::of(options),
             quiet: true,
+            has_partial_scan: false,
         });
         self.streams.get_mut(&stream).expect("open above").watchers.insert(at, slot);
         if seen >= self.current {
