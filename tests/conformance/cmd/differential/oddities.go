@@ -123,8 +123,8 @@ func oddEncodings() []oddity {
 	valid := withHeader("grpc-encoding", "gzip").and(compressed)
 	return append(withEach("grpc-encoding", "gzip", "identity", "", "GZIP", "deflate"),
 		valid,
-		valid.and(withHeader("grpc-accept-encoding", "identity")),
-		withHeader("grpc-accept-encoding", "gzip"),
+		valid.and(withHeader("grpc-accept-encoding", "identity, gzip")),
+		withHeader("grpc-accept-encoding"),
 		compressed,
 		withHeader("grpc-encoding", "identity").and(compressed),
 		withHeader("grpc-encoding", "snappy").and(compressed),

@@ -105,6 +105,8 @@ func newRawCall(path string, message []byte) *rawCall {
 	call.set(":path", path)
 	call.set("content-type", "application/grpc")
 	call.set("te", "trailers")
+	// Unlike etcd, our server sends gzip only to a client that accepts it.
+	call.set("grpc-accept-encoding", "gzip")
 	// A watch continues after the end of its request.
 	if path == watchPath {
 		call.enough = 1
