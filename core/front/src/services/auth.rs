@@ -12,7 +12,7 @@ use stanchion_api::raft_request::RequestKind;
 use crate::calls::admission::Call;
 use crate::{Front, Raw};
 use stanchion_member::Encoded;
-use stanchion_member::refusal::{AUTH_FAILED, AUTH_NOT_ENABLED, LEADER_CHANGED, NO_PASSWORD_USER, RpcError};
+use stanchion_member::refusal::{AUTH_FAILED, AUTH_NOT_ENABLED, NO_PASSWORD_USER, RpcError};
 
 /// Defines handlers that propose the request with its original bytes.
 macro_rules! proposed {
@@ -51,11 +51,7 @@ pub(crate) async fn authenticate(
     request: Raw<pb::AuthenticateRequest>,
 ) -> Result<Encoded<pb::AuthenticateResponse>, RpcError> {
     let pb::AuthenticateRequest { name, password } = request.message;
-    // etcd's Go client ends its watches after this error, and logs in just when it has lost a member.
-    match front.backend.reader()?.read_barrier().await {
-        Err(error) if error == LEADER_CHANGED => front.backend.reader()?.read_barrier().await?,
-        passed => passed?,
-    }
+    front.backend.reader()?.read_barrier().await?;
     loop {
         let auth = front.backend.reader()?.auth();
         if !auth.is_enabled() {
