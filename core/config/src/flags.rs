@@ -269,7 +269,7 @@ flags! {
         flag("strict-reconfig-check", Bool, "true");
         /// Run raft's extra election phase.
         flag("pre-vote", Bool, "true");
-        /// A sick member gives up the leadership; a sick or damaged one forwards clients. Turn off behind peer proxies.
+        /// A sick member gives up the leadership; a sick or damaged one forwards clients.
         flag("avoid-sick-members", Bool, "true");
         /// Retention of automatic compaction (0: off).
         flag("auto-compaction-retention", Text, "0");

@@ -256,7 +256,7 @@ catalogue! {
     /// A learner does not serve this.
     LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner",
         "Use another member, or promote this one.";
-    /// The process starts, waits for its vote, or is sick. etcd's client repeats each call after this message.
+    /// The process starts, waits for its vote, or is too damaged for this write. etcd's client repeats each call after this message.
     NOT_SERVING_YET = Unavailable "there is no connection available",
         "Use another member, or wait. The request had no effect. `stanchion ctl status` at another member tells what this one waits for.";
     /// The transferee is unknown or a learner.
