@@ -262,7 +262,9 @@ impl Task for Repair {
         self.recorded_at = cx.now;
         let has_failed_before = self.record_again_at.take().is_some();
         if let Outcome::Failed(error) = outcome {
-            if !has_failed_before {
+            if has_failed_before {
+                tracing::debug!(error, "the repair still cannot be prepared");
+            } else {
                 tracing::warn!(error, "the repair cannot be prepared; the member keeps trying");
             }
             self.record_again_at = Some(cx.now + cx.config.election_timeout);

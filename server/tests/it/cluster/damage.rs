@@ -745,6 +745,7 @@ async fn a_member_stays_while_its_peers_refuse_new_connections() {
             member.set(name, &flag(member, name).replace("http:", "https:"));
         }
         member.set("data-dir", &(flag(member, "data-dir") + "-tls"));
+        member.set("log-level", "debug");
         member.set("peer-cert-file", &pair.cert_file.display().to_string());
         member.set("peer-key-file", &pair.key_file.display().to_string());
         member.set("peer-trusted-ca-file", &trusted.certificate().display().to_string());
@@ -761,7 +762,8 @@ async fn a_member_stays_while_its_peers_refuse_new_connections() {
     member.until_said("this damaged member forwards calls").await;
     renew(&foreign);
     member.until_said("the repair cannot be prepared").await;
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    eventually("further attempts", async || (member.lines(&["the repair still cannot"]) >= 4).then_some(()))
+        .await;
     assert!(!member.said("starts again for its repair"));
     put(member, "other", "it still serves").await;
     renew(&trusted);
