@@ -115,6 +115,11 @@ func (s *session) send(request *pb.WatchRequest) {
 	_ = s.stream.Send(request)
 }
 
+func (s *session) requestProgressAfter(read *pb.RangeResponse) {
+	s.requested = append(s.requested, read.GetHeader().GetRevision())
+	s.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+}
+
 func creation(watcher *pb.WatchCreateRequest) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: watcher}}
 }
@@ -212,7 +217,6 @@ func (c *client) requestProgress(s *session, kv pb.KVClient) {
 		if err != nil && ctx.Err() == nil && !c.load.change.hasBegun() {
 			c.load.abort(fmt.Errorf("read for %s: %w", s.name, err))
 		}
-		s.requested = append(s.requested, read.GetHeader().GetRevision())
-		s.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+		s.requestProgressAfter(read)
 	}
 }

@@ -113,7 +113,7 @@ func (c *cluster) isEtcd() bool { return c.release != harness.Ours }
 
 func (c *cluster) kv(member int) pb.KVClient { return pb.NewKVClient(c.conns[member%memberCount]) }
 
-var unwatchedKey = []byte("unwatched")
+var unwatchedKey, unwrittenKey = []byte("unwatched"), []byte("unwritten")
 
 // settle waits until each member has applied all acknowledged writes, and returns the revision.
 func (c *cluster) settle(ctx context.Context) (revision int64, err error) {

@@ -132,7 +132,7 @@ func confirmWatcher(ctx context.Context, client pb.WatchClient) error {
 		return err
 	}
 	// If this fails, Recv returns the status.
-	_ = stream.Send(creation(&pb.WatchCreateRequest{Key: []byte("unwritten")}))
+	_ = stream.Send(creation(&pb.WatchCreateRequest{Key: unwrittenKey}))
 	response, err := stream.Recv()
 	if err == nil && (!response.Created || response.Canceled) {
 		return fmt.Errorf("no confirmation: %v", response)

@@ -17,6 +17,7 @@ var phases = []struct {
 }{
 	{"bursts", bursts},
 	{"paused bursts", pausedBursts},
+	{"reads", reads},
 	{"lag", lag},
 	{"replays", replays},
 	{"handover", func(l *load) error { return changeLeader(l, handover) }},
