@@ -5,7 +5,7 @@ mod interruption;
 mod previous;
 mod unreadable;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::{Range, RangeBounds};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -56,6 +56,9 @@ struct State {
     readers: HashMap<StreamId, Option<Waker>>,
     /// The watchers that wait for [`WatchControl::notify_when_synced`].
     replaying: BTreeSet<(StreamId, i64)>,
+    /// The streams whose progress requests wait for a revision, with that revision and their number. Reads see an entry before
+    /// its batch is published.
+    asking: BTreeMap<StreamId, (i64, usize)>,
     /// The history reader sleeps and has not been notified since.
     reader_sleeps: bool,
     /// All streams have ended, including those that are opened from now on.
@@ -72,6 +75,13 @@ struct State {
 impl State {
     fn interrupts(&self) -> bool {
         self.is_interrupted && self.cancelled_at.is_none()
+    }
+
+    fn answer_progress_requests(&mut self) {
+        let current = self.hub.current();
+        for (stream, (_, requests)) in self.asking.extract_if(.., |_, (revision, _)| *revision <= current) {
+            (0..requests).take_while(|_| self.hub.request_progress(stream)).for_each(drop);
+        }
     }
 
     fn notify_synced(&mut self, watchers: impl RangeBounds<(StreamId, i64)>) {
@@ -115,6 +125,7 @@ impl WatchHub {
             hub,
             readers: HashMap::new(),
             replaying: BTreeSet::new(),
+            asking: BTreeMap::new(),
             reader_sleeps: false,
             ended: false,
             is_interrupted: false,
@@ -183,6 +194,9 @@ impl WatchHub {
     fn with<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = f(&mut state);
+        if !state.asking.is_empty() {
+            state.answer_progress_requests();
+        }
         let ready = state.hub.take_ready();
         let wakers: Vec<Waker> =
             ready.iter().filter_map(|stream| state.readers.get_mut(stream)?.take()).collect();
@@ -467,7 +481,8 @@ struct Control {
 impl WatchControl for Control {
     fn create(&mut self, watcher: NewWatcher) -> Result<WatcherCreated, WatcherRefused> {
         let range = KeyRange::new(&watcher.key, &watcher.range_end).map_err(refused)?;
-        let options = Options {
+        let visible = self.hub.store.now().revision();
+        let mut options = Options {
             start_revision: watcher.start_revision,
             no_put: watcher.no_put,
             no_delete: watcher.no_delete,
@@ -476,8 +491,12 @@ impl WatchControl for Control {
             fragment: watcher.fragment,
         };
         self.hub.with(|state| {
+            let revision = state.hub.current().max(visible);
+            if options.start_revision == 0 {
+                options.start_revision = revision + 1;
+            }
             let id = state.hub.create(self.stream, watcher.id, range, options).map_err(refused)?;
-            Ok(WatcherCreated { id, revision: state.hub.current() })
+            Ok(WatcherCreated { id, revision })
         })
     }
 
@@ -493,7 +512,11 @@ impl WatchControl for Control {
     }
 
     fn request_progress_all(&mut self) {
-        self.hub.with(|state| state.hub.request_progress(self.stream));
+        let visible = self.hub.store.now().revision();
+        self.hub.with(|state| {
+            let (revision, requests) = state.asking.entry(self.stream).or_default();
+            (*revision, *requests) = (visible, *requests + 1);
+        });
     }
 
     fn request_progress_each(&mut self) -> bool {
@@ -577,6 +600,7 @@ impl Drop for Control {
         let mut state = self.hub.state.lock();
         state.hub.close(self.stream);
         state.readers.remove(&self.stream);
+        state.asking.remove(&self.stream);
         state.replaying.extract_if(watchers_of(self.stream), |_| true).for_each(drop);
     }
 }
@@ -676,6 +700,19 @@ mod tests {
             notified += drain();
         }
         assert_eq!(notified + drain(), 2000);
+    }
+
+    #[tokio::test]
+    async fn no_confirmation_or_progress_is_behind_a_read() {
+        let hub = WatchHub::new(StoreCell::new(Arc::new(damaged_store())), Budget(64 << 20));
+        hub.restore(5);
+        let (mut control, mut deliveries) = hub.open(usize::MAX);
+        assert_eq!(control.create(watcher(0)).unwrap().revision, 6);
+        control.request_progress_all();
+        let event =
+            Event { revision: 6, kind: EventKind::Put, created: true, key: "k".into(), encoded: "e".into() };
+        hub.publish([(6, [event].into())]);
+        assert_eq!(deliveries.next().await, Some(WatchDelivery::Progress { id: -1, revision: 6 }));
     }
 
     #[tokio::test]
