@@ -21,6 +21,10 @@ var allowedDifferences = []difference{
 		"etcd is silent until the client has cancelled that watcher, too", func(request, answer, answer) bool { return false }},
 	{invalidPath, "HTTP/2 forbids a path without a leading slash; our library resets its stream, and etcd answers Unimplemented",
 		func(request, answer, answer) bool { return false }},
+	{noAuthority, "ours serves a call without an authority, because it cannot tell that from the empty one of some Go clients",
+		func(request, answer, answer) bool { return false }},
+	{earlyHeaders, "ours sends the headers of a stream at once, so they name gzip also if no message follows",
+		func(request, answer, answer) bool { return false }},
 	{"form first", "etcd looks at the URLs of a new member before it looks at the caller, ours at the caller first",
 		func(r request, etcd, ours answer) bool {
 			return r.as != "" && r.path == "/etcdserverpb.Cluster/MemberAdd" &&
@@ -47,8 +51,12 @@ func isTaken(a answer) bool {
 // progressBesideCompacted is detected by comparing streams, not by a single response.
 const progressBesideCompacted = "progress"
 
-// invalidPath is detected by the scenario "odd calls".
-const invalidPath = "invalid path"
+// The scenario "odd calls" detects these.
+const (
+	invalidPath  = "invalid path"
+	noAuthority  = "no authority"
+	earlyHeaders = "early headers"
+)
 
 var (
 	allowedCount = map[string]int{}

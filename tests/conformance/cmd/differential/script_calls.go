@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -61,9 +62,15 @@ func (r *round) compareOddCall(ctx context.Context, valid request, odd oddity) {
 	if *verbose {
 		fmt.Printf("  %s: %s\n", name, results[theirs])
 	}
-	if odd.hasInvalidPath && results[ours] == "RST_STREAM PROTOCOL_ERROR" {
+	switch {
+	case results[theirs] == results[ours]:
+	case odd.hasInvalidPath && results[ours] == "RST_STREAM PROTOCOL_ERROR":
 		count(invalidPath)
-	} else if results[theirs] != results[ours] {
+	case strings.Contains(results[theirs], "no host or :authority") && strings.Contains(results[ours], "{header:"):
+		count(noAuthority)
+	case !strings.Contains(results[ours], "{header:") && results[theirs] == strings.Replace(results[ours], "grpc-encoding gzip; ", "", 1):
+		count(earlyHeaders)
+	default:
 		r.found = append(r.found, fmt.Errorf("%s:\n      etcd %s\n      ours %s", name, results[theirs], results[ours]))
 	}
 }
@@ -114,6 +121,9 @@ func newRawCall(path string, message []byte) *rawCall {
 	return call
 }
 
+// gzipText separates the words of the gzip library from those of the gRPC server.
+var gzipText = regexp.MustCompile(`^(grpc: failed to (?:decompress the message|read decompressed data):).+`)
+
 func describeResponse(path string, response rawResponse) (string, error) {
 	var parts []string
 	for _, name := range []string{":status", "content-type", "grpc-encoding", "grpc-status"} {
@@ -125,7 +135,7 @@ func describeResponse(path string, response rawResponse) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	reason = withoutDecoderText(reason)
+	reason = gzipText.ReplaceAllString(withoutDecoderText(reason), "$1")
 	if reason != "" {
 		parts = append(parts, "`"+reason+"`")
 	}
