@@ -21,6 +21,10 @@ pub trait RowSource: Send + Sync {
     fn sizes(&self) -> Vec<usize>;
     /// Returns the memory that names the unread rows, in bytes.
     fn memory(&self) -> usize;
+    /// Returns the mean size of the unread rows in bytes, for the range in which it is largest.
+    fn row_bytes(&self) -> usize {
+        0
+    }
     /// Returns about `bytes` of a range, but at least one row, as an encoded `RangeResponse` that has only pairs. Returns
     /// `None` at the end of the range.
     fn read(&mut self, range: usize, bytes: usize) -> Result<Option<Bytes>, RpcError>;

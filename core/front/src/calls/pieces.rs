@@ -12,12 +12,12 @@ use futures_util::{Stream, StreamExt as _};
 use stanchion_member::RowSource;
 use stanchion_member::refusal::{COMPACTED, RpcError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::Front;
 use crate::connection::transfers::{RECHECK, keeping};
-use crate::flows::{Permit, READ_BYTES_MAX, Requester, Resource};
+use crate::flows::{LARGE, Permit, READ_BYTES_MAX, Requester, Resource};
 
 /// Work for a byte of a piece, which is looked up, copied and sent, relative to a byte of a range.
 const PIECE_WORK: usize = 4;
@@ -118,13 +118,22 @@ impl Response {
         }
         let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);
         let work = bytes * PIECE_WORK;
-        let processor =
-            match refreshing(&mut **rows, front.flows.take_processor(Resource::Reads, requester, work)).await
-            {
-                Some(processor) => processor,
-                None => front.flows.take_processor(Resource::Reads, requester, work).await,
-            };
-        Ok((bytes, processor))
+        // A piece has at least one row. Small ones take no more memory than the buffers of their stream.
+        let needs_memory = ahead.is_none() && rows.row_bytes() >= LARGE;
+        let mut turn = pin!(async {
+            loop {
+                let processor = front.flows.take_processor(Resource::Reads, requester, work).await;
+                if !needs_memory || !front.flows.transfers.is_overdrawn_by(&requester.origin) {
+                    return processor;
+                }
+                drop(processor);
+                sleep(RECHECK).await;
+            }
+        });
+        match refreshing(&mut **rows, turn.as_mut()).await {
+            Some(processor) => Ok((bytes, processor)),
+            None => Ok((bytes, turn.await)),
+        }
     }
 }
 

@@ -97,10 +97,9 @@ impl Account {
         }
     }
 
-    /// Whether the reset of a stream would reach the client, and spare another stream.
-    pub(super) fn can_spare_streams(&self) -> bool {
-        self.streams.load(Relaxed) > 1
-            && !self.is_congested.load(Relaxed)
+    /// Whether the reset of a stream would reach the client. HAProxy stops reading all streams if one of its clients pauses.
+    pub(super) fn can_reset(&self) -> bool {
+        !self.is_congested.load(Relaxed)
             && self.holders.lock().values().any(|holder| !holder.stream.is_reset.load(Relaxed))
     }
 

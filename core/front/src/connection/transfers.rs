@@ -7,8 +7,9 @@
 //! | the more of the first half | the smaller the ranges that are built at once; larger ones are sent in pieces |
 //! | more than half | large requests are read in turn |
 //! | more than all | responses share all their events; the streams of the heaviest connections end without progress |
+//! | three times as much | the heaviest connections get no further large rows, and end without progress |
 //!
-//! Flow control limits each stream to one large response, so no stream waits for the others of its connection.
+//! A connection of a proxy carries many clients, so only the last row treats it as one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,6 +29,8 @@ use crate::connection::origin::Origin;
 
 /// Size from which a response counts, in bytes. Point reads and lease renewals are smaller.
 pub(crate) const COUNTED: usize = 16 << 10;
+/// Multiple of the limit up to which no stream pays for the others of its connection. It uses memory that the budget leaves.
+const CEILING: usize = 3;
 /// Time between two checks of a wait for something that sends no signal.
 pub(crate) const RECHECK: Duration = Duration::from_millis(100);
 
@@ -126,6 +129,16 @@ impl Transfers {
         self.used() > self.limit
     }
 
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.used() / CEILING > self.limit
+    }
+
+    /// Whether the memory is overdrawn, and this connection holds at least an equal share of the limit.
+    pub(crate) fn is_overdrawn_by(&self, origin: &Origin) -> bool {
+        self.is_overdrawn()
+            && origin.account().held.load(Relaxed) > self.limit / self.holders.load(Relaxed).max(1)
+    }
+
     /// Returns the size of the largest response that may be built at once.
     pub(crate) fn response_bytes(&self) -> usize {
         ((self.limit / 2).saturating_sub(self.used()) / self.builders).max(COUNTED)
@@ -221,10 +234,12 @@ impl Transfers {
             stall.check(&account.progress);
             account.check_streams();
             let excess @ 1.. = self.excess(origin) else { continue };
-            if stall.has_lasted() && !account.can_spare_streams() {
-                return;
-            }
-            if let resets @ 1.. = account.reset_stalled(excess, stall.has_lasted()) {
+            let is_shared = account.streams.load(Relaxed) > 1;
+            if stall.has_lasted() && !(is_shared && account.can_reset()) {
+                if !is_shared || self.is_overdrawn() {
+                    return;
+                }
+            } else if let resets @ 1.. = account.reset_stalled(excess, stall.has_lasted()) {
                 report(resets);
             }
         }

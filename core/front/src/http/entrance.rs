@@ -180,7 +180,7 @@ impl Pass {
     }
 
     /// Runs `read`, which builds the body of a response from the keys of `range`, when there is a processor for it. Without
-    /// a range, the read is short. A body cannot be sent in pieces, so a long read waits while the memory is used up.
+    /// a range, the read is short. A body cannot be sent in pieces, so a long read waits while the memory is overdrawn.
     ///
     /// # Errors
     /// Those of `read`.
@@ -197,7 +197,7 @@ impl Pass {
                 break None;
             }
             let processor = front.flows.take_processor(Resource::Reads, &requester, work).await;
-            if !transfers.is_used_up() {
+            if !transfers.is_overdrawn() {
                 break Some(processor);
             }
             drop(processor);

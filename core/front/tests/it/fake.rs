@@ -391,6 +391,9 @@ impl RowSource for Pairs {
     fn memory(&self) -> usize {
         self.0.len()
     }
+    fn row_bytes(&self) -> usize {
+        self.sizes()[0] / self.0.len().max(1)
+    }
     fn read(&mut self, range: usize, _: usize) -> Result<Option<Bytes>, RpcError> {
         match (range == 0 && !self.0.is_empty()).then(|| self.0.remove(0)) {
             Some(pair) if pair.value == "damaged" => Err(RpcError::unknown("damaged")),

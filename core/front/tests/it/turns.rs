@@ -201,6 +201,25 @@ async fn a_stream_that_uses_up_the_memory_without_progress_ends_alone() {
 }
 
 #[tokio::test]
+async fn the_large_rows_of_one_connection_have_a_ceiling() {
+    let server = small_server(NEVER).await;
+    let large = pb::RangeRequest { range_end: "m".into(), ..get("l") };
+    let (mut silent, mut frames) = (wire::connect(&server.address, ANY).await, Frames::default());
+    for stream in (1..600).step_by(2) {
+        frames.call(stream, "/etcdserverpb.KV/Range");
+        frames.message(END_STREAM, stream, &large.encode_to_vec());
+    }
+    frames.send(&mut silent).await;
+    until(&server, MESSAGE_BYTES, |_| server.fake.0.lock().unwrap().readers.len() == 300).await;
+    server.kv().range(large).await.unwrap();
+    until(&server, MESSAGE_BYTES, |bytes| {
+        assert!(bytes < 1 << 20, "{bytes}");
+        true
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_large_range_arrives_in_pieces_next_to_readers_that_hold_little() {
     let server = server_with_list().await;
     let mut silent = Vec::new();

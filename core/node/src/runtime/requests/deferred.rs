@@ -45,6 +45,10 @@ impl RowSource for StoredRows {
         self.ranges.iter().map(DeferredRows::memory).sum()
     }
 
+    fn row_bytes(&self) -> usize {
+        self.ranges.iter().filter_map(|rows| rows.framed_len().checked_div(rows.len())).max().unwrap_or(0)
+    }
+
     fn read(&mut self, range: usize, bytes: usize) -> Result<Option<Bytes>, RpcError> {
         let Some(rows) = self.ranges.get_mut(range).filter(|rows| !rows.is_empty()) else { return Ok(None) };
         Ok(Some(rows.read(&self.snapshot, bytes).map_err(|error| damaged(&error))?.into_framed()))
