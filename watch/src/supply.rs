@@ -25,7 +25,7 @@ impl Hub {
         let Some(slot) = self.live_slot(stream, id) else { return true };
         let (position, watcher) = (self.position(slot), self.watcher(slot));
         let (group, Options { fragment, progress_notify, .. }) = (watcher.group, watcher.flags.options(0));
-        if revision <= position {
+        if revision < position || revision == position && !batch.is_empty() {
             return true;
         }
         // The waiting response of a victim must come first.

@@ -76,3 +76,12 @@ fn the_second_source_answers_a_progress_request_unless_a_watcher_is_ahead() {
     assert!(!hub.request_progress(stream));
     assert_eq!(drain(&mut hub, stream), ["1@1 created", "-1@5 progress", "-1@5 progress"]);
 }
+
+#[test]
+fn notifications_continue_while_the_second_source_is_quiet() {
+    let mut hub = Hub::new(1, 8);
+    let stream = hub.open();
+    hub.create(stream, 1, key("a"), Options { progress_notify: true, ..Options::default() }).unwrap();
+    assert!([5, 5, 4].into_iter().all(|revision| hub.supply(stream, 1, revision, [].into())));
+    assert_eq!(drain(&mut hub, stream), ["1@1 created", "1@5 progress", "1@5 progress"]);
+}
