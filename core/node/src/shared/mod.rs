@@ -411,7 +411,8 @@ impl Shared {
             steady(leader)
         };
         match *self.elected.lock() {
-            _ if leader == 0 => refusal::DEADLINE,
+            _ if leader == 0 && *self.leader_lost.lock() <= began => refusal::DEADLINE,
+            _ if leader == 0 => refusal::TIMEOUT,
             Some(elected) if began < elected && elected - began < election * 2 => {
                 refusal::TIMEOUT_LEADER_LOSS
             }
