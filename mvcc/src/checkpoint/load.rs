@@ -264,7 +264,7 @@ impl Loading {
             if new_keys > new_keys_max {
                 parts.extend(part.read()?.into_parts(&part.outline));
             } else {
-                parts.push(Part::deferred(part.outline.first.clone(), live, Arc::new(part)));
+                parts.push(Part::deferred(part.outline.first.clone(), live, revision, Arc::new(part)));
             }
         }
         let lease_keys = self.leases.into_iter().map(|(key, lease)| LeaseKey { lease, key }).collect();

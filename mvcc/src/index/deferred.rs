@@ -14,9 +14,9 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Creates a part with `live` existing keys that is loaded when it is first needed.
-    pub(crate) fn deferred(first: Vec<u8>, live: u64, source: Arc<dyn LoadPart>) -> Self {
-        let deferred = Deferred { live, source, node: OnceLock::new() };
+    /// Creates a part with `live` existing keys at the main revision `revision`. It is loaded when it is first needed.
+    pub(crate) fn deferred(first: Vec<u8>, live: u64, revision: i64, source: Arc<dyn LoadPart>) -> Self {
+        let deferred = Deferred { live, revision, source, node: OnceLock::new() };
         Self { first, node: Arc::new(Node::Deferred(deferred)) }
     }
 }
@@ -31,6 +31,8 @@ pub(crate) trait LoadPart: fmt::Debug + Send + Sync {
 #[derive(Clone, Debug)]
 pub(super) struct Deferred {
     pub(super) live: u64,
+    /// No change of the part has a higher main revision.
+    pub(super) revision: i64,
     source: Arc<dyn LoadPart>,
     node: OnceLock<Arc<Node>>,
 }

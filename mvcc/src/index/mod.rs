@@ -141,7 +141,7 @@ impl KeyIndex {
         descending: bool,
         mut visit: impl FnMut(&[u8], Revision) -> ControlFlow<()>,
     ) {
-        self.walk_slots(range, descending, |key, history| match history.revision_at(main) {
+        self.walk_slots(range, Some(main), descending, |key, history| match history.revision_at(main) {
             Some(revision) => visit(key, revision),
             None => ControlFlow::Continue(()),
         });
@@ -155,15 +155,17 @@ impl KeyIndex {
         descending: bool,
         mut visit: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) {
-        self.walk_slots(range, descending, |key, history| match history.meta_at(main) {
+        self.walk_slots(range, Some(main), descending, |key, history| match history.meta_at(main) {
             Some(meta) => visit(key, meta),
             None => ControlFlow::Continue(()),
         });
     }
 
+    /// Visits the histories of `range`. With `main`, it may omit keys that do not exist at that revision.
     fn walk_slots(
         &self,
         range: KeyRange<'_>,
+        main: Option<i64>,
         descending: bool,
         mut visit: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) {
@@ -179,9 +181,9 @@ impl KeyIndex {
             RangeEnd::Unbounded => None,
         };
         let _ = if descending {
-            self.root.walk_back(range.start, end, &mut visit)
+            self.root.walk_back(range.start, end, main, &mut visit)
         } else {
-            self.root.walk(range.start, end, &mut visit)
+            self.root.walk(range.start, end, main, &mut visit)
         };
     }
 
@@ -250,7 +252,7 @@ impl KeyIndex {
 
     /// Passes the revisions that are part of the hash at `main` to `keep`, in key order.
     pub(crate) fn hash_keep(&self, main: i64, mut keep: impl FnMut(Revision)) {
-        self.walk_slots(KeyRange::ALL, false, |_, history| {
+        self.walk_slots(KeyRange::ALL, None, false, |_, history| {
             history.slot.hash_keep(main, &mut keep);
             ControlFlow::Continue(())
         });

@@ -221,6 +221,12 @@ impl Slot {
         !self.last().tombstone
     }
 
+    /// The main revision at which the key was deleted; 0 if it exists.
+    pub(super) fn deletion(&self) -> i64 {
+        let last = self.last();
+        if last.tombstone { last.main } else { 0 }
+    }
+
     /// Number of changes with a main revision of at most `main`.
     #[inline]
     pub(super) fn count_until(&self, main: i64) -> usize {

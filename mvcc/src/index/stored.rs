@@ -130,7 +130,7 @@ impl KeyIndex {
         mut write: impl FnMut(&EncodedPart) -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut part, mut result) = (EncodedPart::default(), Ok(()));
-        self.walk_slots(KeyRange::ALL, false, |key, history| {
+        self.walk_slots(KeyRange::ALL, None, false, |key, history| {
             part.push(key, history.slot);
             if part.keys >= part_keys || part.bytes.len() >= PART_BYTES {
                 result = write(&std::mem::take(&mut part));
@@ -144,7 +144,7 @@ impl KeyIndex {
     /// Copies the keys of a part, in place of its damaged encoding.
     pub(crate) fn extract(&self, outline: &Outline) -> Result<Merged, Invalid> {
         let mut merged = Merged::default();
-        self.walk_slots(outline.range(), false, |key, history| {
+        self.walk_slots(outline.range(), None, false, |key, history| {
             merged.push_slot(outline, key, history.slot.clone());
             ControlFlow::Continue(())
         });

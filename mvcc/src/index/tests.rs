@@ -250,3 +250,27 @@ fn an_emptied_index_is_empty() {
     assert_eq!(compact(&mut index, 5000), []);
     assert_eq!((index.len(), index.root.check(), index.count_live(KeyRange::ALL)), (0, 1, 0));
 }
+
+#[test]
+fn a_walk_skips_deleted_keys_also_while_later_ones_are_deleted() {
+    const JOBS: i64 = 20_000;
+    let (mut grown, mut built) = (KeyIndex::default(), IndexBuilder::default());
+    let life = |job: i64| changes(&[(2, false), (3 + job, true)]);
+    for job in 0..JOBS {
+        grown.apply(&job.to_be_bytes(), life(job)[0]);
+        built.push(&job.to_be_bytes(), 2, 1, &life(job));
+    }
+    (0..JOBS).for_each(|job| grown.apply(&job.to_be_bytes(), life(job)[1]));
+    for index in [grown, built.finish(JOBS + 2)] {
+        index.root.check();
+        for (left, descending) in [(0, false), (1, false), (1, true), (5000, false), (5000, true)] {
+            let (main, mut visited) = (JOBS + 2 - left, 0);
+            index.walk_slots(KeyRange::ALL, Some(main), descending, |_, _| {
+                visited += 1;
+                ControlFlow::Continue(())
+            });
+            assert!(visited < left + keys::USUAL_LEN as i64, "{visited} keys visited for {left}");
+            assert_eq!(all_at(&index, KeyRange::ALL, main, descending).len() as i64, left);
+        }
+    }
+}

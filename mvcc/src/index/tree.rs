@@ -2,7 +2,7 @@
 //!
 //! A reader that holds the root `Arc` has an immutable snapshot. The writer changes a node in place if no snapshot
 //! shares it; otherwise it copies the node and the path to it. Inner nodes store the number of existing keys below
-//! each child, so counting a range visits only two paths.
+//! each child, so counting a range visits only two paths, and a walk skips subtrees of deleted keys.
 //!
 //! This module implements the tree structure. Module `slot` implements the rules for revisions.
 
@@ -40,6 +40,8 @@ pub(super) enum Node {
 pub(super) struct Leaf {
     keys: Keys,
     slots: Slots,
+    /// See [`Node::last_deletion`].
+    last_deletion: i64,
 }
 
 /// Invariants: the three lists have the same length, which is at least one. `live[i]` is the number of existing keys
@@ -51,6 +53,8 @@ pub(super) struct Inner {
     live: Vec<u64>,
     /// Stored inline, like the heads of the separators, because every search needs both.
     nodes: SmallVec<[Arc<Node>; USUAL_LEN]>,
+    /// See [`Node::last_deletion`].
+    last_deletion: i64,
 }
 
 impl Default for Node {
@@ -62,6 +66,8 @@ impl Default for Node {
 /// Result of an insertion into a node.
 struct Inserted {
     live_delta: i64,
+    /// Main revision of the change if it is a deletion, or else 0.
+    deletion: i64,
     /// The upper part of the node with its lowest key, if the node was split.
     split: Option<(Vec<u8>, Arc<Node>)>,
 }
@@ -72,6 +78,12 @@ impl Inner {
             Ok(i) => i,
             Err(i) => i.saturating_sub(1),
         }
+    }
+
+    /// Whether all keys below a child are known to be deleted at the main revision `main`.
+    #[inline]
+    fn is_deleted_at(&self, child: usize, main: Option<i64>) -> bool {
+        self.live[child] == 0 && main.is_some_and(|main| self.nodes[child].last_deletion() <= main)
     }
 
     /// Returns the child for an insertion, like [`child_of`](Self::child_of). A key below all separators goes to the
@@ -129,6 +141,15 @@ impl Node {
             Self::Leaf(leaf) => leaf.slots.iter().filter(History::is_live).count() as u64,
             Self::Inner(inner) => inner.live.iter().sum(),
             Self::Deferred(deferred) => deferred.live,
+        }
+    }
+
+    /// An upper bound for the main revisions at which the deleted keys below this node were deleted.
+    fn last_deletion(&self) -> i64 {
+        match self {
+            Self::Leaf(leaf) => leaf.last_deletion,
+            Self::Inner(inner) => inner.last_deletion,
+            Self::Deferred(deferred) => deferred.revision,
         }
     }
 
@@ -201,11 +222,13 @@ impl Node {
         }
     }
 
-    /// Visits the keys from `start` up to `end` (exclusive) in ascending order, until the visitor breaks.
+    /// Visits the keys from `start` up to `end` (exclusive) in ascending order, until the visitor breaks. With `main`, it
+    /// may omit keys that do not exist at that revision.
     pub(super) fn walk(
         &self,
         start: &[u8],
         end: Option<&[u8]>,
+        main: Option<i64>,
         visit: &mut impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
@@ -224,10 +247,12 @@ impl Node {
                     if i > 0 && end.is_some_and(|end| inner.separators.get(i) >= end) {
                         return ControlFlow::Break(());
                     }
-                    inner.nodes[i].walk(start, end, visit)?;
+                    if !inner.is_deleted_at(i, main) {
+                        inner.nodes[i].walk(start, end, main, visit)?;
+                    }
                 }
             }
-            Self::Deferred(deferred) => deferred.node().walk(start, end, visit)?,
+            Self::Deferred(deferred) => deferred.node().walk(start, end, main, visit)?,
         }
         ControlFlow::Continue(())
     }
@@ -237,6 +262,7 @@ impl Node {
         &self,
         start: &[u8],
         end: Option<&[u8]>,
+        main: Option<i64>,
         visit: &mut impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
@@ -253,13 +279,15 @@ impl Node {
             Self::Inner(inner) => {
                 let upper = end.map_or(inner.nodes.len() - 1, |end| inner.child_of(end));
                 for i in (0..=upper).rev() {
-                    inner.nodes[i].walk_back(start, end, visit)?;
+                    if !inner.is_deleted_at(i, main) {
+                        inner.nodes[i].walk_back(start, end, main, visit)?;
+                    }
                     if inner.separators.get(i) <= start {
                         return ControlFlow::Break(());
                     }
                 }
             }
-            Self::Deferred(deferred) => deferred.node().walk_back(start, end, visit)?,
+            Self::Deferred(deferred) => deferred.node().walk_back(start, end, main, visit)?,
         }
         ControlFlow::Continue(())
     }
@@ -279,7 +307,9 @@ pub(super) fn upsert(
         separators.push(&lowest_key(&left));
         separators.push(&separator);
         let live = vec![left.live(), right.live()];
-        *root = Arc::new(Node::Inner(Inner { separators, live, nodes: smallvec![left, right] }));
+        let last_deletion = left.last_deletion().max(right.last_deletion());
+        *root =
+            Arc::new(Node::Inner(Inner { separators, live, nodes: smallvec![left, right], last_deletion }));
     }
 }
 
@@ -294,6 +324,7 @@ fn upsert_below(
             let child = inner.child_for_insert(key);
             let mut inserted = upsert_below(&mut inner.nodes[child], key, change);
             inner.live[child] = inner.live[child].wrapping_add_signed(inserted.live_delta);
+            inner.last_deletion = inner.last_deletion.max(inserted.deletion);
             if let Some((separator, right)) = inserted.split.take() {
                 let moved = right.live();
                 inner.live[child] -= moved;
@@ -318,22 +349,24 @@ impl Leaf {
     fn upsert(&mut self, key: &[u8], change: impl FnOnce(Option<&mut Slot>) -> Option<Slot>) -> Inserted {
         match self.keys.search(key) {
             Ok(i) => {
-                let (was_live, is_live) = self.slots.change(i, |slot| {
+                let (was_live, is_live, deletion) = self.slots.change(i, |slot| {
                     let was_live = slot.is_live();
                     let fresh = change(Some(slot));
                     assert!(fresh.is_none(), "a present key keeps its history");
-                    (was_live, slot.is_live())
+                    (was_live, slot.is_live(), slot.deletion())
                 });
-                Inserted { live_delta: i64::from(is_live) - i64::from(was_live), split: None }
+                self.last_deletion = self.last_deletion.max(deletion);
+                Inserted { live_delta: i64::from(is_live) - i64::from(was_live), deletion, split: None }
             }
             Err(i) => {
                 let Some(slot) = change(None) else {
-                    return Inserted { live_delta: 0, split: None };
+                    return Inserted { live_delta: 0, deletion: 0, split: None };
                 };
-                let live_delta = i64::from(slot.is_live());
+                let (live_delta, deletion) = (i64::from(slot.is_live()), slot.deletion());
+                self.last_deletion = self.last_deletion.max(deletion);
                 self.keys.insert(i, key);
                 self.slots.insert(i, slot);
-                Inserted { live_delta, split: self.split_if_wide(i) }
+                Inserted { live_delta, deletion, split: self.split_if_wide(i) }
             }
         }
     }
@@ -346,7 +379,7 @@ impl Leaf {
         let at = cut(width, inserted_at);
         let keys = self.keys.split_off(at);
         let slots = self.slots.split_off(at);
-        Some((keys.get(0).to_vec(), Arc::new(Node::Leaf(Self { keys, slots }))))
+        Some((keys.get(0).to_vec(), Arc::new(Node::Leaf(Self { keys, slots, ..*self }))))
     }
 }
 
@@ -362,7 +395,7 @@ impl Inner {
         let nodes = self.nodes.drain(at..).collect();
         self.live.shrink_to_fit();
         self.nodes.shrink_to_fit();
-        Some((separators.get(0).to_vec(), Arc::new(Node::Inner(Self { separators, live, nodes }))))
+        Some((separators.get(0).to_vec(), Arc::new(Node::Inner(Self { separators, live, nodes, ..*self }))))
     }
 }
 
@@ -463,11 +496,13 @@ impl Inner {
             (Node::Leaf(a), Node::Leaf(b)) => {
                 a.keys.append(&b.keys);
                 a.slots.append(&b.slots);
+                a.last_deletion = a.last_deletion.max(b.last_deletion);
             }
             (Node::Inner(a), Node::Inner(b)) => {
                 a.separators.append(&b.separators);
                 a.live.extend_from_slice(&b.live);
                 a.nodes.extend(b.nodes.iter().cloned());
+                a.last_deletion = a.last_deletion.max(b.last_deletion);
             }
             _ => unreachable!("neighbours have the same height"),
         }
@@ -532,6 +567,7 @@ impl Builder {
         {
             self.finish_leaf();
         }
+        self.leaf.last_deletion = self.leaf.last_deletion.max(slot.deletion());
         self.leaf.keys.push(key);
         self.leaf.slots.push(slot);
     }
@@ -586,7 +622,8 @@ fn inner_of(children: &[(Vec<u8>, Arc<Node>)]) -> (Vec<u8>, Arc<Node>) {
     separators.shrink();
     let live = children.iter().map(|(_, node)| node.live()).collect();
     let nodes = children.iter().map(|(_, node)| node.clone()).collect();
-    (children[0].0.clone(), Arc::new(Node::Inner(Inner { separators, live, nodes })))
+    let last_deletion = children.iter().map(|(_, node)| node.last_deletion()).fold(0, i64::max);
+    (children[0].0.clone(), Arc::new(Node::Inner(Inner { separators, live, nodes, last_deletion })))
 }
 
 #[cfg(test)]
@@ -608,7 +645,11 @@ impl Node {
                 assert!(heights.windows(2).all(|pair| pair[0] == pair[1]), "all leaves are equally deep");
                 for (i, node) in inner.nodes.iter().enumerate() {
                     assert_eq!(inner.live[i], node.live(), "live keys under child {i}");
-                    let _ = node.walk(b"", None, &mut |key, _| {
+                    let _ = node.walk(b"", None, None, &mut |key, history| {
+                        assert!(
+                            history.slot.deletion() <= node.last_deletion(),
+                            "last deletion under child {i}"
+                        );
                         assert!(i == 0 || key >= inner.separators.get(i), "separator {i}");
                         assert!(
                             i + 1 == inner.nodes.len() || key < inner.separators.get(i + 1),
