@@ -333,6 +333,15 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Those of the operating system.
     fn len(&self) -> io::Result<u64>;
 
+    /// Free bytes of the file's file system, without those that only root can use. A quota may allow fewer. The default, `None`,
+    /// suits disks that do not tell.
+    ///
+    /// # Errors
+    /// Those of the operating system.
+    fn available_space(&self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Tries to take an advisory lock without waiting. Returns false if another handle holds a conflicting one.
     ///
     /// # Errors

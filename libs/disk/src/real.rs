@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use stanchion_system::file::{sync_all, sync_data};
+use stanchion_system::file::{available_space, sync_all, sync_data};
 
 use crate::anchored::Anchored;
 use crate::platform::{self, Platform, flocked};
@@ -174,6 +174,10 @@ impl File for RealFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
+    }
+
+    fn available_space(&self) -> io::Result<Option<u64>> {
+        available_space(&self.file)
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<bool> {

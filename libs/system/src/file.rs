@@ -1,4 +1,4 @@
-//! Syncs of files that also work on network file systems of macOS.
+//! The free space for a file, and syncs that also work on network file systems of macOS.
 //!
 //! There, the standard library performs each sync as `F_FULLFSYNC`, which SMB and some other file systems refuse. Their
 //! strongest sync is `fsync`.
@@ -21,6 +21,22 @@ pub fn sync_all(file: &File) -> io::Result<()> {
 /// Those of the operating system.
 pub fn sync_data(file: &File) -> io::Result<()> {
     or_fsync(file, file.sync_data(), cfg!(target_vendor = "apple"))
+}
+
+/// Free bytes of the file's file system, without those that only root can use; `None` if it reports no size.
+///
+/// # Errors
+/// Those of the operating system.
+pub fn available_space(file: &File) -> io::Result<Option<u64>> {
+    // SAFETY: the structure contains only numbers, for which zeros are valid.
+    let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the call writes only to `found`, and the descriptor is open while `file` is borrowed.
+    match crate::done(unsafe { libc::fstatvfs(file.as_raw_fd(), &raw mut found) }) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(None),
+        result => result?,
+    }
+    let bytes = u128::from(found.f_bavail) * u128::from(found.f_frsize);
+    Ok(u64::try_from(bytes).ok().filter(|_| found.f_blocks > 0))
 }
 
 /// Repeats a refused `F_FULLFSYNC` as `fsync`. A failed sync is not repeated, because the system may have dropped its data.

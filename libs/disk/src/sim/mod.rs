@@ -469,6 +469,11 @@ impl File for SimFile {
         Ok(state.tree.file(self.id)?.cache.bytes().len())
     }
 
+    fn available_space(&self) -> io::Result<Option<u64>> {
+        let state = self.disk.begin(Call::Read)?;
+        Ok(state.faults.space_bytes.map(|budget| budget.saturating_sub(state.used_bytes())))
+    }
+
     fn try_lock(&self, kind: LockKind) -> io::Result<bool> {
         let mut state = self.disk.begin(Call::Read)?;
         Ok(state.locks.try_lock(self.id, self.handle, kind))

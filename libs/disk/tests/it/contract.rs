@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, IoSlice};
 use std::path::Path;
 
-use stanchion_disk::{Disk, LockKind, Map, OpenOptions, RealDisk, SimDisk};
+use stanchion_disk::{Disk, Faults, LockKind, Map, OpenOptions, RealDisk, SimDisk};
 
 /// Runs a test in an empty directory of each disk.
 fn on_both(test: impl Fn(&dyn Disk, &Path)) {
@@ -250,4 +250,17 @@ fn a_link_without_a_target_is_named_when_directories_are_created() {
     }
     std::fs::create_dir(dir.path().join("volume")).unwrap();
     RealDisk.create_dir_all(&dir.path().join("link/a/b"), 0o700).unwrap();
+}
+
+#[test]
+fn a_file_knows_the_free_space_of_its_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let real = RealDisk.open(&dir.path().join("f"), OpenOptions::create()).unwrap();
+    assert!(real.available_space().unwrap() > Some(4096));
+    let sim = SimDisk::new(1);
+    let file = sim.open(Path::new("f"), OpenOptions::create()).unwrap();
+    file.allocate(0, 4096).unwrap();
+    assert_eq!(file.available_space().unwrap(), None);
+    sim.set_faults(Faults { space_bytes: Some(3 * 4096), ..Faults::default() });
+    assert_eq!(file.available_space().unwrap(), Some(2 * 4096));
 }
