@@ -42,7 +42,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::Poisoned`] after a failed commit, [`Error::ReadOnly`], [`Error::TransactionOpen`], or an error of the
-    /// file. After a file error its contents are unknown, and the store must be reopened.
+    /// file. After a file error the store must be reopened, unless [`roll_back`](Self::roll_back) succeeds.
     pub fn commit(&self) -> Result<Option<Committed>> {
         self.commit_with(None::<fn(&mut FileTxn<'_>) -> Result<()>>)
     }
@@ -69,6 +69,7 @@ impl Store {
         // The frozen rows may have been computed from an incomplete index.
         self.file.reports.check_index()?;
         let written = self.write_out(&frozen, also);
+        committing.is_io_failure = written.as_ref().is_err_and(Error::is_io_failure);
         let (changes, checksums) = written.map_err(|error| self.file.reports.note(error))?;
         self.publish_image(checksums)?;
         drop(frozen.buffer);

@@ -198,6 +198,11 @@ impl Error {
         }
     }
 
+    /// Whether a call of the disk has failed.
+    pub(crate) fn is_io_failure(&self) -> bool {
+        matches!(self, Self::File(crate::FileError::Bolt { source: stanchion_bolt::Error::Io { .. }, .. }))
+    }
+
     /// Creates an error about a record.
     pub(crate) fn record(bucket: &'static str, key: &[u8], what: impl ToString) -> Self {
         Self::Record { bucket, key: Bytes::copy_from_slice(key), what: what.to_string() }

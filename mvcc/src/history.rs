@@ -1,4 +1,4 @@
-//! Reads past events between revisions, for watchers that start in the past.
+//! Reads past events between revisions, for watchers that start in the past, and measures their size.
 
 use std::ops::ControlFlow;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::kv::key_span;
 use crate::range::{RowBytes, decode};
-use crate::{Error, Event, KeyRange, KeyValueRef, RangeEnd, ReadTxn, Result, RowKey};
+use crate::{Error, Event, KeyRange, KeyValueRef, ROW_OVERHEAD, RangeEnd, ReadTxn, Result, RowKey};
 
 /// Maximum size of a piece of history in bytes (256 KiB). The revision that reaches the limit is the last one.
 const PIECE_BYTES_MAX: usize = 256 << 10;
@@ -60,6 +60,40 @@ impl ReadTxn {
             Some(failure) => Err(failure),
             None => Ok(piece.history),
         }
+    }
+
+    /// Measures the history. For each revision from `from` on, returns the bytes of the rows that it has made obsolete: replaced and
+    /// deleted pairs, and its tombstones. The list ends at the current revision, or with the one that reaches `changes` changes.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] unless `from` is above the compact revision, or an error of the file.
+    pub fn obsolete_bytes(&self, from: i64, changes: usize) -> Result<Vec<(i64, u64)>> {
+        if from <= self.compacted {
+            return Err(Error::Compacted { requested: from, compacted: self.compacted });
+        }
+        let rows = self.rows.reader()?;
+        let size = |value: &[u8]| (value.len() + ROW_OVERHEAD) as u64;
+        let obsolete = |row: RowKey, value: &[u8]| -> Result<u64> {
+            let (key, main) = (decode(value, row.revision)?.key, row.revision.main);
+            // One transaction can change a key several times.
+            let is_last_put = self.index.get(key, main) == Some(row.revision);
+            let is_first = self.index.changes(key, main, main).next() == Some(row);
+            let former = self.index.get(key, main - 1).filter(|_| is_first);
+            let former = former.map(|revision| rows.row_of(RowKey::put(revision))).transpose()?;
+            Ok(former.map_or(0, |former| size(&former)) + if is_last_put { 0 } else { size(value) })
+        };
+        let (mut sizes, mut seen, mut result) = (Vec::<(i64, u64)>::new(), 0, Ok(()));
+        self.rows.scan(from, self.current, |row, value| {
+            let (main, bytes) = match sizes.pop_if(|(main, _)| *main == row.revision.main) {
+                Some(begun) => begun,
+                None if seen < changes.max(1) => (row.revision.main, 0),
+                None => return ControlFlow::Break(()),
+            };
+            seen += 1;
+            result = obsolete(row, &value).map(|more| sizes.push((main, bytes + more)));
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        self.checked(KeyRange::ALL, result.map(|()| sizes))
     }
 }
 

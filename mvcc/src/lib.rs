@@ -6,7 +6,7 @@
 //!
 //! - `revision`, `kv`, `pb`: encoding of rows
 //! - `index`: copy-on-write B+tree in memory that maps each key to its revisions; inner nodes count live keys
-//! - `buffer`, `changes`, `commit`, `file`: the path of rows and records to the file
+//! - `buffer`, `changes`, `commit`, `file`: the path of rows and records to the file; `rollback` discards them
 //! - `read`, `range`, `prefix`, `history`, `write`: transactions
 //! - `range_cache`: results of long ranges, for the next read of the same keys
 //! - `watch`: history for watchers
@@ -18,7 +18,7 @@
 //!
 //! # Invariants
 //!
-//! - Rows never change. Only compaction removes them.
+//! - Rows never change. Only compaction removes them from the file, and a rollback from the buffers.
 //! - The range cache needs no invalidation: the index selects the revisions of a result, and the cache only supplies their
 //!   rows.
 //! - Every readable revision has its rows in a write buffer or in the file version that its readers hold.
@@ -71,6 +71,7 @@ mod read;
 mod records;
 mod restore;
 mod revision;
+mod rollback;
 mod scan;
 pub mod schema;
 mod shrink;
@@ -103,4 +104,4 @@ pub use crate::revision::{EncodedRowKey, REVISION_LEN, Revision, RowKey, TOMBSTO
 pub use crate::schema::Applied;
 pub use crate::shrink::ShrinkStep;
 pub use crate::store::{LeaseKey, Recovered, Store, StoreOptions, StoreSettings};
-pub use crate::write::{Deleted, Event, Put, ROW_MAX, WriteTxn, Written};
+pub use crate::write::{Deleted, Event, Put, ROW_MAX, ROW_OVERHEAD, WriteTxn, Written};

@@ -252,6 +252,10 @@ impl RangeCache {
         results.by_last_key.retain(|_, entry| std::mem::take(&mut entry.is_used));
         results.bytes = results.by_last_key.values().map(|entry| entry.result.bytes).sum();
     }
+
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = Default::default();
+    }
 }
 
 /// Expected number of rows of a read that returns many stored rows in ascending order of their keys; otherwise `None`.

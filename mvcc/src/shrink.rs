@@ -44,6 +44,7 @@ impl Store {
         }
         committing.poisoned = true;
         let step = self.file.shrink_step(pages).map_err(|error| self.file.reports.note(error));
+        committing.is_io_failure = step.as_ref().is_err_and(Error::is_io_failure);
         let step = step.inspect_err(|error| committing.poisoned = !error.is_damage())?;
         // Replace the published image, because it would prevent the reuse of the moved pages.
         self.publish_image(self.checksums())?;

@@ -152,7 +152,7 @@ pub struct Store {
     pub(crate) has_whole_index: AtomicBool,
     /// Whether [`Store::size_in_use`] leaves out the pages that were free at the opening.
     pub(crate) knows_free_pages: AtomicBool,
-    ranges: RangeCache,
+    pub(crate) ranges: RangeCache,
     /// Held while the rest of the index is loaded and free pages are searched. True after that.
     opening: CheckedMutex<bool>,
 }
@@ -186,6 +186,8 @@ pub(crate) struct Writer {
 #[derive(Debug, Default)]
 pub(crate) struct Committing {
     pub(crate) poisoned: bool,
+    /// Whether the cause of `poisoned` is a failed call of the disk, after which [`Store::roll_back`] may help.
+    pub(crate) is_io_failure: bool,
 }
 
 impl Store {

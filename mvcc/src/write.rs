@@ -19,6 +19,8 @@ use crate::{
 
 /// Maximum size of key and value together, in bytes (1 GiB). This is well below the limit of the file format.
 pub const ROW_MAX: usize = 1 << 30;
+/// Bytes that a row takes in its page in addition to its encoded `KeyValue`: its element header and its revision.
+pub const ROW_OVERHEAD: usize = 16 + crate::REVISION_LEN;
 /// Number of changes above which a transaction uses a copy of the index instead of a list of changes.
 const PENDING_MAX: usize = 64;
 

@@ -143,7 +143,7 @@ pub(crate) struct Checksums {
     pub(crate) totals: Totals,
     /// Sum over the records of each bucket.
     records: [u32; Table::ALL.len()],
-    /// All images share them. Only the next commit uses them, and none follows a failed one.
+    /// All images share them. Only the next commit uses them, and a rollback computes them again.
     newest_records: Arc<RecordSums>,
     /// Rows up to this main revision may have been removed.
     compacted: i64,
@@ -183,6 +183,17 @@ impl Checksums {
         let old = self.newest_records.replace(table, key, new);
         let total = &mut self.records[table as usize];
         *total = total.wrapping_sub(old.unwrap_or(0)).wrapping_add(new.unwrap_or(0));
+    }
+
+    /// These checksums of `image`, without the changes of records that a failed commit has left in them.
+    pub(crate) fn rolled_back(&self, image: &Image) -> Result<Self> {
+        let newest_records = RecordSums::default();
+        for table in Table::ALL.into_iter().filter(|table| *table != Table::Key) {
+            image.each_checked_record(table, |key, value| {
+                newest_records.replace(table, key, Some(record_sum(key, value)));
+            })?;
+        }
+        Ok(Self { newest_records: Arc::new(newest_records), ..self.clone() })
     }
 
     #[inline]

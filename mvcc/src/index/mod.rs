@@ -133,6 +133,12 @@ impl KeyIndex {
         }
     }
 
+    /// Returns to the main revision `main`. `keys` must include all keys that have changed since.
+    pub(crate) fn revert<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>, main: i64) {
+        keys.for_each(|key| tree::revert(&mut self.root, key, main));
+        self.recent = Arc::new(Recent::after(main));
+    }
+
     /// Visits the keys of `range` that exist at `main`, in ascending or descending order, until the visitor breaks.
     pub(crate) fn walk(
         &self,

@@ -138,7 +138,7 @@ pub(super) struct Long {
     runs: Vec<Arc<[Change]>>,
 }
 
-/// Result of compacting a history.
+/// Result of removing changes from a history.
 #[derive(Debug)]
 pub(super) enum Compacted {
     /// There was nothing to remove.
@@ -334,6 +334,19 @@ impl Slot {
         let (create, version) = self.life_at(from);
         let rest: Vec<Change> = (from..len).map(|i| self.change(i)).collect();
         Compacted::Cut(Self::from_changes(create, version, &rest))
+    }
+
+    /// Returns the history without the changes after `main`.
+    pub(super) fn until(&self, main: i64) -> Compacted {
+        match self.count_until(main) {
+            0 => Compacted::Gone,
+            len if len == self.len() => Compacted::Unchanged,
+            len => {
+                let (create, version) = self.first_life();
+                let rest: Vec<Change> = (0..len).map(|i| self.change(i)).collect();
+                Compacted::Cut(Self::from_changes(create, version, &rest))
+            }
+        }
     }
 
     /// Passes the revisions up to `main` that are part of the hash at `main` to `keep`. These are the revisions that

@@ -165,6 +165,11 @@ proptest! {
         if at > image_compacted {
             agree(&image, &full, KeyRange::ALL, at);
         }
+        let at = (main / 2).max(compacted);
+        index.revert(full.keys().map(Vec::as_slice), at);
+        index.root.check();
+        full.values_mut().for_each(|changes| changes.retain(|change| change.main <= at));
+        agree(&index, &full, KeyRange::ALL, main);
     }
 }
 

@@ -427,10 +427,21 @@ pub(super) fn compact_leaf(
         .filter(|(_, compacted)| !matches!(compacted, Compacted::Unchanged))
         .collect();
     if !edits.is_empty() {
-        edit_leaf(root, cursor, edits);
+        edit_leaf(root, cursor, edits, 0);
         collapse(root);
     }
     next
+}
+
+/// Removes the changes of `key` after the main revision `main`.
+pub(super) fn revert(root: &mut Arc<Node>, key: &[u8], main: i64) {
+    let (leaf, _) = leaf_of(root, key);
+    let Ok(i) = leaf.keys.search(key) else { return };
+    let history = leaf.slots.get(i);
+    let live_delta = i64::from(history.revision_at(main).is_some()) - i64::from(history.is_live());
+    let edits = vec![(i, history.slot.until(main))];
+    edit_leaf(root, key, edits, live_delta);
+    collapse(root);
 }
 
 /// The leaf for `key`, and the separator of the next leaf.
@@ -451,7 +462,7 @@ fn leaf_of<'a>(root: &'a Node, key: &[u8]) -> (&'a Leaf, Option<Vec<u8>>) {
     }
 }
 
-fn edit_leaf(node: &mut Arc<Node>, cursor: &[u8], edits: Vec<(usize, Compacted)>) {
+fn edit_leaf(node: &mut Arc<Node>, cursor: &[u8], edits: Vec<(usize, Compacted)>, live_delta: i64) {
     match make_mut(node) {
         Node::Leaf(leaf) => {
             for (i, edit) in edits.into_iter().rev() {
@@ -469,7 +480,8 @@ fn edit_leaf(node: &mut Arc<Node>, cursor: &[u8], edits: Vec<(usize, Compacted)>
         }
         Node::Inner(inner) => {
             let child = inner.child_of(cursor);
-            edit_leaf(&mut inner.nodes[child], cursor, edits);
+            edit_leaf(&mut inner.nodes[child], cursor, edits, live_delta);
+            inner.live[child] = inner.live[child].wrapping_add_signed(live_delta);
             inner.tidy(child);
         }
         Node::Deferred(_) => unreachable!("the node was loaded"),

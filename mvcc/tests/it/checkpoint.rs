@@ -439,3 +439,22 @@ fn an_interrupted_checkpoint_leaves_the_last_one() {
     assert_eq!(check(&disk), None);
     assert!(!disk.exists("checkpoint.tmp".as_ref()).unwrap());
 }
+
+#[test]
+fn the_checkpoint_of_commit_4e9891c4_is_used() {
+    let disk = SimDisk::new(1);
+    for (name, bytes) in
+        [(DB, &include_bytes!("released/db")[..]), (CHECKPOINT, include_bytes!("released/checkpoint"))]
+    {
+        disk.open(name.as_ref(), OpenOptions::create()).unwrap().write_all_at(bytes, 0).unwrap();
+    }
+    let options = StoreOptions { checkpoint: Some(CHECKPOINT.into()), ..StoreOptions::default() };
+    let settings = StoreSettings::from(options).with_checksums(stanchion_mvcc::DamageHandler::new(|_| {}));
+    let (store, found) = Store::open_with(Arc::new(disk), Path::new(DB), &settings).unwrap();
+    let rows =
+        |revision| store.read().range(KeyRange::ALL, &RangeOptions { revision, ..RangeOptions::default() });
+    assert_eq!([3, 2].map(|revision| rows(revision).unwrap().rows.len()), [1, 100]);
+    assert_eq!((found.unused_checkpoint, store.checkpoint_damage()), (None, None));
+    assert!(store.read().verify(&mut || true).unwrap());
+    assert!(matches!(store.roll_back(), Err(Error::Poisoned)));
+}

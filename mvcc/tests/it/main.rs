@@ -7,6 +7,7 @@ mod checkpoint;
 mod checksums;
 mod crash;
 mod damaged_rows;
+mod full_disk;
 mod model;
 mod range_cache;
 mod requests;
